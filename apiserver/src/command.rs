@@ -9,6 +9,7 @@ use crate::authenticate::tokens::Tokens;
 use crate::backup::access::{self, Access};
 use crate::backup::offline::{self, Offline};
 use crate::backup::schedule::Schedule;
+use crate::denials::Denials;
 use crate::pipeline::{Api, JoinHandler};
 use crate::quota::{Quota, QuotaArguments};
 use crate::server::{BusStreams, Server};
@@ -242,6 +243,12 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     for task in nearest {
         tasks.spawn(task);
     }
+    let denials = Arc::new(Denials::default());
+    api = api.with_denials(denials.clone());
+    tasks.spawn(denials.share(nats.clone(), arguments.id, {
+        let replica = replica.clone();
+        move || kubus_storage::internal::member_ids(&replica)
+    }));
     if let Some(oidc) = Oidc::new(arguments.oidc)?.map(Arc::new) {
         api = api.with_oidc(oidc.clone());
         tasks.spawn(async move { oidc.refresh_keys().await });

@@ -14,6 +14,7 @@ pub mod bootstrap;
 mod command;
 mod compat;
 pub mod crd;
+mod denials;
 pub mod discovery;
 mod error;
 mod flow_control;

@@ -1,6 +1,7 @@
 //! Queries of what the nodes keep on their own disks: logs and resource usage. A client sends one request to an API
 //! server, which authorizes it, queries the nodes over NATS and merges their responses.
 
+mod evidence;
 mod logs;
 mod node;
 mod parameters;
@@ -10,6 +11,7 @@ mod usage;
 /// For Kubus' other crates; not API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::evidence::*;
     pub use crate::logs::*;
     pub use crate::node::*;
     pub use crate::parameters::*;

@@ -81,6 +81,13 @@ pub enum Connection {
     Unknown(String),
 }
 
+/// A request for one of Kubus' own routes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Document {
+    pub path: &'static str,
+    pub parameters: Vec<(&'static str, String)>,
+}
+
 /// Something that a rule read and that is not cached.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
@@ -88,6 +95,7 @@ pub enum Need {
     CustomKinds,
     Objects(Query),
     Connection(Port),
+    Document(Document),
 }
 
 /// The objects of one response, indexed by every filter.
@@ -132,6 +140,8 @@ pub struct Cache {
     pub custom_kinds: Option<Result<Vec<Resource>, String>>,
     pub objects: HashMap<Query, Result<Collection, String>>,
     pub connections: HashMap<Port, Connection>,
+    /// `None` for one that is not served or not allowed, and an error for one beyond the limits of a run.
+    pub documents: HashMap<Document, Result<Option<Value>, String>>,
     /// The scheduler's view of the cached objects, decoded on first use.
     pub cluster: OnceLock<Cluster>,
     /// The results of the scheduler's filters, by the pod's uid. Each costs a pass over all pods.

@@ -1,16 +1,16 @@
 //! The only I/O: runs the rules, fetches what they need, and repeats.
 
-use crate::cache::{Cache, Collection, Connection, Filter, Need, Port, Query, Resource};
+use crate::cache::{Cache, Collection, Connection, Document, Filter, Need, Port, Query, Resource};
 use crate::finding::{Finding, Log};
 use crate::object::Object;
 use crate::report::{Health, ObjectRef, Report, group_of};
 use crate::source::Source;
 use crate::view::View;
-use crate::{change, plan, rules};
+use crate::{change, evidence, plan, rules};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
-use kubus_proto::history::{Change, HISTORY_PATH, History};
+use kubus_proto::history::{Change, History};
 use kubus_proto::internal::json::text;
 use kubus_proto::kinds::custom::{DEFINITIONS_PATH, Definition};
 use kubus_proto::kinds::pod;
@@ -18,6 +18,8 @@ use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::stream::STREAM_ACCEPT;
 use kubus_proto::{ApiRequest, ApiResponse, codec};
+use kubus_telemetry::internal::LogPage;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,8 +43,6 @@ const LOG_LINES: usize = 5;
 const LOG_BYTES_LIMIT: usize = 4_096;
 /// The most objects whose history is read in one run.
 const HISTORIES_LIMIT: usize = 48;
-/// The most changes read for one object.
-const CHANGES_LIMIT: usize = 10;
 const METADATA_ACCEPT: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 const NOT_FOUND: u16 = 404;
 
@@ -91,12 +91,13 @@ impl<'a> Fetcher<'a> {
     }
 
     async fn satisfy(&mut self, needs: BTreeSet<Need>) {
-        let (source, mut queries, mut ports) = (self.source, Vec::new(), Vec::new());
+        let (source, mut queries, mut ports, mut documents) = (self.source, Vec::new(), Vec::new(), Vec::new());
         for need in needs {
             match need {
                 Need::CustomKinds => self.cache.custom_kinds = Some(custom_kinds(source).await),
                 Need::Objects(query) => queries.push(query),
                 Need::Connection(port) => ports.push(port),
+                Need::Document(document) => documents.push(document),
             }
         }
         let (mut reads, received) = (Vec::new(), &self.received_bytes);
@@ -118,6 +119,25 @@ impl<'a> Fetcher<'a> {
             }
         }
         self.cache.connections.extend(run_all(connections).await);
+        self.read_documents(documents).await;
+    }
+
+    async fn read_documents(&mut self, documents: Vec<Document>) {
+        let (source, received, mut reads) = (self.source, &self.received_bytes, Vec::new());
+        let mut sent: BTreeMap<&str, usize> = BTreeMap::new();
+        self.cache.documents.keys().for_each(|document| *sent.entry(document.path).or_default() += 1);
+        for document in documents {
+            let (sent, limit) = (sent.entry(document.path).or_default(), evidence::requests_limit(document.path));
+            *sent += 1;
+            if *sent > limit || received.load(Relaxed) >= RESPONSES_LIMIT_BYTES {
+                let reason = "the limit of one run was reached; select a namespace or an object";
+                self.cache.documents.insert(document, Err(reason.to_owned()));
+                continue;
+            }
+            let response = send_counted(source, get(&document), received);
+            reads.push(async move { (document, Ok(response.await.ok().flatten())) }.boxed());
+        }
+        self.cache.documents.extend(run_all(reads).await);
     }
 
     /// Adds log lines and the preceding change. The first findings get them if there are more than the limits allow.
@@ -154,6 +174,11 @@ fn request(method: Method, path: String, parameters: &[(&str, &str)], accept: &s
     let given = parameters.iter().filter(|(_, value)| !value.is_empty());
     let query = given.map(|(key, value)| format!("{key}={}", encode(value))).collect::<Vec<_>>().join("&");
     ApiRequest { query, accept: accept.to_owned(), ..ApiRequest::new(method, path) }
+}
+
+fn get(document: &Document) -> ApiRequest {
+    let parameters: Vec<(&str, &str)> = document.parameters.iter().map(|(key, value)| (*key, value.as_str())).collect();
+    request(Method::Get, document.path.to_owned(), &parameters, codec::JSON)
 }
 
 /// Sends a request and decodes the response; `None` for 404.
@@ -254,17 +279,27 @@ async fn connect(source: &dyn Source, (pod, port): &Port) -> Connection {
     }
 }
 
-/// The end of a log as evidence; nothing if it cannot be read.
+/// The end of a log as evidence, from the container or else from the nodes' stores; nothing if it cannot be read.
 async fn log_lines(source: &dyn Source, log: &Log) -> Vec<String> {
-    let path = ResourcePath::of(&pod::ROW, &log.pod.namespace, &log.pod.name, "log");
-    let (lines, previous) = (LOG_LINES.to_string(), log.previous.to_string());
-    let parameters = [("container", log.container.as_str()), ("tailLines", &lines), ("previous", &previous)];
-    let request = request(Method::Get, path, &parameters, STREAM_ACCEPT);
-    let bytes = stream(source, request, LOG_BYTES_LIMIT).await.unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
+    let Log { of, container, .. } = log;
+    let (mut text, mut heading) = (String::new(), format!("the log of container {container} in {of} ends with:"));
+    if of.kind == "Pod" {
+        let path = ResourcePath::of(&pod::ROW, &of.namespace, &of.name, "log");
+        let (lines, previous) = (LOG_LINES.to_string(), log.previous.to_string());
+        let parameters = [("container", container.as_str()), ("tailLines", &lines), ("previous", &previous)];
+        let bytes = stream(source, request(Method::Get, path, &parameters, STREAM_ACCEPT), LOG_BYTES_LIMIT).await;
+        text = String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
+    }
+    if text.trim().is_empty() {
+        let page = send::<Value>(source, get(&evidence::stored_log(log, LOG_LINES))).await.ok().flatten();
+        let lines = page.and_then(|page| LogPage::deserialize(page).ok()).unwrap_or_default().lines;
+        let Some(last) = lines.first() else { return Vec::new() };
+        heading = format!("the stored log of container {} in pod/{} ends with:", last.container, last.pod);
+        let of_last = lines.iter().rev().filter(|line| line.source == last.source);
+        text = of_last.map(|line| line.text.clone() + "\n").collect();
+    }
     let lines = text.trim_end().lines().take(LOG_LINES).map(|line| format!("  {line}"));
-    let heading = format!("the log of container {} in {} ends with:", log.container, log.pod);
-    if text.trim().is_empty() { Vec::new() } else { std::iter::once(heading).chain(lines).collect() }
+    std::iter::once(heading).chain(lines).collect()
 }
 
 /// The last changes of an object, newest first; none if history is forbidden or not served.
@@ -277,14 +312,6 @@ async fn history(source: &dyn Source, known: Option<Resource>, object: &ObjectRe
         None => custom_kinds(source).await.unwrap_or_default().into_iter().find(is_it),
     };
     let Some(resource) = resource else { return Vec::new() };
-    let limit = CHANGES_LIMIT.to_string();
-    let parameters = [
-        ("namespace", object.namespace.as_str()),
-        ("group", group_of(&resource.api_version)),
-        ("resource", &resource.plural),
-        ("name", &object.name),
-        ("limit", &limit),
-    ];
-    let history = send::<History>(source, request(Method::Get, HISTORY_PATH.into(), &parameters, codec::JSON)).await;
+    let history = send::<History>(source, get(&evidence::history_of(&resource, object))).await;
     history.ok().flatten().map(|history| history.items).unwrap_or_default()
 }

@@ -7,9 +7,13 @@ use jiff::Timestamp;
 /// The container log that supports a finding.
 #[derive(Clone, Debug)]
 pub struct Log {
-    pub pod: ObjectRef,
+    /// A pod, or a workload whose pods are gone.
+    pub of: ObjectRef,
+    /// Empty for any.
     pub container: String,
     pub previous: bool,
+    /// Stored lines from before are those of an earlier object with this name.
+    pub since: Option<Timestamp>,
 }
 
 /// A [`Report`] in the making.
@@ -33,6 +37,8 @@ pub struct Finding {
     pub suspects: Vec<ObjectRef>,
     /// Stands for the cause's object when findings are grouped, so that the pods of a workload are one cause.
     pub group: Option<ObjectRef>,
+    /// Whether it is about a ready pod, and so explains no lack of ready pods.
+    pub is_latent: bool,
 }
 
 impl Finding {

@@ -6,6 +6,7 @@
 
 mod cache;
 mod change;
+mod evidence;
 mod fetch;
 mod finding;
 mod object;

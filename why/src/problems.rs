@@ -47,6 +47,9 @@ pub fn subjects(view: &View, namespace: &str) -> Vec<Arc<Object>> {
         }
         view.shared(kind, namespace, filter).unwrap_or_default()
     };
+    if namespace.is_empty() {
+        view.read_all_denials();
+    }
     let custom = view.custom_kinds().unwrap_or_default().iter().map(|kind| (&*kind.api_version, &*kind.kind));
     let mut all: Vec<&Arc<Object>> = WORKLOADS.into_iter().flat_map(|kind| list(kind, Filter::All)).collect();
     let workloads: HashSet<&str> = all.iter().copied().map(|workload| workload.uid()).collect();

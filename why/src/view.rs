@@ -1,6 +1,6 @@
 //! The cluster as the rules see it while they diagnose one object.
 
-use crate::cache::{Cache, Connection, Filter, Need, Query, Resource};
+use crate::cache::{Cache, Connection, Document, Filter, Need, Query, Resource};
 use crate::finding::Finding;
 use crate::object::Object;
 use crate::report::{Health, ObjectRef, group_of};
@@ -175,6 +175,16 @@ impl<'a> View<'a> {
         let revision = |event: &v1::Event| event.metadata.resource_version.or_empty().parse::<u64>().ok();
         events.sort_by_cached_key(|event| (Event::of(event).last_seen, revision(event)));
         events.into_iter().map(Event::of).collect()
+    }
+
+    /// The response of one of Kubus' own routes, if the server has it and the user may read it.
+    pub fn document(&self, document: Document, what: &str) -> Option<&'a serde_json::Value> {
+        match self.cache.documents.get(&document) {
+            Some(Ok(response)) => return response.as_ref(),
+            Some(Err(limit)) => self.skip(format!("{what}: {limit}")),
+            None => _ = self.needs.borrow_mut().insert(Need::Document(document)),
+        }
+        None
     }
 
     /// Whether a pod accepts a TCP connection on this port.

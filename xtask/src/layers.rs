@@ -23,7 +23,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("apiserver", &["proto", "manifest", "client", "telemetry", "schema", "validation", "storage"]),
     ("scheduler", &["proto", "manifest", "client"]),
     // It runs the scheduler's own filters.
-    ("why", &["proto", "client", "scheduler"]),
+    ("why", &["proto", "client", "telemetry", "scheduler"]),
     ("controllers", &["proto", "client"]),
     ("runtime", &["proto", "client"]),
     ("archive", &["proto", "telemetry"]),

@@ -59,6 +59,7 @@ use crate::authenticate::Caller;
 use crate::authenticate::oidc::Oidc;
 use crate::authenticate::tokens::Tokens;
 use crate::authorize::Access;
+use crate::denials::Denials;
 use crate::error::internal;
 use crate::flow_control::FlowControl;
 use crate::openapi::OpenApi;
@@ -103,6 +104,7 @@ pub struct Api {
     streams: Arc<dyn OpenStreams>,
     /// Serves queries of logs and usage; `None` without NATS.
     nodes: Option<Arc<dyn Nodes>>,
+    denials: Option<Arc<Denials>>,
     webhooks: Webhooks,
     openapi: OpenApi,
     access: Arc<Access>,
@@ -130,6 +132,7 @@ impl Api {
             write_locks: Arc::default(),
             streams,
             nodes: None,
+            denials: None,
             webhooks: Webhooks::default(),
             openapi: OpenApi::default(),
             access,
@@ -279,7 +282,8 @@ impl Api {
         // 5. Dispatch. Each handler authorizes the request itself, on the state that it works with.
         let is_read = matches!(call.verb, Verb::Get | Verb::List | Verb::Watch);
         let writer = (!is_read).then(|| self.acting_for(&call.caller, &call.path.subresource));
-        let mut response = writer.as_ref().unwrap_or(self).serve_call(&call).await?;
+        let result = writer.as_ref().unwrap_or(self).serve_call(&call).await;
+        let mut response = result.inspect_err(|error| self.note_denial(&call, error))?;
         response.warnings.extend(call.duplicate_warnings());
         if commit::may_grow(&call) {
             response.warnings.extend(self.quota_warning());

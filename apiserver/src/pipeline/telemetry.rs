@@ -1,21 +1,24 @@
-//! Serves logs and usage that the nodes have stored. A request is authorized, limited and audited as one for `pods/log` or
-//! for the metrics API, not as one for its URL.
+//! Serves logs and usage that the nodes have stored, and pods' sockets and denials. A request is authorized, limited and
+//! audited as one for pods, `pods/log` or the metrics API, not as one for its URL.
 
-use super::call::{PathCall, not_allowed};
+use super::call::{Call, PathCall, not_allowed};
 use super::history::Visible;
 use super::options::Freshness;
 use super::{Api, response};
 use crate::audit::Trail;
 use crate::authorize::{self, Attributes};
+use crate::denials::Denials;
 use crate::flow_control::{self, Seat};
 use futures::stream::{self, StreamExt};
 use kubus_proto::kinds::{node, node_metrics, pod, pod_metrics};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, Verb, clock};
+use kubus_storage::state::Key;
 use kubus_telemetry::internal::{
-    Grouping, LOGS_PATH, LogQuery, MergedUsage, MissingNode, NamespaceStart, NodeError, NodeLogs, NodeQuery, Nodes,
-    Scope, USAGE_PATH, UsageQuery, query_node,
+    DENIALS_PATH, Grouping, LOGS_PATH, LogQuery, MergedUsage, MissingNode, NamespaceStart, NodeError, NodeLogs,
+    NodeQuery, Nodes, SOCKETS_PATH, Scope, SocketQuery, USAGE_PATH, UsageQuery, namespace_in_url, pod_in_url,
+    query_node,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Whether `path` is one of these routes.
 pub(super) fn serves(path: &str) -> bool {
-    [LOGS_PATH, USAGE_PATH].contains(&path.trim_end_matches('/'))
+    [LOGS_PATH, USAGE_PATH, SOCKETS_PATH, DENIALS_PATH].contains(&path.trim_end_matches('/'))
 }
 
 impl Api {
@@ -41,8 +44,56 @@ impl Api {
         match path.path.trim_end_matches('/') {
             _ if path.method != Method::Get => Err(not_allowed()),
             LOGS_PATH => self.search_logs(path, trail).await,
+            SOCKETS_PATH => self.pod_sockets(path, trail).await,
+            DENIALS_PATH => self.pod_denials(path, trail).await,
             _ => self.usage_history(path, trail).await,
         }
+    }
+
+    async fn pod_sockets(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        let [namespace, name] = pod_in_url(&path.query).map_err(bad)?;
+        let _seat = self.admit_as(path, Verb::Get, &resource_path(&pod::ROW, &namespace, &name, "log"), trail).await?;
+        let state = self.store.state();
+        let stored = state.get(&Key::new(pod::ROW.resource_key(), &namespace, &name));
+        let stored = stored.ok_or_else(|| ApiError::not_found("", pod::ROW.plural, &name))?;
+        let pod = crate::objects::decode_stored(stored)?;
+        if pod["spec"]["hostNetwork"] == true {
+            // These are the host's sockets, which otherwise only a port-forward reveals.
+            let forward = resource_path(&pod::ROW, &namespace, &name, "portforward");
+            let forward = attributes(Verb::Create, &forward);
+            path.access.with_context(&state, |context| authorize::authorize(&path.caller, &forward, context))?;
+        }
+        drop(state);
+        let text = kubus_proto::internal::json::text;
+        let (node, uid) = (text(&pod["spec"]["nodeName"]), text(&pod["metadata"]["uid"]).to_owned());
+        if node.is_empty() {
+            return Err(bad(format!("pod {name} is not scheduled")));
+        }
+        let unavailable = |error| ApiError::new(Reason::BadRequest, format!("node {node}: {error}"));
+        response::value(200, &query_node(self.nodes()?, node, &SocketQuery { uid }).await.map_err(unavailable)?)
+    }
+
+    /// Lets it remember the forbidden requests of pods.
+    pub(crate) fn with_denials(self, denials: Arc<Denials>) -> Self {
+        Self { denials: Some(denials), ..self }
+    }
+
+    pub(super) fn note_denial(&self, call: &Call, error: &ApiError) {
+        if let (Some(denials), Reason::Forbidden) = (&self.denials, error.reason) {
+            denials.note(&call.caller, &call.attributes());
+        }
+    }
+
+    async fn pod_denials(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        let namespace = namespace_in_url(&path.query).map_err(bad)?;
+        let _seat = self.admit_as(path, Verb::List, &resource_path(&pod::ROW, &namespace, "", ""), trail).await?;
+        // Admission forbids requests too, and a role may have been bound since.
+        let current = path.access.with_context(&self.store.state(), |context| {
+            let is_denied =
+                |user: &_, request: &Attributes<'_>| !authorize::decide(None, user, request, context).allowed;
+            self.denials.as_ref().map(|denials| denials.current(&namespace, clock::now(), is_denied))
+        });
+        response::value(200, &current.unwrap_or_default())
     }
 
     async fn search_logs(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {

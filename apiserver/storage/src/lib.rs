@@ -20,7 +20,7 @@ pub mod internal {
     pub use crate::quota::{Budget, Usage};
     pub use crate::raft::backup::pieces::{BackupPieces, Verified, backup_excerpt, backup_of_store, verify_backup};
     pub use crate::raft::direct::{Direct, ForwardHandler, PeerIdentity};
-    pub use crate::raft::readiness::poll_readiness;
+    pub use crate::raft::readiness::{member_ids, poll_readiness};
     pub use crate::raft::start::start_with;
     pub use crate::raft::transfer::SNAPSHOT_STEP;
     pub use crate::raft::usage::memory_limit;

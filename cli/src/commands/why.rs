@@ -6,7 +6,7 @@ use crate::fail;
 use crate::manifest::FileArgs;
 use crate::printer::Output;
 use crate::selection::{Selection, SelectorArgs, select};
-use crate::why::{Diagnosis, unchecked_lines};
+use crate::why::{Diagnosis, named, unchecked_lines};
 use clap::Args;
 use kubus_why::{Health, Problems, Report};
 use serde_json::{Value, json};
@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 /// Find the root cause of an unhealthy object, or list everything that is unhealthy
 #[derive(Args, Clone, Debug)]
 pub struct WhyArgs {
-    /// TYPE NAME... or TYPE/NAME...; TYPE alone selects all objects of that type. Without it, lists all problems
+    /// TYPE NAME... or TYPE/NAME...; TYPE alone selects all objects of that type, and NAME alone those with that
+    /// name. Without it, lists all problems
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
     #[command(flatten)]
@@ -51,7 +52,14 @@ async fn explain(args: &WhyArgs, context: &Context) -> Result<Health> {
         all: !has_names && args.selectors.is_empty(),
         all_namespaces: args.all_namespaces,
     };
-    let (objects, errors) = select(context, &selection).await?;
+    let by_name = match &args.resources[..] {
+        [word] if selection.all => named::unless_type(word, args.all_namespaces, context).await?,
+        _ => None,
+    };
+    let (objects, errors) = match by_name {
+        Some(objects) => (objects, Vec::new()),
+        None => select(context, &selection).await?,
+    };
     if objects.is_empty() && errors.is_empty() {
         context.console.error_line(&format!("No resources found in {} namespace.", context.namespace()));
     }

@@ -1,6 +1,7 @@
 //! Connects `kubus why` to the engine in `kubus-why`, and formats its reports.
 
 mod format;
+pub(crate) mod named;
 
 use crate::context::Context;
 use crate::error::{CliError, Result};

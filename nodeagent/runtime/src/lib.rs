@@ -682,6 +682,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Connects to a pod's port, from inside its network namespace if the runtime can enter it.
     fn dial<'a>(&'a self, sandbox: &'a SandboxInfo, port: u16)
     -> BoxFuture<'a, Result<Box<dyn Connection>, DialError>>;
+    /// The addresses of a pod's listening TCP and UDP sockets.
+    #[doc(hidden)]
+    fn listening<'a>(&'a self, _sandbox: &'a SandboxInfo) -> BoxFuture<'a, io::Result<[Vec<SocketAddr>; 2]>> {
+        Box::pin(std::future::ready(Err(io::Error::other("its runtime has no sockets"))))
+    }
     /// Connects to an address as the node's host network sees it.
     #[doc(hidden)]
     fn connect_from_node(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Connection>>> {

@@ -6,6 +6,8 @@ mod usage;
 pub use options::Options;
 
 use crate::agent::Agent;
+use crate::runtime::Runtime;
+use crate::sync::Pods;
 use futures::FutureExt;
 use jiff::Timestamp;
 use kubus_archive::internal::{LogLimits, LogStore, UsageStore};
@@ -13,7 +15,8 @@ use kubus_client::Bus;
 use kubus_client::internal::panics::fatal;
 use kubus_export::internal::{Destinations, LogExport, UsageExport};
 use kubus_telemetry::internal::{
-    Envelope, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, STORES_NO_LOGS, UsageQuery, nanoseconds, serve_queries,
+    Envelope, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, STORES_NO_LOGS, SocketQuery, Sockets, UsageQuery,
+    nanoseconds, serve_queries,
 };
 use std::io;
 use std::path::{Path, PathBuf};
@@ -122,13 +125,14 @@ impl Telemetry {
             if let Some(to) = destinations.usage {
                 UsageExport::new(to, &node, &directory).spawn(store.clone());
             }
-            tokio::spawn(fatal(usage::record(store.clone(), context.clone(), pods, agent.stats())));
+            tokio::spawn(fatal(usage::record(store.clone(), context.clone(), pods.clone(), agent.stats())));
         }
         let Some(nats) = bus.nats().cloned() else { return };
         let turns = Arc::new(Semaphore::new(QUERIES_IN_FLIGHT));
         let handler = move |query: Envelope| {
             let (logs, usage, turns) = (logs.clone(), usage.clone(), turns.clone());
             let (node, deadline) = (context.node.name.clone(), Instant::now() + QUERY_TIME_LIMIT);
+            let (pods, runtime) = (pods.clone(), context.runtime.clone());
             let served = async move {
                 if query.name == LogQuery::NAME {
                     let store = logs
@@ -148,6 +152,8 @@ impl Telemetry {
                             in_turn(turns, deadline, move || store.query(&node, &query, deadline))
                         })
                         .await
+                } else if query.name == SocketQuery::NAME {
+                    query.handle(|query| sockets(query, &pods, &*runtime)).await
                 } else {
                     Err(NodeError::Failed(format!("its agent does not know the query {:?}; upgrade it", query.name)))
                 }
@@ -156,6 +162,15 @@ impl Telemetry {
         };
         tokio::spawn(fatal(serve_queries(nats, node, handler)));
     }
+}
+
+async fn sockets(query: SocketQuery, pods: &Pods, runtime: &dyn Runtime) -> Result<Sockets, NodeError> {
+    let sandbox = pods.in_api(&query.uid).and_then(|pod| pod.view.borrow().sandbox.clone());
+    let sandbox = sandbox.ok_or_else(|| NodeError::failed("the pod has no network at the moment"))?;
+    let listening = tokio::time::timeout(QUERY_TIME_LIMIT, runtime.listening(&sandbox)).await;
+    let addresses = listening.map_err(NodeError::failed)?.map_err(NodeError::failed)?;
+    let [tcp, udp] = addresses.map(|addresses| addresses.iter().map(ToString::to_string).collect());
+    Ok(Sockets { tcp, udp })
 }
 
 async fn in_turn<T: Send + 'static>(

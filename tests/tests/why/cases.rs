@@ -6,7 +6,17 @@ const QUICK_PROBE: &str = "periodSeconds: 2, failureThreshold: 2, timeoutSeconds
 const DATA: &str = "volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]";
 
 pub fn all() -> Vec<Case> {
-    [containers(), configuration(), scheduling(), admission(), workloads(), network(), others()].concat()
+    [
+        containers(),
+        configuration(),
+        scheduling(),
+        admission(),
+        workloads(),
+        network(),
+        others(),
+        super::evidence::cases(),
+    ]
+    .concat()
 }
 
 fn containers() -> Vec<Case> {

@@ -2,6 +2,7 @@
 
 mod case;
 mod cases;
+mod evidence;
 
 use case::{Check, Twin};
 use kubus_tests::cluster::{program, text};
@@ -173,6 +174,30 @@ fn nodes_are_causes_and_forbidden_reads_are_unknown() {
     wait_for_cause("deployment/web", "pod/web-* UntoleratedTaint");
     cluster.run(&format!("taint node {node} gpu-"));
     cluster.wait_for("why service/web", SOON, |out| out == "service/web has 1 ready endpoint\n");
+
+    let by_name = cluster.run("why web");
+    assert_eq!(by_name, "deployment/web has 1 of 1 pods ready\n\nservice/web has 1 ready endpoint\n");
+
+    // A request with the pod's token, as its controller would send it.
+    let pod = cluster.run("get pods -o 'jsonpath={.items[0].metadata.name}'");
+    let token = cluster.run(&format!("create token default --bound-object-kind=Pod --bound-object-name={pod}"));
+    let denied = cluster.wait("the denials", SOON, || {
+        let list = cluster.kubus(&["get", "configmaps", "--token", token.trim()]);
+        assert!(text(&list.stderr).contains("forbidden"), "{list:?}");
+        Some(cluster.json("why deployment/web")).filter(|report| has_cause(report, "serviceaccount/default Forbidden"))
+    });
+    assert_eq!(denied["cause"]["message"], "serviceaccount/default may not list configmaps in default");
+    run_next(&cluster, &denied);
+    cluster.run("create rolebinding robot --clusterrole=view --serviceaccount=default:default");
+    cluster.wait_for("why deployment/web", SOON, |out| out == "deployment/web has 1 of 1 pods ready\n");
+
+    cluster.run("create pdb strict --selector=app=web --min-available=1");
+    cluster.run(&format!("cordon {node}"));
+    wait_for_cause(&format!("node/{node}"), "poddisruptionbudget/strict BlocksEviction");
+    cluster.run("delete pdb strict");
+    let change = &cluster.json(&format!("why node/{node}"))["change"];
+    assert_eq!(change["diff"][0]["path"], "spec.unschedulable", "{change}");
+    cluster.run(&format!("uncordon {node}"));
 
     cluster.run("create role reader --verb=get,list --resource=services,deployments");
     cluster.run("create rolebinding reader --role=reader --user=ann");

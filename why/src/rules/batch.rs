@@ -2,7 +2,7 @@
 
 use super::{CONTROLLER_TIMEOUT_S, admission, diagnose, pods};
 use crate::cache::Filter;
-use crate::finding::Finding;
+use crate::finding::{Finding, Log};
 use crate::object::Object;
 use crate::typed::{CronJob, Event, Job, OrEmpty, time};
 use crate::view::{JOB, View};
@@ -10,6 +10,14 @@ use crate::view::{JOB, View};
 fn suspended(object: &Object) -> Finding {
     let patch = r#"-p '{"spec":{"suspend":false}}'"#;
     Finding::unhealthy("Suspended", "is suspended").next(format!("{} {patch}", object.reference().command("patch")))
+}
+
+/// Adds what the nodes have kept of the logs of a workload whose pods are gone.
+fn with_stored_log(workload: &Object, mut finding: Finding) -> Finding {
+    let of = workload.reference();
+    let next = format!("{} --search .", of.command("logs"));
+    finding.log = Some(Log { of, container: String::new(), previous: false, since: workload.created() });
+    finding.next(next)
 }
 
 pub fn job(view: &View, job: Job) -> Finding {
@@ -24,7 +32,7 @@ pub fn job(view: &View, job: Job) -> Finding {
             "has failed: it ran longer than activeDeadlineSeconds ({})",
             spec.active_deadline_seconds.unwrap_or(0)
         );
-        return Finding::unhealthy("DeadlineExceeded", summary).evidence([failure.message]);
+        return with_stored_log(&job, Finding::unhealthy("DeadlineExceeded", summary).evidence([failure.message]));
     }
     if failure.is_none() && spec.suspend == Some(true) {
         return suspended(&job);
@@ -34,9 +42,9 @@ pub fn job(view: &View, job: Job) -> Finding {
     if let Some(failure) = failure {
         let summary = format!("has failed: {}", failure.message);
         all.retain(|pod| pod.status.phase.or_empty() == "Failed" && !pod.is_deleting());
-        let gone = "its pods are gone; with restartPolicy Never, failed pods and their logs are kept";
+        let gone = "its pods are gone; with restartPolicy Never, failed pods are kept";
         return pods::problem(view, &all, &summary)
-            .unwrap_or_else(|| Finding::unhealthy(failure.reason, summary).evidence([gone]));
+            .unwrap_or_else(|| with_stored_log(&job, Finding::unhealthy(failure.reason, summary).evidence([gone])));
     }
     let wanted = spec.completions.unwrap_or(1);
     let summary = format!("has {succeeded} of {wanted} completions");
@@ -51,7 +59,8 @@ pub fn job(view: &View, job: Job) -> Finding {
     }
     match Finding::worst(problems) {
         Some(finding) => finding,
-        None if is_running => Finding::healthy(format!("is running, and {summary}")),
+        None if is_running => pods::latent_problem(view, &all, &summary)
+            .unwrap_or_else(|| Finding::healthy(format!("is running, and {summary}"))),
         None if spec.parallelism == Some(0) => Finding::unhealthy("Suspended", "starts no pods: its parallelism is 0"),
         None if status.start_time.is_none() => {
             let summary = "has not been started by its controller";
@@ -103,7 +112,8 @@ pub fn cron_job(view: &View, cron_job: CronJob) -> Finding {
         (None, _) => Finding::healthy("is waiting for its first run"),
         (_, Some(at)) if succeeded >= scheduled => Finding::healthy(format!("last succeeded at {at}")),
         (Some(at), _) => {
-            Finding::unhealthy("JobFailed", format!("has no success since its run at {at}, whose Job is gone"))
+            let summary = format!("has no success since its run at {at}, whose Job is gone");
+            with_stored_log(&cron_job, Finding::unhealthy("JobFailed", summary))
         }
     }
 }

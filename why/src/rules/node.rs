@@ -1,8 +1,10 @@
 //! Diagnoses nodes, and the pods that a failed node takes with it.
 
+use super::pods;
+use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::text::quoted;
-use crate::typed::{Node, OrEmpty, Pod};
+use crate::typed::{Budget, Node, OrEmpty, Pod};
 use crate::view::{Lookup, View};
 use k8s_openapi::api::core::v1;
 
@@ -14,12 +16,27 @@ pub fn diagnose(view: &View, node: Node) -> Finding {
         problems.push(if kind.starts_with("Network") { finding.next("kubus doctor") } else { finding });
     }
     if node.spec.unschedulable == Some(true) {
+        // For a pod that waits for this node, the cordon itself is the cause.
+        let is_subject = view.findings.borrow().len() == 1;
+        problems.extend(is_subject.then(|| view.optional(|| blocked_drain(view, node))).flatten());
         let finding = Finding::unhealthy("Cordoned", "is cordoned and accepts no new pods");
         problems.push(finding.next(format!("kubus uncordon {}", quoted(node.name()))));
     }
     let taints =
         node.spec.taints.or_empty().iter().map(|taint| format!("it has the taint {}:{}", taint.key, taint.effect));
     Finding::worst(problems).unwrap_or_else(|| Finding::healthy("is ready and schedulable").evidence(taints))
+}
+
+/// The budget that keeps a pod on a cordoned node.
+fn blocked_drain(view: &View, node: Node) -> Option<Finding> {
+    let budgets: Vec<Budget> = view.list_of("", Filter::All)?;
+    budgets.into_iter().filter(|budget| budget.status.disruptions_allowed.unwrap_or(0) == 0).find_map(|budget| {
+        let selected = pods::selected(view, budget.namespace(), Some(budget.spec.selector.as_ref()?))?;
+        let is_evicted = |pod: &Pod| pod.node() == node.name() && pod.is_ready() && pod.workload().kind != "DaemonSet";
+        let pod = selected.into_iter().find(is_evicted)?;
+        let summary = format!("is cordoned, but cannot be drained of {} in {}", pod.reference(), pod.namespace());
+        Some(Finding::through(summary, super::diagnose(view, &budget))).filter(Finding::is_unhealthy)
+    })
 }
 
 fn not_ready(view: &View, node: Node) -> Option<Finding> {

@@ -95,7 +95,8 @@ pub fn problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
     states.sort_by_key(|pods| pods[0].is_ready());
     let diagnose_oldest = |pods: &Vec<Pod>| {
         let oldest = pods.iter().min_by_key(|pod| (pod.created(), pod.object.name()))?;
-        Some((super::diagnose(view, oldest), pods.len() - 1, oldest.is_deleting())).filter(|found| found.0.is_problem())
+        Some((super::diagnose(view, oldest), pods.len() - 1, oldest.is_deleting()))
+            .filter(|found| found.0.is_problem() && !found.0.is_latent)
     };
     let mut problems: Vec<_> = states.iter().take(STATES_LIMIT).filter_map(diagnose_oldest).collect();
     problems.sort_by_key(|(finding, alike, is_deleting)| (Reverse(finding.health), *is_deleting, Reverse(*alike)));
@@ -103,6 +104,17 @@ pub fn problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
     let mut finding = Finding::through(summary, problems.into_iter().next()?.0);
     finding.evidence = evidence;
     Some(finding)
+}
+
+/// The problem that ready `pods` have beyond their status, as the cause of `summary`.
+pub fn latent_problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
+    let mut ready: Vec<Pod> = pods.iter().copied().filter(|pod| pod.is_ready()).collect();
+    // The container that started first has the oldest configuration.
+    ready.sort_by_key(|pod| (pod.statuses().filter_map(Status::running_since).min(), pod.object.name()));
+    let suspects = ready.iter().enumerate().filter(|(index, pod)| *index == 0 || !view.denials(**pod).is_empty());
+    let mut findings = suspects.take(STATES_LIMIT).filter(|(_, pod)| pod::latent(view, **pod).is_some());
+    let finding = super::diagnose(view, findings.next()?.1);
+    finding.is_problem().then(|| Finding::through(summary, finding))
 }
 
 /// Equal for pods that very likely have the same problem.

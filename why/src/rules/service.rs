@@ -1,6 +1,7 @@
 //! Diagnoses Services: their endpoints, their ports, the policies in front of them and their external address.
 
 use super::pod::probe_port;
+use super::sockets::{self, Listening};
 use super::{CONTROLLER_TIMEOUT_S, follow, network_policy, node, pods};
 use crate::cache::{Connection, Filter};
 use crate::finding::Finding;
@@ -189,9 +190,27 @@ fn port_problem(view: &View, service: &ObjectRef, port: &ServicePort, serving: &
         let is_declared = |own: &ContainerPort| {
             own.container_port == i32::from(target.number) && protocol(&own.protocol) == target.protocol
         };
-        let problem = match connect(view, pod, target) {
+        let listening = (!is_probed(pod, target)).then(|| sockets::check(view, pod, target.number, target.protocol));
+        let evidence = listening.iter().flatten().find_map(Listening::problem);
+        let connection = match listening {
+            None | Some(Some(Listening::Reachable)) => Connection::Accepted,
+            Some(Some(Listening::Loopback(address))) => {
+                let (own, workload) = (pod.reference(), pod.workload());
+                let summary = format!("cannot reach {own} on port {}", target.number);
+                let finding = Finding::unhealthy("ListensOnLoopback", summary).evidence(evidence);
+                let mut finding = finding.caused_by(workload, &format!("listens only on {address}"));
+                finding.suspects = super::pod::configuration(pod);
+                return Some(finding.next(pod.edit_command()));
+            }
+            Some(Some(Listening::Elsewhere(_))) => Connection::Refused,
+            // Not while the sockets are still being fetched.
+            Some(None) if !view.needs.borrow().is_empty() => Connection::Unknown(String::new()),
+            Some(None) => connect(view, pod, target),
+        };
+        let problem = match connection {
             Connection::Accepted => None,
-            Connection::Refused => wrong(pod, format!("where {} refuses connections", pod.reference())),
+            Connection::Refused => wrong(pod, format!("where {} refuses connections", pod.reference()))
+                .map(|finding| finding.evidence(evidence)),
             Connection::Unknown(_) if ports(pod.spec).any(is_declared) => None,
             Connection::Unknown(_) if ports(pod.spec).next().is_some() => {
                 wrong(pod, format!("a {} port that its pods do not declare", target.protocol))
@@ -206,15 +225,17 @@ fn port_problem(view: &View, service: &ObjectRef, port: &ServicePort, serving: &
     })
 }
 
-/// Whether a ready pod listens on a port. A connection is the last resort, since the pod sees it.
+/// Whether a ready pod's readiness probe shows that it listens on a port.
+fn is_probed(pod: Pod, target: Target) -> bool {
+    let mut probed = containers(pod.spec).flat_map(|container| &container.readiness_probe).filter_map(probe_port);
+    target.protocol == "TCP" && probed.any(|port| resolve_port(pod.spec, &port, "TCP") == Some(target.number.into()))
+}
+
+/// Whether a ready pod whose sockets are unknown accepts a connection. This is the last resort, since the pod sees it.
 fn connect(view: &View, pod: Pod, target: Target) -> Connection {
     let unknown = |reason: &str| Connection::Unknown(reason.to_owned());
     if target.protocol != "TCP" {
         return unknown("only TCP can be tested");
-    }
-    let mut probed = containers(pod.spec).flat_map(|container| &container.readiness_probe).filter_map(probe_port);
-    if probed.any(|port| resolve_port(pod.spec, &port, target.protocol) == Some(target.number.into())) {
-        return Connection::Accepted;
     }
     let system = node::of(view, pod).and_then(|node| node.status.node_info.as_ref());
     if system.is_some_and(|system| system.container_runtime_version.starts_with("sim:")) {

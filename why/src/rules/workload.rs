@@ -1,9 +1,8 @@
 //! Diagnoses Deployments, ReplicaSets, ReplicationControllers, StatefulSets and DaemonSets.
 
-use super::{CONTROLLER_TIMEOUT_S, admission, pods};
+use super::{CONTROLLER_TIMEOUT_S, admission, daemon_set, pods};
 use crate::finding::Finding;
 use crate::report::Health;
-use crate::text::labels_text;
 use crate::typed::{OrEmpty, Pod};
 use crate::view::{Lookup, SERVICE, View};
 use crate::workload::Workload;
@@ -31,7 +30,8 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
     problems.extend(
         of_pods
             .filter(|finding| is_short || finding.is_unhealthy())
-            .map(|finding| outdated_pod(workload, pods.as_deref().unwrap_or_default(), finding)),
+            .map(|finding| outdated_pod(workload, pods.as_deref().unwrap_or_default(), finding))
+            .map(|finding| if is_rolling { surge_without_room(workload, finding) } else { finding }),
     );
     if is_paused && (is_rolling || existing < wanted) {
         let paused = Finding::unhealthy("RolloutPaused", format!("is paused with {updated} of {wanted} pods updated"));
@@ -58,9 +58,12 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
     match (is_short, pods) {
         (true, None) => Finding::unhealthy("PodsNotReady", summary),
         (true, Some(_)) => Finding::progressing("Scaling", summary).next(own.command("describe")),
-        _ if wanted == 0 && own.kind == "DaemonSet" => no_nodes(workload),
+        _ if wanted == 0 && own.kind == "DaemonSet" => daemon_set::without_pods(view, workload),
         _ if wanted == 0 => Finding::healthy("is scaled to zero"),
-        _ => {
+        (_, pods) => {
+            if let Some(finding) = pods::latent_problem(view, &pods.unwrap_or_default(), &summary) {
+                return finding;
+            }
             let manual = has_old_pods.then(|| format!("its update strategy has updated only {updated} of them"));
             Finding::healthy(summary).evidence(manual).evidence(missing_service(view, workload))
         }
@@ -118,15 +121,32 @@ fn outdated_pod(workload: &Workload, pods: &[Pod], finding: Finding) -> Finding 
     }
 }
 
-fn no_nodes(workload: &Workload) -> Finding {
-    let selector = workload
-        .template
-        .and_then(|template| template.spec.as_ref()?.node_selector.as_ref())
-        .map(labels_text)
-        .unwrap_or_default();
-    Finding::unhealthy("NoMatchingNode", "has no pods: its nodeSelector, affinity and tolerations allow no node")
-        .evidence((!selector.is_empty()).then(|| format!("its nodeSelector is {selector}")))
-        .next("kubus get nodes --show-labels")
+/// A Deployment that may stop no old pod, while its new pod can only take the place of an old one.
+fn surge_without_room(workload: &Workload, finding: Finding) -> Finding {
+    let reason = finding.cause.as_ref().map_or("", |cause| cause.reason.as_str());
+    let is_pending = matches!(reason, "Unschedulable" | "InsufficientResources");
+    if workload.kind() != "Deployment" || workload.ready < workload.wanted || !is_pending {
+        return finding;
+    }
+    let mentions = |text: &str| finding.evidence.iter().any(|line| line.contains(text));
+    let affinity = workload.template.and_then(|template| template.spec.as_ref()?.affinity.as_ref());
+    let terms = affinity
+        .and_then(|own| own.pod_anti_affinity.as_ref()?.required_during_scheduling_ignored_during_execution.as_ref());
+    let mut selectors = terms.into_iter().flatten().filter_map(|term| term.label_selector.as_ref());
+    let repels_itself = selectors.any(|selector| pods::matcher(Some(selector))(workload.pod_labels()));
+    let is_deadlock = repels_itself && mentions("anti-affinity") || mentions("free ports");
+    let finding =
+        finding.evidence(["no old pod stops before a new one is ready: maxUnavailable is 0, or rounds down to it"]);
+    if !is_deadlock {
+        return finding;
+    }
+    let own = workload.reference();
+    let patch = r#"-p '{"spec":{"strategy":{"rollingUpdate":{"maxSurge":0,"maxUnavailable":1}}}}'"#;
+    let next = format!("{} {patch}", own.command("patch"));
+    Finding::unhealthy("RolloutDeadlock", finding.summary)
+        .caused_by(own, "keeps its old pods in the only places where its new pods fit")
+        .evidence(finding.evidence)
+        .next(next)
 }
 
 fn missing_service(view: &View, workload: &Workload) -> Option<String> {

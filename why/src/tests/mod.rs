@@ -1,6 +1,7 @@
 //! The engine on a fake API server: its requests, and states that a test cluster cannot produce quickly.
 
 mod breakages;
+mod evidence;
 mod requests;
 
 use crate::{Health, Report, Source, explain};
@@ -19,6 +20,8 @@ struct Fake {
     /// Requests whose path and query contain one of these fail with 403.
     forbidden: Vec<&'static str>,
     history: Option<History>,
+    /// The responses of Kubus' other routes, by path.
+    documents: Vec<(&'static str, Value)>,
     requests: Mutex<Vec<String>>,
 }
 
@@ -110,6 +113,9 @@ impl Fake {
             let mut history = self.history.clone()?;
             history.items.retain(|change| change.resource == query["resource"] && change.name == query["name"]);
             return Some(json!(history));
+        }
+        if let Some((_, document)) = self.documents.iter().find(|own| own.0 == path) {
+            return Some(document.clone());
         }
         if path == DEFINITIONS_PATH {
             let definition = |object: &Value| {

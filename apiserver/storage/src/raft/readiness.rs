@@ -104,15 +104,19 @@ impl Readiness {
     }
 }
 
+/// The ids of all members, as far as this one knows them.
+pub fn member_ids(replica: &Replica) -> Vec<u64> {
+    replica.raft.metrics().borrow_watched().membership_config.nodes().map(|(id, _)| *id).collect()
+}
+
 /// Asks every member whether it can serve. `None` is the response of a release that does not check.
 pub async fn poll_readiness(replica: &Replica) -> Vec<(u64, Option<bool>)> {
-    let membership = replica.raft.metrics().borrow_watched().membership_config.membership().clone();
     let ask = |id: u64| async move {
         match replica.peers.call::<(), bool>(id, RPC, &(), RPC_TIMEOUT).await {
             Err(CallError::Refused(_, reason)) if reason.starts_with("unknown request") => (id, None),
             response => (id, Some(response.unwrap_or(false))),
         }
     };
-    let ids: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
+    let ids = member_ids(replica);
     join_all(ids.into_iter().map(ask)).await
 }

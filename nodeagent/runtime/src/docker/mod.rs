@@ -39,6 +39,7 @@ mod purge;
 mod resolver;
 mod session;
 mod settings;
+mod sockets;
 mod statistics;
 mod sub_path;
 mod unpack;
@@ -292,6 +293,10 @@ impl Runtime for DockerRuntime {
         port: u16,
     ) -> BoxFuture<'a, Result<Box<dyn Connection>, DialError>> {
         dial::dial(&self.docker, sandbox, port).boxed()
+    }
+
+    fn listening<'a>(&'a self, sandbox: &'a SandboxInfo) -> BoxFuture<'a, io::Result<[Vec<SocketAddr>; 2]>> {
+        sockets::listening(&self.docker, &sandbox.id).boxed()
     }
 
     fn connect_from_node(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Connection>>> {

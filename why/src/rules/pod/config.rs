@@ -6,7 +6,7 @@ use crate::rules::follow;
 use crate::text::{quoted, word_after};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::{CLAIM, CONFIG_MAP, Kind, SECRET, View};
-use k8s_openapi::api::core::v1::{KeyToPath, Volume};
+use k8s_openapi::api::core::v1::{Container, KeyToPath, Volume};
 use kubus_proto::internal::pod::containers;
 
 /// The cause that a message names. The message is used instead of reading the object, since few users may read Secrets.
@@ -32,9 +32,8 @@ pub fn blame(view: &View, pod: Pod, message: &str, summary: &str) -> Option<Find
     for (kind, marker) in [(CONFIG_MAP, "non-existent config key: "), (SECRET, "non-existent secret key: ")] {
         if let Some(key) = word_after(message, marker) {
             let has_key = |items: &[KeyToPath]| items.iter().any(|item| item.key == key);
-            let (_, name, _) =
-                volume_sources(volume?).into_iter().find(|(own, _, items)| *own == kind && has_key(items))?;
-            return lacks_key(object(kind, name), key);
+            let source = volume_sources(volume?).into_iter().find(|own| own.kind == kind && has_key(own.items))?;
+            return lacks_key(object(kind, source.name), key);
         }
     }
     claims(pod).iter().find_map(|claim| follow(view, view.get(CLAIM, pod.namespace(), claim), summary))
@@ -49,32 +48,71 @@ pub fn claims(pod: Pod) -> Vec<String> {
     pod.spec.volumes.or_empty().iter().filter_map(claim).collect()
 }
 
-/// The ConfigMaps and Secrets that a pod uses.
-pub fn references(pod: Pod) -> Vec<ObjectRef> {
-    let volumes = pod.spec.volumes.or_empty().iter().flat_map(volume_sources);
-    let mut all: Vec<(Kind, &str)> = volumes.map(|(kind, name, _)| (kind, name)).collect();
-    for container in containers(pod.spec) {
-        for from in container.env_from.or_empty() {
-            all.extend(from.config_map_ref.iter().map(|source| (CONFIG_MAP, &*source.name)));
-            all.extend(from.secret_ref.iter().map(|source| (SECRET, &*source.name)));
-        }
-        for from in container.env.or_empty().iter().flat_map(|variable| &variable.value_from) {
-            all.extend(from.config_map_key_ref.iter().map(|source| (CONFIG_MAP, &*source.name)));
-            all.extend(from.secret_key_ref.iter().map(|source| (SECRET, &*source.name)));
-        }
-    }
-    // Every pod mounts the cluster's CA.
-    all.retain(|(_, name)| !matches!(*name, "" | "kube-root-ca.crt"));
-    all.into_iter().map(|(kind, name)| ObjectRef::new(kind, pod.namespace(), name)).collect()
+/// A container's use of a ConfigMap or Secret.
+pub struct Use<'a> {
+    pub object: ObjectRef,
+    /// `None` for all keys.
+    pub key: Option<&'a str>,
+    pub is_optional: bool,
+    /// Whether the container sees no later change, as with variables and `subPath`.
+    pub is_read_once: bool,
 }
 
-/// The kind, name and items of each ConfigMap and Secret in a volume.
-fn volume_sources(volume: &Volume) -> Vec<(Kind<'static>, &str, &[KeyToPath])> {
-    let mut all = Vec::from_iter(volume.config_map.iter().map(|own| (CONFIG_MAP, &*own.name, own.items.or_empty())));
-    all.extend(volume.secret.iter().map(|own| (SECRET, own.secret_name.or_empty(), own.items.or_empty())));
+/// The ConfigMaps and Secrets that a container uses.
+pub fn uses<'a>(pod: Pod<'a>, container: &'a Container) -> Vec<Use<'a>> {
+    let mut all = Vec::new();
+    let mut add = |kind: Kind, name: &str, key: Option<&'a str>, optional: Option<bool>, is_read_once: bool| {
+        // Every pod mounts the cluster's CA.
+        if !matches!(name, "" | "kube-root-ca.crt") {
+            let object = ObjectRef::new(kind, pod.namespace(), name);
+            all.push(Use { object, key, is_optional: optional == Some(true), is_read_once });
+        }
+    };
+    for mount in container.volume_mounts.or_empty() {
+        let volume = pod.spec.volumes.or_empty().iter().find(|volume| volume.name == mount.name);
+        let file = mount.sub_path.as_deref().filter(|file| !file.is_empty());
+        for source in volume.into_iter().flat_map(volume_sources) {
+            let renamed = source.items.iter().find(|item| Some(item.path.as_str()) == file);
+            add(source.kind, source.name, renamed.map(|item| &*item.key).or(file), source.optional, file.is_some());
+        }
+    }
+    for from in container.env_from.or_empty() {
+        from.config_map_ref.iter().for_each(|own| add(CONFIG_MAP, &own.name, None, own.optional, true));
+        from.secret_ref.iter().for_each(|own| add(SECRET, &own.name, None, own.optional, true));
+    }
+    for from in container.env.or_empty().iter().flat_map(|variable| &variable.value_from) {
+        from.config_map_key_ref.iter().for_each(|own| add(CONFIG_MAP, &own.name, Some(&own.key), own.optional, true));
+        from.secret_key_ref.iter().for_each(|own| add(SECRET, &own.name, Some(&own.key), own.optional, true));
+    }
+    all
+}
+
+/// The ConfigMaps and Secrets that a pod's containers use.
+pub fn references(pod: Pod) -> Vec<ObjectRef> {
+    containers(pod.spec).flat_map(|container| uses(pod, container)).map(|used| used.object).collect()
+}
+
+/// A ConfigMap or Secret in a volume.
+struct VolumeSource<'a> {
+    kind: Kind<'static>,
+    name: &'a str,
+    items: &'a [KeyToPath],
+    optional: Option<bool>,
+}
+
+fn volume_sources<'a>(volume: &'a Volume) -> Vec<VolumeSource<'a>> {
+    let of = |kind, name: &'a str, items: &'a Option<Vec<KeyToPath>>, optional| VolumeSource {
+        kind,
+        name,
+        items: items.or_empty(),
+        optional,
+    };
+    let mut all =
+        Vec::from_iter(volume.config_map.iter().map(|own| of(CONFIG_MAP, &own.name, &own.items, own.optional)));
+    all.extend(volume.secret.iter().map(|own| of(SECRET, own.secret_name.or_empty(), &own.items, own.optional)));
     for source in volume.projected.iter().flat_map(|projected| projected.sources.or_empty()) {
-        all.extend(source.config_map.iter().map(|own| (CONFIG_MAP, &*own.name, own.items.or_empty())));
-        all.extend(source.secret.iter().map(|own| (SECRET, &*own.name, own.items.or_empty())));
+        all.extend(source.config_map.iter().map(|own| of(CONFIG_MAP, &own.name, &own.items, own.optional)));
+        all.extend(source.secret.iter().map(|own| of(SECRET, &own.name, &own.items, own.optional)));
     }
     all
 }

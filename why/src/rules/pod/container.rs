@@ -1,16 +1,17 @@
 //! Diagnoses one container by its status and its pod's events.
 
-use super::{START_TIMEOUT_S, Status, config, dependency};
+use super::{START_TIMEOUT_S, Status, config, dependency, usage};
 use crate::finding::{Finding, Log};
 use crate::report::Health;
 use crate::rules::pods::can_change_template;
+use crate::rules::sockets;
 use crate::text::{enumerate, message, port_text, quoted};
 use crate::typed::{Event, OrEmpty, Pod, time};
 use crate::view::{Lookup, SECRET, View};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self, ContainerStateTerminated as Run, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::internal::pod::{containers, is_sidecar};
+use kubus_proto::internal::pod::{containers, is_sidecar, resolve_port};
 
 /// The exit codes after SIGKILL and SIGTERM.
 const KILLED: [i32; 2] = [137, 143];
@@ -79,7 +80,7 @@ impl Container<'_> {
         let pod = self.pod.reference();
         let flags = format!("-c {}{}", quoted(self.name), if previous { " --previous" } else { "" });
         let mut finding = finding.next(format!("{} {flags}", pod.command("logs")));
-        finding.log = Some(Log { pod, container: self.name.to_owned(), previous });
+        finding.log = Some(Log { of: pod, container: self.name.to_owned(), previous, since: self.pod.created() });
         finding
     }
 
@@ -93,7 +94,7 @@ impl Container<'_> {
     }
 
     /// The last failure of a probe, and what the probe does.
-    fn probe_evidence(&self, kind: &str) -> Vec<String> {
+    fn probe_evidence(&self, view: &View, kind: &str) -> Vec<String> {
         let failure = self.last_message(&format!("{kind} probe ")).map(|event| event.message.to_owned());
         let probe = match kind {
             "Liveness" => &self.spec.liveness_probe,
@@ -110,15 +111,23 @@ impl Container<'_> {
         });
         let command =
             probe.exec.as_ref().and_then(|exec| Some(format!("the probe runs {}", exec.command.as_ref()?.join(" "))));
-        failure.into_iter().chain(target).chain(command).collect()
+        let port = probe_port(probe).and_then(|port| resolve_port(self.pod.spec, &port, "TCP")?.try_into().ok());
+        let port = port.filter(|_| self.status.running.is_some());
+        let listening = port.and_then(|port| sockets::check(view, self.pod, port, "TCP")?.problem());
+        failure.into_iter().chain(target).chain(listening).chain(command).collect()
     }
 
-    fn killed_by(&self, probe: &str, previous: bool) -> Finding {
+    fn killed_by(&self, view: &View, probe: &str, previous: bool) -> Finding {
         let summary = format!("fails its {} probe, so the node kills {}", probe.to_lowercase(), self.title());
         let finding = Finding::unhealthy(&format!("{probe}ProbeFailed"), summary);
-        let finding =
-            finding.evidence(self.probe_evidence(probe)).evidence([format!("{} so far", self.status.restarts_text())]);
-        self.with_log(finding, previous)
+        let finding = finding
+            .evidence(self.probe_evidence(view, probe))
+            .evidence([format!("{} so far", self.status.restarts_text())]);
+        // A server that responds with 404 has started.
+        let has_started = self.last_message("Liveness probe ").is_some_and(|event| event.message.ends_with(" 404"));
+        let may_be_slow = probe == "Liveness" && self.spec.startup_probe.is_none() && !has_started;
+        let advice = "if it needs longer to start, add a startupProbe: the liveness probe waits for that";
+        self.with_log(finding.evidence(may_be_slow.then_some(advice)), previous)
     }
 
     fn running(&self, view: &View) -> Option<Finding> {
@@ -130,7 +139,7 @@ impl Container<'_> {
             }
         }
         if let Some(probe) = self.killing_probe(started, 0) {
-            return Some(self.killed_by(probe, false));
+            return Some(self.killed_by(view, probe, false));
         }
         let title = self.title();
         let finding = if self.is_init() {
@@ -141,7 +150,7 @@ impl Container<'_> {
             return None;
         } else if self.status.is_starting && self.spec.startup_probe.is_some() {
             let summary = format!("is not ready: the startup probe of {title} has not succeeded yet");
-            Finding::progressing("StartupProbeFailed", summary).evidence(self.probe_evidence("Startup"))
+            Finding::progressing("StartupProbeFailed", summary).evidence(self.probe_evidence(view, "Startup"))
         } else {
             let probe = self.spec.readiness_probe.as_ref();
             let seconds = |field: fn(&Probe) -> Option<i32>| i64::from(probe.and_then(field).unwrap_or(0));
@@ -154,7 +163,7 @@ impl Container<'_> {
             };
             let health = view.overdue(started, seconds(|probe| probe.initial_delay_seconds) + timeout);
             let summary = format!("is running but not ready: the readiness probe of {title} {state}");
-            Finding::new(health, reason, summary).evidence(self.probe_evidence("Readiness"))
+            Finding::new(health, reason, summary).evidence(self.probe_evidence(view, "Readiness"))
         };
         Some(dependency::blame(view, self.pod, self.spec, self.with_log(finding, false)))
     }
@@ -172,6 +181,7 @@ impl Container<'_> {
         let workload = self.pod.workload();
         if ended.reason.or_empty() == "OOMKilled" {
             let finding = self.with_log(finding("OOMKilled", &how), previous);
+            let finding = finding.evidence(usage::before_kill(view, self.pod, self.name, ended));
             if !can_change_template(&workload) {
                 return finding;
             }
@@ -190,7 +200,7 @@ impl Container<'_> {
             return finding.evidence([hook.message]).next(self.pod.edit_command());
         }
         let finding = match (self.killing_probe(time(&ended.started_at), ended.exit_code), ended.exit_code) {
-            (Some(probe), _) => self.killed_by(probe, previous),
+            (Some(probe), _) => self.killed_by(view, probe, previous),
             (None, 0) => {
                 let advice = "its command must keep running in the foreground; use a Job for a task that ends";
                 let mut finding = finding("ContainerCompleted", &how).evidence([advice]);

@@ -1,7 +1,8 @@
-//! Traces a failing container to a Service that its command or environment names.
+//! Traces a failing container to a Service that its command or environment names, or to its denied API requests.
 
+use super::denied;
 use crate::finding::Finding;
-use crate::report::Health;
+use crate::report::{Health, ObjectRef};
 use crate::rules::{diagnose, network_policy, pods, service};
 use crate::typed::{OrEmpty, Pod, Service};
 use crate::view::{CONFIG_MAP, Lookup, View};
@@ -27,15 +28,24 @@ struct Host<'a> {
     is_certain: bool,
 }
 
-/// Makes a broken Service that `container` uses the cause of `finding`, if there is one.
+/// Makes a broken Service that `container` uses, or a missing permission, the cause of `finding`, if there is one.
 pub fn blame(view: &View, pod: Pod, container: &Container, finding: Finding) -> Finding {
     let broken = view.optional(|| {
         let words = container.command.iter().chain(&container.args).flatten().map(String::as_str);
-        let mut hosts = hosts_in(words.flat_map(words_of), false);
-        for (variable, value) in variables(view, pod, container) {
-            hosts.extend(hosts_in(words_of(value), HOST_VARIABLES.iter().any(|end| variable.ends_with(end))));
+        let mut hosts = Vec::from_iter(hosts_in(words.flat_map(words_of), false).into_iter().map(|host| (host, None)));
+        for (variable, value, map) in variables(view, pod, container) {
+            let found = hosts_in(words_of(value), HOST_VARIABLES.iter().any(|end| variable.ends_with(end)));
+            hosts.extend(found.into_iter().map(|host| (host, map.map(|map| (variable, map)))));
         }
-        hosts.iter().take(HOSTS_LIMIT).find_map(|host| broken_service(view, pod, host, &finding.summary))
+        let service = hosts.iter().take(HOSTS_LIMIT).find_map(|(host, origin)| {
+            let broken = broken_service(view, pod, host, &finding.summary)?;
+            let Some((variable, map)) = origin else { return Some(broken) };
+            let map = ObjectRef::new(CONFIG_MAP, pod.namespace(), map);
+            let is_misnamed = broken.path.len() == 1 && broken.cause.as_ref()?.reason.ends_with("NotFound");
+            let broken = broken.evidence([format!("that name comes from {variable} in {map}")]);
+            Some(if is_misnamed { broken.next(map.command("edit")) } else { broken })
+        });
+        service.or_else(|| denied::of_failing(view, pod, &finding.summary))
     });
     let Some(mut broken) = broken else { return finding };
     broken.evidence.splice(0..0, finding.evidence);
@@ -44,18 +54,19 @@ pub fn blame(view: &View, pod: Pod, container: &Container, finding: Finding) -> 
     broken
 }
 
-/// A container's variables that have a literal value or come from a ConfigMap.
-fn variables<'a>(view: &View<'a>, pod: Pod, container: &'a Container) -> Vec<(&'a str, &'a str)> {
+/// A container's variables that have a literal value or come from a ConfigMap, with that one's name.
+fn variables<'a>(view: &View<'a>, pod: Pod, container: &'a Container) -> Vec<(&'a str, &'a str, Option<&'a str>)> {
     let data = |name: &str| view.get(CONFIG_MAP, pod.namespace(), name).found()?.decoded::<ConfigMap>()?.data.as_ref();
     let mut all = Vec::new();
     for variable in container.env.or_empty() {
         let reference = variable.value_from.as_ref().and_then(|from| from.config_map_key_ref.as_ref());
         let value =
             reference.and_then(|reference| data(&reference.name)?.get(&reference.key)).or(variable.value.as_ref());
-        all.extend(value.map(|value| (variable.name.as_str(), value.as_str())));
+        all.extend(value.map(|value| (&*variable.name, &**value, reference.map(|reference| &*reference.name))));
     }
-    let maps = container.env_from.or_empty().iter().filter_map(|from| data(&from.config_map_ref.as_ref()?.name));
-    all.extend(maps.flatten().map(|(key, value)| (key.as_str(), value.as_str())));
+    for map in container.env_from.or_empty().iter().flat_map(|from| &from.config_map_ref) {
+        all.extend(data(&map.name).into_iter().flatten().map(|(key, value)| (&**key, &**value, Some(&*map.name))));
+    }
     all
 }
 

@@ -2,17 +2,21 @@
 
 mod config;
 mod container;
+mod denied;
 mod dependency;
 mod scheduling;
+mod stale;
 mod status;
+mod usage;
 
+pub use config::references as configuration;
 pub use container::probe_port;
 pub use status::Status;
 
 use super::{deletion, network_policy, node};
 use crate::finding::Finding;
-use crate::text::message;
-use crate::typed::{Event, OrEmpty, Pod};
+use crate::text::{enumerate, message};
+use crate::typed::{Event, OrEmpty, Pod, time};
 use crate::view::View;
 use kubus_proto::internal::pod::containers;
 
@@ -39,7 +43,7 @@ pub fn diagnose(view: &View, pod: Pod) -> Finding {
             finding.group = Some(workload.clone());
         }
         // A cause in another pod has its own suspects.
-        if !finding.path.iter().any(|object| object.kind == own.kind) {
+        if !finding.is_latent && !finding.path.iter().any(|object| object.kind == own.kind) {
             finding.since = pod.condition("Ready", "False").and_then(|ready| ready.since);
             finding.suspects = std::iter::once(workload).chain(config::references(pod)).collect();
         }
@@ -82,7 +86,18 @@ fn examine(view: &View, pod: Pod) -> Finding {
     }
 }
 
+/// The problem of a ready pod that its status does not show.
+pub fn latent(view: &View, pod: Pod) -> Option<Finding> {
+    let findings = [denied::of_ready(view, pod), stale::diagnose(view, pod)];
+    let mut finding = Finding::worst(findings.into_iter().flatten().collect())?;
+    finding.is_latent = true;
+    Some(finding)
+}
+
 fn running(view: &View, pod: Pod) -> Finding {
+    if let Some(finding) = latent(view, pod) {
+        return finding;
+    }
     let restarts = pod.statuses().filter(|status| status.restarts > 0).map(|status| {
         let how = status.termination(pod, status.previous);
         format!("container {} has {}; its previous run {how}", status.name, status.restarts_text())
@@ -95,10 +110,9 @@ fn running(view: &View, pod: Pod) -> Finding {
 
 fn failed(view: &View, pod: Pod) -> Finding {
     if let Some(reason) = &pod.status.reason {
-        return Finding::unhealthy(
-            reason,
-            format!("has failed: {reason}: {}", message(pod.status.message.or_empty(), reason)),
-        );
+        let summary = format!("has failed: {reason}: {}", message(pod.status.message.or_empty(), reason));
+        let usage = (reason == "Evicted").then(|| usage::before_eviction(view, pod));
+        return Finding::unhealthy(reason, summary).evidence(usage.flatten());
     }
     let events = view.events(&pod);
     let failed = pod.statuses().filter(|status| status.terminated.is_some_and(|run| run.exit_code != 0));
@@ -114,6 +128,9 @@ fn not_ready(view: &View, pod: Pod, events: &[Event]) -> Finding {
     {
         let summary = format!("is not ready: no controller has set its readiness gate {gate} to True");
         return Finding::new(view.overdue(pod.created(), super::CONTROLLER_TIMEOUT_S), "ReadinessGate", summary);
+    }
+    if let Some(finding) = held_by_sidecar(view, pod) {
+        return finding;
     }
     // An obstacle is past once the node has gone on to the containers.
     let obstacles = ["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox", "NetworkNotReady"];
@@ -131,4 +148,19 @@ fn not_ready(view: &View, pod: Pod, events: &[Event]) -> Finding {
                 .evidence(events.last().map(|event| event.message))
         }
     }
+}
+
+/// A task whose work has ended, but which cannot complete while another container runs.
+fn held_by_sidecar(view: &View, pod: Pod) -> Option<Finding> {
+    let app = || pod.status.container_statuses.or_empty().iter().map(Status::of);
+    let (done, ended) =
+        app().filter_map(|own| Some((own.name, time(&own.terminated?.finished_at)))).max_by_key(|own| own.1)?;
+    let running: Vec<&str> = app().filter(|status| status.running.is_some()).map(|status| status.name).collect();
+    if running.is_empty() || pod.spec.restart_policy.or_empty() == "Always" {
+        return None;
+    }
+    let summary =
+        format!("has not completed: container {done} has finished, but {} keeps running", enumerate(&running));
+    let advice = "if that is a helper that never exits, move it to initContainers with restartPolicy: Always";
+    Some(Finding::new(view.overdue(ended, START_TIMEOUT_S), "ContainerStillRunning", summary).evidence([advice]))
 }

@@ -1,0 +1,105 @@
+//! Reads what objects do not show: sockets, denied requests, history, and stored usage and logs.
+
+use crate::cache::{Document, Resource};
+use crate::finding::Log;
+use crate::report::{ObjectRef, group_of};
+use crate::typed::Pod;
+use crate::view::View;
+use jiff::{SignedDuration, Timestamp};
+use kubus_proto::history::{Change, HISTORY_PATH, History};
+use kubus_telemetry::internal::{
+    DENIALS_PATH, Denial, LOGS_PATH, Point, SOCKETS_PATH, Sockets, USAGE_PATH, UsageHistory,
+};
+use serde::Deserialize;
+
+/// The most changes read for one object.
+const CHANGES_LIMIT: usize = 20;
+/// How much of the usage before a kill is read.
+const USAGE_RANGE: SignedDuration = SignedDuration::from_hours(1);
+
+fn document<const N: usize>(path: &'static str, parameters: [(&'static str, &str); N]) -> Document {
+    Document { path, parameters: parameters.map(|(key, value)| (key, value.to_owned())).into() }
+}
+
+/// The most requests for a route in one run.
+pub fn requests_limit(path: &str) -> usize {
+    match path {
+        HISTORY_PATH | DENIALS_PATH => 512,
+        SOCKETS_PATH => 64,
+        _ => 16,
+    }
+}
+
+/// The request for the last changes of an object, newest first.
+pub fn history_of(resource: &Resource, object: &ObjectRef) -> Document {
+    let (group, limit) = (group_of(&resource.api_version), CHANGES_LIMIT.to_string());
+    let (namespace, plural, name) = (&*object.namespace, &*resource.plural, &*object.name);
+    let parameters =
+        [("namespace", namespace), ("group", group), ("resource", plural), ("name", name), ("limit", &limit)];
+    document(HISTORY_PATH, parameters)
+}
+
+/// The request for the last `lines` that the nodes have stored of a pod's container, or of a workload's pods.
+pub fn stored_log(log: &Log, lines: usize) -> Document {
+    let Log { of, container, .. } = log;
+    let workload = format!("{}/{}", of.kind, of.name);
+    let (since, limit) = (log.since.map(|since| since.to_string()).unwrap_or_default(), lines.to_string());
+    let source = if of.kind == "Pod" { ("pod", &*of.name) } else { ("workload", &*workload) };
+    let (namespace, order) = (("namespace", &*of.namespace), ("order", "newest"));
+    document(LOGS_PATH, [namespace, source, ("container", container), ("since", &since), order, ("limit", &limit)])
+}
+
+impl View<'_> {
+    /// The last changes of an object of a built-in kind, newest first.
+    pub fn changes(&self, object: &ObjectRef) -> Vec<Change> {
+        let resource = self.cache.resource(&object.api_version, &object.kind);
+        let history = resource.and_then(|own| self.document(history_of(&own, object), "changes of configuration"));
+        history.and_then(|history| History::deserialize(history).ok()).unwrap_or_default().items
+    }
+
+    /// A pod's listening sockets, where they decide whether it accepts a connection.
+    pub fn sockets(&self, pod: Pod) -> Option<Sockets> {
+        // A sandboxed runtime has its own network stack, and a service mesh redirects connections.
+        let contexts = kubus_proto::internal::pod::containers(pod.spec).flat_map(|own| &own.security_context);
+        let mut added = contexts.flat_map(|own| &own.capabilities).flat_map(|own| &own.add).flatten();
+        if pod.spec.runtime_class_name.is_some() || added.any(|capability| capability.ends_with("NET_ADMIN")) {
+            return None;
+        }
+        let request = document(SOCKETS_PATH, [("namespace", pod.namespace()), ("pod", pod.name())]);
+        Sockets::deserialize(self.optional(|| self.document(request, "sockets"))?).ok()
+    }
+
+    /// Reads the denials of all namespaces at once, which saves a request for each.
+    pub fn read_all_denials(&self) {
+        self.document(document(DENIALS_PATH, [("namespace", "")]), "denied requests");
+    }
+
+    /// A pod's recent requests that authorization denies.
+    pub fn denials(&self, pod: Pod) -> Vec<Denial> {
+        let all = self.cache.documents.get(&document(DENIALS_PATH, [("namespace", "")]));
+        let own = || self.document(document(DENIALS_PATH, [("namespace", pod.namespace())]), "denied requests");
+        let denials = all.and_then(|all| all.as_ref().ok()?.as_ref()).or_else(own).and_then(|all| all.get(pod.uid()));
+        denials.and_then(|denials| Vec::deserialize(denials).ok()).unwrap_or_default()
+    }
+
+    /// The stored usage of a container, or with an empty name of the pod, in the last hour of a run.
+    pub fn usage(&self, pod: Pod, container: &str, started: Timestamp, ended: Timestamp) -> Vec<Point> {
+        let since = started.max(ended - USAGE_RANGE);
+        let (from, until) = (since.to_string(), (ended + SignedDuration::from_secs(1)).to_string());
+        let of = if container.is_empty() { "pods" } else { "containers" };
+        let parameters = [
+            ("namespace", pod.namespace()),
+            ("pod", pod.name()),
+            ("node", pod.node()),
+            ("container", container),
+            ("of", of),
+            ("since", &from),
+            ("until", &until),
+        ];
+        let history = self.optional(|| self.document(document(USAGE_PATH, parameters), "usage"));
+        let history = history.and_then(|history| UsageHistory::deserialize(history).ok()).unwrap_or_default();
+        let points = history.series.into_iter().flat_map(|series| series.points);
+        // The step in which the run began may have samples of the run before it.
+        points.filter(|point| point.at_ms >= since.as_millisecond()).collect()
+    }
+}

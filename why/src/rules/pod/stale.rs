@@ -1,0 +1,71 @@
+//! Finds ConfigMaps and Secrets that have changed since a running container read them.
+
+use super::config;
+use crate::finding::Finding;
+use crate::report::ObjectRef;
+use crate::rules::pods::can_change_template;
+use crate::text::enumerate;
+use crate::typed::{OrEmpty, Pod};
+use crate::view::View;
+use jiff::Timestamp;
+use kubus_proto::history::{Change, Operation};
+use kubus_proto::internal::pod::containers;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The fields of ConfigMaps and Secrets that hold their keys.
+const DATA_FIELDS: [&str; 2] = ["data", "binaryData"];
+
+pub fn diagnose(view: &View, pod: Pod) -> Option<Finding> {
+    // A task may finish with the configuration that it began with.
+    if pod.spec.restart_policy.or_empty() != "Always" {
+        return None;
+    }
+    let mut findings = Vec::new();
+    for container in containers(pod.spec) {
+        let status = pod.statuses().find(|status| status.name == container.name);
+        let Some(started) = status.and_then(|status| status.running_since()) else { continue };
+        for used in config::uses(pod, container) {
+            let mut changes = view.changes(&used.object);
+            // The start has only whole seconds.
+            changes.retain(|own| own.time.parse::<Timestamp>().is_ok_and(|at| at.as_second() > started.as_second()));
+            if changes.first().is_some_and(|last| last.operation == Operation::Delete) {
+                let summary = format!("is ready, but container {} could not start again", container.name);
+                let undo = used.object.command("undo");
+                findings.extend((!used.is_optional).then(|| Finding::missing(summary, used.object).next(undo)));
+                continue;
+            }
+            let mut keys = changed_keys(&changes);
+            keys.retain(|key| used.is_read_once && used.key.is_none_or(|wanted| wanted == key));
+            findings.extend((!keys.is_empty()).then(|| stale(pod, &container.name, used.object, &keys)));
+        }
+    }
+    Finding::worst(findings)
+}
+
+fn stale(pod: Pod, container: &str, object: ObjectRef, keys: &[String]) -> Finding {
+    let summary = format!("runs container {container} with old values of {} from {object}", enumerate(keys));
+    let workload = pod.workload();
+    let next = match can_change_template(&workload) {
+        true => workload.command("rollout restart"),
+        false if pod.controller().is_some() => pod.reference().command("delete"),
+        false => format!("{} -o yaml | kubus replace --force -f -", pod.reference().command("get")),
+    };
+    Finding::unhealthy("StaleConfiguration", summary)
+        .caused_by(object, "has changed since the container started")
+        .evidence(["variables and subPath mounts are read only at the start, so the pod needs a restart"])
+        .next(next)
+}
+
+/// The keys whose values differ after `changes`, which are newest first. A Secret's masked values always differ.
+fn changed_keys(changes: &[Change]) -> Vec<String> {
+    let mut values: BTreeMap<String, (&Value, &Value)> = BTreeMap::new();
+    for field in changes.iter().flat_map(|change| &change.diff) {
+        let Some(rest) = DATA_FIELDS.iter().find_map(|data| field.path.strip_prefix(data)) else { continue };
+        let quoted = || serde_json::from_str(rest.strip_prefix('[')?.strip_suffix(']')?).ok();
+        if let Some(key) = rest.strip_prefix('.').map(str::to_owned).or_else(quoted) {
+            values.entry(key).or_insert((&field.before, &field.after)).0 = &field.before;
+        }
+    }
+    values.into_iter().filter(|(_, (before, after))| before != after).map(|(key, _)| key).collect()
+}

@@ -1,0 +1,43 @@
+//! Judges a pod's port by the sockets that listen in its network.
+
+use crate::text::enumerate;
+use crate::typed::Pod;
+use crate::view::View;
+use std::net::SocketAddr;
+
+/// How a pod listens on a port.
+pub enum Listening {
+    /// On an address that others can reach.
+    Reachable,
+    /// Only on this address.
+    Loopback(SocketAddr),
+    /// Not on this port, but on these addresses.
+    Elsewhere(Vec<SocketAddr>),
+}
+
+/// `None` if the pod's sockets are not known.
+pub fn check(view: &View, pod: Pod, port: u16, protocol: &str) -> Option<Listening> {
+    let all = view.sockets(pod)?.of(protocol)?;
+    let nearest = all.iter().filter(|address| address.port() == port).min_by_key(|address| address.ip().is_loopback());
+    Some(match nearest {
+        Some(address) if address.ip().is_loopback() => Listening::Loopback(*address),
+        Some(_) => Listening::Reachable,
+        None => Listening::Elsewhere(all),
+    })
+}
+
+impl Listening {
+    /// A line of evidence, unless the port is reachable.
+    pub fn problem(&self) -> Option<String> {
+        Some(match self {
+            Self::Reachable => return None,
+            Self::Loopback(address) => {
+                format!(
+                    "the pod listens on {address}, which only its own containers can reach; bind to 0.0.0.0 or [::]"
+                )
+            }
+            Self::Elsewhere(all) if all.is_empty() => "the pod listens on no port of that protocol".to_owned(),
+            Self::Elsewhere(all) => format!("the pod listens only on {}", enumerate(all)),
+        })
+    }
+}
