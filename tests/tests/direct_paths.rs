@@ -1,5 +1,6 @@
 //! The paths that bypass NATS: the gateway inside an API server, and connections between API servers.
 
+use kubus_client::Credentials;
 use kubus_tests::Cluster;
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -52,4 +53,24 @@ async fn a_follower_forwards_writes_as_their_user_and_follows_a_new_leader() {
         assert_eq!(https.get(&format!("{CONFIG_MAPS}/{name}")).await.code, 200);
         assert!(cluster.run(&format!("history configmap/{name}")).contains("kubernetes-admin"));
     }
+}
+
+/// On another host's NATS server, a member would share that server's partitions.
+#[test]
+fn an_api_server_returns_to_its_own_nats_server() {
+    let cluster = Cluster::up(&["--runtime=sim", "--nodes=0", "--control-planes=3"]);
+    let credentials = Credentials::load(&cluster.home().join("credentials/apiserver-2.json")).expect("credentials");
+    let own = credentials.servers[0].rsplit(':').next().expect("a port");
+    let wait_until_at_own = |expected: bool| {
+        cluster.wait("both connections of member 2", TIMEOUT, || {
+            let log = std::fs::read_to_string(cluster.home().join("logs/apiserver-2.log")).ok()?;
+            let mut ports = log.rsplit("connected successfully server=").map(|rest| rest.split(' ').next());
+            ports.by_ref().take(2).all(|port| (port == Some(own)) == expected).then_some(())
+        });
+    };
+    wait_until_at_own(true);
+    cluster.signal("nats-2", Signal::SIGKILL);
+    wait_until_at_own(false);
+    cluster.run("up");
+    wait_until_at_own(true);
 }
