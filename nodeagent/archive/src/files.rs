@@ -2,14 +2,16 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Replaces a file. It is not synced, so a power loss may leave it empty.
+/// Replaces a file. A power loss leaves the old or the new content.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let next = path.with_extension("next");
-    std::fs::write(&next, bytes)?;
+    let mut file = std::fs::File::create(&next)?;
+    file.write_all(bytes)?;
+    file.sync_data()?;
     std::fs::rename(next, path)
 }
 
