@@ -12,6 +12,8 @@ use kubus_telemetry::internal::{LOGS_PATH, LogLine, LogPage, PAGE_LIMIT_LINES, S
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+/// The flags that only apply to the stream of a container's log.
+const STREAM_FLAGS: [&str; 4] = ["previous", "pod_running_timeout", "ignore_errors", "max_log_requests"];
 /// The pause between the requests of `--follow`.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// The memory for `--tail`, which is read backwards.
@@ -23,7 +25,7 @@ const MEMORY_LIMIT: usize = 10_000;
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct SearchArgs {
     /// Search the stored logs of all matching pods, deleted ones too, for a regular expression; (?i) ignores case
-    #[arg(long, value_name = "PATTERN", allow_hyphen_values = true, conflicts_with = "previous")]
+    #[arg(long, value_name = "PATTERN", allow_hyphen_values = true, conflicts_with_all = STREAM_FLAGS)]
     pub search: Option<String>,
     /// Search all namespaces
     #[arg(short = 'A', long, requires = "search", conflicts_with = "pod")]

@@ -42,6 +42,9 @@ struct Search<'a> {
     found: NodeLogs,
 }
 
+/// The time that a request may take from its client to the node.
+const REQUEST_DELAY_NS: i64 = 5_000_000_000;
+
 impl LogStore {
     /// Returns this node's part of a page.
     pub fn search(&self, node: &str, query: &LogQuery, now_ns: i64, deadline: Instant) -> Result<NodeLogs, NodeError> {
@@ -95,7 +98,9 @@ impl LogStore {
                 gaps.push((namespace.clone(), start_ns.max(*from_ns), *until_ns, "too many containers"));
             }
         }
-        if search.query.since.is_some() {
+        // `--since 7d` reaches the node a moment after the client has computed it.
+        if search.query.since.is_some() && search.range.start < self.horizon_ns(now_ns).saturating_sub(REQUEST_DELAY_NS)
+        {
             gaps.push((String::new(), search.range.start, self.horizon_ns(now_ns), "retention"));
         }
         for (namespace, from_ns, until_ns, reason) in gaps {
