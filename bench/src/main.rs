@@ -6,6 +6,7 @@ mod etcd;
 mod gateway;
 mod ingress;
 mod load;
+mod logs;
 mod measurement;
 mod memory;
 mod network;
@@ -72,6 +73,15 @@ enum Command {
         /// Numbers of routes, in ascending order
         #[arg(long, value_delimiter = ',', default_value = "10,5000")]
         routes: Vec<usize>,
+    },
+    /// Stored logs: size, search speed compared with zstd and grep, and a node agent's CPU and memory
+    Logs {
+        /// Megabytes of lines to store and search
+        #[arg(long, default_value_t = 5_000)]
+        megabytes: usize,
+        /// Run only this subset
+        #[arg(long, value_enum)]
+        only: Option<logs::Only>,
     },
     /// Memory of every process under sustained writes to a fixed set of objects
     Memory {
@@ -169,6 +179,7 @@ fn main() -> anyhow::Result<()> {
                 churn::measure(Duration::from_secs(60 * minutes), control_planes).await
             }
             Command::Ingress { seconds, routes } => ingress::measure(Duration::from_secs(seconds), &routes),
+            Command::Logs { megabytes, only } => logs::measure(megabytes, only),
             Command::Network { seconds, services } => network::measure(Duration::from_secs(seconds), services).await,
             Command::Memory { seconds, control_planes, object_bytes } => {
                 memory::measure(Duration::from_secs(seconds), control_planes, object_bytes).await
