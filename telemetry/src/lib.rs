@@ -6,6 +6,7 @@ mod logs;
 mod node;
 mod parameters;
 mod scope;
+mod severity;
 mod usage;
 
 /// For Kubus' other crates; not API.
@@ -16,5 +17,6 @@ pub mod internal {
     pub use crate::node::*;
     pub use crate::parameters::*;
     pub use crate::scope::*;
+    pub use crate::severity::*;
     pub use crate::usage::*;
 }

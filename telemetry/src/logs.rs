@@ -3,6 +3,7 @@
 use crate::node::{MissingNode, NodeQuery};
 use crate::parameters::{InvalidParameter, Parameters, invalid, nanoseconds, timestamp};
 use crate::scope::Scope;
+use crate::severity::Severity;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,13 @@ pub const CONTEXT_LIMIT_LINES: u32 = 20;
 pub const DROPPED_LIMIT: usize = 100;
 /// The reason for a missing node that is simulated, or has no disk space for logs.
 pub const STORES_NO_LOGS: &str = "it stores no logs";
+const SEVERITIES: &[(&str, Option<Severity>)] = &[
+    ("any", None),
+    ("debug", Some(Severity::Debug)),
+    ("info", Some(Severity::Info)),
+    ("warning", Some(Severity::Warning)),
+    ("error", Some(Severity::Error)),
+];
 const DEFAULT_LINES: u32 = 1_000;
 const BUCKETS_LIMIT: u32 = 500;
 const PATTERN_LIMIT_BYTES: usize = 4_096;
@@ -33,6 +41,8 @@ pub struct LogQuery {
     pub scope: Scope,
     /// Parameter `search`: a regular expression, which `(?i)` makes ignore case. Empty matches every line.
     pub search: String,
+    /// Parameter `severity`: only lines that state this one or a higher one.
+    pub severity: Option<Severity>,
     /// Parameter `since`, in RFC 3339; inclusive.
     pub since: Option<Timestamp>,
     /// Parameter `until`; exclusive.
@@ -68,6 +78,7 @@ impl LogQuery {
         let query = Self {
             scope: Scope::read(&mut parameters)?,
             search: parameters.text("search"),
+            severity: parameters.choice("severity", SEVERITIES)?,
             since,
             until,
             attempt: parameters.number("attempt", 0..=u32::MAX)?,
@@ -102,6 +113,11 @@ impl LogQuery {
             .size_limit(COMPILED_LIMIT_BYTES)
             .build()
             .map_err(|error| invalid("search", error))
+    }
+
+    /// Whether a line is serious enough.
+    pub fn has_severity(&self, line: &[u8]) -> bool {
+        self.severity.is_none() || Severity::of(line) >= self.severity
     }
 
     /// Orders two positions, or two times, as the page does.
@@ -342,6 +358,7 @@ mod tests {
             ("serach=x", "serach: unknown"),
             ("search=(", "search: regex parse error"),
             ("search=(a{999}){999}", "search: Compiled regex exceeds size limit"),
+            ("severity=loud", "severity: \"loud\" is not one of any, debug"),
             ("limit=0", "limit: \"0\" is not a number from 1 to 5000"),
             ("since=yesterday", "since: \"yesterday\" is not an RFC 3339 time"),
             ("buckets=5", "buckets: a histogram needs"),

@@ -12,6 +12,9 @@ const CONTROLLER = /^system:(kube-|node:|apiserver$)/;
 /** @typedef {{ parameters: Record<string, string | undefined>, limit: number, withControllers: boolean }} HistoryQuery */
 /** @typedef {{ items: Change[], retainedSince: string, hasMore: boolean }} Changes */
 
+/** @param {Change} change */
+export const isByController = ({ user }) => CONTROLLER.test(user);
+
 /**
  * The newest changes.
  * @param {HistoryQuery} query
@@ -28,7 +31,7 @@ export async function loadChanges({ parameters, limit, withControllers }, signal
       query: { ...parameters, limit: size, continue: token },
       signal,
     });
-    items.push(...page.items.filter((/** @type {Change} */ { user }) => withControllers || !CONTROLLER.test(user)));
+    items.push(...page.items.filter((/** @type {Change} */ change) => withControllers || !isByController(change)));
     token = page.continue;
     if (!token || items.length >= limit || pages === PAGE_LIMIT) {
       return {

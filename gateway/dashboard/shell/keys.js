@@ -15,16 +15,17 @@ const DESTINATIONS = {
   s: ["services"],
   e: ["events"],
   h: ["history"],
+  l: ["logs"],
 };
 const HELP = [
   ["Ctrl K", "Search pages, kinds and objects"],
   ["/", "Search this table or log"],
   ["j k", "Next and previous row; Enter opens it"],
-  ["1 … 7", "Switch between an object's tabs"],
+  ["1 … 8", "Switch between an object's tabs"],
   ["n", "Select the namespace"],
   ["c", "Create from YAML"],
   ["g o", "Go to the overview"],
-  ["g p", "Go to pods; also d, s, n, e and h"],
+  ["g p", "Go to pods; also d, s, n, e, l and h"],
   ["t", "Switch the theme"],
   ["?", "Show these shortcuts"],
 ];

@@ -39,6 +39,7 @@ export const PAGES = [
   ["Nodes", "server", "nodes"],
   ["Namespaces", "folder", "namespaces"],
   ["Events", "bell", "events"],
+  ["Logs", "lines", "logs"],
   ["History", "history", "history"],
 ];
 

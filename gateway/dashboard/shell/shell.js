@@ -5,6 +5,7 @@ import { poll, sleep } from "../client/http.js";
 import { session } from "../client/session.js";
 import { sampleUsage } from "../client/usage.js";
 import { signOut } from "../client/user.js";
+import { keptTerminals } from "../terminal/kept.js";
 import { fill, h, successive } from "../ui/dom.js";
 import { icon } from "../ui/icons.js";
 import { button, refreshAges } from "../ui/parts.js";
@@ -15,6 +16,7 @@ import { kindsView } from "../views/kinds.js";
 import { listView } from "../views/list.js";
 import { objectView } from "../views/object/page.js";
 import { overview } from "../views/overview.js";
+import { searchView } from "../views/search/page.js";
 import { connectionBanner } from "./connection.js";
 import { listenForKeys, showShortcuts } from "./keys.js";
 import { navigation } from "./navigation.js";
@@ -31,6 +33,7 @@ const PAGES = new Map([
   ["create", createView],
   ["history", historyView],
   ["kinds", kindsView],
+  ["logs", searchView],
 ]);
 
 /**
@@ -126,7 +129,7 @@ export function startShell(user, signal) {
   );
   const brand = h("div", { class: "brand" }, h("img", { src: "icon.svg", alt: "" }), "Kubus");
   const content = h("div", { class: "content" }, header, connectionBanner(signal), main);
-  frame.append(h("aside", {}, brand, nav, account), content);
+  frame.append(h("aside", {}, brand, nav, keptTerminals(signal), account), content);
   document.body.replaceChildren(frame);
 
   onNavigate(signal, navigate);

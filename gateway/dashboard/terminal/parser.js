@@ -129,7 +129,7 @@ export class Parser {
       f: () => actions.H(),
       h: () => mode === 4 && Object.assign(screen, { inserts: true }),
       l: () => mode === 4 && Object.assign(screen, { inserts: false }),
-      m: () => this.#setStyle(numbers),
+      m: () => Object.assign(screen, { style: restyle(screen.style, numbers) }),
       n: () => mode === 6 && this.reply(`\x1b[${y + 1};${Math.min(x + 1, columns)}R`),
       r: () => screen.setRegion(n - 1, (numbers[1] || rows) - 1),
       s: () => screen.saveCursor(),
@@ -149,19 +149,23 @@ export class Parser {
     else if (mode === 2004) this.bracketedPaste = isOn;
     else if ([47, 1047, 1049].includes(mode)) this.screen.useAlternate(isOn);
   }
+}
 
-  /** @param {number[]} codes */
-  #setStyle(codes) {
-    let style = { ...this.screen.style };
-    for (let code = codes.shift(); code !== undefined; code = codes.shift()) {
-      const [tens, unit] = [Math.floor(code / 10), code % 10];
-      const layer = tens === 3 || tens === 9 ? "foreground" : "background";
-      if (code === 0) style = {};
-      else if (code === 38 || code === 48)
-        style[layer] = codes.shift() === 5 ? colour(codes.shift() ?? 0) : `rgb(${codes.splice(0, 3)})`;
-      else if ([3, 4, 9, 10].includes(tens) && unit < 8) style[layer] = colour(tens > 4 ? unit + 8 : unit);
-      else Object.assign(style, ATTRIBUTES[code]);
-    }
-    this.screen.style = style;
+/**
+ * The style after a "select graphic rendition" sequence.
+ * @param {import("./screen.js").Style} before
+ * @param {number[]} codes
+ */
+export function restyle(before, codes) {
+  let style = { ...before };
+  for (let code = codes.shift(); code !== undefined; code = codes.shift()) {
+    const [tens, unit] = [Math.floor(code / 10), code % 10];
+    const layer = tens === 3 || tens === 9 ? "foreground" : "background";
+    if (code === 0) style = {};
+    else if (code === 38 || code === 48)
+      style[layer] = codes.shift() === 5 ? colour(codes.shift() ?? 0) : `rgb(${codes.splice(0, 3)})`;
+    else if ([3, 4, 9, 10].includes(tens) && unit < 8) style[layer] = colour(tens > 4 ? unit + 8 : unit);
+    else Object.assign(style, ATTRIBUTES[code]);
   }
+  return style;
 }

@@ -54,6 +54,18 @@ function encodeKey(event, applicationKeys) {
 }
 
 /**
+ * @param {string} text
+ * @param {import("./screen.js").Style} style
+ */
+export function styledSpan(text, style) {
+  const [color, backgroundColor] = style.inverse
+    ? [style.background ?? "var(--screen)", style.foreground ?? "var(--screen-text)"]
+    : [style.foreground ?? "", style.background ?? ""];
+  const classes = /** @type {const} */ (["bold", "dim", "italic", "underline"]).filter((name) => style[name]);
+  return styled(h("span", { class: classes.join(" ") }, text), { color, backgroundColor });
+}
+
+/**
  * @param {import("./screen.js").Cell[]} cells
  * @param {number} cursor The cursor's column, or -1.
  */
@@ -68,13 +80,8 @@ function lineElement(cells, cursor) {
       .slice(start, end)
       .map((cell) => cell.text)
       .join("");
-    const [color, backgroundColor] = style.inverse
-      ? [style.background ?? "var(--screen)", style.foreground ?? "var(--screen-text)"]
-      : [style.foreground ?? "", style.background ?? ""];
-    const classes = /** @type {const} */ (["bold", "dim", "italic", "underline"])
-      .filter((name) => style[name])
-      .join(" ");
-    line.append(styled(h("span", { class: start === cursor ? "cursor" : classes }, text), { color, backgroundColor }));
+    const span = line.appendChild(styledSpan(text, style));
+    if (start === cursor) span.className = "cursor";
   }
   return line;
 }

@@ -1,6 +1,7 @@
 // What a view shows instead of content.
 
 import { ApiError } from "../client/http.js";
+import { shownLosses } from "../model/logs.js";
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
 
@@ -50,3 +51,15 @@ export function notice(tone, ...content) {
 
 /** @param {unknown} error */
 export const errorNotice = (error) => notice("bad", ApiError.from(error).sentence);
+
+/**
+ * Says what a result from the nodes lacks, if anything.
+ * @param {string[]} losses
+ */
+export const lossNotice = (losses) =>
+  losses.length > 0 &&
+  notice(
+    "busy",
+    h("strong", {}, "The result is incomplete"),
+    h("ul", {}, ...shownLosses(losses).map((text) => h("li", {}, text))),
+  );

@@ -46,11 +46,21 @@ export class DataTable {
   constructor(signal, sort, onSort) {
     this.#sort = sort;
     this.#onSort = onSort;
-    this.#list = new VirtualList(this.element, ROW_HEIGHT, (/** @type {Row} */ row) => this.#row(row), signal);
+    this.#list = new VirtualList(
+      this.element,
+      () => ROW_HEIGHT,
+      (/** @type {Row} */ row) => this.#row(row),
+      signal,
+    );
     this.#list.element.setAttribute("role", "rowgroup");
     this.element.append(this.#head, this.#list.element);
     // Sent by the keyboard shortcuts.
     this.element.addEventListener("move", (event) => this.#move(/** @type {CustomEvent} */ (event).detail));
+  }
+
+  /** The rows that match the search. */
+  get rows() {
+    return this.#list.items;
   }
 
   /** The number of rows that match the search. */
@@ -173,7 +183,7 @@ export class DataTable {
       );
     });
     const onclick = (/** @type {MouseEvent} */ { target }) => {
-      const isOnLink = target instanceof Element && target.closest("a");
+      const isOnLink = target instanceof Element && target.closest("a, label");
       if (!isOnLink && !getSelection()?.toString()) element.querySelector("a")?.click();
     };
     const element = h("div", { class: "row", role: "row", "data-key": key(row), onclick }, ...cells);

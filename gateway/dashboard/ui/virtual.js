@@ -11,6 +11,8 @@ export class VirtualList {
   items = [];
   /** @type {Map<T, HTMLElement>} */
   #shown = new Map();
+  /** The offset of each row, and of the end. */
+  #tops = [0];
   element = h("div", { class: "virtual" });
   #scroller;
   #height;
@@ -18,7 +20,7 @@ export class VirtualList {
 
   /**
    * @param {HTMLElement} scroller The scrolling ancestor.
-   * @param {number} height Of one row, in pixels.
+   * @param {(item: T) => number} height Of one row, in pixels.
    * @param {(item: T) => HTMLElement} render
    * @param {AbortSignal} signal
    */
@@ -42,7 +44,9 @@ export class VirtualList {
       this.#shown.clear();
       this.element.replaceChildren();
     }
-    this.element.style.height = `${items.length * this.#height}px`;
+    this.#tops = [0];
+    for (const [index, item] of items.entries()) this.#tops.push(this.#tops[index] + this.#height(item));
+    this.element.style.height = `${this.#tops[items.length]}px`;
     this.#draw();
   }
 
@@ -51,19 +55,45 @@ export class VirtualList {
    * @param {number} index
    */
   reveal(index) {
-    const [scroller, top] = [this.#scroller, index * this.#height];
-    const lowest = top + this.#height + this.element.offsetTop - scroller.clientHeight;
+    const [scroller, top] = [this.#scroller, this.#tops[index] ?? 0];
+    const lowest = this.#tops[index + 1] + this.element.offsetTop - scroller.clientHeight;
     scroller.scrollTop = Math.min(top, Math.max(scroller.scrollTop, lowest));
     this.#draw();
     return this.#shown.get(this.items[index]);
   }
 
+  /** The item at the upper edge, and how far it is scrolled out. */
+  anchor() {
+    const index = this.#indexAt(this.#scroller.scrollTop);
+    return { item: this.items[index], offset: this.#scroller.scrollTop - this.#tops[index] };
+  }
+
+  /**
+   * Scrolls back to a result of `anchor`, after items were added or removed above it.
+   * @param {{ item: T, offset: number }} anchor
+   */
+  restore({ item, offset }) {
+    const top = this.#tops[this.items.indexOf(item)] + offset;
+    if (Number.isNaN(top) || top === this.#scroller.scrollTop) return;
+    this.#scroller.scrollTop = top;
+    this.#draw();
+  }
+
+  /** @param {number} offset */
+  #indexAt(offset) {
+    let [low, high] = [0, this.items.length];
+    while (high - low > 1) {
+      const middle = (low + high) >> 1;
+      if (this.#tops[middle] <= offset) low = middle;
+      else high = middle;
+    }
+    return low;
+  }
+
   #draw() {
-    const first = Math.max(0, Math.floor(this.#scroller.scrollTop / this.#height) - OVERSCAN);
-    const visible = this.items.slice(
-      first,
-      first + Math.ceil(this.#scroller.clientHeight / this.#height) + 2 * OVERSCAN,
-    );
+    const { scrollTop, clientHeight } = this.#scroller;
+    const first = Math.max(0, this.#indexAt(scrollTop) - OVERSCAN);
+    const visible = this.items.slice(first, this.#indexAt(scrollTop + clientHeight) + 1 + OVERSCAN);
     const shown = new Map(visible.map((item) => [item, this.#shown.get(item) ?? this.#render(item)]));
     for (const [item, element] of this.#shown) if (!shown.has(item)) element.remove();
     let next = this.element.firstChild;
@@ -71,7 +101,7 @@ export class VirtualList {
       if (element === next) next = element.nextSibling;
       else this.element.insertBefore(element, next);
     }
-    this.element.style.paddingTop = `${first * this.#height}px`;
+    this.element.style.paddingTop = `${this.#tops[first]}px`;
     this.#shown = shown;
   }
 }

@@ -220,10 +220,13 @@ export function objectHistory(kind, { namespace, name }, signal) {
  * @param {() => void} onDone
  */
 async function previewUndo(kind, target, to, onDone) {
+  /** @type {Set<string>} */
+  const warnings = new Set();
   const undo = (/** @type {string} */ dryRun) =>
     request(UNDO_PATH, {
       method: "POST",
       query: { ...target, to, dryRun, fieldManager: WRITE.fieldManager },
+      onWarnings: (texts) => texts.map((text) => warnings.add(text)),
     });
   const absent = (/** @type {unknown} */ error) => (ApiError.from(error).code === 404 ? null : Promise.reject(error));
   const [current, result] = await Promise.all([
@@ -231,11 +234,13 @@ async function previewUndo(kind, target, to, onDone) {
     undo("All"),
   ]);
   const text = (/** @type {KubeObject | null} */ object) => (object ? toYaml(editable(object)) : "");
+  const notices = [...warnings].map((text) => notice("busy", text));
   const isSecret = kind.id === "secrets";
   const run = async () => {
     if (text(await undo("All")) !== text(result) && current)
       throw new ApiError(409, "the object has changed again; close this and review its history");
     await undo("");
+    for (const text of [...warnings].slice(notices.length)) toast(text, "busy");
     onDone();
     return `${kind.kind} ${target.name} restored`;
   };
@@ -243,6 +248,7 @@ async function previewUndo(kind, target, to, onDone) {
     ? notice("neutral", "The values of a Secret are not shown.")
     : diffView(text(current), text(result));
   const content = [
+    ...notices,
     h(
       "p",
       {},

@@ -8,7 +8,10 @@ import { icon } from "../ui/icons.js";
 import { checkbox, heading, searchBox } from "../ui/parts.js";
 import { failure, loading, state } from "../ui/states.js";
 import { DataTable } from "../ui/table.js";
+import { bulkActions } from "./bulk.js";
 import { columnsOf, usageColumns } from "./columns.js";
+
+const CHECKBOX_PX = 24;
 
 /**
  * @param {Kind} kind
@@ -23,7 +26,9 @@ export function listView(kind, signal) {
     sort: parameters.get("sort") ?? "",
   };
   const total = h("span", { class: "total" });
+  const bulk = kind.verbs.includes("delete") && kind.id !== "events" ? bulkActions(kind) : undefined;
   const table = liveTable(kind, { namespace: namespace(), labelSelector }, view, signal, {
+    bulk,
     onSort: (sort) => setParameters({ sort }),
     onCount: (text) => total.replaceChildren(text),
   });
@@ -53,7 +58,7 @@ export function listView(kind, signal) {
     "div",
     { class: "page full" },
     heading(kind.title, total, selector, kind.id !== "events" && wide, search),
-    h("div", { class: "card grow" }, table.element),
+    h("div", { class: "card grow" }, bulk?.element, table.element),
   );
 }
 
@@ -63,9 +68,9 @@ export function listView(kind, signal) {
  * @param {import("../client/live.js").Selection} selection
  * @param {{ query: string, wide: boolean, sort: string }} view Read again by each `draw`.
  * @param {AbortSignal} signal
- * @param {{ onSort?: (sort: string) => void, onCount?: (text: string) => void }} listeners
+ * @param {{ onSort?: (sort: string) => void, onCount?: (text: string) => void, bulk?: ReturnType<typeof bulkActions> }} listeners
  */
-export function liveTable(kind, selection, view, signal, { onSort, onCount } = {}) {
+export function liveTable(kind, selection, view, signal, { onSort, onCount, bulk } = {}) {
   const [isEvents, isNodes] = [kind.id === "events", kind.id === "nodes"];
   const table = new DataTable(signal, view.sort || (isEvents ? "Last seen" : ""), onSort);
   const message = h("div", {}, loading());
@@ -73,10 +78,18 @@ export function liveTable(kind, selection, view, signal, { onSort, onCount } = {
   const draw = () => {
     const [columns, rows] = [columnsOf(live, view.wide), live.rows];
     if (isNodes) columns.splice(2, 0, ...usageColumns());
+    const [{ render, extra = 0 }] = columns;
+    if (bulk)
+      columns[0] = {
+        ...columns[0],
+        extra: extra + CHECKBOX_PX,
+        render: (row) => h("span", {}, bulk.checkbox(row), render?.(row)),
+      };
     table.element.hidden = false;
     // Copies of the rows are drawn again, with the latest usage.
     table.set(columns, isNodes ? rows.map((row) => ({ ...row })) : rows, view.query);
     table.element.hidden = table.size === 0;
+    bulk?.show(table.rows);
     const all = rows.length.toLocaleString("en");
     onCount?.(
       live.error

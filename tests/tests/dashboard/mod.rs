@@ -37,6 +37,7 @@ fn users_operate_a_cluster_from_the_browser() {
     status_and_age_agree_with_kubus_get(&cluster, &browser);
     the_graph_follows_traffic(&cluster, &browser);
     logs_and_the_terminal_reach_containers(&browser);
+    stored_logs_and_usage_are_shown(&browser);
     edits_are_reviewed_and_can_be_undone(&cluster, &browser);
     custom_resources_are_created_from_yaml(&cluster, &browser);
     markup_stays_text(&browser);
@@ -129,6 +130,9 @@ fn logs_and_the_terminal_reach_containers(browser: &Browser) {
     browser.sees(".terminal", "#");
     browser.keys(&format!("echo followed $((6*7)) >/proc/1/fd/1; echo -e 'xx\\r\\e[31mred\\e[m'{ENTER}"));
     browser.sees(".terminal span[style*=ansi-1]", "red");
+    browser.click(".tabs a", "YAML");
+    browser.click(".terminals a", "web");
+    browser.sees(".terminal:focus-within span[style*=ansi-1]", "red");
     browser.keys(&format!("test $(stty size | busybox cut -d' ' -f2) -gt 100 && exit 3{ENTER}"));
     browser.sees(".terminal", "exit code");
     browser.click(".tabs a", "Logs");
@@ -137,6 +141,21 @@ fn logs_and_the_terminal_reach_containers(browser: &Browser) {
     browser.keys("/followed 42");
     browser.sees("main footer", "1 of 3 lines");
     browser.sees(".log mark", "followed 42");
+}
+
+fn stored_logs_and_usage_are_shown(browser: &Browser) {
+    browser.click("main footer a", "Search older lines");
+    browser.sees(".chip", "Deployment/web");
+    browser.sees(".histogram .swatch", "Other3");
+    browser.keys("/FOLLOWED 42");
+    browser.sees(".histogram .swatch", "Other1");
+    browser.click(".log mark", "followed 42");
+    browser.sees("dialog .line", "<b id=markup>started</b>");
+    browser.go("logs?ns=shop&severity=error");
+    browser.sees(".state", "No lines match");
+    browser.go("deployments.apps/shop/web?tab=usage");
+    browser.sees("[aria-label=Memory] .legend", "Deployment/web");
+    browser.sees("td", "created Deployment/web");
 }
 
 fn edits_are_reviewed_and_can_be_undone(cluster: &Cluster, browser: &Browser) {

@@ -1,17 +1,19 @@
-// Scale, restart, cordon, drain and delete.
+// Scale, restart, cordon, drain, run, suspend and delete.
 
 import { objectPath } from "../../client/discovery.js";
-import { ApiError, request } from "../../client/http.js";
+import { ApiError, request, requestExact } from "../../client/http.js";
 import { WRITE } from "../../client/manifests.js";
 import { can } from "../../client/user.js";
 import { count } from "../../model/format.js";
+import { manualJob } from "../../model/jobs.js";
+import { href } from "../../shell/router.js";
 import { confirm, toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { button, requiring } from "../../ui/parts.js";
 import { notice } from "../../ui/states.js";
 import { askToDrain } from "./drain.js";
 
-const RESTARTABLE = ["deployments.apps", "statefulsets.apps", "daemonsets.apps"];
+export const RESTARTABLE = ["deployments.apps", "statefulsets.apps", "daemonsets.apps"];
 
 /**
  * @param {string} path
@@ -26,10 +28,39 @@ const patch = (path, body) =>
     query: { fieldManager: WRITE.fieldManager },
   });
 
+/**
+ * @param {Kind} kind
+ * @param {KubeObject} object
+ */
+export async function restartWorkload(kind, object) {
+  if (object.spec.paused) throw new ApiError(409, "the rollout is paused; resume it first");
+  const annotations = { "kubectl.kubernetes.io/restartedAt": new Date().toISOString() };
+  await patch(objectPath(kind, object), { spec: { template: { metadata: { annotations } } } });
+}
+
+/**
+ * @param {Kind} kind
+ * @param {KubeObject} object
+ */
+export const deleteObject = (kind, object) =>
+  request(objectPath(kind, object), {
+    method: "DELETE",
+    body: { propagationPolicy: "Background", preconditions: { uid: object.metadata.uid } },
+  });
+
+/**
+ * What is deleted with an object.
+ * @param {Kind} kind
+ */
+export const extentOf = ({ id }) =>
+  ({ namespaces: "everything in it", "customresourcedefinitions.apiextensions.k8s.io": "all objects of its kind" })[
+    id
+  ] ?? "the objects that it owns";
+
 /** @param {ObjectContext} context */
 export function actionsFor(context) {
   const { kind, object } = context;
-  const { name, namespace, uid } = object.metadata;
+  const { name, namespace } = object.metadata;
   const path = objectPath(kind, object);
   const where = namespace ? ` in ${namespace}` : "";
   const allowed = (/** @type {string} */ verb, subresource = "") =>
@@ -80,11 +111,7 @@ export function actionsFor(context) {
   };
   const restart = () => {
     const run = async () => {
-      if (context.object.spec.paused) throw new ApiError(409, "the rollout is paused; resume it first");
-      const annotations = {
-        "kubectl.kubernetes.io/restartedAt": new Date().toISOString(),
-      };
-      await patch(path, { spec: { template: { metadata: { annotations } } } });
+      await restartWorkload(kind, context.object);
       return `${name} is restarting`;
     };
     const content = [h("p", {}, `Its pods${where} are replaced according to its update strategy.`)];
@@ -94,19 +121,28 @@ export function actionsFor(context) {
     await patch(path, { spec: { unschedulable: unschedulable || null } });
     toast(`${name} ${unschedulable ? "cordoned" : "uncordoned"}`);
   };
+  const suspend = async (/** @type {boolean} */ suspend) => {
+    await patch(path, { spec: { suspend } });
+    toast(`${name} ${suspend ? "suspended" : "resumed"}`);
+  };
+  const runNow = () => {
+    const run = async () => {
+      const body = manualJob(await requestExact(path));
+      await request(`/apis/batch/v1/namespaces/${namespace}/jobs`, { method: "POST", body, query: WRITE });
+      location.assign(href(["jobs.batch", namespace ?? "", body.metadata.name]));
+      return `Job ${body.metadata.name} created`;
+    };
+    const content = [
+      h("p", {}, `This creates a Job${where}, even if the CronJob is suspended or another Job is running.`),
+    ];
+    confirm({ title: `Run ${name} now?`, action: "Run", content, run });
+  };
   const remove = () => {
     const run = async () => {
-      await request(path, {
-        method: "DELETE",
-        body: { propagationPolicy: "Background", preconditions: { uid } },
-      });
+      await deleteObject(kind, object);
       return `${kind.kind} ${name} deleted`;
     };
-    const extent = {
-      namespaces: "everything in it",
-      "customresourcedefinitions.apiextensions.k8s.io": "all objects of its kind",
-    }[kind.id];
-    const content = [h("p", {}, `This deletes the ${kind.kind}${where} and ${extent ?? "the objects that it owns"}.`)];
+    const content = [h("p", {}, `This deletes the ${kind.kind}${where} and ${extentOf(kind)}.`)];
     confirm({
       title: `Delete ${name}?`,
       action: "Delete",
@@ -117,7 +153,14 @@ export function actionsFor(context) {
   };
 
   const [isNode, isCordoned] = [kind.id === "nodes", Boolean(object.spec?.unschedulable)];
+  const [isCronJob, isSuspended] = [kind.id === "cronjobs.batch", Boolean(object.spec?.suspend)];
   return [
+    isCronJob &&
+      action("Run now", "play", can({ verb: "create", group: "batch", resource: "jobs", namespace }), runNow),
+    isCronJob &&
+      action(isSuspended ? "Resume" : "Suspend", isSuspended ? "check" : "pause", allowed("patch"), () =>
+        suspend(!isSuspended),
+      ),
     kind.subresources.includes("scale") && action("Scale", "scale", allowed("patch", "scale"), scale),
     RESTARTABLE.includes(kind.id) && action("Restart", "restart", allowed("patch"), restart),
     isNode &&

@@ -1,7 +1,9 @@
 // The facts and tables that an object's summary shows for its kind.
 
 import { kindById } from "../../client/discovery.js";
+import { containersOf, environmentOf, mountsOf, podSpecOf } from "../../model/containers.js";
 import { bytes, quantity } from "../../model/format.js";
+import { appLinks } from "../../model/links.js";
 import { podSelector, selectorText } from "../../model/selector.js";
 import { conditionsOf } from "../../model/status.js";
 import { href } from "../../shell/router.js";
@@ -60,6 +62,7 @@ function kindFacts(kind, object) {
         ["Type", spec.type],
         ["Cluster IP", joined(spec.clusterIPs)],
         ["External", addresses(status) || spec.externalName],
+        ["Open", openLinks(object)],
         [
           "Ports",
           joined(
@@ -73,6 +76,7 @@ function kindFacts(kind, object) {
       return [
         ["Class", spec.ingressClassName],
         ["Address", addresses(status)],
+        ["Open", openLinks(object)],
       ];
     case "persistentvolumeclaims":
       return [
@@ -155,8 +159,8 @@ export function labelsCard(kind, { metadata: { labels = {}, annotations = {} } }
 const tableCard = (title, headers, rows) => rows.length > 0 && card(title, null, plainTable(headers, rows));
 
 /** @param {KubeObject} object */
-function containersCard({ kind, spec, status }) {
-  const pod = kind === "Pod" ? spec : (spec?.jobTemplate?.spec ?? spec)?.template?.spec;
+function containersCard(object) {
+  const [{ kind, status }, pod] = [object, podSpecOf(object)];
   const states = [...list(status?.initContainerStatuses), ...list(status?.containerStatuses)];
   const amounts = (/** @type {Json} */ of) =>
     Object.entries(of ?? {})
@@ -187,6 +191,38 @@ function containersCard({ kind, spec, status }) {
     ["Name", "Image", ...(kind === "Pod" ? ["State", "Restarts"] : []), "Ports", "Requests", "Limits"],
     rows,
   );
+}
+
+/** @param {KubeObject} object */
+function settingsCards(object) {
+  const pod = podSpecOf(object);
+  const rows = (/** @type {typeof mountsOf} */ read) =>
+    containersOf(pod).flatMap((container) =>
+      read(container, pod).map(([key, { kind, name, text }]) => [
+        container.name,
+        h("code", {}, key),
+        kind && name
+          ? h(
+              "span",
+              {},
+              link({ apiVersion: "v1", kind, name, namespace: object.metadata.namespace }),
+              text && `, ${text}`,
+            )
+          : h("pre", {}, text),
+      ]),
+    );
+  return [
+    tableCard("Environment", ["Container", "Variable", "Value"], rows(environmentOf)),
+    tableCard("Mounts", ["Container", "Path", "Source"], rows(mountsOf)),
+  ];
+}
+
+/** @param {KubeObject} object */
+function openLinks(object) {
+  const links = appLinks(object).map((url) =>
+    h("li", {}, h("a", { href: url, target: "_blank", rel: "noreferrer" }, url)),
+  );
+  return links.length > 0 && h("ul", {}, ...links);
 }
 
 /**
@@ -244,7 +280,7 @@ export function tableCards(kind, object) {
     link({ ...object.roleRef, apiVersion: object.apiVersion, namespace }),
   ]);
   return [
-    ["", "apps", "batch"].includes(kind.group) && containersCard(object),
+    ...(["", "apps", "batch"].includes(kind.group) ? [containersCard(object), ...settingsCards(object)] : []),
     ["configmaps", "secrets"].includes(kind.id) && dataCard(object),
     tableCard("Rules", ["Host", "Path", "Service", "Port"], paths),
     tableCard("Rules", ["API groups", "Resources", "Names", "Verbs"], rules),

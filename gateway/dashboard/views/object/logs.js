@@ -4,22 +4,22 @@ import { kindById } from "../../client/discovery.js";
 import { Live } from "../../client/live.js";
 import { followLog } from "../../client/logs.js";
 import { compare, count } from "../../model/format.js";
+import { isAtLeast, SEVERITY_CHOICES } from "../../model/logs.js";
 import { containerNames, podsOf } from "../../model/selector.js";
 import { route, setParameters } from "../../shell/router.js";
 import { h, successive, update } from "../../ui/dom.js";
-import { button, checkbox, searchBox, select } from "../../ui/parts.js";
+import { LogPane } from "../../ui/log.js";
+import { checkbox, searchBox, select } from "../../ui/parts.js";
 import { failure, loading, state } from "../../ui/states.js";
-import { VirtualList } from "../../ui/virtual.js";
+import { searchLink } from "../search/link.js";
 
 /** Older lines are dropped. */
 const LINE_LIMIT = 50_000;
 /** Concurrent streams. Plain HTTP means `kubectl proxy`, to which a browser opens only six connections. */
 const STREAM_LIMIT = location.protocol === "https:" ? 50 : 3;
-const LINE_HEIGHT = 20;
 const DRAW_MS = 100;
-const COLOURS = 6;
 
-/** @typedef {import("../../client/logs.js").LogLine & { source: string, colour: number }} Line */
+/** @typedef {import("../../model/logs.js").Line} Line */
 
 /** @param {ObjectContext} context */
 export function logsTab({ object, signal }) {
@@ -28,40 +28,33 @@ export function logsTab({ object, signal }) {
     query: parameters.get("q") ?? "",
     container: parameters.get("container") ?? "",
     previous: parameters.has("previous"),
+    severity: parameters.get("severity") ?? "",
     times: false,
-    follow: true,
   };
   /** @type {Line[]} */
   let lines = [];
   /** @type {Map<string, { stop: AbortController, error?: import("../../client/http.js").ApiError | null }>} */
   const streams = new Map();
-  let [timer, wanted, started, streamSignal] = [0, 0, 0, signal];
+  let [timer, wanted, streamSignal] = [0, 0, signal];
   const nextStreams = successive(signal);
-  const scroller = h("div", {
-    class: "log",
-    tabindex: 0,
-    role: "log",
-    "aria-label": "Log",
+  const follow = checkbox("Follow", true, (checked) => {
+    pane.isAtEnd = checked;
+    draw();
   });
-  const list = new VirtualList(scroller, LINE_HEIGHT, (/** @type {Line} */ line) => lineElement(line, view), signal);
-  const [containers, message, status] = [
-    h("span"),
-    h("div", { class: "overlay" }, loading()),
-    h("footer", { class: "muted" }),
-  ];
-  scroller.append(list.element);
+  /** @type {LogPane<Line>} */
+  const pane = new LogPane(view, signal, {
+    onScroll: () => Object.assign(follow.control ?? {}, { checked: pane.isAtEnd }),
+  });
+  const [containers, status] = [h("span"), h("span")];
+  pane.overlay.append(loading());
 
   const draw = (redraw = false) => {
     timer = 0;
     lines = lines.sort((one, other) => compare(one.time, other.time)).slice(-LINE_LIMIT);
     const query = view.query.toLowerCase();
-    list.set(
-      query
-        ? lines.filter(({ text, source }) => text.toLowerCase().includes(query) || source.includes(query))
-        : [...lines],
-      redraw,
-    );
-    if (view.follow) list.reveal(list.items.length - 1);
+    const isShown = (/** @type {Line} */ { text, source, severity }) =>
+      isAtLeast(severity, view.severity) && (!query || text.toLowerCase().includes(query) || source.includes(query));
+    pane.set(lines.filter(isShown), redraw);
     const states = [...streams.values()].map(({ error }) => error);
     const error = live?.error ?? states.find(Boolean);
     const absence = () => {
@@ -73,13 +66,13 @@ export function logsTab({ object, signal }) {
         : state("cube", "No pods");
     };
     update(
-      message,
-      [list.items.length > 0, lines.length > 0, states.map((one) => one?.message ?? typeof one), live?.loaded],
-      () => [list.items.length === 0 && absence()],
+      pane.overlay,
+      [pane.lines.length > 0, lines.length > 0, states.map((one) => one?.message ?? typeof one), live?.loaded],
+      () => [pane.lines.length === 0 && absence()],
     );
     const sources =
       wanted > streams.size ? `the newest ${streams.size} of ${wanted} containers` : count(streams.size, "container");
-    status.textContent = `${query ? `${list.items.length.toLocaleString("en")} of ` : ""}${count(lines.length, "line")} from ${sources}${error && lines.length ? ` · ${error.sentence}` : ""}`;
+    status.textContent = `${query || view.severity ? `${pane.lines.length.toLocaleString("en")} of ` : ""}${count(lines.length, "line")} from ${sources}${error && lines.length ? ` · ${error.sentence}` : ""}`;
   };
   const drawSoon = () => {
     if (!timer) timer = setTimeout(draw, DRAW_MS);
@@ -113,7 +106,7 @@ export function logsTab({ object, signal }) {
       if (!all.some((source) => source.id === id) && streams.delete(id)) stop.abort();
     for (const { id, metadata, container } of all) {
       if (streams.has(id) || streams.size >= STREAM_LIMIT) continue;
-      const [stream, colour] = [{ stop: new AbortController() }, started++ % COLOURS];
+      const stream = { stop: new AbortController() };
       const source = [object.kind !== "Pod" && metadata.name, names.length > 1 && !view.container && container]
         .filter(Boolean)
         .join("/");
@@ -127,7 +120,7 @@ export function logsTab({ object, signal }) {
         },
         AbortSignal.any([streamSignal, stream.stop.signal]),
         (added) => {
-          for (const line of added) lines.push({ ...line, source, colour });
+          for (const line of added) lines.push({ ...line, source });
           drawSoon();
         },
         (error) => {
@@ -142,6 +135,7 @@ export function logsTab({ object, signal }) {
     Object.assign(view, changes);
     setParameters({
       q: view.query,
+      severity: view.severity,
       container: view.container,
       previous: view.previous ? "1" : "",
     });
@@ -156,51 +150,24 @@ export function logsTab({ object, signal }) {
   const [pods, selection] = [kindById("pods"), podsOf(object)];
   const live = pods && selection && new Live(pods, selection, signal, connect);
 
-  const follow = checkbox("Follow", true, (checked) => change({ follow: checked }));
-  let lastTop = 0;
-  scroller.addEventListener("scroll", () => {
-    const isAtEnd = scroller.scrollHeight - scroller.scrollTop - scroller.clientHeight < 2 * LINE_HEIGHT;
-    if (!isAtEnd && scroller.scrollTop < lastTop) view.follow = false;
-    Object.assign(follow.control ?? {}, { checked: view.follow });
-    lastTop = scroller.scrollTop;
-  });
   const toolbar = h(
     "div",
     { class: "toolbar" },
     searchBox("Search the log", view.query, (query) => change({ query })),
     containers,
+    select("Severity", SEVERITY_CHOICES, view.severity, (severity) => change({ severity })),
     h("span", { class: "spacer" }),
     follow,
+    pane.wrapBox(),
     checkbox("Timestamps", view.times, (times) => change({ times })),
     checkbox("Previous run", view.previous, (previous) => change({ previous })),
-    button("Download", () => download(`${object.metadata.name}.log`, list.items), { icon: "download", iconOnly: true }),
+    pane.downloadButton(`${object.metadata.name}.log`),
   );
-  return h("div", { class: "card grow" }, toolbar, h("div", { class: "screen" }, scroller, message), status);
-}
-
-/**
- * @param {Line} line
- * @param {{ query: string, times: boolean }} view
- */
-function lineElement({ time, source, colour, text }, { query, times }) {
-  const parts = query ? text.split(new RegExp(`(${query.replace(/[^\w\s]/g, "\\$&")})`, "i")) : [text];
-  return h(
-    "div",
-    {},
-    times && h("span", { class: "stamp" }, `${time.slice(0, 23).replace("T", " ")}Z `),
-    source && h("span", { class: `source-${colour}` }, `${source} `),
-    ...parts.map((part, index) => (index % 2 ? h("mark", {}, part) : part)),
+  const footer = h(
+    "footer",
+    { class: "muted spread" },
+    status,
+    searchLink(object, "Search older lines and deleted pods"),
   );
-}
-
-/**
- * @param {string} name
- * @param {Line[]} lines
- */
-function download(name, lines) {
-  const href = URL.createObjectURL(
-    new Blob(lines.map(({ time, source, text }) => `${time} ${source && `${source} `}${text}\n`)),
-  );
-  h("a", { href, download: name }).click();
-  URL.revokeObjectURL(href);
+  return h("div", { class: "card grow" }, toolbar, pane.element, footer);
 }

@@ -2,6 +2,7 @@
 
 import { ApiError } from "../../client/http.js";
 import { followObject } from "../../client/live.js";
+import { scopeOf } from "../../model/scope.js";
 import { podsOf } from "../../model/selector.js";
 import { statusOf } from "../../model/status.js";
 import { href, objectLink, route } from "../../shell/router.js";
@@ -16,6 +17,7 @@ import { logsTab } from "./logs.js";
 import { relatedTab } from "./related.js";
 import { summaryTab } from "./summary.js";
 import { terminalTab } from "./terminal.js";
+import { usageTab } from "./usage.js";
 import { yamlTab } from "./yaml.js";
 
 /** @param {KubeObject} object */
@@ -46,6 +48,12 @@ const TABS = [
     render: terminalTab,
     applies: runsPods,
     fills: true,
+  },
+  {
+    id: "usage",
+    title: "Usage",
+    render: usageTab,
+    applies: (object) => object.kind !== "Service" && scopeOf(object) !== null,
   },
 ];
 
@@ -127,7 +135,7 @@ export function objectView(kind, target, signal) {
     } else context = open(object);
     const [current, word] = [context, statusOf(object)];
     update(status, word, () => [word && badge(word.text, word.tone)]);
-    update(actions, [object.metadata.uid, object.spec?.unschedulable], () => actionsFor(current));
+    update(actions, [object.metadata.uid, object.spec?.unschedulable, object.spec?.suspend], () => actionsFor(current));
   });
   return page;
 }

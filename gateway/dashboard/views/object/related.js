@@ -13,6 +13,7 @@ import { objectLink } from "../../shell/router.js";
 import { h, styled, svg, update } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 import { failure, loading, state } from "../../ui/states.js";
+import { HEALTH_TONES } from "../report.js";
 
 const REFRESH_MS = 8000;
 /** Objects loaded per kind. */
@@ -28,14 +29,41 @@ const LISTED =
   services ingresses.networking.k8s.io persistentvolumeclaims horizontalpodautoscalers.autoscaling
   poddisruptionbudgets.policy networkpolicies.networking.k8s.io gateways.gateway.networking.k8s.io`.split(/\s+/);
 
+/** The kinds whose own status does not show that they are broken, and how many of them are diagnosed. */
+const DIAGNOSED = /^(Service|Ingress|Gateway|HTTPRoute|GRPCRoute|HorizontalPodAutoscaler|PodDisruptionBudget)$/;
+const DIAGNOSIS_LIMIT = 12;
+
 /** @typedef {import("../../model/relations.js").Target} Target */
 /** @typedef {{ id: string, target: Target, status: { text: string, tone: Tone } | null }} GraphNode */
 
 /** @param {ObjectContext} context */
 export function relatedTab(context) {
   const element = h("div", { class: "card grow" }, loading());
+  /** @type {Map<string, GraphNode["status"]>} */
+  let verdicts = new Map();
   const load = async () => {
     const graph = await loadGraph(context);
+    const suspects = graph.nodes.filter(
+      ({ target, status }) => DIAGNOSED.test(target.kind) && (!status || status.tone === "good"),
+    );
+    if (suspects.length > DIAGNOSIS_LIMIT)
+      graph.notes.push(`${DIAGNOSIS_LIMIT} of ${suspects.length} objects without a status were diagnosed.`);
+    const judged = () => ({
+      ...graph,
+      nodes: graph.nodes.map((node) => ({
+        ...node,
+        status: (suspects.includes(node) && verdicts.get(node.id)) || node.status,
+      })),
+    });
+    draw(judged());
+    const latest = new Map();
+    // One at a time, because a gateway runs only a few diagnoses at once.
+    for (const { id, target } of suspects.slice(0, DIAGNOSIS_LIMIT))
+      latest.set(id, await diagnose(target, context.signal));
+    verdicts = latest;
+    draw(judged());
+  };
+  const draw = (/** @type {Awaited<ReturnType<typeof loadGraph>>} */ graph) => {
     update(element, graph, () => [
       graph.nodes.length > 1
         ? drawGraph(graph)
@@ -153,6 +181,25 @@ async function loadGraph(context) {
     links,
     notes: [...notes].sort(),
   };
+}
+
+/**
+ * What `kubus why` finds wrong with an object, if anything.
+ * @param {Target} target
+ * @param {AbortSignal} signal
+ * @returns {Promise<GraphNode["status"]>}
+ */
+async function diagnose(target, signal) {
+  const kind = kindOf(target);
+  if (!kind) return null;
+  const query = { path: pathOf(kind, target.namespace, target.name) };
+  /** @type {Diagnosis | null} */
+  const report = await request("/dashboard/api/why", { query, signal }).catch(() => null);
+  if (!report) return { text: "Not checked", tone: "neutral" };
+  const text = { healthy: "Healthy", progressing: "Progressing", unhealthy: "Unhealthy", unknown: "Unknown" }[
+    report.health
+  ];
+  return { text, tone: HEALTH_TONES[report.health] };
 }
 
 /**

@@ -5,6 +5,7 @@ import { openSocket, url } from "../../client/http.js";
 import { Live } from "../../client/live.js";
 import { can } from "../../client/user.js";
 import { containerNames, podsOf } from "../../model/selector.js";
+import { keep, kept, TERMINAL_LIMIT } from "../../terminal/kept.js";
 import { Terminal } from "../../terminal/view.js";
 import { fill, h, successive, update } from "../../ui/dom.js";
 import { badge, button, select } from "../../ui/parts.js";
@@ -17,7 +18,7 @@ const CHOICE_LIMIT = 200;
 
 /** @param {ObjectContext} context */
 export function terminalTab({ object, signal }) {
-  const { namespace } = object.metadata;
+  const { namespace, uid = "" } = object.metadata;
   const [chooser, status, screen] = [
     h("span"),
     h("span", { class: "spacer" }),
@@ -27,8 +28,26 @@ export function terminalTab({ object, signal }) {
   /** The pod and container, separated by a slash. */
   let chosen = "";
 
+  const show = (/** @type {import("../../terminal/kept.js").Kept} */ terminal) => {
+    chosen = terminal.choice;
+    fill(status, terminal.status);
+    fill(screen, terminal.element);
+    requestAnimationFrame(() => {
+      terminal.element.scrollTop = terminal.element.scrollHeight;
+      terminal.element.querySelector("textarea")?.focus({ preventScroll: true });
+    });
+  };
+  const earlier = kept.get(uid);
+  if (earlier) show(earlier);
+  // A shell that was never typed into, or whose end was seen, is not worth keeping.
+  signal.addEventListener("abort", () => {
+    const own = kept.get(uid);
+    if (own && (!own.element.dataset.used || own.status.textContent === "Closed")) own.stop.abort();
+  });
+
   const connect = async () => {
     const [[pod, container], sessionSignal] = [chosen.split("/"), nextSession()];
+    kept.get(uid)?.stop.abort();
     const isAllowed = await can({
       verb: "create",
       resource: "pods",
@@ -42,6 +61,15 @@ export function terminalTab({ object, signal }) {
         screen,
         state("lock", "You do not have access", `A terminal needs permission to create pods/exec in ${namespace}.`),
       );
+    if (kept.size >= TERMINAL_LIMIT)
+      return void fill(
+        screen,
+        state(
+          "terminal",
+          `${TERMINAL_LIMIT} terminals are open`,
+          "Close one in the sidebar, then start a new session.",
+        ),
+      );
     const address = url(`/api/v1/namespaces/${namespace}/pods/${pod}/exec`, {
       container,
       stdin: true,
@@ -49,10 +77,13 @@ export function terminalTab({ object, signal }) {
       tty: true,
     });
     const command = SHELL.map((word) => `&command=${encodeURIComponent(word)}`).join("");
-    fill(
-      screen,
-      session(address + command, sessionSignal, (text, tone) => fill(status, badge(text, tone))),
-    );
+    const [stop, word] = [new AbortController(), h("span")];
+    const element = session(address + command, stop.signal, (text, tone) => fill(word, badge(text, tone)));
+    for (const name of ["keydown", "paste", "input"])
+      element.addEventListener(name, () => Object.assign(element.dataset, { used: "1" }));
+    const terminal = { choice: chosen, href: location.hash, element, status: word, stop };
+    keep(uid, terminal);
+    show(terminal);
   };
   const choose = (/** @type {string} */ choice) => {
     chosen = choice;
@@ -128,8 +159,8 @@ function session(address, signal, onStatus) {
       ending = JSON.parse(new TextDecoder().decode(bytes.subarray(1))).message || "The shell has exited.";
   });
   socket.addEventListener("close", () => {
-    if (signal.aborted) return;
     onStatus("Closed", "neutral");
+    if (signal.aborted) return;
     terminal.write(`\r\n\x1b[0;90m${ending}\x1b[0m\r\n`);
   });
   signal.addEventListener("abort", () => socket.close());

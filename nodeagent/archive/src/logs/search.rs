@@ -128,6 +128,7 @@ impl Search<'_> {
             if let Some(bucket) = self.bucket(earliest_ns)
                 && is_beyond_page
                 && self.query.search.is_empty()
+                && self.query.severity.is_none()
                 && self.bucket(latest_ns) == Some(bucket)
             {
                 self.found.histogram[bucket] += count;
@@ -220,7 +221,7 @@ impl Search<'_> {
             };
             let is_for_page = self.page_range.contains(&line.time_ns) && query.after.as_ref().is_none_or(is_after);
             let bucket = self.bucket(line.time_ns);
-            if (is_for_page || bucket.is_some()) && self.regex.is_match(line.text) {
+            if (is_for_page || bucket.is_some()) && self.regex.is_match(line.text) && query.has_severity(line.text) {
                 bucket.into_iter().for_each(|bucket| self.found.histogram[bucket] += 1);
                 matches.extend(is_for_page.then_some((line.time_ns, index)));
             }

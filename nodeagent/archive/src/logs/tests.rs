@@ -77,6 +77,20 @@ fn pages_have_every_match_once_and_in_order() {
 }
 
 #[test]
+fn severity_filters_lines_and_the_histogram_beyond_the_page() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = LogStore::open(directory.path(), LIMITS).expect("a store");
+    for (second, text) in (0..).zip(["ERROR a", "WARN b", "INFO c", "d", "ERROR e"]) {
+        append(&store, "a", &[(second * SECOND, text.into())]);
+        source(&store, "a").seal(&LIMITS).expect("sealed");
+    }
+    assert_eq!(texts(&store, "severity=warning"), ["ERROR a", "WARN b", "ERROR e"]);
+    assert_eq!(texts(&store, "severity=error&search=e"), ["ERROR e"]);
+    let url = "severity=warning&since=1970-01-01T00:00:00Z&until=1970-01-01T00:00:10Z&buckets=1&limit=1";
+    assert_eq!(page(&store, url).histogram, [3]);
+}
+
+#[test]
 fn context_crosses_blocks() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = LogStore::open(directory.path(), LIMITS).expect("a store");

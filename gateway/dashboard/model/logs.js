@@ -1,0 +1,146 @@
+// What the dashboard reads from a log line: its colours, its severity and the matches of a search.
+
+import { restyle } from "../terminal/parser.js";
+import { count } from "./format.js";
+import { localSecond } from "./range.js";
+
+/** A longer line is cut. */
+const LENGTH_LIMIT = 10_000;
+/** Losses that are named one by one. */
+const LOSS_LIMIT = 20;
+// biome-ignore lint/suspicious/noControlCharactersInRegex: it matches terminal escape sequences
+const ESCAPES = /(\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|[\x00-\x08\x0a-\x1f\x7f])/;
+// biome-ignore lint/suspicious/noControlCharactersInRegex: see above
+const STYLE = /^\x1b\[([\d;]*)m$/;
+
+const WORDS = "trace|debug|dbg|info|inf|notice|warning|warn|wrn|error|err|fatal|panic|critical|crit|alert|emerg";
+/** The rules of `telemetry/src/severity.rs`, which filters stored logs. */
+const KLOG = /^([IWEF])\d{4} /;
+const FIELD = new RegExp(`(?:level|lvl|severity)"?[=:] ?"?(${WORDS})\\b`, "i");
+const MARKED = new RegExp(`^(${WORDS}):|\\[(${WORDS})\\]`, "i");
+const CAPITALS = new RegExp(`(?:\\b|\\dm)(${WORDS.toUpperCase()})\\b`);
+
+/** @typedef {"" | "debug" | "info" | "warning" | "error"} Severity */
+/** @type {Severity[]} In ascending order. */
+const SEVERITIES = ["", "debug", "info", "warning", "error"];
+/** @type {Record<string, Severity>} */
+const BY_INITIAL = { t: "debug", d: "debug", i: "info", n: "info", w: "warning" };
+/** @type {[Severity, string][]} */
+export const SEVERITY_CHOICES = [
+  ["", "Any severity"],
+  ["error", "Errors"],
+  ["warning", "Warnings and above"],
+  ["info", "Info and above"],
+  ["debug", "Debug and above"],
+];
+
+/**
+ * @typedef {object} Line
+ * @property {string} time With nine decimals, so it sorts as text.
+ * @property {string} raw As the container wrote it.
+ * @property {string} text Without escape sequences.
+ * @property {Severity} severity
+ * @property {string} source
+ */
+
+/**
+ * @param {string} raw
+ * @returns {Severity}
+ */
+export function severityOf(raw) {
+  const leftmost = () => {
+    const [marked, capitals] = [MARKED.exec(raw), CAPITALS.exec(raw)];
+    return marked && (!capitals || marked.index <= capitals.index) ? marked : capitals;
+  };
+  const word = (KLOG.exec(raw) ?? FIELD.exec(raw) ?? leftmost())?.slice(1).find(Boolean);
+  return word ? (BY_INITIAL[word[0].toLowerCase()] ?? "error") : "";
+}
+
+/**
+ * @param {Severity} severity
+ * @param {string} lowest
+ */
+export const isAtLeast = (severity, lowest) =>
+  SEVERITIES.indexOf(severity) >= SEVERITIES.indexOf(/** @type {Severity} */ (lowest));
+
+/**
+ * @param {string} time In RFC 3339 and UTC.
+ * @param {string} whole
+ * @param {string} source
+ * @returns {Line}
+ */
+export function toLine(time, whole, source) {
+  const raw = whole.length > LENGTH_LIMIT ? `${whole.slice(0, LENGTH_LIMIT)}…` : whole;
+  const text = raw.split(ESCAPES).filter((_, index) => index % 2 === 0);
+  return { time: sortable(time), raw, text: text.join(""), severity: severityOf(whole), source };
+}
+
+/** @param {string} time */
+const sortable = (time) => time.replace(/(?:\.(\d+))?Z$/, (_, digits = "") => `.${digits.padEnd(9, "0")}Z`);
+
+/**
+ * A pattern, valid for the browser and the server, that matches `text` itself.
+ * @param {string} text
+ */
+export const literal = (text) => text.replace(/[\\.+*?()|[\]{}^$]/g, "\\$&");
+
+/**
+ * Cuts a line wherever its style changes and wherever `query` begins or ends.
+ * @param {Line} line
+ * @param {string} query Plain text. A regular expression is never run here, where it could hang the page.
+ */
+export function pieces({ raw, text }, query) {
+  const matches = query ? [...text.matchAll(new RegExp(literal(query), "gi"))] : [];
+  const edges = matches.flatMap(({ index, 0: match }) => [index, index + match.length]);
+  /** @type {{ text: string, style: import("../terminal/screen.js").Style, isMatch: boolean }[]} */
+  const all = [];
+  let [style, at, passed] = [{}, 0, 0];
+  for (const [index, part] of raw.split(ESCAPES).entries()) {
+    const codes = index % 2 ? STYLE.exec(part)?.[1] : undefined;
+    if (codes !== undefined) style = restyle(style, codes.split(";").map(Number));
+    for (const end = index % 2 ? at : at + part.length; at < end; ) {
+      while (edges[passed] <= at) passed++;
+      const next = Math.min(end, edges[passed] ?? end);
+      all.push({ text: text.slice(at, next), style, isMatch: passed % 2 === 1 });
+      at = next;
+    }
+  }
+  return all;
+}
+
+/**
+ * The fields of a line that is a JSON object, or else none.
+ * @param {string} text
+ * @returns {[string, string][]}
+ */
+export function fieldsOf(text) {
+  /** @type {(key: string, value: unknown, context?: { source: string }) => unknown} */
+  const keepDigits = (_, value, context) =>
+    typeof value === "number" && context ? /** @type {Json} */ (JSON).rawJSON(context.source) : value;
+  try {
+    const entries = text.trimStart().startsWith("{") ? Object.entries(JSON.parse(text, keepDigits)) : [];
+    return entries.map(([key, value]) => [key, typeof value === "string" ? value : JSON.stringify(value, null, 2)]);
+  } catch {
+    return [];
+  }
+}
+
+/**
+ * One sentence for each node that did not respond and each range whose lines are gone.
+ * @param {{ missingNodes: { node: string, reason: string }[], dropped?: Json[] }} response
+ */
+export function losses({ missingNodes, dropped = [] }) {
+  const range = (/** @type {Json} */ { node, namespace, pod, container, from, until, reason }) => {
+    const whose = [namespace, pod, container].filter(Boolean).join("/");
+    const [start, end] = [from, until].map((time) => localSecond(Date.parse(time)));
+    return `Node ${node} lacks lines${whose && ` of ${whose}`} from ${start} to ${end}: ${reason}.`;
+  };
+  return [...missingNodes.map(({ node, reason }) => `Node ${node} is missing: ${reason}.`), ...dropped.map(range)];
+}
+
+/**
+ * The first sentences of `losses`, and the number of the rest.
+ * @param {string[]} all
+ */
+export const shownLosses = (all) =>
+  all.length > LOSS_LIMIT ? [...all.slice(0, LOSS_LIMIT), `And ${count(all.length - LOSS_LIMIT, "other")}.`] : all;
