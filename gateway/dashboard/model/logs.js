@@ -8,6 +8,8 @@ import { localSecond } from "./range.js";
 const LENGTH_LIMIT = 10_000;
 /** Losses that are named one by one. */
 const LOSS_LIMIT = 20;
+/** A range as long as the retention begins a moment too early by the time a node sees it. */
+const RETENTION_SLACK_MS = 60_000;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: it matches terminal escape sequences
 const ESCAPES = /(\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|[\x00-\x08\x0a-\x1f\x7f])/;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: see above
@@ -130,12 +132,17 @@ export function fieldsOf(text) {
  * @param {{ missingNodes: { node: string, reason: string }[], dropped?: Json[] }} response
  */
 export function losses({ missingNodes, dropped = [] }) {
+  const matters = (/** @type {Json} */ { from, until, reason }) =>
+    reason !== "retention" || Date.parse(until) - Date.parse(from) > RETENTION_SLACK_MS;
   const range = (/** @type {Json} */ { node, namespace, pod, container, from, until, reason }) => {
     const whose = [namespace, pod, container].filter(Boolean).join("/");
     const [start, end] = [from, until].map((time) => localSecond(Date.parse(time)));
     return `Node ${node} lacks lines${whose && ` of ${whose}`} from ${start} to ${end}: ${reason}.`;
   };
-  return [...missingNodes.map(({ node, reason }) => `Node ${node} is missing: ${reason}.`), ...dropped.map(range)];
+  return [
+    ...missingNodes.map(({ node, reason }) => `Node ${node} is missing: ${reason}.`),
+    ...dropped.filter(matters).map(range),
+  ];
 }
 
 /**

@@ -30,7 +30,9 @@ export const nameOf = ({ key }) => key.container || key.pod || key.workload || k
  */
 export function largest(all, field) {
   const sum = (/** @type {Series} */ { points }) => points.reduce((total, point) => total + point[field], 0);
-  return all.toSorted((one, other) => sum(other) - sum(one)).slice(0, CURVE_LIMIT);
+  const kept = all.toSorted((one, other) => sum(other) - sum(one)).slice(0, CURVE_LIMIT);
+  // The server's order gives a series the same colour in every chart.
+  return all.filter((one) => kept.includes(one));
 }
 
 /**

@@ -63,7 +63,12 @@ export class LogPane {
       if (!onOpen) return element;
       element.tabIndex = 0;
       element.addEventListener("click", () => getSelection()?.toString() || onOpen(line));
-      element.addEventListener("keyup", ({ key }) => key === "Enter" && onOpen(line));
+      element.addEventListener("keydown", (event) => {
+        if (event.key !== "Enter") return;
+        // The key must not also press what the dialog focuses.
+        event.preventDefault();
+        onOpen(line);
+      });
       return element;
     };
     this.#list = new VirtualList(scroller, (/** @type {L} */ line) => this.#height(line), render, signal);

@@ -55,7 +55,6 @@ export function bulkActions(kind) {
         { style: "quiet" },
       ),
       button("Clear", () => choose([]), { style: "quiet" }),
-      h("span", { class: "spacer" }),
       RESTARTABLE.includes(kind.id) && action("Restart", restart, "Their pods are replaced."),
       action("Delete", (object) => deleteObject(kind, object), `Each is deleted with ${extentOf(kind)}.`),
     ]);

@@ -82,7 +82,7 @@ function content(object, usage, history) {
   const all = markersOf(usage, isRefused ? [] : history.items, isByController);
   const markers = all.slice(0, MARKER_LIMIT);
   const hasData = (/** @type {Measure} */ { field }, /** @type {number} */ index) =>
-    index < 2 || largest(usage.series, field)[0].points.some((point) => point[field] > 0);
+    index < 2 || largest(usage.series, field).some(({ points }) => points.some((point) => point[field] > 0));
   const rows = markers.map(({ time, kind, text }) => [
     localSecond(time),
     swatch(`marker-${kind}`, text),
