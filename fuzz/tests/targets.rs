@@ -29,6 +29,7 @@ const DIRECTORIES: [&str; 10] = [
 /// Parsers without a row: file, function, and why.
 const WITHOUT_ROW: &[(&str, &str, &str)] = &[
     ("apiserver/src/audit/policy/mod.rs", "parse", "the operator's own file"),
+    ("apiserver/src/history/mod.rs", "decode", "reads only objects that the API server encoded"),
     ("apiserver/src/objects.rs", "decode_except", "reads only objects that the API server encoded"),
     ("apiserver/storage/src/encryption/configuration.rs", "parse", "the operator's own file"),
     (

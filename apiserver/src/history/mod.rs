@@ -2,12 +2,18 @@
 //! `pipeline/history/` serves the requests, and `kubus-storage` keeps the records.
 
 pub(crate) mod diff;
+pub(crate) mod managers;
 pub(crate) mod past;
 pub(crate) mod restore;
+pub(crate) mod set;
 
+use crate::error::internal;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::{ApiError, codec};
 use kubus_storage::history::{DEFAULT_AGE_S, DEFAULT_BYTES, Retention};
 
+/// The message if reading history fails.
+pub(crate) const UNREADABLE: &str = "history cannot be read";
 /// Sizes of history in bytes. A snapshot contains all of it, and must stay below 2 GiB.
 const SIZES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
 
@@ -31,6 +37,11 @@ impl From<Limits> for Retention {
     fn from(limits: Limits) -> Self {
         Self { age_s: limits.history_retention, bytes: limits.history_size }
     }
+}
+
+/// Decodes a version of an object.
+pub(crate) fn decode(bytes: &bytes::Bytes) -> Result<serde_json::Value, ApiError> {
+    codec::decode(bytes).map_err(|error| internal(UNREADABLE, &error))
 }
 
 /// Formats a time of the store in RFC 3339. It has milliseconds, so that `--at` with it includes that change.

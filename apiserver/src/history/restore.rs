@@ -3,6 +3,7 @@
 use super::diff::remove;
 use crate::crd::registry;
 use crate::objects::{key_of, namespace_of};
+use bytes::Bytes;
 use kubus_proto::internal::json::items;
 use kubus_proto::{KindRow, kinds};
 use kubus_storage::state::{Key, State, claims};
@@ -25,6 +26,19 @@ const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
 
 type Path = &'static [&'static str];
+
+/// The versions that an undo works from.
+pub enum Source {
+    /// Take back these changes, newest first, each from its first version to its second.
+    Changes(Vec<(Bytes, Bytes)>),
+    /// Write this version, with this warning.
+    Version(Bytes, Option<String>),
+}
+
+/// Whether the object is being deleted.
+pub fn is_terminating(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
+}
 
 /// The fields that are assigned to one instance of an object after its creation, and cannot be taken back.
 fn assigned(row: &KindRow) -> &'static [Path] {
@@ -91,7 +105,7 @@ pub fn forget_assigned(row: &KindRow, wanted: &mut Value) -> Vec<String> {
     let note = if is_claim {
         Some("only the claim is restored, not the data of its volume")
     } else {
-        is(row, &kinds::namespace::ROW).then_some("the namespace is restored empty; undo its objects one by one")
+        is(row, &kinds::job::ROW).then_some("a restored Job runs again")
     };
     note.into_iter().map(str::to_owned).collect()
 }

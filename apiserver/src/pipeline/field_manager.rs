@@ -5,6 +5,7 @@ use super::metadata::timestamp;
 use super::strategy::Part;
 use kubus_proto::{ApiError, Reason, Verb, clock};
 use kubus_schema::causes;
+use kubus_schema::internal::{recreated, reverted};
 use kubus_schema::managed_fields::{
     self, Applied, ApplyError, Managed, Scope, Types, Writer, manager_of, wrong_manager,
 };
@@ -37,6 +38,8 @@ pub enum Owners {
     Sent(Option<Value>),
     /// The managed fields that a server-side apply computed.
     Applied(Option<Value>),
+    /// An undo goes back to this version of the object, and to the managers that it had.
+    Restored(Arc<Value>),
 }
 
 impl New {
@@ -44,6 +47,12 @@ impl New {
     pub fn sent(mut object: Value) -> Self {
         let managed = managed_fields::take(&mut object);
         Self { object, owners: Owners::Sent(Some(managed)) }
+    }
+
+    /// The result of an undo that goes back to `earlier`.
+    pub fn restored(object: Value, earlier: &Arc<Value>) -> Self {
+        let is_tracked = earlier["metadata"]["managedFields"].is_array();
+        if is_tracked { Self { object, owners: Owners::Restored(earlier.clone()) } } else { Self::built(object) }
     }
 
     /// An object that the server built, without managed fields from the client.
@@ -123,6 +132,7 @@ impl Ownership {
                 managed_fields::created(&self.types, self.scope, object, &sent.unwrap_or_default(), &self.writer())
             }
             Owners::Applied(fields) => fields,
+            Owners::Restored(earlier) => recreated(&self.types, self.scope, &earlier, object, &self.writer()),
         }
     }
 
@@ -133,6 +143,9 @@ impl Ownership {
                 managed_fields::updated(&self.types, self.scope, (old, new), stored, sent, &self.writer())
             }
             Owners::Applied(fields) => Managed::after(fields, stored),
+            Owners::Restored(earlier) => {
+                reverted(&self.types, self.scope, &earlier, (old, new), stored, &self.writer())
+            }
         }
     }
 

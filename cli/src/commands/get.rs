@@ -60,7 +60,7 @@ pub struct GetArgs {
     /// Get this subresource, e.g. status or scale
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
-    /// Get named objects as they were at this resourceVersion or RFC 3339 time, or this long ago, such as 1h
+    /// Get objects as they were at this resourceVersion or RFC 3339 time, or this long ago, such as 1h
     #[arg(long, value_name = "WHEN", conflicts_with_all = ["watch", "watch_only", "raw", "subresource"])]
     at: Option<String>,
     /// With -w: print the watch event type of each change
@@ -101,9 +101,6 @@ pub async fn run(mut args: GetArgs, context: &Context) -> Result<()> {
     let mut errors = Vec::new();
     let (groups, several_kinds) = groups(&args, context, &mut errors).await?;
     args.at = args.at.as_deref().map(|text| history::point("--at", text, context)).transpose()?;
-    if args.at.is_some() && groups.iter().any(|group| group.names.is_empty()) {
-        fail!("--at needs the name of an object; `kubus history TYPE` shows which ones changed");
-    }
     if args.watch || args.watch_only {
         CliError::all(errors)?;
         return watch::run(&args, context, &output, &groups).await;
@@ -262,6 +259,11 @@ fn accepted(args: &GetArgs) -> &'static str {
 
 /// Reads all pages of a group's table. Rows that were read before an error stay in `table`.
 async fn collection(args: &GetArgs, context: &Context, group: &Group, query: &Query, table: &mut Value) -> Result<()> {
+    if let Some(at) = &args.at {
+        let list = history::list_at(group.row, &group.namespace, query.clone(), at, context).await?;
+        join(table, as_table(args, group.row, list, context));
+        return Ok(());
+    }
     let path = ResourcePath::of(group.row, &group.namespace, "", "");
     let chunk_size = args.chunks.chunk_size;
     let limit = if chunk_size == 0 { String::new() } else { chunk_size.to_string() };
@@ -336,8 +338,15 @@ async fn objects(
         is_list |= group.names.len() != 1;
         if group.names.is_empty() {
             let query = args.selectors.query()?;
-            match list_all(context, group.row, &group.namespace, query, args.chunks.chunk_size).await {
-                Ok(list) => found.extend(list.items),
+            let (row, namespace) = (group.row, &group.namespace);
+            let items = match &args.at {
+                Some(at) => history::list_at(row, namespace, query, at, context)
+                    .await
+                    .map(|mut list| list["items"].as_array_mut().map(std::mem::take).unwrap_or_default()),
+                None => list_all(context, row, namespace, query, args.chunks.chunk_size).await.map(|list| list.items),
+            };
+            match items {
+                Ok(items) => found.extend(items),
                 Err(error @ CliError::Api(_)) => errors.push(error),
                 Err(error) => return Err(error),
             }

@@ -36,6 +36,9 @@ pub struct HistoryArgs {
     /// Show changes in all namespaces and to cluster-scoped objects
     #[arg(short = 'A', long)]
     all_namespaces: bool,
+    /// Show the changes by controllers, the scheduler and nodes too [default: only for a named object]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    controllers: Option<bool>,
     /// Show at most this many changes, the newest; 0 shows all [default: 0 with --since or a name, otherwise 100]
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
@@ -65,6 +68,8 @@ pub async fn run(args: HistoryArgs, context: &Context) -> Result<()> {
     };
     let since = args.since.as_deref().map(|text| time("--since", text, context)).transpose()?;
     let limit = args.limit.unwrap_or(if since.is_some() || named.has_names() { 0 } else { DEFAULT_LIMIT });
+    let controllers = args.controllers.unwrap_or(named.has_names());
+    let query = query.with("controllers", if controllers { "" } else { "false" });
     let history = read(query.with("since", since.unwrap_or_default()), limit, context).await?;
     let Output::Table { wide } = output else {
         context.console.print(&output.render(&json!(history))?);
@@ -81,9 +86,12 @@ pub async fn run(args: HistoryArgs, context: &Context) -> Result<()> {
     let begins_with_create = history.items.last().is_some_and(|first| first.operation == Operation::Create);
     if history.items.is_empty() {
         context.console.error_line(&format!("No changes found. History is retained since {}.", history.retained_since));
+        if !controllers {
+            context.console.error_line("Add --controllers to include the changes by controllers.");
+        }
     } else if !history.continue_token.is_empty() {
         context.console.error_line(&format!("Showing the newest {limit} changes; use --since or --limit for more."));
-    } else if named.has_names() && args.since.is_none() && !begins_with_create {
+    } else if named.has_names() && args.since.is_none() && controllers && !begins_with_create {
         context.console.error_line("Earlier changes are not retained.");
     }
     Ok(())
@@ -109,6 +117,19 @@ async fn read(query: Query, limit: usize, context: &Context) -> Result<History> 
 pub(super) fn address(row: &KindRow, namespace: &str, name: &str) -> Query {
     let namespace = if row.namespaced { namespace } else { "" };
     Query::new().with("group", row.group).with("resource", row.plural).with("namespace", namespace).with("name", name)
+}
+
+/// Lists the objects that `selectors` select as they were at `at`, which comes from [`point`].
+pub(super) async fn list_at(
+    row: &KindRow,
+    namespace: &str,
+    selectors: Query,
+    at: &str,
+    context: &Context,
+) -> Result<Value> {
+    let namespace = if row.namespaced { namespace } else { "" };
+    let query = selectors.with("group", row.group).with("resource", row.plural).with("namespace", namespace);
+    context.get_path(HISTORY_OBJECT_PATH, query.with("at", at), codec::JSON).await
 }
 
 /// Gets an object as it was at `at`, which comes from [`point`].
@@ -154,7 +175,7 @@ fn table(changes: &[Change], args: &HistoryArgs, names_objects: bool, wide: bool
         };
         let user = if change.user.is_empty() { "<unknown>" } else { &change.user };
         let namespace = if change.namespace.is_empty() { "<none>" } else { &change.namespace };
-        let object = format!("{}/{}", qualified(&change.kind.to_lowercase(), &change.group), change.name);
+        let object = object_name(change);
         writer.write(&row([&change.resource_version, &change.time, user, operation, namespace, &object]));
     }
     // The diffs are added after the alignment, which they would interrupt.
@@ -162,7 +183,13 @@ fn table(changes: &[Change], args: &HistoryArgs, names_objects: bool, wide: bool
     writer.flush().lines().zip(diffs).map(|(row, diff)| format!("{row}\n{diff}")).collect()
 }
 
-fn diff(fields: &[FieldChange], wide: bool) -> String {
+/// The changed object, such as `deployment.apps/web`.
+pub(super) fn object_name(change: &Change) -> String {
+    plain(&format!("{}/{}", qualified(&change.kind.to_lowercase(), &change.group), change.name))
+}
+
+/// One indented line for each changed field.
+pub(super) fn diff(fields: &[FieldChange], wide: bool) -> String {
     let mut lines: Vec<String> = fields.iter().flat_map(|field| field_lines(field, wide)).collect();
     if !wide && lines.len() > LINE_LIMIT {
         let more = lines.split_off(LINE_LIMIT).len();
@@ -222,6 +249,7 @@ mod tests {
             resources: vec![],
             since: None,
             all_namespaces: false,
+            controllers: None,
             limit: None,
             no_headers: false,
             output: None,

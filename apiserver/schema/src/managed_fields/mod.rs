@@ -14,6 +14,7 @@ mod entry;
 mod last_applied;
 mod manager;
 mod merge;
+pub(crate) mod restore;
 mod scope;
 mod set;
 mod step;

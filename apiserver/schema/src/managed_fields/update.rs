@@ -54,7 +54,7 @@ pub(super) fn updated(
 }
 
 /// Removes changed and deleted fields from all managers.
-fn take_over(entries: &mut Vec<Entry>, changed: &FieldSet, removed: &FieldSet) {
+pub(super) fn take_over(entries: &mut Vec<Entry>, changed: &FieldSet, removed: &FieldSet) {
     entries.retain_mut(|entry| {
         entry.fields.subtract(changed);
         entry.fields.subtract(removed);
@@ -63,7 +63,7 @@ fn take_over(entries: &mut Vec<Entry>, changed: &FieldSet, removed: &FieldSet) {
 }
 
 /// Adds the changed fields to the writer's entry and updates its timestamp.
-fn add(entries: &mut Vec<Entry>, changed: FieldSet, writer: &Writer<'_>) {
+pub(super) fn add(entries: &mut Vec<Entry>, changed: FieldSet, writer: &Writer<'_>) {
     if changed.is_empty() {
         return;
     }
@@ -89,7 +89,7 @@ fn add(entries: &mut Vec<Entry>, changed: FieldSet, writer: &Writer<'_>) {
     }
 }
 
-fn finish(mut entries: Vec<Entry>) -> Value {
+pub(super) fn finish(mut entries: Vec<Entry>) -> Value {
     cap_update_managers(&mut entries);
     entry::write(entries)
 }

@@ -9,10 +9,13 @@ mod plan;
 mod results;
 mod staging;
 
+pub(super) use item::Item;
+pub(super) use plan::rank;
+
 use super::call::{PathCall, decode, duplicate_warnings, not_allowed};
 use super::options::Query;
 use super::{Api, RETRY_AFTER_SECONDS, response, store_error};
-use item::{Item, Target};
+use item::Target;
 use kubus_proto::atomic::{Committed, Effect, WriteResult};
 use kubus_proto::kinds::resource_quota;
 use kubus_proto::request::Method;
@@ -24,7 +27,7 @@ use staging::Staging;
 use std::sync::Arc;
 
 /// How often a set is staged if it conflicts. From the second attempt on it holds the write locks of its objects.
-const ATTEMPTS: usize = 8;
+pub(super) const ATTEMPTS: usize = 8;
 
 /// A set that has passed every check on the staging store.
 struct Staged {
@@ -131,8 +134,8 @@ impl Api {
         Ok((results, warnings))
     }
 
-    /// Runs every write against a fork of `base`. The first failure fails the set.
-    async fn stage(&self, items: &mut [Item], base: Arc<State>, dry_run: bool) -> Result<Staged, ApiError> {
+    /// A pipeline in front of a staging store that forks `base`.
+    pub(super) fn fork(&self, base: Arc<State>) -> (Self, Arc<Staging>) {
         let staging = Arc::new(Staging::new(base));
         let api = Self {
             store: staging.clone(),
@@ -141,6 +144,12 @@ impl Api {
             fencing_token: None,
             ..self.clone()
         };
+        (api, staging)
+    }
+
+    /// Runs every write against a fork of `base`. The first failure fails the set.
+    async fn stage(&self, items: &mut [Item], base: Arc<State>, dry_run: bool) -> Result<Staged, ApiError> {
+        let (api, staging) = self.fork(base);
         let start = api.current().revision();
         let (mut targets, mut warnings, mut bytes) = (Vec::new(), Vec::new(), 0);
         for item in items {
@@ -181,7 +190,7 @@ impl Api {
 }
 
 /// The keys of `ops` in the order in which every writer takes its locks: a quota's last.
-fn lock_order(ops: &[Op]) -> Vec<Key> {
+pub(super) fn lock_order(ops: &[Op]) -> Vec<Key> {
     let quotas = resource_quota::ROW.resource_key();
     let mut keys: Vec<Key> = ops.iter().map(|op| op.key.clone()).collect();
     keys.sort_by_cached_key(|key| (key.resource == quotas, key.clone()));

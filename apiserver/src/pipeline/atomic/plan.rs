@@ -55,14 +55,16 @@ pub fn writes(mut body: Value, query: &Query, state: &State) -> Result<Vec<Write
 
 /// The indexes of `writes` in the order to stage them. Writes of one resource keep their order.
 pub fn order(writes: &[Write]) -> Vec<usize> {
-    let rank = |write: &Write| {
-        let resource = ResourcePath::parse(&write.path).map(|path| path.row.resource_key()).unwrap_or_default();
-        let first = STAGED_FIRST.iter().position(|first| *first == resource);
-        first.unwrap_or(STAGED_FIRST.len() + usize::from(STAGED_LAST.contains(&resource.as_str())))
-    };
+    let resource = |write: &Write| ResourcePath::parse(&write.path).map(|path| path.row.resource_key());
     let mut order: Vec<usize> = (0..writes.len()).collect();
-    order.sort_by_cached_key(|index| rank(&writes[*index]));
+    order.sort_by_cached_key(|index| rank(&resource(&writes[*index]).unwrap_or_default()));
     order
+}
+
+/// The place of a resource's writes in the order of staging.
+pub fn rank(resource: &str) -> usize {
+    let first = STAGED_FIRST.iter().position(|first| *first == resource);
+    first.unwrap_or(STAGED_FIRST.len() + usize::from(STAGED_LAST.contains(&resource)))
 }
 
 /// Fails with 413 if `bytes` is over the limit.

@@ -10,6 +10,8 @@ use kubus_storage::state::{Action, Key, Op, State, Transaction};
 
 /// The user name of the API server's own tasks.
 const API_SERVER: &str = "system:apiserver";
+/// The user in the admin's certificate. The same kubeconfig's NATS identity is `admin`, which RBAC and audit keep.
+const ADMIN: &str = "kubernetes-admin";
 /// The resources whose status changes along with a write to another object: by a charge, and by an eviction.
 const SIDE_EFFECTS: [&str; 2] = ["/resourcequotas", "policy/poddisruptionbudgets"];
 
@@ -34,7 +36,8 @@ impl Api {
     pub(in crate::pipeline) fn acting_for(&self, caller: &Caller, subresource: &str) -> Self {
         let mut api = self.clone();
         if api.author.user.is_empty() {
-            (api.author.user, api.author.class) = (caller.user.name.as_str().into(), class_of(caller));
+            let user = if caller.part == Some(Role::Admin) { ADMIN } else { &caller.user.name };
+            (api.author.user, api.author.class) = (user.into(), class_of(caller));
         }
         api.author.status_updates = if subresource == "status" { StatusUpdates::All } else { StatusUpdates::default() };
         api

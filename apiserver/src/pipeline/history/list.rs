@@ -1,18 +1,17 @@
 //! Lists changes, newest first.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, unreadable};
+use super::{UNREADABLE, bad, is_by_controller, unreadable};
 use crate::authenticate::Caller;
 use crate::authorize::{Access, Attributes};
-use crate::history::{diff, time};
+use crate::history::{decode, diff, time};
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::{Call, PathCall};
 use crate::pipeline::options::Query;
-use crate::pipeline::{Api, internal, response};
+use crate::pipeline::{Api, response};
 use kubus_proto::history::{Change, History, Operation};
-use kubus_proto::{ApiError, ApiResponse, Verb, codec, duration};
+use kubus_proto::{ApiError, ApiResponse, Verb, duration};
 use kubus_storage::history::{Class, Filter, Reader, Record, Scan};
-use serde_json::Value;
 use std::collections::hash_map::{Entry, HashMap};
 use std::sync::Arc;
 
@@ -33,6 +32,8 @@ struct Listing {
     /// The get of the one object that is listed.
     get: Option<Call>,
     since_ms: Option<i64>,
+    /// Whether the changes by controllers are listed.
+    controllers: bool,
     before: u64,
     limit: usize,
 }
@@ -60,6 +61,7 @@ impl Api {
             filter: read.map_or_else(everything, |read| Filter::from(&read.key())),
             get: read.filter(|read| read.verb == Verb::Get).cloned(),
             since_ms: self.since_ms(query.text("since")).await?,
+            controllers: query.text("controllers").is_empty() || query.flag("controllers"),
             before,
             limit,
         };
@@ -83,12 +85,12 @@ impl Listing {
         let mut scan = reader.scan(&self.filter, self.before, self.since_ms.unwrap_or(i64::MIN));
         let (mut page, mut bytes, mut permissions) = (History::default(), 0, HashMap::new());
         for (count, found) in scan.by_ref().enumerate() {
-            let (_, record) = found.map_err(unreadable)?;
+            let (class, record) = found.map_err(unreadable)?;
             let visible = match permissions.entry((record.resource.clone(), record.name.namespace.clone())) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => unknown.insert(self.visible(&record, reader)?),
             };
-            let is_visible = visible.includes(&record);
+            let is_visible = visible.includes(&record) && (self.controllers || !is_by_controller(class, &record));
             if count == SCAN_COUNT || is_visible && (page.items.len() == self.limit || bytes >= PAGE_BYTES) {
                 page.continue_token = (record.revision + 1).to_string();
                 break;
@@ -100,7 +102,7 @@ impl Listing {
         }
         page.retained_since = time(scan.horizon(Class::User).at_ms);
         let since_ms = self.since_ms.filter(|_| self.before == u64::MAX);
-        let warnings = since_ms.map(|since_ms| gaps(&scan, since_ms)).unwrap_or_default();
+        let warnings = since_ms.map(|since_ms| gaps(&scan, since_ms, self.controllers)).unwrap_or_default();
         Ok(ApiResponse { warnings, ..response::value(200, &page)? })
     }
 
@@ -113,14 +115,14 @@ impl Listing {
 }
 
 /// Says which changes since `since_ms` are missing.
-fn gaps(scan: &Scan<'_>, since_ms: i64) -> Vec<String> {
+fn gaps(scan: &Scan<'_>, since_ms: i64, controllers: bool) -> Vec<String> {
     let (mut known_ms, mut warnings) = (since_ms, Vec::new());
     for (class, by) in
         [(Class::User, ""), (Class::ServiceAccount, " by service accounts"), (Class::Component, " by controllers")]
     {
         let horizon = scan.horizon(class);
         // Nothing happened before revision 0.
-        if horizon.revision > 0 && horizon.at_ms > known_ms {
+        if horizon.revision > 0 && horizon.at_ms > known_ms && (controllers || class != Class::Component) {
             warnings.push(format!("changes{by} before {} are not retained", time(horizon.at_ms)));
             known_ms = if class == Class::User { horizon.at_ms } else { known_ms };
         }
@@ -128,8 +130,7 @@ fn gaps(scan: &Scan<'_>, since_ms: i64) -> Vec<String> {
     warnings
 }
 
-fn change(record: &Record) -> Result<Change, ApiError> {
-    let decode = |bytes: &bytes::Bytes| codec::decode::<Value>(bytes).map_err(|error| internal(UNREADABLE, &error));
+pub(super) fn change(record: &Record) -> Result<Change, ApiError> {
     let before = record.before.as_ref().map(|(_, bytes)| decode(bytes)).transpose()?;
     let after = record.after.as_ref().map(decode).transpose()?;
     let (operation, diff) = match (&before, &after) {

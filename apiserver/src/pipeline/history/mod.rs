@@ -5,6 +5,9 @@ mod author;
 mod clocks;
 mod list;
 mod object;
+mod objects;
+mod select;
+mod set;
 mod undo;
 mod visible;
 
@@ -17,26 +20,25 @@ use crate::audit::Trail;
 use crate::authenticate::AUTHENTICATED;
 use crate::crd::registry;
 use crate::flow_control::{self, Seat};
+use crate::history::UNREADABLE;
 use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, UNDO_PATH};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, kinds};
-use kubus_storage::history::{Class, HistoryError, Reader, is_recorded};
-use kubus_storage::state::State;
-
-/// The message if reading history fails.
-const UNREADABLE: &str = "history cannot be read";
+use kubus_storage::history::{Class, HistoryError, Reader, Record, is_recorded};
+use kubus_storage::state::{Key, State};
+use set::UNDO_SET_PATH;
 
 /// Whether `path` is a route of history.
 pub(super) fn serves(path: &str) -> bool {
-    [HISTORY_PATH, HISTORY_OBJECT_PATH, UNDO_PATH].contains(&path.trim_end_matches('/'))
+    [HISTORY_PATH, HISTORY_OBJECT_PATH, UNDO_PATH, UNDO_SET_PATH].contains(&path.trim_end_matches('/'))
 }
 
 impl Api {
     /// Serves a route of history.
     pub(super) async fn serve_history(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
         let route = path.path.trim_end_matches('/');
-        if path.method != if route == UNDO_PATH { Method::Post } else { Method::Get } {
+        if path.method != if [UNDO_PATH, UNDO_SET_PATH].contains(&route) { Method::Post } else { Method::Get } {
             return Err(not_allowed());
         }
         // A node may read what its pods use now, which says nothing about earlier objects of that name.
@@ -46,6 +48,11 @@ impl Api {
         }
         self.store.barrier().await.map_err(store_error)?;
         let (query, state) = (Query::parse(&path.query), self.store.state());
+        if route == UNDO_SET_PATH {
+            trail.set_path(path.target());
+            let _seat = self.admit_path(path, &state).await?;
+            return Box::pin(self.acting_for(&path.caller, "").undo_set(path, &query)).await;
+        }
         let read = read_call(path, &query, &state)?;
         match (route, read) {
             (HISTORY_PATH, None) => {
@@ -58,11 +65,15 @@ impl Api {
                 self.list_changes(path, &query, Some(&read)).await
             }
             (_, None) => Err(bad("resource and name are required")),
-            (_, Some(read)) if read.path.name.is_empty() => Err(bad("name is required")),
             (HISTORY_OBJECT_PATH, Some(read)) => {
                 let _seat = self.admit_history(&read, &read, &state, trail).await?;
-                self.get_at(&read, &query).await
+                if read.path.name.is_empty() {
+                    self.list_at(&read, &query).await
+                } else {
+                    self.get_at(&read, &query).await
+                }
             }
+            (_, Some(read)) if read.path.name.is_empty() => Err(bad("name is required")),
             (_, Some(read)) => {
                 let write = undo::write_call(path, &read, &query, &state)?;
                 let _seat = self.admit_history(&read, &write, &state, trail).await?;
@@ -107,15 +118,30 @@ fn read_call(path: &PathCall, query: &Query, state: &State) -> Result<Option<Cal
     if resource.is_empty() {
         return if group.is_empty() && name.is_empty() { Ok(None) } else { Err(bad("resource is required")) };
     }
+    if !name.is_empty() && namespace.is_empty() && row_of(group, resource, state)?.namespaced {
+        return Err(bad(format!("namespace is required for {resource}")));
+    }
+    read_of(path, &Key::new(format!("{group}/{resource}"), namespace, name), state).map(Some)
+}
+
+/// The get of the object `key`, or a list if that has no name.
+fn read_of(path: &PathCall, key: &Key, state: &State) -> Result<Call, ApiError> {
+    let (group, resource) = key.resource.split_once('/').unwrap_or_default();
+    let address = ResourcePath::of(row_of(group, resource, state)?, &key.namespace, &key.name, "");
+    call_of(path, ApiRequest::new(Method::Get, address), state)
+}
+
+fn row_of(group: &str, resource: &str, state: &State) -> Result<&'static KindRow, ApiError> {
     let custom = || {
         let kind = registry::named(state, &format!("{resource}.{group}"))?;
         Some(kind.version(kind.common_version()?)?.row)
     };
-    let row: &KindRow = kinds::by_plural(group, resource).or_else(custom).ok_or_else(unknown_path)?;
-    if row.namespaced && namespace.is_empty() && !name.is_empty() {
-        return Err(bad(format!("namespace is required for {resource}")));
-    }
-    call_of(path, ApiRequest::new(Method::Get, ResourcePath::of(row, namespace, name, "")), state).map(Some)
+    kinds::by_plural(group, resource).or_else(custom).ok_or_else(unknown_path)
+}
+
+/// Whether one of Kubus' components made the change. One without a known author may be a user's.
+fn is_by_controller(class: Class, record: &Record) -> bool {
+    class == Class::Component && !record.user.is_empty()
 }
 
 /// Parses `request` as if the caller of `path` had sent it.

@@ -12,15 +12,17 @@ use bytes::Bytes;
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use kubus_storage::history::{Class, Filter, Reader};
 use kubus_storage::internal::Timeline;
+use kubus_storage::state::State;
+
+/// The warning for a version whose status may have been another.
+pub(super) const STATUS_WARNING: &str = "status updates are not recorded, so the status is that of the version shown";
 
 impl Api {
     /// Serves the object that `read` gets, at the point in the parameter `at`.
     pub(super) async fn get_at(&self, read: &Call, query: &Query) -> Result<ApiResponse, ApiError> {
         let (point, reader, call) = (Point::read("at", query.text("at"))?, self.history()?, read.clone());
         let (bytes, warning) = match run_blocking(UNREADABLE, move || find(&call, point, &reader)).await?? {
-            Past::ExceptStatus(bytes) => {
-                (bytes, Some("status updates are not recorded, so the status is that of the version shown".to_owned()))
-            }
+            Past::ExceptStatus(bytes) => (bytes, Some(STATUS_WARNING.to_owned())),
             past => version(read, point, past)?,
         };
         let bytes = self.convert_for_request(read, vec![bytes], 0).await?.pop().unwrap_or_default();
@@ -40,17 +42,18 @@ pub(super) fn version(read: &Call, point: Point, past: Past) -> Result<(Bytes, O
             let error = read.not_found();
             Err(ApiError { message: format!("{} at {point}", error.message), ..error })
         }
-        Past::NotRetained(since_ms) => {
-            let message = format!("{point} is not retained: history reaches back to {}", time(since_ms));
-            Err(ApiError::new(Reason::Gone, message))
-        }
+        Past::NotRetained(since_ms) => Err(not_retained(point, since_ms)),
     }
 }
 
-/// Looks up the object that `read` gets.
-pub(super) fn find(read: &Call, point: Point, reader: &Reader) -> Result<Past, ApiError> {
-    let (state, key) = (reader.state(), read.key());
-    let revision = match point {
+/// 410 for a point before `since_ms`, where history begins.
+pub(super) fn not_retained(point: Point, since_ms: i64) -> ApiError {
+    ApiError::new(Reason::Gone, format!("{point} is not retained: history reaches back to {}", time(since_ms)))
+}
+
+/// The revision at `point`, if the change log has it. Fails for one that the cluster never reached or has lost.
+pub(super) fn revision_of(point: Point, state: &State) -> Result<Option<u64>, ApiError> {
+    Ok(match point {
         Point::Revision(revision) if revision > state.revision() => {
             return Err(bad(format!("{point} is in the future; the current one is {}", state.revision())));
         }
@@ -60,7 +63,13 @@ pub(super) fn find(read: &Call, point: Point, reader: &Reader) -> Result<Past, A
         }
         Point::Revision(revision) => Some(revision),
         Point::Time(date_ms) => state.revision_at(Timeline::of(state).time_at(date_ms)),
-    };
+    })
+}
+
+/// Looks up the object that `read` gets.
+pub(super) fn find(read: &Call, point: Point, reader: &Reader) -> Result<Past, ApiError> {
+    let (state, key) = (reader.state(), read.key());
+    let revision = revision_of(point, state)?;
     let visible = Visible::of(&read.caller, &read.access, read.attributes(), reader)?;
     // The change log has the last minutes in full, status updates included.
     if let Some(revision) = revision.filter(|revision| visible.includes_revision(*revision, state))

@@ -1,35 +1,48 @@
 //! Undo: works out the object to write from history, and hands it to the ordinary update or create.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, call_of, object, unreadable};
+use super::{UNREADABLE, bad, call_of, is_by_controller, object, unreadable};
+use crate::history::managers::{self, Tool};
 use crate::history::past::Point;
-use crate::history::{diff, restore, time};
+use crate::history::restore::{Source, is_terminating};
+use crate::history::set::NAMESPACES;
+use crate::history::{decode, diff, restore, time};
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::{Call, PathCall};
 use crate::pipeline::field_manager::New;
 use crate::pipeline::options::Query;
 use crate::pipeline::strategy::Part;
 use crate::pipeline::update::UpdateOptions;
-use crate::pipeline::{Api, commit, internal, response};
+use crate::pipeline::{Api, commit, response};
 use bytes::Bytes;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, Verb, codec};
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, Verb};
 use kubus_storage::history::{Class, Filter, Reader};
 use kubus_storage::state::State;
 use serde_json::Value;
+use std::sync::Arc;
 
 /// The default field manager.
 const MANAGER: &str = "kubus-undo";
 /// How often an undo starts over because a controller changed the object meanwhile.
 const ATTEMPTS: usize = 5;
 
-/// The versions that an undo works from.
-enum Source {
-    /// Take back the change from the first version to the second.
-    Change(Bytes, Bytes),
-    /// Write this version.
-    Version(Bytes, Option<String>),
+/// The object that an undo writes.
+pub(super) struct Wanted {
+    /// In the request's version, without what the server sets.
+    pub object: Value,
+    /// The version that it goes back to, with its managed fields.
+    earlier: Arc<Value>,
+    /// The version that it replaces; null if there is none.
+    current: Value,
+    warnings: Vec<String>,
+}
+
+/// The `fieldManager` parameter for the writes of an undo.
+pub(super) fn manager_parameter(query: &Query) -> String {
+    let manager = Some(query.text("fieldManager")).filter(|manager| !manager.is_empty()).unwrap_or(MANAGER);
+    format!("fieldManager={}", encode(manager))
 }
 
 /// The update of the object that `read` gets, or its create if it does not exist.
@@ -37,9 +50,8 @@ pub(super) fn write_call(path: &PathCall, read: &Call, query: &Query, state: &St
     let exists = state.get(&read.key()).is_some();
     let (method, name) = if exists { (Method::Put, read.path.name.as_str()) } else { (Method::Post, "") };
     let mut request = ApiRequest::new(method, ResourcePath::of(read.row(), &read.path.namespace, name, ""));
-    let manager = Some(query.text("fieldManager")).filter(|manager| !manager.is_empty()).unwrap_or(MANAGER);
     let dry_run = query.all("dryRun").map(|value| format!("&dryRun={}", encode(value)));
-    request.query = std::iter::once(format!("fieldManager={}", encode(manager))).chain(dry_run).collect();
+    request.query = std::iter::once(manager_parameter(query)).chain(dry_run).collect();
     call_of(path, request, state)
 }
 
@@ -65,55 +77,66 @@ impl Api {
             if *first_seen.get_or_insert(seen) != seen || is_update != (write.verb == Verb::Update) {
                 break;
             }
-            if let Some(response) = self.write_undone(read, write, source, &state).await? {
+            let wanted = self.wanted(read, source, &state).await?;
+            if let Some(mut response) = self.write_wanted(read, write, &wanted).await? {
+                let tool = Tool::of(&wanted.current).or_else(|| Tool::of(&wanted.object));
+                response.warnings.extend(tool.map(|tool| tool.warning(&subject(read))));
+                if !is_update && read.key().resource == NAMESPACES {
+                    response.warnings.push("the namespace is restored empty; undo its objects one by one".to_owned());
+                }
                 return self.convert_response(write, response).await;
             }
         }
         Err(conflict(read, "the object was changed during the undo; check its history and try again"))
     }
 
-    /// Returns `None` if the object is no longer as in `state`.
-    async fn write_undone(
-        &self,
-        read: &Call,
-        write: &Call,
-        source: Source,
-        state: &State,
-    ) -> Result<Option<ApiResponse>, ApiError> {
+    /// Works out the object that takes `source` back in `state`.
+    pub(super) async fn wanted(&self, read: &Call, source: Source, state: &State) -> Result<Wanted, ApiError> {
         let row = read.row();
         let current = match state.get(&read.key()) {
             Some(current) => self.in_request_version(read, &current.bytes).await?,
             None => Value::Null,
         };
-        let (mut wanted, mut warnings) = match source {
-            Source::Change(before, after) => {
-                let before = self.in_request_version(read, &before).await?;
-                (diff::revert(&before, &self.in_request_version(read, &after).await?, &current), Vec::new())
+        let (mut object, mut earlier, mut warnings) = (current.clone(), Value::Null, Vec::new());
+        match source {
+            Source::Changes(changes) => {
+                for (before, after) in changes {
+                    earlier = self.in_request_version(read, &before).await?;
+                    object = diff::revert(&earlier, &self.in_request_version(read, &after).await?, &object);
+                }
             }
             Source::Version(bytes, warning) => {
-                let (mut wanted, mut warnings) =
-                    (self.in_request_version(read, &bytes).await?, Vec::from_iter(warning));
+                earlier = self.in_request_version(read, &bytes).await?;
+                object.clone_from(&earlier);
+                warnings.extend(warning);
                 if current.is_null() {
-                    warnings.extend(restore::forget_assigned(row, &mut wanted));
+                    warnings.extend(restore::forget_assigned(row, &mut object));
                 } else {
-                    restore::keep_assigned(row, &mut wanted, &current);
+                    restore::keep_assigned(row, &mut object, &current);
                 }
-                (wanted, warnings)
             }
-        };
-        warnings.extend(restore::refresh(row, &mut wanted, &current, state));
+        }
+        warnings.extend(restore::refresh(row, &mut object, &current, state));
+        warnings.extend(managers::replaced_warning(&object).filter(|_| current.is_null()));
+        Ok(Wanted { object, earlier: Arc::new(earlier), current, warnings })
+    }
+
+    /// Returns `None` if the object has changed since `wanted` was worked out.
+    pub(super) async fn write_wanted(
+        &self,
+        read: &Call,
+        write: &Call,
+        Wanted { object, earlier, current, warnings }: &Wanted,
+    ) -> Result<Option<ApiResponse>, ApiError> {
+        let new = || New::restored(object.clone(), earlier);
         let mut response = if current.is_null() {
-            self.create_object(write, New::built(wanted), &write.ownership(Part::Whole, false)?).await?
+            self.create_object(write, new(), &write.ownership(Part::Whole, false)?).await?
         } else {
             let (options, mut is_stale) = (UpdateOptions::parse(write, Part::Whole, false)?, false);
             // This runs on the version that the commit replaces. Only a newer status is no conflict.
             let updated = self.update_object(write, &options, |latest, _| {
-                is_stale = diff::differs(&current, latest, has_status(read));
-                if is_stale {
-                    Err(conflict(read, "the object has changed").into())
-                } else {
-                    Ok(New::built(wanted.clone()))
-                }
+                is_stale = diff::differs(current, latest, has_status(read));
+                if is_stale { Err(conflict(read, "the object has changed").into()) } else { Ok(new()) }
             });
             let updated = updated.await;
             if is_stale {
@@ -122,7 +145,7 @@ impl Api {
             let (written, warnings) = updated?;
             ApiResponse { warnings, ..response::bytes(200, written) }
         };
-        response.warnings.extend(warnings);
+        response.warnings.extend_from_slice(warnings);
         Ok(Some(response))
     }
 
@@ -146,7 +169,7 @@ fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u6
         if !visible.includes(&record) {
             break;
         }
-        let is_by_controller = class == Class::Component && !record.user.is_empty();
+        let is_by_controller = is_by_controller(class, &record);
         seen = seen.max(if is_by_controller { 0 } else { record.revision });
         let before = record.before.as_ref().map(|(_, bytes)| bytes);
         match (before, &record.after) {
@@ -163,7 +186,7 @@ fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u6
             }
             (Some(before), Some(after)) => {
                 if !is_by_controller && diff::differs(&decode(before)?, &decode(after)?, has_status(read)) {
-                    return Ok((Source::Change(before.clone(), after.clone()), seen));
+                    return Ok((Source::Changes(vec![(before.clone(), after.clone())]), seen));
                 }
             }
             _ => {
@@ -196,14 +219,6 @@ fn subject(read: &Call) -> String {
 
 fn has_status(read: &Call) -> bool {
     read.row().subresource("status").is_some()
-}
-
-fn is_terminating(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
-}
-
-fn decode(bytes: &Bytes) -> Result<Value, ApiError> {
-    codec::decode(bytes).map_err(|error| internal(UNREADABLE, &error))
 }
 
 fn conflict(read: &Call, why: &str) -> ApiError {

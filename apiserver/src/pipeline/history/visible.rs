@@ -4,6 +4,7 @@ use super::unreadable;
 use crate::authenticate::Caller;
 use crate::authorize::{self, Access, Attributes};
 use crate::history::past::created_ms;
+use crate::history::set::NAMESPACES;
 use kubus_proto::ApiError;
 use kubus_proto::kinds::namespace;
 use kubus_storage::history::{Filter, Horizon, Reader, Record};
@@ -51,6 +52,15 @@ impl Visible {
             }
         }
         Ok(Self::Since(key, since, certain))
+    }
+
+    /// What the permission to get the object `key` gives `caller` access to.
+    pub fn of_object(caller: &Caller, access: &Access, key: &Key, reader: &Reader) -> Result<Self, ApiError> {
+        let (group, resource) = key.resource.split_once('/').unwrap_or_default();
+        // A Namespace counts as being in itself.
+        let namespace = if key.resource == NAMESPACES { &key.name } else { &key.namespace };
+        let get = Attributes { verb: "get", group, resource, namespace, name: &key.name, ..Attributes::default() };
+        Self::of(caller, access, get, reader)
     }
 
     /// Whether the caller may read `record`.
