@@ -299,7 +299,7 @@ async fn log_lines(source: &dyn Source, log: &Log) -> Vec<String> {
         text = of_last.map(|line| line.text.clone() + "\n").collect();
     }
     let lines = text.trim_end().lines().take(LOG_LINES).map(|line| format!("  {line}"));
-    std::iter::once(heading).chain(lines).collect()
+    std::iter::once(heading).chain(lines).chain(rules::hints::matching(&log.hints, &text)).collect()
 }
 
 /// The last changes of an object, newest first; none if history is forbidden or not served.

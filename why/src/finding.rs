@@ -1,6 +1,7 @@
 //! What a rule returns, and how the findings of related objects combine.
 
 use crate::report::{Cause, Health, ObjectRef, Report};
+use crate::rules::hints::Hint;
 use crate::text::{one_line, quoted};
 use jiff::Timestamp;
 
@@ -14,6 +15,8 @@ pub struct Log {
     pub previous: bool,
     /// Stored lines from before are those of an earlier object with this name.
     pub since: Option<Timestamp>,
+    /// Evidence to add if the log has the matching error.
+    pub hints: Vec<Hint>,
 }
 
 /// A [`Report`] in the making.

@@ -16,7 +16,8 @@ fn suspended(object: &Object) -> Finding {
 fn with_stored_log(workload: &Object, mut finding: Finding) -> Finding {
     let of = workload.reference();
     let next = format!("{} --search .", of.command("logs"));
-    finding.log = Some(Log { of, container: String::new(), previous: false, since: workload.created() });
+    finding.log =
+        Some(Log { of, container: String::new(), previous: false, since: workload.created(), hints: Vec::new() });
     finding.next(next)
 }
 

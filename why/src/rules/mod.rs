@@ -20,6 +20,8 @@ mod storage;
 mod tls;
 mod workload;
 
+pub use pod::hints;
+
 use crate::finding::Finding;
 use crate::object::Object;
 use crate::report::group_of;
@@ -85,7 +87,8 @@ fn apply_rule(view: &View, object: &Object) -> Finding {
             admission::extension(view, object)
         }
         ("rbac.authorization.k8s.io", "RoleBinding" | "ClusterRoleBinding") => access::binding(view, object),
-        ("", "ConfigMap" | "Secret" | "ServiceAccount" | "LimitRange" | "PodTemplate")
+        ("", "ServiceAccount") => pod::service_account(view, object),
+        ("", "ConfigMap" | "Secret" | "LimitRange" | "PodTemplate")
         | ("rbac.authorization.k8s.io", "Role" | "ClusterRole")
         | ("scheduling.k8s.io", "PriorityClass") => Finding::healthy("exists, and has no state that can fail"),
         _ => conditions::diagnose(view, object),

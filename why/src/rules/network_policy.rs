@@ -18,6 +18,7 @@ use std::net::IpAddr;
 
 const INGRESS: &str = "Ingress";
 const EGRESS: &str = "Egress";
+const DNS: Target = Target { number: 53, protocol: "UDP" };
 
 /// A connection to a pod.
 struct Flow<'a> {
@@ -40,6 +41,27 @@ pub fn between(view: &View, client: Pod, server: Pod, port: Target, summary: &st
     let policy = blocking(view, client, EGRESS, &flow).or_else(|| blocking(view, server, INGRESS, &flow))?;
     let (from, to) = (client.reference(), server.reference());
     Some(blocked(policy, &format!("does not allow {from} to reach port {} of {to}", port.number), summary))
+}
+
+/// The policy that lets `pod` connect to other pods, but certainly not look up their names.
+pub fn without_dns(view: &View, pod: Pod, summary: &str) -> Option<Finding> {
+    let uses_dns = matches!(pod.spec.dns_policy.or_empty(), "" | "ClusterFirst") && pod.namespace() != "kube-system";
+    let policies = view.optional(|| applying(view, pod, EGRESS)).filter(|_| uses_dns)?;
+    let flow = Flow { client: None, server: pod, port: DNS };
+    let may_allow = policies.iter().flat_map(|policy| policy.spec.egress.or_empty()).any(|rule| {
+        let (peers, ports) = (rule.to.or_empty(), rule.ports.or_empty());
+        let leaves_namespace = |peer: &NetworkPolicyPeer| peer.ip_block.is_some() || peer.namespace_selector.is_some();
+        (peers.is_empty() || peers.iter().any(leaves_namespace))
+            && (ports.is_empty() || ports.iter().any(|port| has_port(port, &flow)))
+    });
+    // A pod that may reach only addresses, or nothing, needs no names.
+    let needs_names = |policy: &Policy| {
+        let mut peers = policy.spec.egress.or_empty().iter().map(|rule| rule.to.or_empty());
+        peers.any(|peers| peers.is_empty() || peers.iter().any(|peer| peer.ip_block.is_none()))
+    };
+    let policy = policies.into_iter().find(needs_names).filter(|_| !may_allow)?;
+    let advice = "add an egress rule for port 53, UDP and TCP, to the namespace kube-system";
+    Some(blocked(policy, "allows no DNS queries", &format!("{summary}; it cannot resolve names")).evidence([advice]))
 }
 
 fn blocked(policy: Policy, predicate: &str, summary: &str) -> Finding {
@@ -157,6 +179,10 @@ pub fn diagnose(view: &View, policy: Policy) -> Finding {
     let node = pods.first().and_then(|pod| super::node::of(view, *pod));
     if let Some(mut finding) = node.and_then(|node| super::node::routing_failure(view, node)) {
         finding.summary = "is not enforced".to_owned();
+        return finding;
+    }
+    let unresolving = pods.first().and_then(|pod| without_dns(view, *pod, &format!("isolates {}", pod.reference())));
+    if let Some(finding) = unresolving.filter(|finding| finding.path.first() == Some(&own)) {
         return finding;
     }
     let closed = policy.spec.policy_types.or_empty().iter().filter(|direction| !has_rules(policy, direction));

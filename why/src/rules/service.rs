@@ -202,7 +202,7 @@ fn port_problem(view: &View, service: &ObjectRef, port: &ServicePort, serving: &
                 finding.suspects = super::pod::configuration(pod);
                 return Some(finding.next(pod.edit_command()));
             }
-            Some(Some(Listening::Elsewhere(_))) => Connection::Refused,
+            Some(Some(Listening::Elsewhere(_) | Listening::OtherProtocol(_))) => Connection::Refused,
             // Not while the sockets are still being fetched.
             Some(None) if !view.needs.borrow().is_empty() => Connection::Unknown(String::new()),
             Some(None) => connect(view, pod, target),

@@ -13,15 +13,19 @@ pub enum Listening {
     Loopback(SocketAddr),
     /// Not on this port, but on these addresses.
     Elsewhere(Vec<SocketAddr>),
+    /// On this port, but only with this protocol.
+    OtherProtocol(&'static str),
 }
 
 /// `None` if the pod's sockets are not known.
 pub fn check(view: &View, pod: Pod, port: u16, protocol: &str) -> Option<Listening> {
-    let all = view.sockets(pod)?.of(protocol)?;
+    let (sockets, other) = (view.sockets(pod)?, if protocol == "TCP" { "UDP" } else { "TCP" });
+    let all = sockets.of(protocol)?;
     let nearest = all.iter().filter(|address| address.port() == port).min_by_key(|address| address.ip().is_loopback());
     Some(match nearest {
         Some(address) if address.ip().is_loopback() => Listening::Loopback(*address),
         Some(_) => Listening::Reachable,
+        None if sockets.of(other)?.iter().any(|address| address.port() == port) => Listening::OtherProtocol(other),
         None => Listening::Elsewhere(all),
     })
 }
@@ -35,6 +39,9 @@ impl Listening {
                 format!(
                     "the pod listens on {address}, which only its own containers can reach; bind to 0.0.0.0 or [::]"
                 )
+            }
+            Self::OtherProtocol(other) => {
+                format!("the protocol is wrong: the pod listens on that port only with {other}")
             }
             Self::Elsewhere(all) if all.is_empty() => "the pod listens on no port of that protocol".to_owned(),
             Self::Elsewhere(all) => format!("the pod listens only on {}", enumerate(all)),

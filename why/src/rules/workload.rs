@@ -42,7 +42,9 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
         if deadline.is_some() {
             finding.health = Health::Unhealthy;
         }
-        let can_undo = is_rolling && finding.is_unhealthy() && !is_paused;
+        // The previous template is the broken one where an old pod holds up the rollout.
+        let is_old_pod = finding.next.as_ref().is_some_and(|next| next.starts_with("kubus delete pod/"));
+        let can_undo = is_rolling && !is_old_pod && finding.is_unhealthy() && !is_paused;
         let undo = can_undo.then(|| format!("to return to the previous template: {}", own.command("rollout undo")));
         return finding.evidence(deadline.map(|found| found.message)).evidence(undo);
     }

@@ -79,9 +79,10 @@ async fn the_change_is_the_edit_before_the_restart() {
 async fn sockets_decide_whether_a_service_reaches_its_pods() {
     for (sockets, expected, mentions) in [
         (json!({"tcp": ["127.0.0.1:80", "[::]:80"]}), "Healthy", ""),
+        (json!({"udp": ["0.0.0.0:80"]}), "service/web WrongTargetPort", "only with UDP"),
         (json!({"tcp": ["[::1]:80"]}), "deployment/web ListensOnLoopback", "[::1]:80"),
         (
-            json!({"tcp": ["0.0.0.0:3000"], "udp": ["0.0.0.0:80"]}),
+            json!({"tcp": ["0.0.0.0:3000"], "udp": ["0.0.0.0:81"]}),
             "service/web WrongTargetPort",
             "only on 0.0.0.0:3000",
         ),
@@ -119,4 +120,53 @@ async fn an_oom_kill_shows_the_memory_of_its_run() {
     let usage = vec![(USAGE_PATH, json!({"series": [{"points": points}]}))];
     let report = Fake { documents: usage, ..Fake::with([pod("p", &crashed("OOMKilled")), node()]) }.explain().await;
     assert!(report.evidence.concat().contains("its memory grew from 10Mi to 60Mi in the 10m"), "{report:#?}");
+}
+
+#[tokio::test]
+async fn an_egress_policy_that_admits_pods_must_admit_dns() {
+    let (to_pods, blocked) = ("{to: [{podSelector: {}}]}", "networkpolicy/n BlockedByNetworkPolicy");
+    for (rules, expected) in [
+        (to_pods.to_owned(), blocked),
+        (format!("{to_pods}, {{ports: [{{port: 53, protocol: TCP}}]}}"), blocked),
+        (format!("{to_pods}, {{ports: [{{port: 53, protocol: UDP}}]}}"), "Healthy"),
+        (format!("{to_pods}, {{to: [{{namespaceSelector: {{}}}}]}}"), "Healthy"),
+        ("{to: [{ipBlock: {cidr: 10.9.0.0/16}}], ports: [{port: 443}]}".to_owned(), "Healthy"),
+        (String::new(), "Healthy"),
+    ] {
+        let spec = format!("spec: {{podSelector: {{}}, policyTypes: [Egress], egress: [{rules}]}}");
+        let mut objects =
+            [deployment(1, 1), pod("p", ""), node(), object("networking.k8s.io/v1 NetworkPolicy n", &spec)];
+        for _ in 0..2 {
+            assert_eq!(verdict(&Fake::with(objects.clone()).explain().await), expected, "{rules}");
+            objects.reverse();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_denied_account_shows_the_binding_for_another_namespace() {
+    let denial = json!({"verb": "list", "resource": "pods", "namespace": "a", "isRepeated": true, "lastSeen": ago(1)});
+    let subject = "roleRef: {name: r}, subjects: [{kind: ServiceAccount, name: default, namespace: b}]";
+    let binding = object("rbac.authorization.k8s.io/v1 RoleBinding b", subject);
+    let objects = [object("v1 ServiceAccount default", ""), pod("p", ""), node(), binding];
+    let report =
+        Fake { documents: vec![(DENIALS_PATH, json!({"Pod-p": [denial]}))], ..Fake::with(objects) }.explain().await;
+    assert_eq!(verdict(&report), "serviceaccount/default Forbidden");
+    assert!(
+        report.evidence.concat().contains("rolebinding/b names default in the namespace b, not in a"),
+        "{report:#?}"
+    );
+}
+
+#[tokio::test]
+async fn a_script_from_a_volume_needs_an_executable_mode() {
+    for (mode, is_named) in [(0o644, true), (0o755, false)] {
+        let patch = format!(
+            "spec: {{volumes: [{{name: v, configMap: {{name: m, defaultMode: {mode}}}}}],
+               containers: [{{name: c, command: [/v/run], volumeMounts: [{{name: v, mountPath: /v}}]}}]}}, {}",
+            crashed("ContainerCannotRun, message: permission denied")
+        );
+        let report = Fake::with([pod("p", &patch), node()]).explain().await;
+        assert_eq!(report.evidence.concat().contains("volume v on /v are not executable"), is_named, "{report:#?}");
+    }
 }

@@ -1,6 +1,6 @@
 //! Diagnoses one container by its status and its pod's events.
 
-use super::{START_TIMEOUT_S, Status, config, dependency, usage};
+use super::{START_TIMEOUT_S, Status, config, dependency, hints, usage};
 use crate::finding::{Finding, Log};
 use crate::report::Health;
 use crate::rules::pods::can_change_template;
@@ -76,11 +76,21 @@ impl Container<'_> {
         self.events.iter().rev().copied().find(|event| event.message.starts_with(start))
     }
 
+    fn hints_for(&self, error: &str) -> Vec<String> {
+        hints::matching(&hints::of(self.pod, self.spec), error)
+    }
+
     fn with_log(&self, finding: Finding, previous: bool) -> Finding {
         let pod = self.pod.reference();
         let flags = format!("-c {}{}", quoted(self.name), if previous { " --previous" } else { "" });
         let mut finding = finding.next(format!("{} {flags}", pod.command("logs")));
-        finding.log = Some(Log { of: pod, container: self.name.to_owned(), previous, since: self.pod.created() });
+        finding.log = Some(Log {
+            of: pod,
+            container: self.name.to_owned(),
+            previous,
+            since: self.pod.created(),
+            hints: hints::of(self.pod, self.spec),
+        });
         finding
     }
 
@@ -114,7 +124,8 @@ impl Container<'_> {
         let port = probe_port(probe).and_then(|port| resolve_port(self.pod.spec, &port, "TCP")?.try_into().ok());
         let port = port.filter(|_| self.status.running.is_some());
         let listening = port.and_then(|port| sockets::check(view, self.pod, port, "TCP")?.problem());
-        failure.into_iter().chain(target).chain(listening).chain(command).collect()
+        let hints = self.hints_for(failure.or_empty());
+        failure.into_iter().chain(target).chain(listening).chain(command).chain(hints).collect()
     }
 
     fn killed_by(&self, view: &View, probe: &str, previous: bool) -> Finding {
@@ -193,7 +204,7 @@ impl Container<'_> {
         }
         if matches!(ended.reason.or_empty(), "ContainerCannotRun" | "StartError") {
             let how = format!("cannot run: {}", message(ended.message.or_empty(), ended.reason.or_empty()));
-            return finding("ContainerCannotRun", &how).next(self.pod.edit_command());
+            return finding("ContainerCannotRun", &how).evidence(self.hints_for(&how)).next(self.pod.edit_command());
         }
         if let Some(hook) = Event::last(&self.events, &["FailedPostStartHook"]) {
             let finding = finding("PostStartHookFailed", "is killed because its postStart hook fails");

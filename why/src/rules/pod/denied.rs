@@ -1,26 +1,74 @@
 //! Blames a service account for the requests of its pod that authorization denies.
 
+use crate::cache::Filter;
 use crate::finding::Finding;
+use crate::object::Object;
 use crate::report::ObjectRef;
+use crate::rules::pods;
 use crate::text::{enumerate, quoted};
 use crate::typed::Pod;
 use crate::view::{SERVICE_ACCOUNT, View};
+use kubus_proto::internal::json::{items, text};
 use kubus_proto::status::qualified;
 use kubus_telemetry::internal::Denial;
 
 /// How recent a repeated denial must be to make a ready pod unhealthy, in seconds. Informers retry more often.
 const RECENT_S: i64 = 120;
+/// The most bindings that are listed as evidence.
+const BINDINGS_LIMIT: usize = 4;
 
 /// The problem of a ready pod that keeps sending denied requests. A single one is often a test for a feature.
 pub fn of_ready(view: &View, pod: Pod) -> Option<Finding> {
     let mut denials = view.denials(pod);
     denials.retain(|denial| denial.is_repeated && view.age(Some(denial.last_seen)) < RECENT_S);
-    blame(pod, &denials, "is ready, but the API server keeps denying its requests")
+    blame(view, pod, &denials, "is ready, but the API server keeps denying its requests")
 }
 
 /// The cause of a pod's `symptom`, if any of its recent requests was denied.
 pub fn of_failing(view: &View, pod: Pod, symptom: &str) -> Option<Finding> {
-    blame(pod, &view.denials(pod), &format!("{symptom}; the API server denies its requests"))
+    blame(view, pod, &view.denials(pod), &format!("{symptom}; the API server denies its requests"))
+}
+
+/// Evidence of denials that are too rare to be a problem.
+pub fn occasional(view: &View, pod: Pod) -> Option<String> {
+    let cause = blame(view, pod, &view.denials(pod), "")?.cause?;
+    Some(format!("a recent request was denied: {}", cause.message))
+}
+
+/// A service account is unhealthy while a pod's requests with it keep being denied.
+pub fn service_account(view: &View, account: &Object) -> Finding {
+    let mut users: Vec<Pod> = view.optional(|| view.list_of(account.namespace(), Filter::All)).unwrap_or_default();
+    users.retain(|pod| account_of(*pod) == account.name() && of_ready(view, *pod).is_some());
+    let summary = "lacks permissions that its pods use";
+    pods::problem(view, &users, summary)
+        .or_else(|| pods::latent_problem(view, &users, summary))
+        .unwrap_or_else(|| Finding::healthy("exists, and no pod's requests with it keep being denied"))
+}
+
+fn account_of(pod: Pod<'_>) -> &str {
+    pod.spec.service_account_name.as_deref().unwrap_or("default")
+}
+
+/// The bindings that name the account, or one with its name in another namespace.
+fn bindings(view: &View, account: &ObjectRef, scope: &str) -> Vec<String> {
+    let lists = ["RoleBinding", "ClusterRoleBinding"]
+        .map(|kind| view.list(("rbac.authorization.k8s.io/v1", kind), scope, Filter::All));
+    let describe = |binding: &Object| {
+        let named = items(&binding.json["subjects"])
+            .filter(|own| own["kind"] == "ServiceAccount" && own["name"] == *account.name);
+        let namespaces: Vec<&str> = named.map(|own| own["namespace"].as_str().unwrap_or(binding.namespace())).collect();
+        let (own, role) = (binding.reference(), text(&binding.json["roleRef"]["name"]));
+        Some(match namespaces.contains(&account.namespace.as_str()) {
+            true => format!("{own} gives it the role {role}, which does not allow that here"),
+            false => format!(
+                "{own} names {} in the namespace {}, not in {}",
+                account.name,
+                namespaces.first()?,
+                account.namespace
+            ),
+        })
+    };
+    lists.into_iter().flatten().flatten().filter_map(describe).take(BINDINGS_LIMIT).collect()
 }
 
 fn resource(denial: &Denial) -> String {
@@ -28,9 +76,9 @@ fn resource(denial: &Denial) -> String {
     if denial.subresource.is_empty() { resource } else { format!("{resource}/{}", denial.subresource) }
 }
 
-fn blame(pod: Pod, denials: &[Denial], summary: &str) -> Option<Finding> {
+fn blame(view: &View, pod: Pod, denials: &[Denial], summary: &str) -> Option<Finding> {
     let first = denials.iter().min_by_key(|denial| (!denial.is_repeated, resource(denial), &denial.verb))?;
-    let name = pod.spec.service_account_name.as_deref().unwrap_or("default");
+    let name = account_of(pod);
     let account = ObjectRef::new(SERVICE_ACCOUNT, pod.namespace(), name);
     let describe = |denial: &Denial| match denial.namespace.as_str() {
         "" => format!("{} {} at the cluster scope", denial.verb, resource(denial)),
@@ -45,8 +93,10 @@ fn blame(pod: Pod, denials: &[Denial], summary: &str) -> Option<Finding> {
     let user = quoted(&format!("system:serviceaccount:{}:{name}", pod.namespace()));
     // The pod chose the requests, so the next command does not grant them.
     let next = format!("kubus auth can-i --list --as={user} -n {}", quoted(scope));
-    let finding =
-        Finding::unhealthy("Forbidden", summary).caused_by(account, &format!("may not {}", enumerate(&requests)));
+    let bindings = view.optional(|| bindings(view, &account, scope));
+    let finding = Finding::unhealthy("Forbidden", summary)
+        .caused_by(account, &format!("may not {}", enumerate(&requests)))
+        .evidence(bindings);
     Some(
         finding
             .evidence([format!("if the application needs this, give {name} a role that allows it, with a {kind}")])

@@ -11,8 +11,8 @@ use kubus_proto::selector::{Selector, is_dns_label};
 
 /// The most host names of one container that are looked up.
 const HOSTS_LIMIT: usize = 8;
-/// Words that a host name follows in a wait loop.
-const BEFORE_HOST: [&str; 4] = ["nslookup", "-z", "-vz", "-zv"];
+/// Commands whose first argument, after flags and their numbers, is a host name.
+const BEFORE_HOST: [&str; 6] = ["nslookup", "nc", "netcat", "ping", "dig", "telnet"];
 /// Endings of the names of variables that hold a host name.
 const HOST_VARIABLES: [&str; 4] = ["_HOST", "_HOSTNAME", "_ADDR", "_ADDRESS"];
 /// URL schemes without a host.
@@ -45,7 +45,8 @@ pub fn blame(view: &View, pod: Pod, container: &Container, finding: Finding) -> 
             let broken = broken.evidence([format!("that name comes from {variable} in {map}")]);
             Some(if is_misnamed { broken.next(map.command("edit")) } else { broken })
         });
-        service.or_else(|| denied::of_failing(view, pod, &finding.summary))
+        let denied = || denied::of_failing(view, pod, &finding.summary);
+        service.or_else(denied).or_else(|| network_policy::without_dns(view, pod, &finding.summary))
     });
     let Some(mut broken) = broken else { return finding };
     broken.evidence.splice(0..0, finding.evidence);
@@ -75,11 +76,13 @@ fn words_of(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn hosts_in<'a>(words: impl Iterator<Item = &'a str>, is_host_variable: bool) -> Vec<Host<'a>> {
-    let mut previous = "";
+    let mut is_expected = false;
     let mut hosts = Vec::new();
     for word in words {
-        hosts.extend(host(word, is_host_variable || BEFORE_HOST.contains(&previous)));
-        previous = word;
+        hosts.extend(host(word, is_host_variable || is_expected));
+        // A listener has no host, and `-e` names a command.
+        let is_option = word.starts_with(['-', '+']) && !word.contains(['l', 'e']) || word.parse::<u32>().is_ok();
+        is_expected = BEFORE_HOST.contains(&word) || is_expected && is_option;
     }
     hosts
 }
@@ -141,6 +144,7 @@ mod tests {
         for (command, expected) in [
             ("until nslookup db.$(cat ns).svc.cluster.local; do sleep 2; done", vec![("db", None, None, true)]),
             ("until nc -z db 5432; do sleep 1; done", vec![("db", None, None, true)]),
+            ("until nc -w 2 db 5432; do sleep 1; done; nc -l -p 80 -e cat", vec![("db", None, None, true)]),
             ("app --dsn=postgres://me:pw@db:5432/x", vec![("db", None, Some(5432), true)]),
             ("app --peer db-0.db.data.svc.cluster.local:80", vec![("db", Some("data"), Some(80), true)]),
             (

@@ -4,6 +4,7 @@ mod config;
 mod container;
 mod denied;
 mod dependency;
+pub mod hints;
 mod scheduling;
 mod stale;
 mod status;
@@ -11,6 +12,7 @@ mod usage;
 
 pub use config::references as configuration;
 pub use container::probe_port;
+pub use denied::service_account;
 pub use status::Status;
 
 use super::{deletion, network_policy, node};
@@ -88,7 +90,8 @@ fn examine(view: &View, pod: Pod) -> Finding {
 
 /// The problem of a ready pod that its status does not show.
 pub fn latent(view: &View, pod: Pod) -> Option<Finding> {
-    let findings = [denied::of_ready(view, pod), stale::diagnose(view, pod)];
+    let findings =
+        [denied::of_ready(view, pod), stale::diagnose(view, pod), network_policy::without_dns(view, pod, "is ready")];
     let mut finding = Finding::worst(findings.into_iter().flatten().collect())?;
     finding.is_latent = true;
     Some(finding)
@@ -105,6 +108,7 @@ fn running(view: &View, pod: Pod) -> Finding {
     let node = pod.node();
     Finding::healthy(format!("is running on {node}, and all of its containers are ready"))
         .evidence(restarts)
+        .evidence(denied::occasional(view, pod))
         .evidence(network_policy::isolation(view, pod))
 }
 
