@@ -1,5 +1,7 @@
 //! History, earlier versions and undo, through the whole pipeline.
 
+mod sets;
+
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, Reply, deployment};
 use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, UNDO_PATH};
 use kubus_proto::request::Method;
@@ -82,8 +84,8 @@ async fn every_version_is_listed_and_can_be_read() {
         cluster.config_map(name, json!({})).await;
     }
     let all = cluster.history(MAP).await;
-    let update = "admin update c data.k";
-    assert_eq!(lines(&all), ["admin delete c", update, update, update, "admin create c"]);
+    let update = "kubernetes-admin update c data.k";
+    assert_eq!(lines(&all), ["kubernetes-admin delete c", update, update, update, "kubernetes-admin create c"]);
     assert_eq!(all["items"][1]["diff"], json!([{"path": "data.k", "before": "2", "after": "3"}]));
     for (object, change) in versions.iter().rev().zip(&all["items"].as_array().expect("items")[1..]) {
         assert_eq!(&cluster.at(MAP, version(object)).await.ok(200), object);
@@ -136,7 +138,8 @@ async fn status_updates_and_quota_charges_are_left_out() {
     cluster.pod("p", "").await;
     let running = cluster.merge(&format!("{PODS}/p/status"), json!({"status": {"phase": "Running"}})).await.ok(200);
     cluster.merge(&format!("{quotas}/q"), json!({"spec": {"hard": {"pods": "6"}}})).await.ok(200);
-    let expected = ["admin update q spec.hard.pods", "admin create p", "admin create q"];
+    let expected =
+        ["kubernetes-admin update q spec.hard.pods", "kubernetes-admin create p", "kubernetes-admin create q"];
     assert_eq!(lines(&cluster.history("namespace=default&limit=3").await), expected);
     assert_eq!(cluster.at("namespace=default&resource=pods&name=p", version(&running)).await.ok(200), running);
 }
@@ -326,7 +329,7 @@ async fn history_obeys_rbac_and_masks_secrets() {
     }
     assert_eq!(
         lines(&cluster.by("reader", HISTORY_PATH, "").await.ok(200)),
-        ["admin update c data.k", "admin create c"]
+        ["kubernetes-admin update c data.k", "kubernetes-admin create c"]
     );
     assert!(lines(&cluster.by("editor", HISTORY_PATH, "").await.ok(200)).is_empty());
     cluster.by("editor", UNDO_PATH, MAP).await.ok(200);

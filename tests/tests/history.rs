@@ -17,6 +17,28 @@ fn assert_history_is(cluster: &Cluster, expected: &Value) {
     }
 }
 
+fn undo_change_sets(cluster: &Cluster) {
+    let warnings = |line: &str| kubus_tests::cluster::text(&cluster.kubus(&line.split(' ').collect::<Vec<_>>()).stderr);
+    cluster.run("kubus create namespace shop");
+    cluster.run("kubus -n shop create deployment web --image=nginx:1");
+    let pod = cluster.wait_for("kubus -n shop get pods -o name", TIMEOUT, |out| !out.is_empty());
+    cluster.run(&format!("kubus -n shop delete {}", pod.trim()));
+    assert!(warnings(&format!("-n shop undo {} --dry-run", pod.trim())).contains("deletes it again"));
+
+    let maps = ["a", "b"].map(|name| format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}}}}}"));
+    cluster.run(&format!("kubus -n shop apply --atomic -f {}", cluster.manifest("maps.yaml", &maps.join("\n---\n"))));
+    let commit = cluster.run("kubus -n shop get configmap b -o jsonpath={.metadata.resourceVersion}");
+    let preview = warnings(&format!("undo --commit {commit} --dry-run"));
+    let (_, confirmation) = preview.trim().split_once("run: ").unwrap();
+    assert_eq!(cluster.run(confirmation), "configmap/a deleted\nconfigmap/b deleted\n");
+    assert_eq!(cluster.run(&format!("kubus -n shop undo --since {commit}")), "configmap/a restored\n");
+
+    cluster.run("kubus delete namespace shop");
+    let restored = ["namespace/shop", "serviceaccount/default", "configmap/a", "deployment.apps/web"];
+    assert_eq!(cluster.run("kubus undo namespace/shop"), restored.map(|name| format!("{name} restored\n")).concat());
+    cluster.wait_for("kubus -n shop get deployment web", TIMEOUT, |out| out.contains("1/1"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_are_listed_undone_and_kept_through_failures() {
     let cluster =
@@ -24,17 +46,20 @@ async fn changes_are_listed_undone_and_kept_through_failures() {
     cluster.run("kubus create deployment web --image=nginx:1");
     cluster.run("kubus set image deployment/web nginx=nginx:2");
     cluster.run("kubus rollout status deployment/web --timeout=120s");
-    let shown = cluster.run("kubus history --since 1h");
+    assert!(!cluster.run("kubus history --since 1h").contains("system:"));
+    let shown = cluster.run("kubus history --since 1h --controllers");
     assert!(shown.contains(r#"~ spec.template.spec.containers[name=nginx].image: "nginx:1" -> "nginx:2""#), "{shown}");
     assert!(shown.contains("system:kube-scheduler") && shown.contains("deployment.apps/web"), "{shown}");
     let created = cluster.json("kubus history deployment web")["items"].as_array().unwrap().last().unwrap().clone();
-    assert_eq!((&created["user"], &created["operation"]), (&"admin".into(), &"create".into()));
+    assert_eq!((&created["user"], &created["operation"]), (&"kubernetes-admin".into(), &"create".into()));
     for at in ["resourceVersion", "time"].map(|key| created[key].as_str().unwrap()) {
         assert_eq!(cluster.run(&format!("kubus get deployment web --at {at} {IMAGE}")), "nginx:1");
     }
     assert!(cluster.run("kubus get deployment/web --at 0s").starts_with("NAME   READY"));
     assert!(cluster.fails("kubus get deployment web --at 9d").contains("is not retained"));
-    assert!(cluster.fails("kubus get deployments --at 1h").contains("needs the name"));
+    let then = created["resourceVersion"].as_str().unwrap();
+    assert!(cluster.run(&format!("kubus get deployments --at {then} -o wide")).contains("nginx:1"));
+    assert_eq!(cluster.run(&format!("kubus get deployments,pods --at {then} -o name")), "deployment.apps/web\n");
     assert!(cluster.fails("kubus history deployment/typo").contains("not found"));
     assert_eq!(cluster.run(&format!("kubus undo deployment/web --dry-run {IMAGE}")), "nginx:1");
     assert_eq!(cluster.run("kubus undo deployment/web"), "deployment.apps/web reverted\n");
@@ -42,6 +67,7 @@ async fn changes_are_listed_undone_and_kept_through_failures() {
     cluster.run("kubus delete deployment web --cascade=foreground");
     assert_eq!(cluster.run("kubus undo deployment web"), "deployment.apps/web restored\n");
     cluster.wait_for("kubus get deployment web", TIMEOUT, |out| out.contains("1/1"));
+    undo_change_sets(&cluster);
 
     // Over HTTPS, as a user with nothing but a Role.
     for value in ["first-value", "second-value"] {
