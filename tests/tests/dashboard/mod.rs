@@ -40,6 +40,8 @@ fn users_operate_a_cluster_from_the_browser() {
     stored_logs_and_usage_are_shown(&browser);
     edits_are_reviewed_and_can_be_undone(&cluster, &browser);
     custom_resources_are_created_from_yaml(&cluster, &browser);
+    a_cron_job_runs_as_with_kubectl_and_its_jobs_are_deleted_together(&cluster, &browser);
+    summaries_show_variables_and_links(&browser);
     markup_stays_text(&browser);
     the_session_survives_a_gateway_restart(&cluster, &browser);
     a_proxied_page_has_another_origin(&cluster, &browser);
@@ -119,7 +121,7 @@ fn the_graph_follows_traffic(cluster: &Cluster, browser: &Browser) {
     assert_eq!(links, expected);
     browser.go("gateways.gateway.networking.k8s.io/default/edge?tab=related");
     browser.sees(".graph a[aria-current]", "edge");
-    browser.sees(".graph a[title='Service web']", "");
+    browser.sees(".graph a[title='Service web']", "Healthy");
     cluster.run(&format!("delete -f {}", cluster.home().join("routes.yaml").display()));
     browser.go("pods/shop/broken?tab=related");
     browser.sees(".graph a[title='ConfigMap absent']", "Missing");
@@ -146,6 +148,8 @@ fn logs_and_the_terminal_reach_containers(browser: &Browser) {
 fn stored_logs_and_usage_are_shown(browser: &Browser) {
     browser.click("main footer a", "Search older lines");
     browser.sees(".chip", "Deployment/web");
+    // The last line may not be stored yet.
+    browser.click(".toolbar label", "Follow");
     browser.sees(".histogram .swatch", "Other3");
     browser.keys("/FOLLOWED 42");
     browser.sees(".histogram .swatch", "Other1");
@@ -213,6 +217,50 @@ fn custom_resources_are_created_from_yaml(cluster: &Cluster, browser: &Browser) 
     browser.click("nav a", "Widgets");
     browser.sees(".row.head", "Shape");
     browser.sees(".row", "round");
+}
+
+fn a_cron_job_runs_as_with_kubectl_and_its_jobs_are_deleted_together(cluster: &Cluster, browser: &Browser) {
+    cluster.run("create cronjob report -n shop --image=absent --schedule=@yearly");
+    browser.go("cronjobs.batch/shop/report?tab=events");
+    browser.click(".actions button", "Suspend");
+    browser.sees(".actions button", "Resume");
+    browser.click(".actions button", "Run now");
+    browser.click(CONFIRM, "Run");
+    browser.sees("h1", "report-");
+    let mut kubectl = Command::new(tools::require("kubectl-1.36"));
+    kubectl.args(["create", "job", "twin", "-n", "shop", "--from=cronjob/report"]);
+    assert!(kubectl.env("KUBECONFIG", cluster.kubeconfig()).status().expect("kubectl runs").success());
+    let jobs = cluster.json("get jobs -n shop");
+    for field in ["/metadata/annotations", "/metadata/ownerReferences", "/spec/template/spec"] {
+        assert_eq!(jobs["items"][0].pointer(field), jobs["items"][1].pointer(field), "{field}");
+    }
+    // The image cannot be pulled.
+    browser.go("cronjobs.batch/shop/report?tab=events");
+    browser.sees("td a", "Pod/twin-");
+
+    browser.go("jobs.batch?ns=shop");
+    browser.sees(".total", "2");
+    browser.click(".pick input", "");
+    browser.click(".bulk button", "Select all");
+    browser.click(".bulk button", "Delete");
+    browser.click(CONFIRM, "Delete");
+    browser.sees(".state", "No jobs in shop");
+    cluster.run("delete cronjob report -n shop");
+    browser.go("jobs.batch/shop/twin");
+    browser.click(".change button", "Undo");
+    browser.sees("dialog .notice.busy", "CronJob \"report\"");
+}
+
+fn summaries_show_variables_and_links(browser: &Browser) {
+    browser.go("pods/shop/broken");
+    browser.sees("[aria-label=Environment]", "ConfigMap/absent, all keys");
+    browser.sees("[aria-label=Mounts]", "/var/run/secrets");
+    let links = browser.script(
+        "const rules = ['a.test', '*.b.test', 'c.test'].map((host) => ({host, http: {paths: [{path: '/v1(/|$)'}]}}));
+         return import(new URL('model/links.js', document.querySelector('script[type=module]').src))
+            .then(({appLinks}) => appLinks({kind: 'Ingress', spec: {rules, tls: [{hosts: ['c.test']}]}}))",
+    );
+    assert_eq!(links, json!(["http://a.test/v1", "https://c.test/v1"]));
 }
 
 fn markup_stays_text(browser: &Browser) {
