@@ -5,6 +5,7 @@ use crate::finding::{Finding, Log};
 use crate::object::Object;
 use crate::report::{Health, ObjectRef, Report, group_of};
 use crate::source::Source;
+use crate::text::without_colours;
 use crate::view::View;
 use crate::{change, evidence, plan, rules};
 use futures::future::BoxFuture;
@@ -298,7 +299,7 @@ async fn log_lines(source: &dyn Source, log: &Log) -> Vec<String> {
         let of_last = lines.iter().rev().filter(|line| line.source == last.source);
         text = of_last.map(|line| line.text.clone() + "\n").collect();
     }
-    let lines = text.trim_end().lines().take(LOG_LINES).map(|line| format!("  {line}"));
+    let lines = text.trim_end().lines().take(LOG_LINES).map(|line| format!("  {}", without_colours(line)));
     std::iter::once(heading).chain(lines).chain(rules::hints::matching(&log.hints, &text)).collect()
 }
 

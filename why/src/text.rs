@@ -54,6 +54,14 @@ pub fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
+/// A log line without its colour codes.
+pub fn without_colours(line: &str) -> String {
+    let mut parts = line.split("\u{1b}[");
+    let first = parts.next().unwrap_or_default().to_owned();
+    let is_parameter = |c: char| c.is_ascii_digit() || c == ';';
+    parts.fold(first, |line, part| line + part.trim_start_matches(is_parameter).strip_prefix('m').unwrap_or(part))
+}
+
 /// Text as one line of limited length. Logs and messages come from workloads, and must not control a terminal.
 pub fn one_line(text: &str) -> String {
     let mut characters = text.trim_end().chars().map(|c| if c.is_control() { ' ' } else { c });

@@ -118,6 +118,7 @@ async fn text_from_objects_stays_text() {
     assert!(report.summary.ends_with("not found  [2J"), "{report:#?}");
     let next = r"kubus create secret generic 'x'\'';reboot' -n a --from-literal=KEY=VALUE";
     assert_eq!(report.next.as_deref(), Some(next));
+    assert_eq!(crate::text::without_colours("\u{1b}[1;32mINFO\u{1b}[m up"), "INFO up");
 }
 
 #[tokio::test]
