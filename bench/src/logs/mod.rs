@@ -88,8 +88,8 @@ fn ingest(cluster: &Cluster) -> anyhow::Result<()> {
     let (seconds, cpu) = (began.elapsed().as_secs_f64(), agent.cpu_since(&before)?.values().sum::<f64>());
     let stored = last.iter().map(|line| line["number"].as_u64()).sum::<Option<u64>>().context("no line numbers")?;
     let written = formats.len() * LINES_PER_SECOND * SECONDS;
-    ensure!(stored == written as u64, "the node stored {stored} of {written} lines");
     print_value("lines stored", format!("{stored} in {seconds:.1} s"));
     print_value("agent's CPU at 50,000 lines/s", format!("{:.2} cores", cpu / stored as f64 * 50_000.0));
+    ensure!(stored == written as u64, "the node stored {stored} of {written} lines");
     Ok(())
 }
