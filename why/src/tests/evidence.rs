@@ -160,10 +160,11 @@ async fn a_denied_account_shows_the_binding_for_another_namespace() {
 
 #[tokio::test]
 async fn a_script_from_a_volume_needs_an_executable_mode() {
-    for (mode, is_named) in [(0o644, true), (0o755, false)] {
+    for (command, mode, is_named) in [("/v/run", 0o644, true), ("/v/run", 0o755, false), ("cat, /v/key", 0o400, false)]
+    {
         let patch = format!(
             "spec: {{volumes: [{{name: v, configMap: {{name: m, defaultMode: {mode}}}}}],
-               containers: [{{name: c, command: [/v/run], volumeMounts: [{{name: v, mountPath: /v}}]}}]}}, {}",
+               containers: [{{name: c, command: [{command}], volumeMounts: [{{name: v, mountPath: /v}}]}}]}}, {}",
             crashed("ContainerCannotRun, message: permission denied")
         );
         let report = Fake::with([pod("p", &patch), node()]).explain().await;

@@ -32,8 +32,7 @@ pub fn of(pod: Pod, container: &Container) -> Vec<Hint> {
     let is_read_only = own.is_some_and(|own| own.read_only_root_filesystem == Some(true));
     let read_only = places(&|mount, volume| mount.read_only == Some(true) || file_mode(volume).is_some());
     let unexecutable = places(&|mount, volume| {
-        let is_run =
-            container.command.iter().chain(&container.args).flatten().any(|word| word.contains(&mount.mount_path));
+        let is_run = container.command.or_empty().first().is_some_and(|file| file.starts_with(&mount.mount_path));
         is_run && file_mode(volume).is_some_and(|mode| mode & EXECUTE == 0)
     });
     let hiding = places(&|mount, _| mount.sub_path.or_empty().is_empty());
