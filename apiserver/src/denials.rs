@@ -3,6 +3,7 @@
 
 use crate::authenticate::Caller;
 use crate::authorize::Attributes;
+use crate::authorize::rbac::index::SERVICE_ACCOUNT_PREFIX;
 use futures::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::user::UserInfo;
@@ -16,7 +17,6 @@ use tokio::sync::mpsc;
 /// Follows a member's Raft subject, which only API servers may use. With two tokens, it is not taken for an RPC.
 const SUBJECT: &str = "denials.v1";
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
-const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 /// How long a denial is reported. A crashing container is restarted at least every five minutes.
 const RETENTION: SignedDuration = SignedDuration::from_mins(10);
 /// The denials of one request after which it counts as repeated.
