@@ -1,6 +1,6 @@
 //! A container's log by lines. The daemon stores a long line as several entries, each with a timestamp.
 
-use super::{DockerRuntime, session};
+use super::{DockerRuntime, log_files, session};
 use crate::{LogQuery, Output, RuntimeError};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -13,6 +13,17 @@ pub(super) fn read(
     id: &str,
     query: &LogQuery,
 ) -> BoxStream<'static, Result<Output, RuntimeError>> {
+    // The API reads a tail backwards, which is faster, and is exact unless it follows.
+    if query.tail_lines.is_some() && !query.follow {
+        return from_api(runtime, id, query);
+    }
+    let (runtime, id, query) = (runtime.clone(), id.to_owned(), query.clone());
+    let lines =
+        async move { log_files::read(&runtime, &id, &query).await.unwrap_or_else(|| from_api(&runtime, &id, &query)) };
+    stream::once(lines).flatten().boxed()
+}
+
+fn from_api(runtime: &DockerRuntime, id: &str, query: &LogQuery) -> BoxStream<'static, Result<Output, RuntimeError>> {
     if query.tty {
         return session::log_entries(runtime, id, query);
     }

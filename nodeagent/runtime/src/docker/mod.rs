@@ -27,6 +27,7 @@ mod image_store;
 mod images;
 mod lifecycle;
 mod listing;
+mod log_files;
 mod logs;
 mod network;
 mod node_sandbox;
@@ -67,6 +68,7 @@ pub struct DockerRuntime {
     socket: Option<PathBuf>,
     settings: Settings,
     directories: image_store::Directories,
+    log_changes: log_files::Changes,
 }
 
 /// Whether the daemon lacks the subject of a request, or something that it needs.
@@ -121,6 +123,7 @@ impl DockerRuntime {
             socket: kubus_client::host::docker_socket(),
             settings: Settings::default(),
             directories: image_store::Directories::default(),
+            log_changes: log_files::Changes::default(),
         }
     }
 
