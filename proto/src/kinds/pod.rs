@@ -151,7 +151,8 @@ pub fn display_status(pod: &Value) -> String {
         initializing = true;
         break;
     }
-    if !initializing {
+    // A sidecar that is killed at the end of a task does not hide the task's result.
+    if !initializing || items(&status["conditions"]).any(|c| c["type"] == "Initialized" && c["status"] == "True") {
         let mut running = false;
         for container in items(&status["containerStatuses"]).rev() {
             let state = &container["state"];
@@ -219,6 +220,12 @@ mod tests {
                 json!({"spec": {"initContainers": [{"name": "i"}, {"name": "j"}]},
                     "status": {"phase": "Pending", "initContainerStatuses": [{"name": "i", "state": {"running": {}}}]}}),
                 "Init:0/2",
+            ),
+            (
+                json!({"status": {"conditions": [{"type": "Initialized", "status": "True"}],
+                    "initContainerStatuses": [{"state": {"terminated": {"exitCode": 137, "reason": "Error"}}}],
+                    "containerStatuses": [{"state": {"terminated": {"reason": "Completed"}}}]}}),
+                "Completed",
             ),
         ] {
             assert_eq!(display_status(&pod), expected, "{pod}");
