@@ -46,6 +46,7 @@ const LOG_BYTES_LIMIT: usize = 4_096;
 const HISTORIES_LIMIT: usize = 48;
 const METADATA_ACCEPT: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 const NOT_FOUND: u16 = 404;
+const TOO_MANY_REQUESTS: u16 = 429;
 
 /// One run, with its cache.
 pub struct Fetcher<'a> {
@@ -135,8 +136,7 @@ impl<'a> Fetcher<'a> {
                 self.cache.documents.insert(document, Err(reason.to_owned()));
                 continue;
             }
-            let response = send_counted(source, get(&document), received);
-            reads.push(async move { (document, Ok(response.await.ok().flatten())) }.boxed());
+            reads.push(async move { (document.clone(), read_document(source, &document, received).await) }.boxed());
         }
         self.cache.documents.extend(run_all(reads).await);
     }
@@ -199,6 +199,20 @@ async fn send_counted(
     let response = source.request(request).await?;
     received.fetch_add(response.body.len(), Relaxed);
     decode(&response)
+}
+
+/// `None` if the server lacks the route or the user may not read it. An outage is no evidence of health.
+async fn read_document(
+    source: &dyn Source,
+    document: &Document,
+    received: &AtomicUsize,
+) -> Result<Option<Value>, String> {
+    let response = source.request(get(document)).await?;
+    received.fetch_add(response.body.len(), Relaxed);
+    match response.code {
+        TOO_MANY_REQUESTS | 500.. => decode(&response),
+        _ => Ok(decode(&response).unwrap_or_default()),
+    }
 }
 
 fn decode<T: DeserializeOwned>(response: &ApiResponse) -> Result<Option<T>, String> {

@@ -181,7 +181,7 @@ impl<'a> View<'a> {
     pub fn document(&self, document: Document, what: &str) -> Option<&'a serde_json::Value> {
         match self.cache.documents.get(&document) {
             Some(Ok(response)) => return response.as_ref(),
-            Some(Err(limit)) => self.skip(format!("{what}: {limit}")),
+            Some(Err(error)) => self.skip(format!("{what}: {error}")),
             None => _ = self.needs.borrow_mut().insert(Need::Document(document)),
         }
         None

@@ -28,10 +28,36 @@ pub fn blame(view: &View, owner: &Object, message: &str, summary: &str) -> Findi
     let mut finding = cause(view, &own.namespace, message, summary)
         .unwrap_or_else(|| Finding::unhealthy("FailedCreate", format!("{summary}: creating more is refused")));
     finding.evidence.insert(0, message.to_owned());
+    finding.evidence.extend(view.optional(|| defaults_behind(view, owner, message)));
     if finding.suspects.is_empty() {
         finding.suspects.push(own);
     }
     finding
+}
+
+/// The amounts that exceed a quota and come from a LimitRange, not from `owner`'s pod template.
+fn defaults_behind(view: &View, owner: &Object, message: &str) -> Vec<String> {
+    // "exceeded quota: q, requested: limits.memory=1Gi,requests.cpu=1, used: …"
+    let requested = message.split_once(", requested: ").and_then(|(_, rest)| rest.split(' ').next());
+    let Some(requested) = requested else { return Vec::new() };
+    let spec = &owner.json["spec"];
+    let template = spec["jobTemplate"].get("spec").unwrap_or(spec);
+    let ranges = view.list(("v1", "LimitRange"), owner.namespace(), Filter::All).unwrap_or_default();
+    let describe = |amount: &str| {
+        let name = amount.split_once('=')?.0;
+        let (field, default, resource) = match name.strip_prefix("limits.") {
+            Some(resource) => ("limits", "default", resource),
+            None => ("requests", "defaultRequest", name.trim_start_matches("requests.")),
+        };
+        // A container's own limit is also its default request.
+        let is_unset = |own: &&Value| [field, "limits"].iter().all(|field| own["resources"][field][resource].is_null());
+        let container = text(&items(&template["template"]["spec"]["containers"]).find(is_unset)?["name"]);
+        ranges.iter().find_map(|range| {
+            let value = items(&range.json["spec"]["limits"]).find_map(|limit| limit[default][resource].as_str())?;
+            Some(format!("container {container} sets no {field}.{resource}, so {} gives it {value}", range.reference()))
+        })
+    };
+    requested.split(',').filter_map(describe).collect()
 }
 
 fn cause(view: &View, namespace: &str, message: &str, summary: &str) -> Option<Finding> {

@@ -92,6 +92,11 @@ fn blocker(view: &View, object: &Object, finalizer: &str) -> Option<Finding> {
     if user.is_deleting() {
         return follow(view, Lookup::Found(user), &summary);
     }
+    if Pod::of(user).is_some_and(|pod| pod.is_finished()) {
+        let predicate = "has finished, but holds the claim until it is deleted";
+        let finding = Finding::unhealthy("InUse", summary).caused_by(user.reference(), predicate);
+        return Some(finding.next(user.reference().command("delete")));
+    }
     let next = Pod::of(user).map_or_else(|| user.reference(), Pod::workload).command("describe");
     Some(Finding::unhealthy("InUse", summary).caused_by(user.reference(), "still uses it").next(next))
 }

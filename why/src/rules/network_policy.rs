@@ -4,12 +4,13 @@ use super::pods;
 use super::service::Target;
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::text::counted;
+use crate::text::{counted, enumerate, port_text};
 use crate::typed::{OrEmpty, Pod, Policy};
 use crate::view::{NAMESPACE, View};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::internal::pod::{protocol, resolve_port};
 use kubus_proto::internal::policy_snapshot;
@@ -18,6 +19,8 @@ use std::net::IpAddr;
 
 const INGRESS: &str = "Ingress";
 const EGRESS: &str = "Egress";
+/// The most rules that are listed as evidence.
+const RULES_LIMIT: usize = 4;
 const DNS: Target = Target { number: 53, protocol: "UDP" };
 
 /// A connection to a pod.
@@ -32,7 +35,8 @@ struct Flow<'a> {
 pub fn to(view: &View, server: Pod, port: Target, summary: &str) -> Option<Finding> {
     let flow = Flow { client: None, server, port };
     let predicate = format!("allows no existing pod or address to reach port {}", port.number);
-    Some(blocked(blocking(view, server, INGRESS, &flow)?, &predicate, summary))
+    let policy = blocking(view, server, INGRESS, &flow)?;
+    Some(blocked(policy, &predicate, summary).evidence(rules_text(policy)))
 }
 
 /// The policy that keeps `client` from reaching a port of `server`.
@@ -40,7 +44,41 @@ pub fn between(view: &View, client: Pod, server: Pod, port: Target, summary: &st
     let flow = Flow { client: Some(client), server, port };
     let policy = blocking(view, client, EGRESS, &flow).or_else(|| blocking(view, server, INGRESS, &flow))?;
     let (from, to) = (client.reference(), server.reference());
-    Some(blocked(policy, &format!("does not allow {from} to reach port {} of {to}", port.number), summary))
+    let predicate = format!("does not allow {from} to reach port {} of {to}", port.number);
+    Some(blocked(policy, &predicate, summary).evidence(rules_text(policy)))
+}
+
+/// What each rule of a policy allows.
+fn rules_text(policy: Policy) -> Vec<String> {
+    let port = |port: &NetworkPolicyPort| {
+        let end = port.end_port.map(|end| format!("-{end}")).unwrap_or_default();
+        format!("{}{end}/{}", port.port.as_ref().map_or_else(|| "any".to_owned(), port_text), protocol(&port.protocol))
+    };
+    let selected = |noun: &str, selector: &LabelSelector| {
+        let labels = selector.match_labels.iter().flatten().map(|(key, value)| format!("{key}={value}"));
+        let expressions = selector.match_expressions.iter().flatten().map(|own| {
+            format!("{} {} {}", own.key, own.operator, own.values.or_empty().join("|")).trim_end().to_owned()
+        });
+        let terms: Vec<String> = labels.chain(expressions).collect();
+        if terms.is_empty() { format!("all {noun}") } else { format!("{noun} with {}", terms.join(",")) }
+    };
+    let peer = |peer: &NetworkPolicyPeer| {
+        let pods = selected("pods", &peer.pod_selector.clone().unwrap_or_default());
+        let namespaces = peer.namespace_selector.as_ref().map(|selector| selected("namespaces", selector));
+        let place = namespaces.unwrap_or_else(|| format!("the namespace {}", policy.namespace()));
+        peer.ip_block.as_ref().map_or_else(|| format!("{pods} in {place}"), |block| block.cidr.clone())
+    };
+    let ingress = policy.spec.ingress.or_empty().iter().map(|rule| ("from", &rule.from, &rule.ports));
+    let egress = policy.spec.egress.or_empty().iter().map(|rule| ("to", &rule.to, &rule.ports));
+    let or_any = |all: Vec<String>, any: &str| if all.is_empty() { any.to_owned() } else { enumerate(&all) };
+    let lines = ingress.chain(egress).take(RULES_LIMIT).map(|(direction, peers, ports)| {
+        let ports = or_any(ports.iter().flatten().map(port).collect(), "all ports");
+        format!(
+            "the policy allows {ports} {direction} {}",
+            or_any(peers.iter().flatten().map(peer).collect(), "anywhere")
+        )
+    });
+    lines.collect()
 }
 
 /// The policy that lets `pod` connect to other pods, but certainly not look up their names.

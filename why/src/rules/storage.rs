@@ -18,13 +18,14 @@ use std::collections::BTreeMap;
 const PROVISIONING_TIMEOUT_S: i64 = 30;
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
-/// The pods that mount a claim and have not finished.
+/// The pods that mount a claim, the finished ones last.
 pub fn consumers<'a>(view: &View<'a>, claim: Claim) -> Option<Vec<Pod<'a>>> {
     let mut all: Vec<Pod> = view.list_of(claim.namespace(), Filter::All)?;
     all.retain(|pod| {
         let mut sources = pod.spec.volumes.or_empty().iter().flat_map(|volume| &volume.persistent_volume_claim);
-        !pod.is_finished() && (claim.is_controlled_by(pod) || sources.any(|source| source.claim_name == claim.name()))
+        claim.is_controlled_by(pod) || sources.any(|source| source.claim_name == claim.name())
     });
+    all.sort_by_key(|pod| pod.is_finished());
     Some(all)
 }
 
@@ -78,7 +79,8 @@ pub fn claim(view: &View, claim: Claim) -> Finding {
                 pod.condition("PodScheduled", "False")
                     .is_some_and(|c| c.message.contains("available persistent volumes"))
             };
-            if provisioner == NO_PROVISIONER && consumers(view, claim).unwrap_or_default().iter().any(lacks_volume) {
+            let is_waiting = |pod: &Pod| !pod.is_finished() && lacks_volume(pod);
+            if provisioner == NO_PROVISIONER && consumers(view, claim).unwrap_or_default().iter().any(is_waiting) {
                 return no_volume();
             }
             Finding::healthy("will be bound when a pod that uses it is scheduled")

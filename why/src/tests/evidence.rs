@@ -171,3 +171,66 @@ async fn a_script_from_a_volume_needs_an_executable_mode() {
         assert_eq!(report.evidence.concat().contains("volume v on /v are not executable"), is_named, "{report:#?}");
     }
 }
+
+#[tokio::test]
+async fn a_pod_that_is_not_ready_may_have_stale_configuration() {
+    let patch = "spec: {containers: [{name: c, envFrom: [{configMapRef: {name: m}}], readinessProbe: {}}]},
+        status: {conditions: [{type: Ready, status: 'False', lastTransitionTime: AGO:900}],
+          containerStatuses: [{name: c, ready: false, state: {running: {startedAt: AGO:900}}}]}";
+    for (seconds, expected) in [(9, "configmap/m StaleConfiguration"), (1_000, "pod/p ReadinessProbePending")] {
+        let change = edit(seconds, "configmaps", "m", "data.a", ["1", "2"]);
+        assert_eq!(verdict(&with_history(pod("p", patch), vec![change], 0).explain().await), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_denied_account_shows_what_its_role_lacks() {
+    let denial = json!({"verb": "list", "group": "apps", "resource": "deployments", "namespace": "a",
+        "isRepeated": true, "lastSeen": ago(1)});
+    let subject = "roleRef: {kind: Role, name: r}, subjects: [{kind: ServiceAccount, name: default}]";
+    for (name, rule, expected) in [
+        ("other", "", "role/r, which does not exist"),
+        ("r", "resources: [pods]", "has no rule for that"),
+        ("r", "resources: [Deployment]", "names the resource Deployment, not deployments"),
+        ("r", "resources: [deployments], apiGroups: ['']", r#"in the API group "", not in "apps""#),
+        ("r", "resources: [deployments], apiGroups: ['*'], verbs: [get]", r#"allows only "get""#),
+        ("r", "resources: ['*'], apiGroups: [apps], verbs: [list], resourceNames: [x]", r#"only for the names "x""#),
+    ] {
+        let role = object(&format!("rbac.authorization.k8s.io/v1 Role {name}"), &format!("rules: [{{{rule}}}]"));
+        let objects = [pod("p", ""), node(), object("rbac.authorization.k8s.io/v1 RoleBinding b", subject), role];
+        let fake = Fake { documents: vec![(DENIALS_PATH, json!({"Pod-p": [denial]}))], ..Fake::with(objects) };
+        let report = fake.explain().await;
+        assert!(report.evidence.concat().contains(expected), "{report:#?}");
+    }
+}
+
+#[tokio::test]
+async fn a_quota_error_shows_the_default_behind_it() {
+    let message = "exceeded quota: q, requested: limits.memory=1Gi,requests.cpu=1, used: x";
+    let set = format!(
+        "spec: {{replicas: 1, template: {{spec: {{containers: [{{name: c, resources: {{limits: {{cpu: '1'}}}}}}]}}}}}},
+         status: {{replicas: 0, conditions: [{{type: ReplicaFailure, status: 'True', message: '{message}'}}]}}"
+    );
+    let range = "spec: {limits: [{type: Container, default: {memory: 1Gi}, defaultRequest: {cpu: '2'}}]}";
+    let report = Fake::with([object("apps/v1 ReplicaSet s", &set), object("v1 LimitRange l", range)]).explain().await;
+    let defaults: Vec<_> = report.evidence.iter().filter(|line| line.contains("limitrange/l")).collect();
+    assert_eq!(defaults, ["container c sets no limits.memory, so limitrange/l gives it 1Gi"], "{report:#?}");
+}
+
+#[tokio::test]
+async fn a_finished_pod_holds_a_deleted_claim() {
+    let deleted = "metadata: {deletionTimestamp: AGO:60, finalizers: [kubernetes.io/pvc-protection]}";
+    let user = "spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: d}}]}, status: {phase: Succeeded}";
+    let report = Fake::with([object("v1 PersistentVolumeClaim d", deleted), pod("p", user)]).explain().await;
+    assert_eq!((verdict(&report).as_str(), report.next.as_deref()), ("pod/p InUse", Some("kubus delete pod/p -n a")));
+}
+
+#[tokio::test]
+async fn a_blocking_policy_shows_what_it_allows() {
+    let spec = "spec: {podSelector: {}, policyTypes: [Ingress],
+        ingress: [{ports: [{port: 8080}], from: [{podSelector: {matchLabels: {app: web}}}]}]}";
+    let objects = [pod("p", ""), node(), object("networking.k8s.io/v1 NetworkPolicy n", spec)];
+    let report = Fake::with(service(true).into_iter().chain(objects)).explain().await;
+    let expected = "allows 8080/TCP from pods with app=web in the namespace a";
+    assert!(report.evidence.concat().contains(expected), "{report:#?}");
+}

@@ -7,15 +7,17 @@ use crate::report::ObjectRef;
 use crate::rules::pods;
 use crate::text::{enumerate, quoted};
 use crate::typed::Pod;
-use crate::view::{SERVICE_ACCOUNT, View};
+use crate::view::{Lookup, SERVICE_ACCOUNT, View};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::status::qualified;
 use kubus_telemetry::internal::Denial;
+use serde_json::Value;
 
 /// How recent a repeated denial must be to make a ready pod unhealthy, in seconds. Informers retry more often.
 const RECENT_S: i64 = 120;
 /// The most bindings that are listed as evidence.
 const BINDINGS_LIMIT: usize = 4;
+const RBAC: &str = "rbac.authorization.k8s.io/v1";
 
 /// The problem of a ready pod that keeps sending denied requests. A single one is often a test for a feature.
 pub fn of_ready(view: &View, pod: Pod) -> Option<Finding> {
@@ -50,16 +52,15 @@ fn account_of(pod: Pod<'_>) -> &str {
 }
 
 /// The bindings that name the account, or one with its name in another namespace.
-fn bindings(view: &View, account: &ObjectRef, scope: &str) -> Vec<String> {
-    let lists = ["RoleBinding", "ClusterRoleBinding"]
-        .map(|kind| view.list(("rbac.authorization.k8s.io/v1", kind), scope, Filter::All));
+fn bindings(view: &View, account: &ObjectRef, scope: &str, denial: &Denial) -> Vec<String> {
+    let lists = ["RoleBinding", "ClusterRoleBinding"].map(|kind| view.list((RBAC, kind), scope, Filter::All));
     let describe = |binding: &Object| {
         let named = items(&binding.json["subjects"])
             .filter(|own| own["kind"] == "ServiceAccount" && own["name"] == *account.name);
         let namespaces: Vec<&str> = named.map(|own| own["namespace"].as_str().unwrap_or(binding.namespace())).collect();
-        let (own, role) = (binding.reference(), text(&binding.json["roleRef"]["name"]));
+        let own = binding.reference();
         Some(match namespaces.contains(&account.namespace.as_str()) {
-            true => format!("{own} gives it the role {role}, which does not allow that here"),
+            true => format!("{own} gives it {}", role_of(view, binding, denial)),
             false => format!(
                 "{own} names {} in the namespace {}, not in {}",
                 account.name,
@@ -69,6 +70,40 @@ fn bindings(view: &View, account: &ObjectRef, scope: &str) -> Vec<String> {
         })
     };
     lists.into_iter().flatten().flatten().filter_map(describe).take(BINDINGS_LIMIT).collect()
+}
+
+/// A binding's role, and what keeps its closest rule from allowing a request.
+fn role_of(view: &View, binding: &Object, denial: &Denial) -> String {
+    let (kind, name) = (text(&binding.json["roleRef"]["kind"]), text(&binding.json["roleRef"]["name"]));
+    let flaw = match view.get((RBAC, kind), if kind == "Role" { binding.namespace() } else { "" }, name) {
+        Lookup::Missing(_) => Some("does not exist".to_owned()),
+        Lookup::Found(_) if denial.namespace.is_empty() && !binding.namespace().is_empty() => {
+            Some(format!("a RoleBinding grants only in the namespace {}", binding.namespace()))
+        }
+        found => found.found().and_then(|role| items(&role.json["rules"]).find_map(|rule| near_miss(rule, denial))),
+    };
+    format!("{}/{name}, which {}", kind.to_lowercase(), flaw.as_deref().unwrap_or("has no rule for that"))
+}
+
+/// What a rule for the denied resource lacks.
+fn near_miss(rule: &Value, denial: &Denial) -> Option<String> {
+    let all = |field: &str| -> Vec<String> { items(&rule[field]).map(Value::to_string).collect() };
+    let has = |field: &str, wanted: &str| items(&rule[field]).any(|own| own == wanted || own == "*");
+    let wanted = [denial.resource.as_str(), &denial.subresource].join("/");
+    let wanted = wanted.trim_end_matches('/');
+    if !has("resources", wanted) {
+        let is_similar = |own: &&str| denial.resource.starts_with(&own.to_lowercase());
+        let similar = items(&rule["resources"]).map(text).find(is_similar)?;
+        return Some(format!("names the resource {similar}, not {wanted}"));
+    }
+    Some(if !has("apiGroups", &denial.group) {
+        format!("names {wanted} in the API group {}, not in {:?}", enumerate(&all("apiGroups")), denial.group)
+    } else if !has("verbs", &denial.verb) {
+        format!("allows only {} for {wanted}", enumerate(&all("verbs")))
+    } else {
+        let names = all("resourceNames");
+        (!names.is_empty()).then(|| format!("allows it only for the names {}", enumerate(&names)))?
+    })
 }
 
 fn resource(denial: &Denial) -> String {
@@ -93,7 +128,7 @@ fn blame(view: &View, pod: Pod, denials: &[Denial], summary: &str) -> Option<Fin
     let user = quoted(&format!("system:serviceaccount:{}:{name}", pod.namespace()));
     // The pod chose the requests, so the next command does not grant them.
     let next = format!("kubus auth can-i --list --as={user} -n {}", quoted(scope));
-    let bindings = view.optional(|| bindings(view, &account, scope));
+    let bindings = view.optional(|| bindings(view, &account, scope, first));
     let finding = Finding::unhealthy("Forbidden", summary)
         .caused_by(account, &format!("may not {}", enumerate(&requests)))
         .evidence(bindings);

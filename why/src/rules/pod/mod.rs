@@ -77,7 +77,7 @@ fn examine(view: &View, pod: Pod) -> Finding {
     let events = view.events(&pod);
     let problems = pod.statuses().filter_map(|status| container::diagnose(view, pod, status, &events));
     if let Some(finding) = Finding::worst(problems.collect()) {
-        return finding;
+        return stale::blame(view, pod, finding);
     }
     if !pod.is_ready() {
         return not_ready(view, pod, &events);

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 /// The fields of ConfigMaps and Secrets that hold their keys.
 const DATA_FIELDS: [&str; 2] = ["data", "binaryData"];
+const STALE: &str = "StaleConfiguration";
 
 pub fn diagnose(view: &View, pod: Pod) -> Option<Finding> {
     // A task may finish with the configuration that it began with.
@@ -43,6 +44,19 @@ pub fn diagnose(view: &View, pod: Pod) -> Option<Finding> {
     Finding::worst(findings)
 }
 
+/// Blames old values for the failure of a container that has not been restarted: the fix may be in place already.
+pub fn blame(view: &View, pod: Pod, failure: Finding) -> Finding {
+    let is_stale = |found: &Finding| found.cause.as_ref().is_some_and(|cause| cause.reason == STALE);
+    let Some(found) = failure.is_unhealthy().then(|| diagnose(view, pod)).flatten().filter(is_stale) else {
+        return failure;
+    };
+    let summary = format!("{}; it {}", failure.summary, found.summary);
+    let other = failure.cause.map(|cause| format!("with the old values: {}", cause.message));
+    let mut finding = found.evidence(other).evidence(failure.evidence);
+    (finding.summary, finding.log) = (summary, failure.log);
+    finding
+}
+
 fn stale(pod: Pod, container: &str, object: ObjectRef, keys: &[String]) -> Finding {
     let summary = format!("runs container {container} with old values of {} from {object}", enumerate(keys));
     let workload = pod.workload();
@@ -51,7 +65,7 @@ fn stale(pod: Pod, container: &str, object: ObjectRef, keys: &[String]) -> Findi
         false if pod.controller().is_some() => pod.reference().command("delete"),
         false => format!("{} -o yaml | kubus replace --force -f -", pod.reference().command("get")),
     };
-    Finding::unhealthy("StaleConfiguration", summary)
+    Finding::unhealthy(STALE, summary)
         .caused_by(object, "has changed since the container started")
         .evidence(["variables and subPath mounts are read only at the start, so the pod needs a restart"])
         .next(next)
