@@ -46,6 +46,8 @@ enum Only {
     Referenced,
     /// Secrets that the Ingress controller needs for the objects that it serves.
     Certificates,
+    /// ConfigMaps that a BackendTLSPolicy names.
+    BackendCas,
 }
 
 /// Allows a role some verbs on some resources.
@@ -100,6 +102,8 @@ static RULES: &[Rule] = &[
     rule(Role::Ingress, "apiextensions.k8s.io", &["customresourcedefinitions"], LIST_WATCH, Only::All),
     rule(Role::Ingress, "", &["namespaces"], LIST_WATCH, Only::All),
     rule(Role::Ingress, gateway_api::GROUP, &gateway_api::RESOURCES, LIST_WATCH, Only::All),
+    rule(Role::Ingress, gateway_api::GROUP, &["tlsroutes", "backendtlspolicies"], LIST_WATCH, Only::All),
+    rule(Role::Ingress, "", &["configmaps"], &["get"], Only::BackendCas),
     rule(Role::Ingress, gateway_api::GROUP, &["*/status"], &["patch"], Only::All),
     rule(Role::Ingress, gateway_api::GROUP, &["gatewayclasses"], &["create"], Only::Named("", OWN_CLASS)),
     rule(
@@ -260,6 +264,7 @@ impl Only {
                 !one.is_empty() && relations.node_uses(node, attributes.resource, attributes.namespace, one)
             }
             Only::Certificates => relations.ingress_uses(attributes.namespace, one),
+            Only::BackendCas => relations.ingress_trusts(attributes.namespace, one),
         }
     }
 }
@@ -356,6 +361,7 @@ mod tests {
             ("ingress-1", "get", "secrets", "default", "used", false),
             ("ingress-1", "get", "secrets", "other", "certificate", false),
             ("ingress-1", "list", "secrets", "default", "", false),
+            ("ingress-1", "get", "configmaps", "default", "certificate", false),
             ("node:n1", "list", "nodes", "", "", true),
             ("node:n1", "create", "nodes", "", "n1", true),
             ("node:n1", "create", "nodes", "", "n2", false),

@@ -4,6 +4,7 @@
 use crate::authorize::Relations;
 use kubus_proto::gateway_api;
 use kubus_proto::ingress::names_secret;
+use kubus_proto::internal::json::items;
 use kubus_proto::kinds::{self, ingress, persistent_volume, pod, volume_attachment};
 use kubus_proto::pod_references::refers;
 use kubus_storage::state::{Key, State, Term};
@@ -85,6 +86,15 @@ impl Relations for State {
         let mut ingresses = self.list(&ingress::ROW.resource_key(), Some(namespace), None);
         ingresses.any(|(_, ingress)| ingress.decode().is_ok_and(|ingress| names_secret(&ingress, secret)))
             || is_gateway_secret(self, namespace, secret)
+    }
+
+    fn ingress_trusts(&self, namespace: &str, config_map: &str) -> bool {
+        let names_it = |policy: Value| {
+            items(&policy["spec"]["validation"]["caCertificateRefs"])
+                .any(|one| one["kind"] == "ConfigMap" && one["name"] == config_map)
+        };
+        let mut policies = self.list(&format!("{}/backendtlspolicies", gateway_api::GROUP), Some(namespace), None);
+        policies.any(|(_, policy)| policy.decode().is_ok_and(names_it))
     }
 }
 
