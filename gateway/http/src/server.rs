@@ -37,6 +37,8 @@ const PING_INTERVAL_MS: u64 = 30_000;
 const PING_TIMEOUT_MS: u64 = 15_000;
 /// Maximum size of HTTP/2 request headers.
 const HEADER_LIMIT_BYTES: u32 = 64 * 1024;
+/// Maximum number of HTTP/1.1 request headers.
+const HEADERS_LIMIT: usize = 500;
 /// Buffer size of an HTTP/1.1 connection. The request headers must fit into it.
 const BUFFER_BYTES: usize = 128 * 1024;
 /// Maximum concurrent streams per HTTP/2 connection. A client that watches every kind needs several hundred.
@@ -185,6 +187,7 @@ fn builder() -> auto::Builder<TokioExecutor> {
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(Duration::from_millis(HEADER_TIMEOUT_MS))
+        .max_headers(HEADERS_LIMIT)
         .max_buf_size(BUFFER_BYTES);
     builder
         .http2()
