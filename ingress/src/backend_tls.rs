@@ -1,6 +1,8 @@
 //! Clients for backends and authentication servers that may use TLS. Connections are pooled per address and per
 //! setting, so that a route never reuses one that was made with another's certificate or without verification.
 
+mod alternative_names;
+
 use crate::certificates::provider;
 use crate::http2::{IDLE_TIMEOUT, PodConnector};
 use crate::proxy::{KEEPALIVE_INTERVAL, client_builder};
@@ -26,6 +28,8 @@ pub struct BackendTls {
     pub verifies: bool,
     pub name: String,
     pub sends_name: bool,
+    /// If there are any, the certificate must have one of these DNS names or URIs instead of `name`.
+    pub alternative_names: Vec<String>,
 }
 
 impl BackendTls {
@@ -35,10 +39,12 @@ impl BackendTls {
             let authority = self.secret.as_ref().and_then(|secret| secret.authority.as_ref().ok());
             let authority = authority.ok_or_else(|| rustls::Error::General("there is no CA".to_owned()))?;
             let builder = WebPkiServerVerifier::builder_with_provider(authority.roots.clone(), provider.clone());
-            builder
-                .with_crls(authority.revocations.clone())
-                .build()
-                .map_err(|error| rustls::Error::General(error.to_string()))?
+            let builder = builder.with_crls(authority.revocations.clone());
+            let chain = builder.build().map_err(|error| rustls::Error::General(error.to_string()))?;
+            match self.alternative_names.clone() {
+                names if names.is_empty() => chain,
+                names => Arc::new(alternative_names::Verifier { chain, names }),
+            }
         } else {
             Arc::new(ServerVerifier::insecure())
         };
@@ -58,8 +64,8 @@ impl BackendTls {
 
 /// A client for one address. A request's scheme decides whether it uses TLS.
 pub type TlsClient<B> = Client<HttpsConnector<PodConnector>, B>;
-/// The address, the Secret's version, the server name, and whether to verify, to send the name and to use HTTP/2.
-type PoolKey = (SocketAddr, Option<String>, String, [bool; 3]);
+/// The address, the Secret's version, the server's names, and whether to verify, to send the name and to use HTTP/2.
+type PoolKey = (SocketAddr, Option<String>, String, Vec<String>, [bool; 3]);
 
 pub struct TlsClients<B>(Mutex<HashMap<PoolKey, (TlsClient<B>, Instant)>>);
 
@@ -76,7 +82,13 @@ impl<B: http_body::Body<Data: Send> + Send> TlsClients<B> {
         now: Instant,
     ) -> Result<TlsClient<B>, rustls::Error> {
         let version = tls.secret.as_ref().map(|secret| secret.version.clone());
-        let key = (address, version, tls.name.clone(), [tls.verifies, tls.sends_name, is_http2]);
+        let key = (
+            address,
+            version,
+            tls.name.clone(),
+            tls.alternative_names.clone(),
+            [tls.verifies, tls.sends_name, is_http2],
+        );
         let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((client, used)) = clients.get_mut(&key) {
             *used = now;

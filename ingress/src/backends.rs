@@ -4,6 +4,7 @@ use crate::settings::BackendProtocol;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{IngressServiceBackend, ServiceBackendPort};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::endpoints::{Endpoints, SERVICE_LABEL};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -86,10 +87,47 @@ impl<'a> Backends<'a> {
             .then(|| self.of_port(namespace, name, port).addresses)
     }
 
-    /// Whether the Service exists and has this TCP port.
-    pub(crate) fn has_port(&self, namespace: &str, name: &str, number: u16) -> bool {
-        let ports = self.services.get(&(namespace, name)).and_then(|service| service.spec.as_ref()?.ports.as_ref());
-        ports.into_iter().flatten().any(|port| is_tcp(&port.protocol) && port.port == i32::from(number))
+    /// Resolves the backend of an Ingress, which as in ingress-nginx may name a target port or an ExternalName Service.
+    /// Also returns the host and port if they are outside the cluster.
+    pub(crate) fn of_ingress(
+        &self,
+        namespace: &str,
+        wanted: &IngressServiceBackend,
+    ) -> (ResolvedBackend, Option<(String, u16)>) {
+        let (found, port) = (self.find(namespace, wanted), wanted.port.clone().unwrap_or_default());
+        let given = port.name.map_or(IntOrString::Int(port.number.unwrap_or_default()), IntOrString::String);
+        let is_named = |own: &&ServicePort| match &given {
+            IntOrString::Int(number) => own.port == *number,
+            IntOrString::String(name) => text(&own.name) == name,
+        };
+        let ports = || self.ports(namespace, &wanted.name);
+        let own = ports().find(is_named).or_else(|| ports().find(|own| own.target_port.as_ref() == Some(&given)));
+        let spec = self.services.get(&(namespace, wanted.name.as_str())).and_then(|service| service.spec.as_ref());
+        let Some(spec) = spec.filter(|spec| text(&spec.type_) == "ExternalName") else {
+            let number = own.filter(|own| !is_named(own)).and_then(|own| u16::try_from(own.port).ok());
+            let Some(number) = number else { return (found, None) };
+            return (ResolvedBackend { name: found.name, ..self.of_port(namespace, &wanted.name, number) }, None);
+        };
+        let number = own.map_or(port.number, |own| match own.target_port {
+            Some(IntOrString::Int(target)) if target > 0 => Some(target),
+            _ => Some(own.port),
+        });
+        let Some(number) = number.and_then(|number| u16::try_from(number).ok()) else { return (found, None) };
+        let host = text(&spec.external_name).trim_end_matches('.');
+        match self.of_dns_name(host, number) {
+            Some(addresses) => (ResolvedBackend { addresses, ..found }, None),
+            None => (found, Some((host.to_owned(), number))),
+        }
+    }
+
+    fn ports(&self, namespace: &str, name: &str) -> impl Iterator<Item = &'a ServicePort> + use<'a> {
+        let ports = self.services.get(&(namespace, name)).copied().and_then(|own| own.spec.as_ref()?.ports.as_ref());
+        ports.into_iter().flatten().filter(|port| is_tcp(&port.protocol))
+    }
+
+    /// The name of a Service's TCP port; `None` if either does not exist.
+    pub(crate) fn port_name(&self, namespace: &str, name: &str, number: u16) -> Option<&'a str> {
+        self.ports(namespace, name).find(|port| port.port == i32::from(number)).map(|port| text(&port.name))
     }
 
     pub(crate) fn of_port(&self, namespace: &str, name: &str, port: u16) -> ResolvedBackend {
@@ -160,6 +198,21 @@ mod tests {
         let services = [Arc::new(serde_json::from_value(service).expect("a service"))];
         let resolve = |host| Backends::new(&services, &[]).of_dns_name(host, 80);
         assert_eq!((resolve("auth.dev"), resolve("auth.example.dev")), (Some(Vec::new()), None));
+    }
+
+    #[test]
+    fn an_external_name_takes_the_target_port_or_the_ingresss_own() {
+        let ports = json!([{"name": "http", "port": 80, "targetPort": 8080}]);
+        let spec = json!({"type": "ExternalName", "externalName": "a.example.", "ports": ports});
+        let service = json!({"metadata": {"namespace": "a", "name": "web"}, "spec": spec});
+        let services = [Arc::new(serde_json::from_value(service).expect("a service"))];
+        for (port, expected) in
+            [(json!({"name": "http"}), Some(8080)), (json!({"number": 81}), Some(81)), (json!({"name": "x"}), None)]
+        {
+            let wanted = serde_json::from_value(json!({"name": "web", "port": port})).expect("a backend");
+            let (_, host) = Backends::new(&services, &[]).of_ingress("a", &wanted);
+            assert_eq!(host, expected.map(|port| ("a.example".to_owned(), port)));
+        }
     }
 
     #[test]

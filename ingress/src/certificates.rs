@@ -139,7 +139,7 @@ pub(crate) fn choose(base: &Arc<ServerConfig>, table: &Table, query: &Query<'_>)
     (own.map_or_else(|| base.clone(), Arc::new), asks)
 }
 
-fn has_name(certificate: &CertifiedKey, name: &str) -> bool {
+pub(crate) fn has_name(certificate: &CertifiedKey, name: &str) -> bool {
     let leaf = certificate.end_entity_cert().and_then(ParsedCertificate::try_from);
     leaf.is_ok_and(|leaf| ServerName::try_from(name).is_ok_and(|name| verify_server_name(&leaf, &name).is_ok()))
 }

@@ -101,7 +101,7 @@ impl Controller {
             let Compiled { table, secrets, problems } = compiled;
             ports = outcome.ports();
             if table.ingresses > 0 {
-                ports.extend([(endpoint.http_port, false), (endpoint.https_port, true)]);
+                ports.extend(endpoint.ingress_entrances());
             }
             self.table.store(Arc::new(table));
             self.ports.update(&ports, &observed.services).await;
@@ -131,7 +131,8 @@ impl Controller {
             // A cluster on one machine.
             (true, true) => vec![Ipv4Addr::LOCALHOST.into()],
         };
-        Endpoint { addresses, http_port: http.port(), https_port: https.port() }
+        let has_spare_addresses = http.is_ipv4() && http.ip().is_loopback();
+        Endpoint { addresses, has_spare_addresses, http_port: http.port(), https_port: https.port() }
     }
 }
 

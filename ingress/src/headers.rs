@@ -1,6 +1,7 @@
 //! Rewrites headers for forwarding: removes hop-by-hop headers and adds `X-Forwarded-*`. No I/O.
 //! <https://www.rfc-editor.org/rfc/rfc9110#name-message-forwarding>
 
+use http::StatusCode;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use std::net::IpAddr;
 
@@ -53,6 +54,33 @@ pub fn strip(headers: &mut HeaderMap) -> Option<HeaderValue> {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
     protocol
+}
+
+pub(crate) fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let unwanted: Vec<HeaderName> = headers.keys().filter(|name| is_unwanted(name.as_str())).cloned().collect();
+    unwanted.into_iter().for_each(|name| drop(headers.remove(name)));
+}
+
+/// Removes the headers that a CGI-style server would take for `HTTP_PROXY` or for a forwarding header. Like
+/// ingress-nginx, an Ingress passes no name with an underscore.
+pub(crate) fn drop_ambiguous(headers: &mut HeaderMap, is_ingress: bool) {
+    let is_forwarding = |name: String| name.starts_with("x-forwarded-") || name == "x-real-ip";
+    remove_where(headers, |name| {
+        name == "proxy" || name.contains('_') && (is_ingress || is_forwarding(name.replace('_', "-")))
+    });
+}
+
+/// Leaves at most one `Content-Length`, since an HTTP/2 client resets the stream otherwise.
+pub(crate) fn normalize_length(headers: &mut HeaderMap, status: StatusCode) {
+    let header::Entry::Occupied(mut entry) = headers.entry(header::CONTENT_LENGTH) else { return };
+    let first = entry.get().as_bytes().split(|byte| *byte == b',').next().unwrap_or_default();
+    if status == StatusCode::NO_CONTENT {
+        entry.remove();
+    } else if (first.len() < entry.get().len() || entry.iter().count() > 1)
+        && let Ok(first) = HeaderValue::from_bytes(first.trim_ascii())
+    {
+        entry.insert(first);
+    }
 }
 
 /// Adds the headers that request or confirm an upgrade to `protocol`.
@@ -149,6 +177,17 @@ mod tests {
         assert!(socket.is_empty());
         upgrade(&mut socket, protocol);
         assert_eq!(text(&socket), ["connection: upgrade", "upgrade: websocket"]);
+    }
+
+    #[test]
+    fn a_response_keeps_one_length_unless_it_has_no_content() {
+        for (lengths, status, expected) in
+            [(&["2"][..], 200, "2"), (&["2, 2"], 200, "2"), (&["2", "2"], 200, "2"), (&["4"], 204, "")]
+        {
+            let mut all = headers(&lengths.iter().map(|length| ("content-length", *length)).collect::<Vec<_>>());
+            normalize_length(&mut all, StatusCode::from_u16(status).expect("a status"));
+            assert_eq!(text(&all).concat().replace("content-length: ", ""), expected);
+        }
     }
 
     #[test]

@@ -1,14 +1,13 @@
 //! The HTTP and HTTPS listeners. A port is open only while an Ingress or a Gateway needs it. If a LoadBalancer
 //! Service uses the same port on this host, the first to claim it keeps it.
 
-use crate::certificates;
+use crate::client_stream::ClientStream;
 use crate::filters::client_certificate::Presented;
 use crate::proxy::{Connection, Peer, Proxy};
-use crate::table::Query;
+use crate::{certificates, passthrough};
 use k8s_openapi::api::core::v1::Service;
 use kubus_http::{
-    Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, accept, serve_connection,
-    tls_handshake_with,
+    Activity, ConnectionLimit, TimeoutSwitch, WriteTimeout, accept, serve_connection, tls_handshake_with,
 };
 use rustls::ServerConfig;
 use socket2::{Domain, Socket, Type};
@@ -22,6 +21,8 @@ use tokio_util::task::TaskTracker;
 
 /// Delay after a failed `bind`.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client may pause a download. The same as in nginx.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Connections that the kernel queues before they are accepted.
 const BACKLOG: i32 = 4_096;
 
@@ -38,6 +39,16 @@ pub struct Listener {
     pub places: Arc<ConnectionLimit>,
     /// Tracks open connections for draining.
     pub connections: TaskTracker,
+}
+
+/// Whose requests a listener serves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Those of Ingresses, and of the Gateways that share the port.
+    Ingresses,
+    Gateways,
+    /// Those of the Gateway that has the listener's address to itself.
+    OneGateway,
 }
 
 /// Whether a LoadBalancer Service uses TCP `port` on an address for which `is_own` is true.
@@ -87,7 +98,7 @@ impl Listener {
             };
             last_error.clear();
             tokio::select! {
-                () = self.accept(&socket, true) => {}
+                () = self.accept(&socket, Purpose::Ingresses) => {}
                 _ = open.wait_for(|open| !*open) => {}
             }
             tracing::info!(address = %self.address, "listener closed");
@@ -95,9 +106,9 @@ impl Listener {
     }
 
     /// Accepts connections forever.
-    pub(crate) async fn accept(&self, socket: &TcpListener, serves_ingresses: bool) {
+    pub(crate) async fn accept(&self, socket: &TcpListener, purpose: Purpose) {
         tracing::info!(address = %self.address, "listening");
-        let serve = |stream, address, place| self.clone().hand_over(stream, address, place, serves_ingresses);
+        let serve = |stream, address, place| self.clone().hand_over(stream, address, place, purpose);
         accept(socket, &self.connections, &self.places, serve).await;
     }
 
@@ -107,12 +118,13 @@ impl Listener {
         stream: TcpStream,
         address: SocketAddr,
         place: Option<OwnedSemaphorePermit>,
-        serves_ingresses: bool,
+        purpose: Purpose,
     ) {
         let (port, is_tls) = (self.address.port(), self.tls.is_some());
         let mut connection =
             Connection::new(Arc::new(Peer { address: address.ip().to_canonical(), port, is_tls, place }));
-        connection.serves_ingresses = serves_ingresses;
+        connection.serves_ingresses = purpose == Purpose::Ingresses;
+        connection.own_address = (purpose == Purpose::OneGateway).then_some(self.address.ip());
         let proxy = self.proxy.clone();
         let Some(worker) = proxy.workers().choose() else {
             return Box::pin(self.serve(stream, address, connection)).await;
@@ -130,17 +142,23 @@ impl Listener {
 
     async fn serve(self, stream: TcpStream, address: SocketAddr, mut connection: Connection) {
         let activity = Arc::new(Activity::new());
-        let (port, serves_ingresses) = (self.address.port(), connection.serves_ingresses);
-        let stream = WriteTimeout::new(stream, Duration::from_millis(WRITE_TIMEOUT_MS), TimeoutSwitch::default());
+        if self.tls.is_some() && self.proxy.table().has_passthrough(connection.query("").entrance) {
+            let name = tokio::select! {
+                name = Box::pin(passthrough::server_name(&stream)) => name,
+                () = self.places.evicted(&activity) => return,
+            };
+            let Ok(name) = name else { return };
+            let rule = self.proxy.table().passthrough(&connection.query(&name)).cloned();
+            if let Some(rule) = rule {
+                return Box::pin(passthrough::forward(stream, &rule, self.proxy.stopping())).await;
+            }
+        }
+        let stream = WriteTimeout::new(stream, WRITE_TIMEOUT, TimeoutSwitch::default());
         let Some(base) = &self.tls else { return self.serve_http(stream, address, connection, activity).await };
         let mut asks_for_certificate = false;
         let choose = |name: Option<&str>| {
             connection.server_name = name.map(|name| name.trim_end_matches('.').to_owned());
-            let query = Query {
-                port,
-                serves_ingresses,
-                ..Query::of_host(connection.server_name.as_deref().unwrap_or_default())
-            };
+            let query = connection.query(connection.server_name.as_deref().unwrap_or_default());
             let (configuration, asks) = certificates::choose(base, &self.proxy.table(), &query);
             asks_for_certificate = asks;
             configuration
@@ -163,7 +181,7 @@ impl Listener {
             let (proxy, connection) = (proxy.clone(), connection.clone());
             async move { proxy.serve(&connection, request).await }
         };
-        serve_connection(stream, address, handle, activity, &self.places, &stop).await;
+        serve_connection(ClientStream::new(stream), address, handle, activity, &self.places, &stop).await;
         connections.dec();
     }
 }

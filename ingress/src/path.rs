@@ -18,6 +18,14 @@ pub fn is_plain(path: &str) -> bool {
     })
 }
 
+/// Where ACME's HTTP-01 challenges are.
+pub const ACME_PREFIX: &str = "/.well-known/acme-challenge/";
+
+/// Whether every server reads `path` as that of a challenge.
+pub fn is_acme_challenge(path: &str) -> bool {
+    path.starts_with(ACME_PREFIX) && is_plain(&path[ACME_PREFIX.len() - 1..])
+}
+
 /// The path as nginx reads it: decoded, without empty and dot segments.
 pub fn normalize(path: &str) -> Cow<'_, [u8]> {
     if is_plain(path) {

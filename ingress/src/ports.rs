@@ -1,6 +1,7 @@
 //! Opens and closes ports as Ingresses and Gateways need them.
 
-use crate::listener::{Listener, bind, is_local_address, is_used_by_load_balancer};
+use crate::listener::{Listener, Purpose, bind, is_local_address, is_used_by_load_balancer};
+use crate::table::Entrance;
 use k8s_openapi::api::core::v1::Service;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,9 +14,9 @@ pub struct Ports {
     pub http: Listener,
     pub https: Listener,
     /// Each with whether it uses TLS.
-    open: BTreeMap<u16, (bool, JoinHandle<()>)>,
+    open: BTreeMap<Entrance, (bool, JoinHandle<()>)>,
     /// The wanted ports that are not open, with the cause.
-    pub unavailable: BTreeMap<u16, String>,
+    pub unavailable: BTreeMap<Entrance, String>,
 }
 
 impl Ports {
@@ -24,41 +25,48 @@ impl Ports {
     }
 
     /// Listens on the `wanted` ports, each with or without TLS, and on no others.
-    pub async fn update(&mut self, wanted: &BTreeMap<u16, bool>, services: &[Arc<Service>]) {
-        for (port, (_, task)) in
-            self.open.extract_if(.., |port, (is_tls, _)| wanted.get(port).copied() != Some(*is_tls)).collect::<Vec<_>>()
+    pub async fn update(&mut self, wanted: &BTreeMap<Entrance, bool>, services: &[Arc<Service>]) {
+        for (entrance, (_, task)) in self
+            .open
+            .extract_if(.., |entrance, (is_tls, _)| wanted.get(entrance).copied() != Some(*is_tls))
+            .collect::<Vec<_>>()
         {
             task.abort();
             // The port may be needed again with another protocol.
             _ = task.await;
-            tracing::info!(port, "listener closed");
+            tracing::info!(entrance.port, "listener closed");
         }
         let previous = std::mem::take(&mut self.unavailable);
-        for (&port, &is_tls) in wanted {
+        for (&entrance, &is_tls) in wanted {
             // An open listener keeps its port.
-            if !self.open.contains_key(&port)
-                && let Err(error) = self.listen(port, is_tls, services)
+            if !self.open.contains_key(&entrance)
+                && let Err(error) = self.listen(entrance, is_tls, services)
             {
-                if previous.get(&port) != Some(&error) {
-                    tracing::error!(port, error, "failed to open the Ingress listener; retrying");
+                if previous.get(&entrance) != Some(&error) {
+                    tracing::error!(entrance.port, error, "failed to open the Ingress listener; retrying");
                 }
-                self.unavailable.insert(port, error);
+                self.unavailable.insert(entrance, error);
             }
         }
     }
 
-    fn listen(&mut self, port: u16, is_tls: bool, services: &[Arc<Service>]) -> Result<(), String> {
+    fn listen(&mut self, entrance: Entrance, is_tls: bool, services: &[Arc<Service>]) -> Result<(), String> {
+        let Entrance { address, port } = entrance;
         if is_used_by_load_balancer(services, port, is_local_address) {
             return Err("a LoadBalancer Service uses it".to_owned());
         }
         let base = if is_tls { &self.https } else { &self.http };
-        let listener = Listener { address: SocketAddr::new(base.address.ip(), port), ..base.clone() };
-        let (socket, serves_ingresses) =
-            (bind(listener.address).map_err(|error| error.to_string())?, port == base.address.port());
-        let task = tokio::spawn(kubus_client::internal::panics::fatal(async move {
-            listener.accept(&socket, serves_ingresses).await
-        }));
-        self.open.insert(port, (is_tls, task));
+        let listener =
+            Listener { address: SocketAddr::new(address.unwrap_or(base.address.ip()), port), ..base.clone() };
+        let socket = bind(listener.address).map_err(|error| error.to_string())?;
+        let purpose = match address {
+            Some(_) => Purpose::OneGateway,
+            None if port == base.address.port() => Purpose::Ingresses,
+            None => Purpose::Gateways,
+        };
+        let task =
+            tokio::spawn(kubus_client::internal::panics::fatal(async move { listener.accept(&socket, purpose).await }));
+        self.open.insert(entrance, (is_tls, task));
         Ok(())
     }
 }

@@ -1,18 +1,35 @@
-//! A request body that can be passed to another attempt as long as no attempt has read from it.
+//! A request body that can be passed to another attempt as long as no attempt has read from it, or if it was
+//! buffered.
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt;
 use kubus_http::BoxError;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
+
+/// The largest body that is read in advance.
+const BUFFER_LIMIT_BYTES: u32 = 1 << 20;
 
 /// A handle to a request body. Clones share the same body.
 pub struct RetryableBody<B> {
     shared: Arc<Mutex<Shared<B>>>,
+    /// What this handle has yet to yield of a body that was read in advance.
+    buffered: Option<Bytes>,
+}
+
+/// A body in memory, and its share of the budget for them.
+struct Buffer(Bytes, #[expect(dead_code, reason = "held until the body is dropped")] OwnedSemaphorePermit);
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 struct Shared<B> {
@@ -32,7 +49,7 @@ struct Shared<B> {
 
 impl<B> Clone for RetryableBody<B> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone() }
+        Self { shared: self.shared.clone(), buffered: self.buffered.clone() }
     }
 }
 
@@ -55,7 +72,7 @@ impl<B: Body> RetryableBody<B> {
             last_frame: None,
             allowance: Some(u64::MAX),
         };
-        Self { shared: Arc::new(Mutex::new(shared)) }
+        Self { shared: Arc::new(Mutex::new(shared)), buffered: None }
     }
 
     /// Makes reading fail after `bytes`.
@@ -74,8 +91,12 @@ impl<B: Body> RetryableBody<B> {
 
     /// Whether another attempt can still send the whole body.
     pub fn can_retry(&self) -> bool {
-        let shared = self.lock();
-        shared.is_empty || !shared.was_polled
+        self.is_repeatable() || !self.lock().was_polled
+    }
+
+    /// Whether each clone yields the whole body.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.buffered.is_some() || self.is_empty()
     }
 
     /// Completes once the backend has taken nothing from the body for `limit`. Time spent waiting for the client does
@@ -102,11 +123,27 @@ impl<B: Body> RetryableBody<B> {
     }
 }
 
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> RetryableBody<B> {
+    /// Reads a small body of known length, so that it can be sent several times, if `budget` has a permit for each byte.
+    pub(crate) async fn buffer(&mut self, budget: &Arc<Semaphore>) -> Result<(), BoxError> {
+        let length = self.size_hint().exact().and_then(|length| u32::try_from(length).ok());
+        let length = length.filter(|length| (1..=BUFFER_LIMIT_BYTES).contains(length));
+        if let Some(permit) = length.and_then(|length| budget.clone().try_acquire_many_owned(length).ok()) {
+            let bytes = BodyExt::collect(self.clone()).await?.to_bytes();
+            self.buffered = Some(Bytes::from_owner(Buffer(bytes, permit)));
+        }
+        Ok(())
+    }
+}
+
 impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBody<B> {
     type Data = Bytes;
     type Error = BoxError;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if let Some(bytes) = self.buffered.as_mut().map(std::mem::take) {
+            return Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(bytes))));
+        }
         let mut shared = self.lock();
         shared.was_polled = true;
         if let Poll::Ready(frame) = Pin::new(&mut shared.body).poll_frame(context) {
@@ -128,11 +165,12 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBod
     }
 
     fn is_end_stream(&self) -> bool {
-        self.lock().body.is_end_stream()
+        self.buffered.as_ref().map_or_else(|| self.lock().body.is_end_stream(), Bytes::is_empty)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.lock().body.size_hint()
+        let exact = |bytes: &Bytes| SizeHint::with_exact(bytes.len() as u64);
+        self.buffered.as_ref().map_or_else(|| self.lock().body.size_hint(), exact)
     }
 }
 
@@ -140,7 +178,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBod
 mod tests {
     use super::*;
     use futures::stream;
-    use http_body_util::{BodyExt, Empty, Full, StreamBody};
+    use http_body_util::{Empty, Full, StreamBody};
 
     #[tokio::test(start_paused = true)]
     async fn upload_progress_resets_the_backend_timeout() {

@@ -7,7 +7,8 @@ use crate::filters::passwords::Users;
 use crate::table::Key;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
 use kubus_client::{Bus, invalidation};
 use rustls::sign::CertifiedKey;
@@ -21,6 +22,9 @@ use tokio::task::AbortHandle;
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before retrying a Secret that is missing or could not be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Marks the name of a ConfigMap with a CA, which is loaded like a Secret. No Secret's name has a slash.
+pub(crate) const CONFIG_MAP_PREFIX: &str = "configmap/";
 
 /// The Secrets that have been read; `None` for one that does not exist.
 pub(crate) type Secrets = HashMap<Key, Option<Arc<Contents>>>;
@@ -132,11 +136,23 @@ pub(crate) async fn follow_into(
 /// A Secret's UID and its change notifications.
 type Notifications = (String, BoxStream<'static, ()>);
 
+async fn read(client: &kube::Client, (namespace, name): &Key) -> kube::Result<Option<Secret>> {
+    let Some(name) = name.strip_prefix(CONFIG_MAP_PREFIX) else {
+        return Api::namespaced(client.clone(), namespace).get_opt(name).await;
+    };
+    let found: Option<ConfigMap> = Api::namespaced(client.clone(), namespace).get_opt(name).await?;
+    Ok(found.map(|ConfigMap { metadata, data, .. }| {
+        let ca = data.into_iter().flatten().filter(|(key, _)| key == "ca.crt");
+        let data = Some(ca.map(|(key, text)| (key, ByteString(text.into()))).collect());
+        Secret { metadata, data, ..Secret::default() }
+    }))
+}
+
 async fn follow_one(bus: Bus, key: Key, stores: Stores) {
-    let api: Api<Secret> = Api::namespaced(bus.kube(), &key.0);
+    let client = bus.kube();
     let (mut notifications, mut last_error): (Option<Notifications>, _) = (None, String::new());
     loop {
-        let (pause, problem) = match api.get_opt(&key.1).await {
+        let (pause, problem) = match read(&client, &key).await {
             Ok(Some(secret)) => {
                 let uid = secret.metadata.uid.clone().unwrap_or_default();
                 if notifications.as_ref().is_none_or(|(known, _)| *known != uid)

@@ -26,6 +26,14 @@ impl Access {
         self.namespace == other.namespace && self.settings == other.settings
     }
 
+    /// Only its checks of addresses, if it has any.
+    pub fn without_authentication(&self) -> Option<Arc<Self>> {
+        let mut settings = self.settings.clone();
+        (settings.basic, settings.external) = (None, None);
+        let (namespace, users) = (self.namespace.clone(), Arc::default());
+        (!settings.is_open()).then(|| Arc::new(Self { namespace, settings, users, endpoints: None }))
+    }
+
     /// Checks the client's address, and returns whether the client must also authenticate.
     pub fn check_address(&self, address: IpAddr) -> Result<bool, Reply> {
         let annotations::Access { allowed, denied, basic, external, satisfies_any, .. } = &self.settings;

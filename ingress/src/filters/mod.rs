@@ -3,6 +3,7 @@
 pub mod access;
 pub mod client_certificate;
 pub mod cors;
+pub mod cors_policy;
 pub mod header_edits;
 pub mod limits;
 pub mod passwords;
@@ -14,7 +15,7 @@ pub use split::Split;
 
 use crate::backend_tls::BackendTls;
 use crate::proxy::Connection;
-use crate::table::Query;
+use crate::table::{Query, Rule};
 use header_edits::HeaderEdits;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header, request};
 use kubus_proto::ingress_annotations::{Affinity, Cors, Limits};
@@ -26,8 +27,11 @@ use tokio::time::Instant;
 #[derive(Clone, Debug, Default)]
 pub struct Filters {
     pub refusal: Option<Refusal>,
+    /// Whether the rule is for ACME challenges, which need no TLS.
+    pub is_acme_solver: bool,
     pub limits: Option<Limits>,
     pub cors: Option<Cors>,
+    pub cors_policy: Option<Arc<cors_policy::CorsPolicy>>,
     pub access: Option<Arc<Access>>,
     pub redirect: Option<url::Redirect>,
     pub body_limit: Option<u64>,
@@ -38,6 +42,10 @@ pub struct Filters {
     pub request_edits: Option<Arc<HeaderEdits>>,
     pub affinity: Option<Affinity>,
     pub backend_tls: Option<Arc<BackendTls>>,
+    /// The outside host and port of an ExternalName Service.
+    pub external_host: Option<(String, u16)>,
+    pub mirrors: Vec<Mirror>,
+    pub retry: Option<Retry>,
     /// For the whole request, until the end of the response.
     pub timeout: Option<Duration>,
     pub response_edits: Option<Arc<HeaderEdits>>,
@@ -46,25 +54,45 @@ pub struct Filters {
 impl Filters {
     pub fn is_empty(&self) -> bool {
         matches!(
-            self,
-            Self {
-                refusal: None,
-                limits: None,
-                cors: None,
-                access: None,
-                redirect: None,
-                body_limit: None,
-                split: None,
-                rewrite: None,
-                host: None,
-                affinity: None,
-                backend_tls: None,
-                request_edits: None,
-                timeout: None,
-                response_edits: None,
-            }
-        )
+                   self,
+                   Self {
+                       refusal: None,
+        is_acme_solver: false, cors_policy: None, external_host: None, mirrors, retry: None,
+                       limits: None,
+                       cors: None,
+                       access: None,
+                       redirect: None,
+                       body_limit: None,
+                       split: None,
+                       rewrite: None,
+                       host: None,
+                       affinity: None,
+                       backend_tls: None,
+                       request_edits: None,
+                       timeout: None,
+                       response_edits: None,
+                   } if mirrors.is_empty()
+               )
     }
+}
+
+/// A destination for copies of requests.
+#[derive(Clone, Debug)]
+pub struct Mirror {
+    pub rule: Arc<Rule>,
+    /// The share of the requests: a numerator, and a denominator that is not smaller and not 0.
+    pub fraction: (u32, u32),
+}
+
+/// When a request is sent again. A failed or timed out attempt always is.
+#[derive(Clone, Debug)]
+pub struct Retry {
+    pub codes: Vec<u16>,
+    /// The attempts after the first.
+    pub attempts: u32,
+    pub backoff: Duration,
+    /// Until an attempt's response begins.
+    pub attempt_timeout: Option<Duration>,
 }
 
 /// The response of a rule that cannot be served as it is written.
@@ -147,8 +175,7 @@ pub struct Exchange<'a> {
 
 impl Exchange<'_> {
     pub fn query(&self) -> Query<'_> {
-        let Connection { peer, serves_ingresses, .. } = self.connection;
-        Query { host: self.host, port: peer.port, serves_ingresses: *serves_ingresses, request: Some(&self.head) }
+        Query { request: Some(&self.head), ..self.connection.query(self.host) }
     }
 
     /// Adds the filters' headers to the response.

@@ -53,14 +53,18 @@ impl Split {
                     .unwrap_or(seed % u64::from(selector.total) < u64::from(selector.weight));
                 is_chosen.then_some(rule)
             }
-            Self::Weighted { rules, weights } => {
-                let (point, mut end) = (seed.checked_rem(weights.iter().sum())?, 0_u64);
-                rules.get(weights.iter().position(|weight| {
-                    end += weight;
-                    point < end
-                })?)
-            }
+            Self::Weighted { .. } => self.by_weight(seed),
         }
+    }
+
+    /// One of the weighted rules.
+    pub fn by_weight(&self, seed: u64) -> Option<&Arc<Rule>> {
+        let Self::Weighted { rules, weights } = self else { return None };
+        let (point, mut end) = (seed.checked_rem(weights.iter().sum())?, 0_u64);
+        rules.get(weights.iter().position(|weight| {
+            end += weight;
+            point < end
+        })?)
     }
 }
 

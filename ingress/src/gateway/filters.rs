@@ -1,10 +1,10 @@
 //! Compiles the filters and timeouts of a route's rule. The errors say what is unsupported. Pure.
 
 use super::Endpoint;
-use super::types::{Filter, HeaderModifier, PathModifier, Timeouts, UrlModifier, ValueMatch};
-use crate::filters::Filters;
+use super::types::{self, Filter, HeaderModifier, PathModifier, Timeouts, UrlModifier, ValueMatch};
 use crate::filters::header_edits::HeaderEdits;
 use crate::filters::url::{Location, PathEdit, Redirect, Rewrite};
+use crate::filters::{Filters, Retry};
 use crate::path::{normalize, without_trailing_slashes};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use std::sync::Arc;
@@ -14,11 +14,17 @@ use std::time::Duration;
 const FRAMING: [HeaderName; 4] =
     [header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION, header::UPGRADE];
 
+pub const MIRROR: &str = "RequestMirror";
+/// The retries of a request unless its rule says, and the most that a rule may ask for.
+const DEFAULT_RETRIES: i64 = 2;
+const RETRIES_LIMIT: u32 = 10;
+const DEFAULT_BACKOFF: Duration = Duration::from_millis(25);
+
 /// `prefix` is the rule's path, if it has a single match and that is a `PathPrefix`.
 pub fn compile(specs: &[Filter], prefix: Option<&str>, endpoint: &Endpoint) -> Result<Filters, String> {
     let mut filters = Filters::default();
     for (position, spec) in specs.iter().enumerate() {
-        if specs[..position].iter().any(|earlier| earlier.kind == spec.kind) {
+        if spec.kind != MIRROR && specs[..position].iter().any(|earlier| earlier.kind == spec.kind) {
             return Err(format!("the filter {} is repeated", spec.kind));
         }
         match spec.kind.as_str() {
@@ -29,20 +35,43 @@ pub fn compile(specs: &[Filter], prefix: Option<&str>, endpoint: &Endpoint) -> R
                 filters.host = spec.url_rewrite.hostname.as_deref().map(header_value).transpose()?;
                 filters.rewrite = path_edit(spec.url_rewrite.path.as_ref(), prefix)?.map(Rewrite::Path);
             }
+            "CORS" => filters.cors_policy = Some(Arc::new(spec.cors.clone())),
+            // It needs its backend resolved.
+            MIRROR => {}
             other => return Err(format!("the filter {other} is not supported")),
         }
     }
     Ok(filters)
 }
 
-/// The shorter of the two timeouts. They cover the same time, because a request is not retried after a timeout.
-pub fn timeout(timeouts: &Timeouts) -> Result<Option<Duration>, String> {
-    let mut all = Vec::new();
-    for text in [&timeouts.request, &timeouts.backend_request].into_iter().flatten() {
-        let nanoseconds = kubus_proto::duration::parse(text).and_then(|nanoseconds| u64::try_from(nanoseconds).ok());
-        all.push(Duration::from_nanos(nanoseconds.ok_or_else(|| format!("the timeout {text:?} is not a duration"))?));
-    }
-    Ok(all.into_iter().filter(|timeout| !timeout.is_zero()).min())
+/// Sets the timeouts and retries. Without retries, both timeouts cover the same time.
+pub fn add_timing(filters: &mut Filters, rule: &types::Rule) -> Result<(), String> {
+    let Timeouts { request, backend_request } = &rule.timeouts;
+    let [request, attempt] = [duration(request)?, duration(backend_request)?].map(|it| it.filter(|it| !it.is_zero()));
+    let Some(retry) = &rule.retry else {
+        filters.timeout = request.into_iter().chain(attempt).min();
+        return Ok(());
+    };
+    let attempts = u32::try_from(retry.attempts.unwrap_or(DEFAULT_RETRIES)).ok().filter(|it| *it <= RETRIES_LIMIT);
+    let attempts = attempts.ok_or_else(|| format!("retry.attempts must be between 0 and {RETRIES_LIMIT}"))?;
+    let backoff = duration(&retry.backoff)?.unwrap_or(DEFAULT_BACKOFF);
+    filters.timeout = request;
+    filters.retry = Some(Retry { codes: retry.codes.clone(), attempts, backoff, attempt_timeout: attempt });
+    Ok(())
+}
+
+fn duration(text: &Option<String>) -> Result<Option<Duration>, String> {
+    let Some(text) = text else { return Ok(None) };
+    let nanoseconds = kubus_proto::duration::parse(text).and_then(|nanoseconds| u64::try_from(nanoseconds).ok());
+    Ok(Some(Duration::from_nanos(nanoseconds.ok_or_else(|| format!("{text:?} is not a duration"))?)))
+}
+
+/// The share of the requests that a mirror gets.
+pub fn fraction(mirror: &types::Mirror) -> Result<(u32, u32), String> {
+    let of_fraction = mirror.fraction.as_ref().map(|it| (it.numerator, it.denominator.unwrap_or(100)));
+    let (numerator, denominator) = of_fraction.unwrap_or((mirror.percent.unwrap_or(100), 100));
+    let is_valid = numerator <= denominator && denominator > 0;
+    is_valid.then_some((numerator, denominator)).ok_or_else(|| "a mirror's share must be at most 100%".to_owned())
 }
 
 fn header_value(text: &str) -> Result<HeaderValue, String> {

@@ -1,9 +1,10 @@
 //! Decides which listeners are served, on which ports and with which certificates. Pure.
 
+use super::addresses::Addresses;
 use super::types::{Gateway, GatewayClass, Listener, Object};
-use super::{Endpoint, Fault, Resources};
+use super::{Endpoint, Fault, Resources, RouteKind};
 use crate::rules::{Compiler, seniority};
-use crate::table::{Attachment, Key, covers};
+use crate::table::{Attachment, Entrance, Key, Route, Rule, covers};
 use kubus_proto::gateway_api::{CONTROLLER, GROUP, Reference};
 use kubus_proto::selector::Selector;
 use rustls::sign::CertifiedKey;
@@ -11,19 +12,18 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The kinds that an HTTP or HTTPS listener can have.
-const ROUTE_KINDS: [&str; 2] = ["HTTPRoute", "GRPCRoute"];
-
 pub struct GatewayOutcome<'a> {
     pub object: &'a Object<Gateway>,
     pub rejected: Option<Fault>,
+    /// The address that it has to itself.
+    pub address: Option<IpAddr>,
     pub listeners: Vec<ListenerOutcome<'a>>,
 }
 
 pub struct ListenerOutcome<'a> {
     pub spec: &'a Listener,
-    /// The port on the host.
-    pub port: u16,
+    /// With the port on the host.
+    pub entrance: Entrance,
     pub is_tls: bool,
     pub kinds: Vec<&'static str>,
     pub rejected: Option<Fault>,
@@ -60,8 +60,9 @@ impl ListenerOutcome<'_> {
 /// What older listeners have taken.
 struct Claims {
     /// Whether each port uses TLS.
-    ports: HashMap<u16, bool>,
-    certificates: HashMap<(u16, String), Vec<Arc<CertifiedKey>>>,
+    ports: HashMap<Entrance, bool>,
+    /// None for a hostname that is passed through.
+    certificates: HashMap<(Entrance, String), Vec<Arc<CertifiedKey>>>,
 }
 
 pub fn class_fault(class: &GatewayClass) -> Option<Fault> {
@@ -76,14 +77,17 @@ pub fn add<'a>(
 ) -> BTreeMap<&'a Key, GatewayOutcome<'a>> {
     let mut all: Vec<_> = resources.gateways.objects.iter().collect();
     all.sort_by_key(|&(_, gateway)| seniority(&gateway.metadata));
-    let ports = [(endpoint.http_port, false), (endpoint.https_port, true)].into();
+    let (ports, mut addresses) =
+        (endpoint.ingress_entrances().into(), Addresses::new(endpoint, all.iter().map(|(_, gateway)| &***gateway)));
     let (mut claims, mut outcomes) = (Claims { ports, certificates: HashMap::new() }, BTreeMap::new());
     for (key, object) in all {
         let class = resources.classes.objects.get(&(String::new(), object.spec.gateway_class_name.clone()));
         let Some(class) = class.filter(|class| class.spec.controller_name == CONTROLLER) else { continue };
-        let rejected = class_fault(&class.spec).or_else(|| gateway_fault(&object.spec, endpoint));
+        let fault = class_fault(&class.spec).or_else(|| gateway_fault(&object.spec));
+        let assigned = fault.map_or_else(|| addresses.assign(object), Err);
+        let (address, rejected) = assigned.map_or_else(|fault| (None, Some(fault)), |address| (address, None));
         let mut listeners: Vec<_> =
-            object.spec.listeners.iter().map(|spec| judge(spec, &object.spec, endpoint)).collect();
+            object.spec.listeners.iter().map(|spec| judge(spec, &object.spec, address, endpoint)).collect();
         for listener in &mut listeners {
             let certificates = certificates(compiler, resources, &key.0, listener);
             listener.unresolved = certificates.as_ref().err().cloned().or(listener.unresolved.take());
@@ -91,37 +95,44 @@ pub fn add<'a>(
             let (true, Ok(certificates)) = (is_valid, certificates) else { continue };
             listener.conflict = claims.claim(listener, certificates).err();
             listener.attachment = listener.conflict.is_none().then(|| attachment(listener, &object.spec, endpoint));
-            if listener.is_served() {
-                claim_host(compiler, &listener.spec.hostname, &key.0);
+            let Some(attachment) = &listener.attachment else { continue };
+            claim_host(compiler, listener, &listener.spec.hostname, &key.0);
+            let all = &mut compiler.compiled.table.anywhere;
+            if listener.spec.is_passthrough() {
+                all.passthrough_entrances.insert(listener.entrance);
+            } else if listener.is_tls {
+                all.listeners.push(attachment.clone());
             }
         }
-        outcomes.insert(key, GatewayOutcome { object, rejected, listeners });
+        outcomes.insert(key, GatewayOutcome { object, rejected, address, listeners });
     }
-    for ((port, hostname), certificates) in claims.certificates {
-        compiler.compiled.table.paths_mut(&hostname).listener_certificates.push((port, certificates));
+    for ((entrance, hostname), certificates) in claims.certificates.into_iter().filter(|(_, all)| !all.is_empty()) {
+        compiler.compiled.table.paths_mut(&hostname).listener_certificates.push((entrance, certificates));
     }
     outcomes
 }
 
-/// Keeps the requests for `host`, on every port, from the broader rules of other namespaces.
-pub fn claim_host(compiler: &mut Compiler<'_>, host: &str, namespace: &str) {
-    if !host.is_empty() {
+/// Closes the connections for the names of TLS listeners that no route has, instead of terminating them.
+pub fn refuse_other_names(compiler: &mut Compiler<'_>, gateways: &BTreeMap<&Key, GatewayOutcome<'_>>) {
+    for (key, gateway) in gateways {
+        let listeners = gateway.listeners.iter().filter(|listener| listener.spec.is_passthrough());
+        for attachment in listeners.flat_map(|listener| &listener.attachment) {
+            let nowhere = Rule::plain(Arc::new(Route { ingress: Key::clone(key), ..Route::default() }));
+            compiler.compiled.table.paths_mut(&attachment.hostname).passthroughs.push((attachment.clone(), nowhere));
+        }
+    }
+}
+
+/// Keeps the requests for `host`, on every port of the shared addresses, from the broader rules of other namespaces.
+pub fn claim_host(compiler: &mut Compiler<'_>, listener: &ListenerOutcome<'_>, host: &str, namespace: &str) {
+    if !host.is_empty() && listener.is_served() && listener.entrance.address.is_none() {
         compiler.compiled.table.paths_mut(host).gateway_owners.insert(namespace.to_owned());
     }
 }
 
 /// Settings that restrict who can connect must not be ignored.
-fn gateway_fault(gateway: &Gateway, endpoint: &Endpoint) -> Option<Fault> {
-    let requested = |at: usize| gateway.addresses[at]["value"].as_str()?.parse::<IpAddr>().ok();
-    let has_own_addresses = gateway.addresses.len() == endpoint.addresses.len()
-        && (0..gateway.addresses.len())
-            .all(|at| requested(at).is_some_and(|address| endpoint.addresses.contains(&address)));
-    if !gateway.addresses.is_empty() && !has_own_addresses {
-        Some(Fault::new(
-            "UnsupportedAddress",
-            "every Gateway has the addresses of the Ingress controller; remove spec.addresses",
-        ))
-    } else if !gateway.infrastructure["parametersRef"].is_null() {
+fn gateway_fault(gateway: &Gateway) -> Option<Fault> {
+    if !gateway.infrastructure["parametersRef"].is_null() {
         Some(Fault::new("InvalidParameters", "spec.infrastructure.parametersRef is not supported"))
     } else {
         let has_tls = gateway.tls.as_object().is_some_and(|tls| !tls.is_empty());
@@ -130,41 +141,62 @@ fn gateway_fault(gateway: &Gateway, endpoint: &Endpoint) -> Option<Fault> {
 }
 
 fn port_of(listener: &Listener, endpoint: &Endpoint) -> u16 {
-    endpoint.port(listener.protocol == "HTTPS", listener.port)
+    endpoint.port(listener.is_tls(), listener.port)
 }
 
 /// What can be decided from the Gateway alone.
-fn judge<'a>(spec: &'a Listener, gateway: &Gateway, endpoint: &Endpoint) -> ListenerOutcome<'a> {
-    let (is_http, is_tls) =
-        (|listener: &Listener| matches!(&*listener.protocol, "HTTP" | "HTTPS"), spec.protocol == "HTTPS");
-    let tls = &spec.tls;
-    let rejected = if !is_http(spec) {
-        Some(Fault::new("UnsupportedProtocol", "only HTTP and HTTPS are supported"))
+fn judge<'a>(
+    spec: &'a Listener,
+    gateway: &Gateway,
+    address: Option<IpAddr>,
+    endpoint: &Endpoint,
+) -> ListenerOutcome<'a> {
+    let is_known = |listener: &Listener| listener.protocol == "HTTP" || listener.is_tls();
+    let (tls, is_tls) = (&spec.tls, spec.is_tls());
+    let mode = if spec.is_passthrough() { "Passthrough" } else { "Terminate" };
+    let has_mode = tls.mode.as_deref().unwrap_or("Terminate") == mode;
+    let rejected = if !is_known(spec) {
+        Some(Fault::new("UnsupportedProtocol", "only HTTP, HTTPS and TLS are supported"))
     } else if spec.port == 0 {
         Some(Fault::new("PortUnavailable", "the listener has no port"))
     } else {
-        let is_unusual = tls.mode.as_ref().is_some_and(|mode| mode != "Terminate")
-            || !tls.options.is_empty()
-            || !tls.frontend_validation.is_null();
-        is_unusual.then(|| Fault::new("UnsupportedValue", "tls supports only the mode Terminate with certificateRefs"))
+        let message = format!("{} supports only the TLS mode {mode}, without options", spec.protocol);
+        let is_unusual = !has_mode || !tls.options.is_empty() || !tls.frontend_validation.is_null();
+        is_unusual.then(|| Fault::new("UnsupportedValue", message))
     };
     let port = port_of(spec, endpoint);
     let others =
-        gateway.listeners.iter().filter(|other| !std::ptr::eq(*other, spec) && is_http(other) && is_http(spec));
+        gateway.listeners.iter().filter(|other| !std::ptr::eq(*other, spec) && is_known(other) && is_known(spec));
     let conflict = others.filter(|other| port_of(other, endpoint) == port).find_map(|other| {
         let fault =
             |reason, what| Fault::new(reason, format!("the listener {} has the same port and {what}", other.name));
-        if other.protocol != spec.protocol {
+        if other.is_tls() != is_tls {
             return Some(fault("ProtocolConflict", "another protocol"));
         }
         (other.hostname == spec.hostname).then(|| fault("HostnameConflict", "hostname"))
     });
+    let fits = |kind: &RouteKind| match kind {
+        RouteKind::Tls => spec.is_passthrough() && has_mode,
+        RouteKind::Http | RouteKind::Grpc => is_known(spec) && !spec.is_passthrough(),
+    };
     let wanted = &spec.allowed_routes.kinds;
-    let is_wanted = |kind: &&str| is_http(spec) && (wanted.is_empty() || wanted.iter().any(|one| one.is(GROUP, kind)));
-    let kinds: Vec<&str> = ROUTE_KINDS.into_iter().filter(is_wanted).collect();
+    let is_wanted = |kind: &&str| wanted.is_empty() || wanted.iter().any(|one| one.is(GROUP, kind));
+    let kinds: Vec<&str> = RouteKind::ALL.into_iter().filter(fits).map(RouteKind::name).filter(is_wanted).collect();
     let has_others = wanted.iter().any(|one| !kinds.iter().any(|kind| one.is(GROUP, kind)));
-    let unresolved = has_others.then(|| Fault::new("InvalidRouteKinds", "only HTTPRoute and GRPCRoute are supported"));
-    ListenerOutcome { spec, port, is_tls, kinds, rejected, conflict, unresolved, attached_routes: 0, attachment: None }
+    let message = "HTTP and HTTPS support HTTPRoute and GRPCRoute, and TLS supports TLSRoute";
+    let (unresolved, entrance) =
+        (has_others.then(|| Fault::new("InvalidRouteKinds", message)), Entrance { address, port });
+    ListenerOutcome {
+        spec,
+        entrance,
+        is_tls,
+        kinds,
+        rejected,
+        conflict,
+        unresolved,
+        attached_routes: 0,
+        attachment: None,
+    }
 }
 
 fn certificates(
@@ -174,7 +206,7 @@ fn certificates(
     listener: &ListenerOutcome<'_>,
 ) -> Result<Vec<Arc<CertifiedKey>>, Fault> {
     let (references, invalid) = (&listener.spec.tls.certificate_refs, "InvalidCertificateRef");
-    if !listener.is_tls {
+    if !listener.is_tls || listener.spec.is_passthrough() {
         return Ok(Vec::new());
     } else if references.is_empty() {
         return Err(Fault::new(invalid, "an HTTPS listener needs tls.certificateRefs"));
@@ -197,19 +229,21 @@ fn certificates(
 }
 
 impl Claims {
-    /// Gateways share the controller's addresses, so they can share a port only with the same protocol, and a hostname
-    /// only with the same certificates.
+    /// On one address, Gateways can share a port only with the same protocol, and a hostname only with the same
+    /// certificates.
     fn claim(&mut self, listener: &ListenerOutcome<'_>, certificates: Vec<Arc<CertifiedKey>>) -> Result<(), Fault> {
-        let port = listener.port;
-        if *self.ports.entry(port).or_insert(listener.is_tls) != listener.is_tls {
+        let (entrance, port) = (listener.entrance, listener.entrance.port);
+        if *self.ports.entry(entrance).or_insert(listener.is_tls) != listener.is_tls {
             return Err(Fault::new(
                 "ProtocolConflict",
                 format!("port {port} has another protocol, for Ingresses or an older Gateway"),
             ));
         }
         if listener.is_tls {
-            let known =
-                self.certificates.entry((port, listener.spec.hostname.clone())).or_insert_with(|| certificates.clone());
+            let known = self
+                .certificates
+                .entry((entrance, listener.spec.hostname.clone()))
+                .or_insert_with(|| certificates.clone());
             if !known.iter().map(|one| &one.cert).eq(certificates.iter().map(|one| &one.cert)) {
                 return Err(Fault::new(
                     "HostnameConflict",
@@ -223,7 +257,7 @@ impl Claims {
 
 fn attachment(listener: &ListenerOutcome<'_>, gateway: &Gateway, endpoint: &Endpoint) -> Arc<Attachment> {
     let hostname = listener.spec.hostname.clone();
-    let on_port = gateway.listeners.iter().filter(|other| port_of(other, endpoint) == listener.port);
+    let on_port = gateway.listeners.iter().filter(|other| port_of(other, endpoint) == listener.entrance.port);
     let narrower = on_port.map(|other| &other.hostname).filter(|other| **other != hostname && covers(&hostname, other));
-    Arc::new(Attachment { port: listener.port, excluded: narrower.cloned().collect(), hostname })
+    Arc::new(Attachment { entrance: listener.entrance, excluded: narrower.cloned().collect(), hostname })
 }

@@ -1,10 +1,15 @@
-//! Gateway API. `watch` follows its resources once their CRDs exist, `listeners` and `routes` compile them into the
-//! table that Ingresses use too, and `status` turns the outcome into conditions. Only `watch` and `writer` do I/O.
+//! Gateway API. `watch` follows its resources once their CRDs exist, `listeners`, `policies` and `routes` compile
+//! them into the table that Ingresses use too, and `status` turns the outcome into conditions.
+//! Only `watch` and `writer` do I/O.
 
+mod addresses;
+mod features;
 mod filters;
 mod listeners;
 mod matches;
+mod policies;
 mod routes;
+mod rules;
 pub mod status;
 #[cfg(test)]
 mod tests;
@@ -13,15 +18,16 @@ pub mod watch;
 pub mod writer;
 
 use crate::rules::Compiler;
-use crate::table::Key;
+use crate::table::{Entrance, Key};
 use kubus_proto::gateway_api::Reference;
 use listeners::GatewayOutcome;
+use policies::Policies;
 use routes::RouteOutcome;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use types::{Gateway, GatewayClass, Object, Route};
+use types::{BackendTlsPolicy, Gateway, GatewayClass, Object, Route};
 
 /// The objects of one resource.
 #[derive(Debug)]
@@ -44,6 +50,25 @@ impl<S> Clone for Cache<S> {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteKind {
+    Http,
+    Grpc,
+    Tls,
+}
+
+impl RouteKind {
+    const ALL: [Self; 3] = [Self::Http, Self::Grpc, Self::Tls];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Http => "HTTPRoute",
+            Self::Grpc => "GRPCRoute",
+            Self::Tls => "TLSRoute",
+        }
+    }
+}
+
 /// A snapshot of the watched objects.
 #[derive(Clone, Debug, Default)]
 pub struct Resources {
@@ -51,6 +76,8 @@ pub struct Resources {
     gateways: Cache<Gateway>,
     http_routes: Cache<Route>,
     grpc_routes: Cache<Route>,
+    tls_routes: Cache<Route>,
+    backend_tls_policies: Cache<BackendTlsPolicy>,
     grants: Cache<Value>,
     namespaces: Cache<Value>,
 }
@@ -58,12 +85,20 @@ pub struct Resources {
 impl Resources {
     /// Whether each resource has been listed or is known to be unavailable.
     pub fn is_synced(&self) -> bool {
-        let routes = self.http_routes.is_synced && self.grpc_routes.is_synced;
-        routes
+        RouteKind::ALL.iter().all(|kind| self.routes(*kind).is_synced)
+            && self.backend_tls_policies.is_synced
             && self.classes.is_synced
             && self.gateways.is_synced
             && self.grants.is_synced
             && self.namespaces.is_synced
+    }
+
+    fn routes(&self, kind: RouteKind) -> &Cache<Route> {
+        match kind {
+            RouteKind::Http => &self.http_routes,
+            RouteKind::Grpc => &self.grpc_routes,
+            RouteKind::Tls => &self.tls_routes,
+        }
     }
 
     /// Checks a reference to an object in `namespace`.
@@ -85,11 +120,19 @@ impl Resources {
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     pub addresses: Vec<IpAddr>,
+    /// Whether it listens on loopback, where a Gateway can get an address of its own.
+    pub has_spare_addresses: bool,
     pub http_port: u16,
     pub https_port: u16,
 }
 
 impl Endpoint {
+    /// Where Ingresses are served, and whether with TLS.
+    pub fn ingress_entrances(&self) -> [(Entrance, bool); 2] {
+        [(self.http_port, false), (self.https_port, true)]
+            .map(|(port, is_tls)| (Entrance { address: None, port }, is_tls))
+    }
+
     /// The default ports stand for the controller's own, which differ where those are taken or need root.
     fn port(&self, is_tls: bool, written: u16) -> u16 {
         match (is_tls, written) {
@@ -117,19 +160,22 @@ impl Fault {
 pub struct Outcome<'a> {
     gateways: BTreeMap<&'a Key, GatewayOutcome<'a>>,
     routes: Vec<RouteOutcome<'a>>,
+    policies: Policies<'a>,
 }
 
 impl Outcome<'_> {
     /// The ports to listen on, and whether each uses TLS.
-    pub fn ports(&self) -> BTreeMap<u16, bool> {
+    pub fn ports(&self) -> BTreeMap<Entrance, bool> {
         let listeners = self.gateways.values().flat_map(|gateway| &gateway.listeners);
-        listeners.filter(|listener| listener.is_served()).map(|listener| (listener.port, listener.is_tls)).collect()
+        listeners.filter(|listener| listener.is_served()).map(|listener| (listener.entrance, listener.is_tls)).collect()
     }
 }
 
 /// Adds the Gateways of the built-in controller and their routes to the table.
 pub fn add<'a>(compiler: &mut Compiler<'_>, resources: &'a Resources, endpoint: &Endpoint) -> Outcome<'a> {
     let mut gateways = listeners::add(compiler, resources, endpoint);
-    let routes = routes::add(compiler, resources, endpoint, &mut gateways);
-    Outcome { gateways, routes }
+    let policies = Policies::new(compiler, resources, !gateways.is_empty());
+    let routes = routes::add(compiler, resources, endpoint, &policies, &mut gateways);
+    listeners::refuse_other_names(compiler, &gateways);
+    Outcome { gateways, routes, policies }
 }

@@ -1,16 +1,22 @@
 //! Turns the outcome of compiling into the status updates that are due. Pure.
 //! <https://gateway-api.sigs.k8s.io/geps/gep-1364/>
 
+use super::addresses::NOT_USABLE;
 use super::listeners::{GatewayOutcome, ListenerOutcome, class_fault};
+use super::policies::PolicyOutcome;
 use super::routes::RouteOutcome;
 use super::types::Object;
-use super::{Cache, Endpoint, Fault, Outcome, Resources};
+use super::{Cache, Endpoint, Fault, Outcome, Resources, features};
+use crate::table::{Entrance, Key};
 use jiff::Timestamp;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use kubus_proto::ingress::OWN_CLASS;
 use kubus_proto::internal::json::items;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most entries that the CRD allows in a policy's status.
+const ANCESTORS_LIMIT: usize = 16;
 
 /// A request to the API.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,7 +29,7 @@ pub enum Write {
 pub struct Context<'a> {
     pub endpoint: &'a Endpoint,
     /// The ports that cannot be opened, with the cause.
-    pub unavailable: &'a BTreeMap<u16, String>,
+    pub unavailable: &'a BTreeMap<Entrance, String>,
     pub now: Timestamp,
 }
 
@@ -64,15 +70,21 @@ pub fn writes(resources: &Resources, outcome: &Outcome<'_>, context: &Context<'_
     }
     for class in classes.objects.values().filter(|class| class.spec.controller_name == CONTROLLER) {
         let accepted = context.conditions(class, &class.status).unless("Accepted", class_fault(&class.spec).as_ref());
-        writes.extend(patch(classes, "gatewayclasses", class, json!({"conditions": [accepted]})));
+        let features: Vec<Value> = features::SUPPORTED.split(' ').map(|name| json!({"name": name})).collect();
+        // Separately, because older CRDs lack the list or have another type for it.
+        let parts = [json!({"conditions": [accepted]}), json!({"supportedFeatures": features})];
+        writes.extend(parts.into_iter().find_map(|status| patch(classes, "gatewayclasses", class, status)));
     }
     for gateway in outcome.gateways.values() {
         writes.extend(patch(&resources.gateways, "gateways", gateway.object, context.gateway(gateway)));
     }
     for route in &outcome.routes {
-        let (cache, resource) =
-            if route.is_grpc { (&resources.grpc_routes, "grpcroutes") } else { (&resources.http_routes, "httproutes") };
-        writes.extend(context.route(route).and_then(|status| patch(cache, resource, route.object, status)));
+        let (cache, resource) = (resources.routes(route.kind), format!("{}s", route.kind.name().to_ascii_lowercase()));
+        writes.extend(context.route(route).and_then(|status| patch(cache, &resource, route.object, status)));
+    }
+    for policy in &outcome.policies.outcomes {
+        let (cache, status) = (&resources.backend_tls_policies, context.policy(policy, &outcome.routes));
+        writes.extend(status.and_then(|status| patch(cache, "backendtlspolicies", policy.object, status)));
     }
     writes
 }
@@ -97,9 +109,10 @@ impl Context<'_> {
     }
 
     fn rejection(&self, listener: &ListenerOutcome<'_>) -> Option<Fault> {
-        let cause = self.unavailable.get(&listener.port).filter(|_| listener.is_served());
-        let unavailable = cause
-            .map(|cause| Fault::new("PortUnavailable", format!("cannot listen on port {}: {cause}", listener.port)));
+        let cause = self.unavailable.get(&listener.entrance).filter(|_| listener.is_served());
+        let unavailable = cause.map(|cause| {
+            Fault::new("PortUnavailable", format!("cannot listen on port {}: {cause}", listener.entrance.port))
+        });
         listener.rejected.clone().or(listener.conflict.clone()).or(unavailable)
     }
 
@@ -109,15 +122,17 @@ impl Context<'_> {
         let is_up = all().any(|listener| listener.is_served() && self.rejection(listener).is_none());
         let invalid: Vec<&str> =
             all().filter(|listener| self.rejection(listener).is_some()).map(|listener| &*listener.spec.name).collect();
+        let unusable = gateway.rejected.clone().filter(|fault| fault.reason == NOT_USABLE);
         let accepted = if gateway.rejected.is_some() || invalid.is_empty() {
-            conditions.unless("Accepted", gateway.rejected.as_ref())
+            conditions.unless("Accepted", gateway.rejected.as_ref().filter(|_| unusable.is_none()))
         } else {
             let message = format!("see the conditions of the listeners {}", invalid.join(", "));
             conditions.of("Accepted", invalid.len() < gateway.listeners.len(), "ListenersNotValid", &message)
         };
-        let down = (!is_up).then(|| Fault::new("Invalid", "no listener is served; see the other conditions"));
-        let addresses: Vec<Value> =
-            self.endpoint.addresses.iter().map(|address| json!({"type": "IPAddress", "value": address})).collect();
+        let down =
+            unusable.or((!is_up).then(|| Fault::new("Invalid", "no listener is served; see the other conditions")));
+        let own = gateway.address.as_ref().map_or(&self.endpoint.addresses[..], std::slice::from_ref);
+        let addresses: Vec<Value> = own.iter().map(|address| json!({"type": "IPAddress", "value": address})).collect();
         json!({
             "addresses": Some(addresses).filter(|all| is_up && !all.is_empty()),
             "conditions": [accepted, conditions.unless("Programmed", down.as_ref())],
@@ -137,7 +152,12 @@ impl Context<'_> {
             .or(listener.unresolved.as_ref().filter(|_| !listener.is_served()));
         let programmed = match cause {
             Some(cause) => conditions.of("Programmed", false, "Invalid", &cause.message),
-            None => conditions.of("Programmed", true, "Programmed", &format!("listening on port {}", listener.port)),
+            None => conditions.of(
+                "Programmed",
+                true,
+                "Programmed",
+                &format!("listening on port {}", listener.entrance.port),
+            ),
         };
         let conflicted = match &listener.conflict {
             Some(conflict) => conditions.of("Conflicted", true, conflict.reason, &conflict.message),
@@ -156,28 +176,49 @@ impl Context<'_> {
         })
     }
 
-    /// `None` if this controller's entries are up to date.
     fn route(&self, route: &RouteOutcome<'_>) -> Option<Value> {
+        let entries = route.parents.iter().map(|(parent, fault)| {
+            let dropped = route.dropped.as_deref().filter(|_| fault.is_none());
+            (json!(parent), [fault.as_ref(), route.unresolved.as_ref()], dropped)
+        });
+        self.entries(route.object, ["parents", "parentRef"], entries)
+    }
+
+    /// A policy has an entry for each Gateway whose routes lead to its Services.
+    fn policy(&self, policy: &PolicyOutcome<'_>, routes: &[RouteOutcome<'_>]) -> Option<Value> {
+        let using =
+            routes.iter().filter(|route| policy.services.iter().any(|service| route.services.contains(service)));
+        let gateways: BTreeSet<&Key> = using.flat_map(|route| &route.gateways).collect();
+        let entries = gateways.into_iter().take(ANCESTORS_LIMIT).map(|(namespace, name)| {
+            (
+                json!({"namespace": namespace, "name": name}),
+                [policy.rejected.as_ref(), policy.unresolved.as_ref()],
+                None,
+            )
+        });
+        self.entries(policy.object, ["ancestors", "ancestorRef"], entries)
+    }
+
+    /// Replaces this controller's entries in a `list` by Gateway; `None` if they are up to date. Each has its Gateway,
+    /// the faults of `Accepted` and `ResolvedRefs`, and the message of `PartiallyInvalid`.
+    fn entries<'a, S>(
+        &self,
+        object: &Object<S>,
+        [list, field]: [&str; 2],
+        entries: impl Iterator<Item = (Value, [Option<&'a Fault>; 2], Option<&'a str>)>,
+    ) -> Option<Value> {
         let (own, foreign): (Vec<&Value>, Vec<&Value>) =
-            items(&route.object.status["parents"]).partition(|entry| entry["controllerName"] == CONTROLLER);
-        let entries: Vec<Value> = route
-            .parents
-            .iter()
-            .map(|(parent, fault)| {
-                let mut parent = json!(parent);
-                // The CRD would add these defaults.
-                (parent["group"], parent["kind"]) = (json!(GROUP), json!("Gateway"));
-                let previous = own.iter().copied().find(|old| old["parentRef"] == parent).unwrap_or(&Value::Null);
-                let conditions = self.conditions(route.object, previous);
-                let mut all = vec![
-                    conditions.unless("Accepted", fault.as_ref()),
-                    conditions.unless("ResolvedRefs", route.unresolved.as_ref()),
-                ];
-                let dropped = route.dropped.as_ref().filter(|_| fault.is_none());
-                all.extend(dropped.map(|message| conditions.of("PartiallyInvalid", true, "UnsupportedValue", message)));
-                json!({"parentRef": parent, "controllerName": CONTROLLER, "conditions": all})
-            })
-            .collect();
-        (!entries.iter().eq(own)).then(|| json!({"parents": foreign.into_iter().chain(&entries).collect::<Vec<_>>()}))
+            items(&object.status[list]).partition(|entry| entry["controllerName"] == CONTROLLER);
+        let entries = entries.map(|(mut gateway, [rejected, unresolved], dropped)| {
+            // The CRD would add these defaults.
+            (gateway["group"], gateway["kind"]) = (json!(GROUP), json!("Gateway"));
+            let previous = own.iter().copied().find(|old| old[field] == gateway).unwrap_or(&Value::Null);
+            let conditions = self.conditions(object, previous);
+            let mut all = vec![conditions.unless("Accepted", rejected), conditions.unless("ResolvedRefs", unresolved)];
+            all.extend(dropped.map(|message| conditions.of("PartiallyInvalid", true, "UnsupportedValue", message)));
+            json!({field: gateway, "controllerName": CONTROLLER, "conditions": all})
+        });
+        let entries: Vec<Value> = entries.collect();
+        (!entries.iter().eq(own)).then(|| json!({list: foreign.into_iter().chain(&entries).collect::<Vec<_>>()}))
     }
 }

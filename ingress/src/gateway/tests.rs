@@ -30,6 +30,12 @@ fn http(name: &str, hostname: &str) -> Value {
 
 /// The table, and the new status of each object by name.
 fn compile(gateways: &[Value], routes: &[Value], now_s: i64) -> (Table, BTreeMap<String, Value>) {
+    compile_at([192, 0, 2, 1].into(), gateways, routes, now_s)
+}
+
+const HTTP: Entrance = Entrance { address: None, port: 8080 };
+
+fn compile_at(address: IpAddr, gateways: &[Value], routes: &[Value], now_s: i64) -> (Table, BTreeMap<String, Value>) {
     let class = json!({"metadata": {"name": "kubus"}, "spec": {"controllerName": CONTROLLER}});
     let resources = Resources {
         classes: cache(&[class]),
@@ -41,7 +47,12 @@ fn compile(gateways: &[Value], routes: &[Value], now_s: i64) -> (Table, BTreeMap
     let observed = Observed { services: vec![Arc::new(service)], ..Observed::default() };
     let (secrets, mut regexes) = (Secrets::new(), Regexes::default());
     let mut compiler = Compiler::new(&observed, &secrets, &mut regexes);
-    let endpoint = Endpoint { addresses: vec![[192, 0, 2, 1].into()], http_port: 8080, https_port: 8443 };
+    let endpoint = Endpoint {
+        addresses: vec![address],
+        has_spare_addresses: address.is_loopback(),
+        http_port: 8080,
+        https_port: 8443,
+    };
     let outcome = add(&mut compiler, &resources, &endpoint);
     let now = jiff::Timestamp::from_second(now_s).expect("a time");
     let all = writes(&resources, &outcome, &Context { endpoint: &endpoint, unavailable: &BTreeMap::new(), now });
@@ -86,10 +97,12 @@ fn a_gateway_with_an_unsupported_restriction_serves_nothing() {
     let route =
         object("r", json!({"parentRefs": [{"name": "g"}], "rules": [{"backendRefs": [{"name": "web", "port": 80}]}]}));
     let request = http::Request::new(()).into_parts().0;
-    let query = Query { port: 8080, request: Some(&request), ..Query::of_host("a.test") };
+    let query = Query { entrance: HTTP, request: Some(&request), ..Query::of_host("a.test") };
     for (field, value, expected) in [
         ("addresses", json!([{"value": "192.0.2.1"}]), ""),
-        ("addresses", json!([{"value": "10.0.0.1"}]), "UnsupportedAddress Invalid"),
+        ("addresses", json!([{"type": "IPAddress"}]), ""),
+        ("addresses", json!([{"value": "10.0.0.1"}]), "AddressNotUsable"),
+        ("addresses", json!([{"type": "Hostname", "value": "a.test"}]), "UnsupportedAddress Invalid"),
         ("tls", json!({"frontend": {"default": {}}}), "Invalid Invalid"),
         ("infrastructure", json!({"parametersRef": {"name": "x"}}), "InvalidParameters Invalid"),
     ] {
@@ -119,7 +132,7 @@ fn unmatched_path_reaches_broader_routes_only_of_the_hosts_namespaces() {
         let all = placed(namespace, object("all", json!({"parentRefs": parents})));
         let (table, _) = compile(&gateways, &[shop.clone(), all], 0);
         let is_served = |host| {
-            table.find(&Query { port: 8080, request: Some(&request), ..Query::of_host(host) }, "/x", b"/x").is_ok()
+            table.find(&Query { entrance: HTTP, request: Some(&request), ..Query::of_host(host) }, "/x", b"/x").is_ok()
         };
         assert_eq!(["shop.test", "own.test", "blog.test"].map(is_served), [expected, false, true], "{namespace}");
     }
@@ -138,7 +151,9 @@ fn a_route_reports_why_it_is_not_accepted() {
         (json!({"parentRefs": [{"name": "g", "port": 8080}]}), "NoMatchingParent"),
         (backend(json!({"name": "web", "port": 81})), "BackendNotFound"),
         (backend(json!({"kind": "Bucket", "name": "web"})), "InvalidKind"),
-        (json!({"rules": [{"filters": [{"type": "RequestMirror"}]}]}), "UnsupportedValue"),
+        (json!({"rules": [{"filters": [{"type": "ExternalAuth"}]}]}), "UnsupportedValue"),
+        (json!({"rules": [{"filters": [{"type": "RequestMirror"}]}]}), "BackendNotFound"),
+        (json!({"rules": [{"retry": {"attempts": 11}}]}), "UnsupportedValue"),
         (json!({"rules": [{"filters": [framing]}]}), "UnsupportedValue"),
         (json!({"rules": [{"sessionPersistence": {}}, {"name": "fine"}]}), "UnsupportedValue"),
         (
@@ -171,4 +186,23 @@ fn a_current_status_is_not_written_again_and_other_controllers_keep_theirs() {
     let (_, second) = compile(&gateways, &routes, 60);
     assert!(!second.contains_key("g") && !second.contains_key("r"), "{second:?}");
     assert_eq!(compile(&[], &routes, 60).1["r"], json!({"parents": [foreign]}));
+}
+
+#[test]
+fn overlapping_gateways_get_their_own_addresses_or_a_condition() {
+    let mut gateways = ["g", "h"].map(|name| gateway(name, json!([http("l", "")])));
+    let routes = [("r", "g"), ("s", "h")].map(|(name, parent)| object(name, json!({"parentRefs": [{"name": parent}]})));
+    let (_, statuses) = compile(&gateways, &routes, 0);
+    assert_eq!(["r", "s"].map(|name| problems(&statuses[name]["parents"][0])), ["", "HostnameConflict"]);
+
+    let (request, loopback) = (http::Request::new(()).into_parts().0, IpAddr::from([127, 0, 0, 1]));
+    let (table, statuses) = compile_at(loopback, &gateways, &routes, 0);
+    assert_eq!(["g", "h"].map(|name| &statuses[name]["addresses"][0]["value"]), ["127.0.0.1", "127.80.0.1"]);
+    for (address, expected) in [(None, "httproute/r"), (Some([127, 80, 0, 1].into()), "httproute/s")] {
+        let query = Query { entrance: Entrance { address, ..HTTP }, request: Some(&request), ..Query::of_host("x") };
+        assert_eq!(table.find(&query, "/", b"/").expect("a rule").rule.route.ingress.1, expected);
+    }
+    gateways[1]["status"]["addresses"] = statuses["h"]["addresses"].clone();
+    assert_eq!(compile_at(loopback, &gateways[1..], &[], 0).1["h"]["addresses"], statuses["h"]["addresses"]);
+    assert!(features::SUPPORTED.split(' ').is_sorted());
 }

@@ -1,6 +1,7 @@
 //! The fields of Gateway API that the controller reads. The `gateway-api` crate needs an older `k8s-openapi`.
 //! <https://gateway-api.sigs.k8s.io/reference/spec/>
 
+use crate::filters::cors_policy::CorsPolicy;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -41,6 +42,16 @@ pub struct Listener {
     pub protocol: String,
     pub tls: ListenerTls,
     pub allowed_routes: AllowedRoutes,
+}
+
+impl Listener {
+    pub fn is_tls(&self) -> bool {
+        self.protocol == "HTTPS" || self.is_passthrough()
+    }
+
+    pub fn is_passthrough(&self) -> bool {
+        self.protocol == "TLS"
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -90,7 +101,7 @@ impl ObjectReference {
     }
 }
 
-/// An HTTPRoute or a GRPCRoute.
+/// An HTTPRoute, a GRPCRoute or a TLSRoute.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Route {
@@ -106,6 +117,7 @@ pub struct Rule {
     pub filters: Vec<Filter>,
     pub backend_refs: Vec<BackendRef>,
     pub timeouts: Timeouts,
+    pub retry: Option<Retry>,
     /// Its name, and fields of other channels or later versions.
     #[serde(flatten)]
     pub others: BTreeMap<String, Value>,
@@ -155,6 +167,31 @@ pub struct Filter {
     pub response_header_modifier: HeaderModifier,
     pub request_redirect: UrlModifier,
     pub url_rewrite: UrlModifier,
+    pub request_mirror: Mirror,
+    pub cors: CorsPolicy,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Mirror {
+    pub backend_ref: ObjectReference,
+    pub percent: Option<u32>,
+    pub fraction: Option<Fraction>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Fraction {
+    pub numerator: u32,
+    pub denominator: Option<u32>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Retry {
+    pub codes: Vec<u16>,
+    pub attempts: Option<i64>,
+    pub backoff: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -181,4 +218,27 @@ pub struct UrlModifier {
 pub struct PathModifier {
     pub replace_full_path: Option<String>,
     pub replace_prefix_match: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackendTlsPolicy {
+    pub target_refs: Vec<ObjectReference>,
+    pub validation: Validation,
+    pub options: BTreeMap<String, Value>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Validation {
+    pub ca_certificate_refs: Vec<ObjectReference>,
+    pub hostname: String,
+    pub subject_alt_names: Vec<AlternativeName>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AlternativeName {
+    pub hostname: Option<String>,
+    pub uri: Option<String>,
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The versions that have the fields of `types`, the preferred one first.
-const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
+const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -44,6 +44,8 @@ pub async fn follow(bus: &Bus, resources: &watch::Sender<Resources>) {
         follow_one(bus, "gateways", None, resources, |all| &mut all.gateways),
         follow_one(bus, "httproutes", None, resources, |all| &mut all.http_routes),
         follow_one(bus, "grpcroutes", None, resources, |all| &mut all.grpc_routes),
+        follow_one(bus, "tlsroutes", None, resources, |all| &mut all.tls_routes),
+        follow_one(bus, "backendtlspolicies", None, resources, |all| &mut all.backend_tls_policies),
         follow_one(bus, "referencegrants", None, resources, |all| &mut all.grants),
         follow_one(bus, "gateways", Some("/api/v1/namespaces"), resources, |all| &mut all.namespaces),
     );

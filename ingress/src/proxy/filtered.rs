@@ -10,7 +10,7 @@ use crate::table::{Route, Rule};
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body::Body;
 use hyper::body::Incoming;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
 impl Proxy {
@@ -18,7 +18,7 @@ impl Proxy {
         &self,
         record: &mut Record,
         exchange: &mut Exchange<'_>,
-        body: RetryableBody<Incoming>,
+        mut body: RetryableBody<Incoming>,
         rule: &Rule,
         filters: &Filters,
     ) -> Result<Response<kubus_http::Body>, Reply> {
@@ -42,9 +42,24 @@ impl Proxy {
         }
         let tls = own.unwrap_or(filters).backend_tls.as_deref();
         let pinned = affinity.and_then(|affinity| split::pinned(affinity, route, exchange));
-        let upstream = Upstream { route: route.clone(), tls, pinned };
+        let mut upstream = Upstream { tls, pinned, ..Upstream::of(route.clone()) };
+        if let Some(host) = &own.unwrap_or(filters).external_host {
+            let backends = self.inner.names.resolve(host).await?;
+            (upstream.route, upstream.is_external) = (Arc::new(Route { backends, ..Route::clone(route) }), true);
+        }
         exchange.deadline = filters.timeout.and_then(|timeout| tokio::time::Instant::now().checked_add(timeout));
-        let sent = self.send_with_retries(record, exchange, body, upstream);
+        let mirrors = || [filters].into_iter().chain(own).flat_map(|filters| &filters.mirrors);
+        let sent = async {
+            if filters.retry.is_some() || mirrors().next().is_some() {
+                let broken = |_| Reply::new(StatusCode::BAD_REQUEST, "400 the request body broke off\n");
+                body.buffer(&self.inner.buffer_bytes).await.map_err(broken)?;
+            }
+            mirrors().for_each(|mirror| self.mirror(mirror, &exchange.head, &body));
+            match &filters.retry {
+                Some(retry) => Box::pin(self.send_by_policy(record, exchange, body, upstream, retry)).await,
+                None => self.send_with_retries(record, exchange, body, upstream).await,
+            }
+        };
         let (response, pod) = match exchange.deadline {
             Some(deadline) => tokio::time::timeout_at(deadline, sent).await.map_err(|_| timed_out())??,
             None => sent.await?,
@@ -83,6 +98,9 @@ impl Proxy {
         // Before authentication, because a preflight request has no credentials.
         if let Some(settings) = &filters.cors {
             cors::apply(settings, exchange)?;
+        }
+        if let Some(policy) = &filters.cors_policy {
+            policy.apply(exchange)?;
         }
         let cookies = match &filters.access {
             Some(access) => self.authenticate(access, must_authenticate, exchange).await?,

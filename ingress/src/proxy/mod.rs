@@ -3,7 +3,9 @@
 mod authenticate;
 mod deadline;
 mod direct;
+mod external;
 mod filtered;
+mod mirror;
 mod upstream;
 mod workers;
 
@@ -16,11 +18,11 @@ use crate::filters::{Exchange, Reply};
 use crate::headers::{self, Forwarding};
 use crate::http2::Clients;
 use crate::metrics::RecentSeries;
-use crate::path::normalize;
+use crate::path::{is_acme_challenge, normalize};
 use crate::record::{Record, Recorder};
 use crate::retryable_body::RetryableBody;
 use crate::settings::TlsRedirect;
-use crate::table::{Miss, Rule, Table, host_name};
+use crate::table::{Entrance, Miss, Query, Rule, Table, host_name};
 use arc_swap::{ArcSwap, Guard};
 use authenticate::Authenticator;
 use deadline::WithDeadline;
@@ -35,7 +37,7 @@ use kubus_http::{Body, full};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use upstream::Upstream;
 
@@ -47,7 +49,7 @@ pub use direct::decode_response;
 pub(crate) use workers::Workers;
 
 /// Timeout for connecting to a backend.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an idle backend connection is pooled. Many servers close theirs after 5 s. Closing earlier avoids sending a
 /// request on a connection that the server is closing.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -55,6 +57,8 @@ const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 const POOL_IDLE_LIMIT: usize = 64;
 /// How long a client may pause while sending a request body.
 const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The size of all request bodies that are kept for retries and mirrors.
+const BUFFERED_LIMIT_BYTES: usize = 64 << 20;
 /// Interval of HTTP/2 pings and TCP keepalive on backend connections.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -79,6 +83,8 @@ pub(crate) struct Connection {
     pub server_name: Option<String>,
     /// False on a port that only Gateways have.
     pub serves_ingresses: bool,
+    /// The address that it arrived at, if a Gateway has that to itself.
+    pub own_address: Option<IpAddr>,
     /// The backend connections of the worker that serves it, if one does.
     pub pool: Option<Arc<Pool>>,
     forwarding: Forwarding,
@@ -88,7 +94,21 @@ pub(crate) struct Connection {
 impl Connection {
     pub fn new(peer: Arc<Peer>) -> Self {
         let (forwarding, series) = (Forwarding::new(peer.address, peer.port, peer.is_tls), Arc::default());
-        Self { peer, presented: None, server_name: None, serves_ingresses: true, pool: None, forwarding, series }
+        Self {
+            peer,
+            presented: None,
+            server_name: None,
+            serves_ingresses: true,
+            own_address: None,
+            pool: None,
+            forwarding,
+            series,
+        }
+    }
+
+    pub fn query<'a>(&self, host: &'a str) -> Query<'a> {
+        let entrance = Entrance { address: self.own_address, port: self.peer.port };
+        Query { host, entrance, serves_ingresses: self.serves_ingresses, request: None }
     }
 }
 
@@ -109,6 +129,10 @@ struct Inner {
     balancer: Mutex<Balancer>,
     limiter: Mutex<Limiter>,
     authenticator: Authenticator,
+    names: external::Names,
+    /// One permit for each byte that may yet be buffered, and for each mirrored request.
+    buffer_bytes: Arc<Semaphore>,
+    mirrors: Arc<Semaphore>,
     records: Recorder,
     /// The port in HTTPS redirects.
     tls_port: u16,
@@ -139,6 +163,9 @@ impl Proxy {
             balancer: Mutex::default(),
             limiter: Mutex::default(),
             authenticator: Authenticator::new(),
+            names: external::Names::default(),
+            buffer_bytes: Arc::new(Semaphore::new(BUFFERED_LIMIT_BYTES)),
+            mirrors: Arc::new(Semaphore::new(mirror::IN_FLIGHT_LIMIT)),
             records,
             tls_port,
             stop,
@@ -198,6 +225,7 @@ impl Proxy {
             }),
             Err(reply) => local_response(record, reply),
         };
+        response.headers_mut().entry(header::SERVER).or_insert(HeaderValue::from_static("kubus"));
         exchange.finish(response.headers_mut());
         response
     }
@@ -215,7 +243,7 @@ impl Proxy {
         if let Some(filters) = &rule.filters {
             return Box::pin(self.filtered(record, exchange, body, &rule, filters)).await;
         }
-        let upstream = Upstream { route: rule.route.clone(), tls: None, pinned: None };
+        let upstream = Upstream::of(rule.route.clone());
         Ok(self.send_with_retries(record, exchange, body, upstream).await?.0)
     }
 
@@ -225,8 +253,10 @@ impl Proxy {
         if exchange.authority.contains(['@', '/', '\\', '?', '#', ',', ' ']) {
             return Err(Reply::new(StatusCode::BAD_REQUEST, "400 the host is not valid\n"));
         }
-        let table = self.table();
+        let (table, name) = (self.table(), exchange.connection.server_name.as_deref());
+        let is_misdirected = || name.is_some_and(|name| table.is_misdirected(&exchange.query(), name));
         let found = table.find(&exchange.query(), exchange.uri.path(), exchange.path).map_err(|miss| match miss {
+            Miss::NotFound if is_misdirected() => Reply::misdirected(),
             Miss::NotFound => Reply::new(StatusCode::NOT_FOUND, "default backend - 404\n"),
             Miss::Ambiguous => {
                 Reply::new(StatusCode::BAD_REQUEST, "400 the path is ambiguous; send it in normal form\n")
@@ -236,6 +266,7 @@ impl Proxy {
         // In an h2c tunnel, a client could request any path of the pod, past the other rules' access control.
         let is_tunnel = |name: &HeaderValue| String::from_utf8_lossy(name.as_bytes()).to_lowercase().contains("h2c");
         let protocol = headers::strip(request_headers).filter(|name| !is_tunnel(name));
+        headers::drop_ambiguous(request_headers, found.rule.conditions.is_none());
         exchange.connection.forwarding.apply(request_headers, exchange.authority);
         if let Some(protocol) = protocol {
             headers::upgrade(request_headers, protocol);
@@ -249,6 +280,12 @@ impl Proxy {
             && !conditions.attachment.serves(name)
         {
             return Err(Reply::misdirected());
+        }
+        // The CA that validates a challenge has no client certificate, and the host may have no certificate yet.
+        let is_solver = found.rule.filters.as_ref().is_some_and(|filters| filters.is_acme_solver);
+        if is_solver && !peer.is_tls && is_acme_challenge(exchange.uri.path()) {
+            headers::remove_where(&mut exchange.head.headers, |name| name.starts_with("ssl-client-"));
+            return Ok(found.rule.clone());
         }
         let needs_tls = || match found.rule.route.settings.to_tls {
             _ if found.client_auth.iter().any(|auth| auth.is_required()) => true,
@@ -279,7 +316,7 @@ pub fn connector() -> HttpConnector {
 pub fn client_builder() -> Builder {
     let mut builder = Client::builder(TokioExecutor::new());
     builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(POOL_IDLE_TIMEOUT);
-    builder.pool_max_idle_per_host(POOL_IDLE_LIMIT);
+    builder.pool_max_idle_per_host(POOL_IDLE_LIMIT).http1_max_headers(direct::HEADERS_LIMIT);
     builder
 }
 
@@ -295,6 +332,7 @@ fn proxy_response(
     let pod = (response.status() == StatusCode::SWITCHING_PROTOCOLS).then(|| hyper::upgrade::on(&mut response));
     let (mut head, body) = response.into_parts();
     let protocol = headers::strip(&mut head.headers);
+    headers::normalize_length(&mut head.headers, head.status);
     // Let hyper use the client's HTTP version.
     head.version = Version::default();
     let Some(pod) = pod else {

@@ -4,7 +4,7 @@ use super::Proxy;
 use super::direct::{self, Failure};
 use crate::backend_tls::BackendTls;
 use crate::balancer::Balancer;
-use crate::filters::{Exchange, Reply};
+use crate::filters::{Exchange, Reply, Retry};
 use crate::record::Record;
 use crate::retryable_body::RetryableBody;
 use crate::settings::BackendProtocol;
@@ -23,11 +23,21 @@ const ATTEMPTS: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Where a request goes.
+#[derive(Clone)]
 pub struct Upstream<'a> {
     pub route: Arc<Route>,
     pub tls: Option<&'a BackendTls>,
     /// The pod to try first.
     pub pinned: Option<SocketAddr>,
+    /// Whether the route's addresses are those of an outside host, which the table does not have.
+    pub is_external: bool,
+    pub attempts: usize,
+}
+
+impl Upstream<'_> {
+    pub fn of(route: Arc<Route>) -> Self {
+        Self { route, tls: None, pinned: None, is_external: false, attempts: ATTEMPTS }
+    }
 }
 
 pub fn too_large() -> Reply {
@@ -52,11 +62,11 @@ impl Proxy {
         body: RetryableBody<Incoming>,
         upstream: Upstream<'_>,
     ) -> Result<(Response<Body>, SocketAddr), Reply> {
-        let Upstream { mut route, tls, mut pinned } = upstream;
+        let Upstream { mut route, tls, mut pinned, is_external, attempts } = upstream;
         let (mut tried, seed) = (Vec::new(), rand::random::<u32>() as usize);
         let mut failure = Reply::new(StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n");
-        for attempt in 0..ATTEMPTS {
-            if attempt > 0 {
+        for attempt in 0..attempts {
+            if attempt > 0 && !is_external {
                 route = self.refreshed(exchange, &route).unwrap_or(route);
             }
             let choose = || self.balancer(|balancer| balancer.choose(&route.backends, &tried, seed, Instant::now()));
@@ -105,7 +115,34 @@ impl Proxy {
         Err(failure)
     }
 
-    async fn send_with_hyper(
+    /// Repeats a request as an HTTPRoute's `retry` says. The last response is returned whatever its status.
+    pub(super) async fn send_by_policy(
+        &self,
+        record: &mut Record,
+        exchange: &Exchange<'_>,
+        body: RetryableBody<Incoming>,
+        upstream: Upstream<'_>,
+        retry: &Retry,
+    ) -> Result<(Response<Body>, SocketAddr), Reply> {
+        let (mut upstream, mut left) = (Upstream { attempts: 1, ..upstream }, retry.attempts);
+        loop {
+            let sent = self.send_with_retries(record, exchange, body.clone(), upstream.clone());
+            let timeout = retry.attempt_timeout.unwrap_or(Duration::MAX);
+            let result = tokio::time::timeout(timeout, sent).await.unwrap_or_else(|_| Err(timed_out()));
+            let is_final =
+                result.as_ref().is_ok_and(|(response, _)| !retry.codes.contains(&response.status().as_u16()));
+            if is_final || left == 0 || !body.can_retry() {
+                return result;
+            }
+            drop(result);
+            left -= 1;
+            self.records().metrics.retries.inc();
+            tokio::time::sleep(retry.backoff).await;
+            upstream.route = self.refreshed(exchange, &upstream.route).unwrap_or(upstream.route);
+        }
+    }
+
+    pub(super) async fn send_with_hyper(
         &self,
         request: Request<RetryableBody<Incoming>>,
         backend: SocketAddr,
@@ -142,7 +179,7 @@ fn is_repeatable(method: &Method) -> bool {
     method.is_idempotent()
 }
 
-fn backend_request(
+pub(super) fn backend_request(
     head: &request::Parts,
     body: RetryableBody<Incoming>,
     backend: SocketAddr,

@@ -93,7 +93,13 @@ impl Compiler<'_> {
             })
         });
         let (secret, name) = (secret.transpose()?, backend.name.clone().unwrap_or_default());
-        Ok(Some(Arc::new(BackendTls { secret, verifies: backend.verifies, name, sends_name: backend.sends_name })))
+        Ok(Some(Arc::new(BackendTls {
+            secret,
+            verifies: backend.verifies,
+            name,
+            sends_name: backend.sends_name,
+            ..BackendTls::default()
+        })))
     }
 
     pub(super) fn client_auth(

@@ -1,9 +1,10 @@
 //! Adds the hosts, paths, canaries and certificates of Ingresses to the table.
 
 use super::{Compiler, Observed, key_of, seniority};
-use crate::backend_tls::BackendTls;
+use crate::certificates::has_name;
 use crate::filters::url::{Location, Redirect, Rewrite};
 use crate::filters::{Filters, Refusal, Split};
+use crate::path::is_acme_challenge;
 use crate::settings::Settings;
 use crate::table::{Key, PathKind, Rank, Route, Rule, Scope, literal_prefix};
 use http::StatusCode;
@@ -137,6 +138,7 @@ impl Compiler<'_> {
             self.add_host_settings(source);
             self.add_certificates(source);
         }
+        sources.iter().for_each(|source| self.add_covering_certificates(source));
         mains
             .iter()
             .filter(|source| source.annotations.routing.redirects_www)
@@ -170,13 +172,17 @@ impl Compiler<'_> {
             self.report(source, "RouteBlocked", message);
             return self.block(source, entry, is_regex);
         }
-        let Some((route, backend_tls)) = self.destination(source, source, shared, entry.backend) else {
+        let Some((route, own)) = self.destination(source, source, shared, entry.backend) else {
             if shared.access.is_some() {
                 self.block(source, entry, is_regex);
             }
             return;
         };
-        let mut filters = Filters { backend_tls, ..shared.clone() };
+        let mut filters = Filters { backend_tls: own.backend_tls, external_host: own.external_host, ..shared.clone() };
+        if is_acme_challenge(&format!("{}/", text.trim_end_matches('/'))) && !text.contains('|') {
+            filters.is_acme_solver = true;
+            filters.access = filters.access.and_then(|access| access.without_authentication());
+        }
         // ingress-nginx skips a rewrite to the path itself, such as the common `/` to `/`.
         let is_change = |target: &Template| regex.is_some() && target.0 != [Part::Text(text.to_owned())];
         let (target, forwarded_prefix) = (routing.rewrite.clone().filter(is_change), routing.forwarded_prefix.clone());
@@ -190,27 +196,30 @@ impl Compiler<'_> {
         self.insert(source, entry, regex, &Rule::new(route, filters));
     }
 
-    /// The route of `owner` to a Service, with the settings of `main`. Resource backends are not supported.
+    /// The route of `owner` to a Service, with the settings of `main`, and the filters that reach it. Resource
+    /// backends are not supported.
     fn destination(
         &self,
         owner: &Source<'_>,
         main: &Source<'_>,
         shared: &Filters,
         backend: &IngressBackend,
-    ) -> Option<(Arc<Route>, Option<Arc<BackendTls>>)> {
+    ) -> Option<(Arc<Route>, Filters)> {
         let service = backend.service.as_ref()?;
-        let (found, settings) =
-            (self.backends.find(&owner.key.0, service), Settings::of_annotations(&main.annotations));
+        let (found, external_host) = self.backends.of_ingress(&owner.key.0, service);
+        let settings = Settings::of_annotations(&main.annotations);
         let settings = Settings { speech: settings.speech.or(Some(found.speech)), ..settings };
         let tls = shared.backend_tls.clone().map(|mut tls| {
             if tls.name.is_empty() {
-                Arc::make_mut(&mut tls).name = format!("{}.{}.svc", service.name, owner.key.0);
+                let outside = external_host.as_ref().map(|(host, _)| host.clone());
+                Arc::make_mut(&mut tls).name =
+                    outside.unwrap_or_else(|| format!("{}.{}.svc", service.name, owner.key.0));
             }
             tls
         });
         Some((
             Arc::new(Route { ingress: owner.key.clone(), service: found.name, backends: found.addresses, settings }),
-            tls,
+            Filters { backend_tls: tls, external_host, ..Filters::default() },
         ))
     }
 
@@ -225,9 +234,12 @@ impl Compiler<'_> {
         } else if entry.is("Exact") {
             paths.add_rule(text, PathKind::Exact, rule.clone());
             (Scope::Exact, Rank::exact(text.as_bytes()))
-        } else {
+        } else if entry.is("Prefix") {
             paths.add_rule(text, PathKind::Prefix, rule.clone());
-            (if entry.is("Prefix") { Scope::Prefix } else { Scope::StringPrefix }, Rank::prefix(text.as_bytes()))
+            (Scope::Prefix, Rank::prefix(text.as_bytes()))
+        } else {
+            paths.add_string_prefix(text, rule.clone());
+            (Scope::StringPrefix, Rank::prefix(text.as_bytes()))
         };
         if rule.is_restricted() {
             paths.guards.add(text, scope, rank, rule);
@@ -293,9 +305,9 @@ impl Compiler<'_> {
         let rule = match self.shared_filters(canary) {
             None => canary.blocked(Some(backend)),
             Some(filters) => {
-                let (route, backend_tls) = self.destination(canary, main, shared, backend)?;
+                let (route, reaching) = self.destination(canary, main, shared, backend)?;
                 let access = filters.access.filter(|_| own.access != theirs.access);
-                Rule::new(route, Filters { access, backend_tls, ..Filters::default() })
+                Rule::new(route, Filters { access, ..reaching })
             }
         };
         Some(Split::Canary { selector, regex, rule })
@@ -366,6 +378,22 @@ impl Compiler<'_> {
                     continue;
                 }
                 self.compiled.table.certificates.entry(host).or_insert_with(|| (source.key.0.clone(), secret.clone()));
+            }
+        }
+    }
+
+    /// A host that no TLS entry lists gets one of its Ingress's certificates that has its name.
+    fn add_covering_certificates(&mut self, source: &Source<'_>) {
+        for secret in source.spec.tls.iter().flatten().flat_map(|tls| &tls.secret_name).filter(|name| !name.is_empty())
+        {
+            let Ok(certificate) = self.secret(&source.key.0, secret, |own| own.certificate.clone()) else { continue };
+            for host in source.hosts() {
+                let table = &mut self.compiled.table;
+                if table.certificate(&host).is_none_or(|own| Some(own) == table.certificates.get(""))
+                    && has_name(&certificate, &host)
+                {
+                    table.certificates.entry(host).or_insert_with(|| (source.key.0.clone(), secret.clone()));
+                }
             }
         }
     }

@@ -8,7 +8,7 @@ mod ingresses;
 mod tests;
 
 use crate::backends::Backends;
-use crate::secrets::{Contents, Secrets};
+use crate::secrets::{CONFIG_MAP_PREFIX, Contents, Secrets};
 use crate::table::{Key, Regexes, Table};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -87,7 +87,8 @@ impl<'a> Compiler<'a> {
             None => Err("the controller has not been able to read it; see its log".to_owned()),
         };
         self.compiled.secrets.insert(key);
-        found.map_err(|cause| format!("the Secret {namespace}/{name} cannot be used: {cause}"))
+        let (kind, name) = name.strip_prefix(CONFIG_MAP_PREFIX).map_or(("Secret", name), |name| ("ConfigMap", name));
+        found.map_err(|cause| format!("the {kind} {namespace}/{name} cannot be used: {cause}"))
     }
 }
 

@@ -3,12 +3,21 @@
 use super::Query;
 use http::{HeaderMap, HeaderName, Method, header};
 use regex::bytes::Regex;
+use std::net::IpAddr;
 use std::sync::Arc;
+
+/// Where a connection arrives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Entrance {
+    /// The address that a Gateway has to itself; `None` for those of the controller.
+    pub address: Option<IpAddr>,
+    pub port: u16,
+}
 
 /// The listener that a rule is attached to.
 #[derive(Debug)]
 pub struct Attachment {
-    pub port: u16,
+    pub entrance: Entrance,
     pub hostname: String,
     /// The narrower hostnames of the Gateway's other listeners on this port.
     pub excluded: Vec<String>,
@@ -75,7 +84,7 @@ impl Conditions {
             let mut pairs = form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
             pairs.find(|(key, _)| key == name).is_some_and(|(_, value)| expected.matches(value.as_bytes()))
         };
-        self.attachment.port == query.port
+        self.attachment.entrance == query.entrance
             && self.attachment.serves(query.host)
             && method.as_ref().is_none_or(|method| *method == request.method)
             && headers.iter().all(|(name, expected)| expected.matches_header(&request.headers, name))

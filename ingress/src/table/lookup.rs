@@ -1,6 +1,6 @@
 //! Finds the rule for a request.
 
-use super::{Paths, Rank, Rule, Table};
+use super::{Attachment, Entrance, Paths, Rank, Rule, Table};
 use crate::filters::client_certificate::ClientAuth;
 use crate::path;
 use http::request;
@@ -14,7 +14,7 @@ const HOST_LIMIT_BYTES: usize = 253;
 /// What a rule is chosen by, apart from the path.
 pub struct Query<'a> {
     pub host: &'a str,
-    pub port: u16,
+    pub entrance: Entrance,
     /// False on a port that only Gateways have.
     pub serves_ingresses: bool,
     pub request: Option<&'a request::Parts>,
@@ -23,7 +23,7 @@ pub struct Query<'a> {
 impl<'a> Query<'a> {
     /// Finds only rules of Ingresses.
     pub fn of_host(host: &'a str) -> Self {
-        Self { host, port: 0, serves_ingresses: true, request: None }
+        Self { host, entrance: Entrance::default(), serves_ingresses: true, request: None }
     }
 }
 
@@ -90,8 +90,9 @@ impl Table {
     /// Where to look for the rule of a request, in order.
     pub(crate) fn candidates<'t>(&'t self, query: &Query<'_>) -> impl Iterator<Item = Candidate<'t>> {
         let (mut owners, serves_ingresses) = (None, query.serves_ingresses);
+        let is_shared = query.entrance.address.is_none();
         self.paths_of(query.host).map(move |(paths, with_ingresses)| {
-            let narrower = owners;
+            let narrower = owners.filter(|_| is_shared);
             owners = narrower.or_else(|| Owners::of(paths, with_ingresses));
             Candidate { paths, with_ingresses: with_ingresses && serves_ingresses && narrower.is_none(), narrower }
         })
@@ -106,10 +107,42 @@ impl Table {
                 return None;
             }
             let paths = if name.is_empty() { Some(&self.anywhere) } else { self.hosts.get(&name) };
-            if let Some((_, found)) =
-                paths.and_then(|paths| paths.listener_certificates.iter().find(|(port, _)| *port == query.port))
+            if let Some((_, found)) = paths
+                .and_then(|paths| paths.listener_certificates.iter().find(|(entrance, _)| *entrance == query.entrance))
             {
                 return Some(found);
+            }
+        }
+        None
+    }
+
+    /// Whether another listener than that of the TLS handshake's `name` has the requested host.
+    pub(crate) fn is_misdirected(&self, query: &Query<'_>, name: &str) -> bool {
+        let has_host = |one: &&Arc<Attachment>| one.entrance == query.entrance && one.serves(query.host);
+        let mut listeners = self.anywhere.listeners.iter().filter(has_host).peekable();
+        listeners.peek().is_some() && listeners.all(|one| !one.serves(name))
+    }
+
+    /// Whether any connections at `entrance` are passed through.
+    pub(crate) fn has_passthrough(&self, entrance: Entrance) -> bool {
+        self.anywhere.passthrough_entrances.contains(&entrance)
+    }
+
+    /// The TLSRoute rule for a server name. An Ingress or an HTTPS listener keeps its name, and those below it.
+    pub(crate) fn passthrough(&self, query: &Query<'_>) -> Option<&Arc<Rule>> {
+        for Candidate { paths, with_ingresses, narrower } in self.candidates(query) {
+            let is_fallback = std::ptr::eq(paths, &self.anywhere);
+            if with_ingresses && (is_fallback || !paths.ingress_owners.is_empty()) {
+                return None;
+            }
+            let applies = |(attachment, rule): &&(Arc<Attachment>, Arc<Rule>)| {
+                let is_permitted = narrower.is_none_or(|owners| owners.contains(&rule.route.ingress.0));
+                attachment.entrance == query.entrance && attachment.serves(query.host) && is_permitted
+            };
+            if paths.listener_certificates.iter().any(|(entrance, _)| *entrance == query.entrance) {
+                return None;
+            } else if let Some((_, rule)) = paths.passthroughs.iter().find(applies) {
+                return Some(rule);
             }
         }
         None
@@ -162,6 +195,11 @@ impl Table {
 impl Paths {
     fn find(&self, path: &[u8], applies: &impl Fn(&Rule) -> bool) -> Option<&Arc<Rule>> {
         let mut best = self.longest(path, applies);
+        let partial = self
+            .string_prefixes
+            .best(path, |(prefix, rule), _| (applies(rule) && path.starts_with(prefix)).then(|| Rank::prefix(prefix)));
+        let partial = partial.map(|(prefix, rule)| (Rank::prefix(prefix), rule));
+        best = partial.filter(|(rank, _)| best.is_none_or(|(other, _)| *rank > other)).or(best);
         let pattern = self.patterns.best(path, |(regex, rank, rule), _| {
             (applies(rule) && regex.is_match(path)).then(|| (*rank, rule.precedence()))
         });

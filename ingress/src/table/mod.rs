@@ -8,7 +8,7 @@ mod lookup;
 mod patterns;
 mod rule;
 
-pub(crate) use conditions::{Attachment, Conditions, Criteria, Expected, covers};
+pub(crate) use conditions::{Attachment, Conditions, Criteria, Entrance, Expected, covers};
 pub(crate) use guards::Scope;
 pub(crate) use lookup::{Miss, Query};
 pub(crate) use patterns::{Regexes, literal_prefix};
@@ -51,6 +51,8 @@ pub struct Paths {
     prefixes: HashMap<Vec<u8>, Vec<Arc<Rule>>>,
     /// No key in `prefixes` is longer.
     longest_prefix: usize,
+    /// The paths that also match a part of a segment.
+    string_prefixes: PrefixIndex<(Vec<u8>, Arc<Rule>)>,
     patterns: PrefixIndex<(Arc<Regex>, Rank, Arc<Rule>)>,
     /// Used if no path matches.
     default_backend: Option<Arc<Rule>>,
@@ -61,8 +63,13 @@ pub struct Paths {
     pub(crate) guards: Guards,
     /// A client's certificate must satisfy all of these.
     pub(crate) client_auth: Vec<Arc<ClientAuth>>,
-    /// The certificates of the Gateway listeners that have this hostname, by port.
-    pub(crate) listener_certificates: Vec<(u16, Vec<Arc<CertifiedKey>>)>,
+    /// The certificates of the Gateway listeners that have this hostname, by entrance.
+    pub(crate) listener_certificates: Vec<(Entrance, Vec<Arc<CertifiedKey>>)>,
+    /// The rules of TLSRoutes, the oldest first.
+    pub(crate) passthroughs: Vec<(Arc<Attachment>, Arc<Rule>)>,
+    /// In [`Table::anywhere`] only: all HTTPS listeners, and the entrances of all TLS listeners.
+    pub(crate) listeners: Vec<Arc<Attachment>>,
+    pub(crate) passthrough_entrances: BTreeSet<Entrance>,
 }
 
 /// How a path is compared.
@@ -70,7 +77,7 @@ pub struct Paths {
 pub enum PathKind {
     /// The whole path must match.
     Exact,
-    /// Matches whole path segments. Also used for `ImplementationSpecific`.
+    /// Matches whole path segments.
     Prefix,
 }
 
@@ -94,6 +101,15 @@ impl Paths {
         self.longest_prefix = self.longest_prefix.max(key.len());
         let rules = rules.entry(key.to_vec()).or_default();
         rules.insert(rules.partition_point(|other| other.precedence() >= rule.precedence()), rule);
+    }
+
+    /// Adds a prefix that need not end with a segment, as nginx's `location` has.
+    pub(crate) fn add_string_prefix(&mut self, path: &str, rule: Arc<Rule>) {
+        let prefix = normalize(path).into_owned();
+        if !path.ends_with('/') {
+            self.string_prefixes.add(&prefix, (prefix.clone(), rule.clone()));
+        }
+        self.add_rule(path, PathKind::Prefix, rule);
     }
 
     /// Adds a path that is the regular expression `pattern`.

@@ -1,6 +1,8 @@
 //! The ingress-nginx annotations.
 
 use super::*;
+use std::io::Write;
+use std::net::TcpStream;
 
 /// An Ingress from a line of `ingresses.txt`.
 fn ingress(line: &str) -> Value {
@@ -32,7 +34,27 @@ fn annotations_work_for_real_clients() {
     let warnings =
         site.apply(lines.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(ingress).collect());
     assert_eq!(warnings.lines().count(), 4, "only the broken Ingresses cause warnings: {warnings}");
+    let alias = |name: &str, host: &str, target: u16| {
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
+            "spec": {"type": "ExternalName", "externalName": host, "ports": [{"port": 80, "targetPort": target}]}})
+    };
+    let (mut front, mut covered) = (service("default", "front", &[9002]), ingress("covered covered/ Prefix a shop"));
+    front[1]["spec"]["ports"] = json!([{"port": 8000, "targetPort": 80}]);
+    covered["spec"]["tls"][0]["hosts"] = json!(["unused.shop.test"]);
+    let aliases = [
+        alias("alias", "b.default.svc.cluster.local", 80),
+        alias("outside", ADDRESS, 9001),
+        alias("loopback", "localhost", 9001),
+    ];
+    site.apply(front.into_iter().chain(aliases).chain([covered]).collect());
     site.check_file("annotations.txt");
+
+    // Like most HTTP libraries, this client sends its whole body before it reads.
+    let (mut upload, body) =
+        (TcpStream::connect(("127.0.0.1", site.ports.0)).expect("a connection"), vec![0; 20 << 20]);
+    let head = format!("POST /admin HTTP/1.1\r\nHost: basic.shop.test\r\nContent-Length: {}\r\n\r\n", body.len());
+    upload.write_all(&[head.as_bytes(), &body].concat()).expect("the upload is not reset");
+    assert!(std::io::read_to_string(upload).expect("a response").starts_with("HTTP/1.1 401"));
     site.cluster.wait_for("kubus get events", SOON, |events| {
         ["the Secret default/missing cannot be used", "PasswordIgnored", "CanaryIgnored"]
             .iter()

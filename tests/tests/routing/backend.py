@@ -18,6 +18,8 @@ import grpc
 NAMES = {9001: "a", 9002: "b", 9003: "auth", 9004: "tls"}
 GRPC_NAMES = {9005: "grpc-a", 9006: "grpc-b"}
 GRPC_TLS_PORT = 9007
+# The server, target and body size of each request so far.
+SEEN: list[str] = []
 
 
 class Echo(BaseHTTPRequestHandler):
@@ -37,6 +39,9 @@ class Echo(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         name = NAMES[self.connection.getsockname()[1]]
         lines = [f"server={name};", f"target={self.path};", f"bytes={self.body_bytes()};"]
+        SEEN.append("".join(lines))
+        if self.path.endswith("/seen"):
+            lines += SEEN
         lines += [f"{key.lower()}={value};" for key, value in self.headers.items()]
         if isinstance(self.connection, ssl.SSLSocket):
             lines.append(f"client-certificate={bool(self.connection.getpeercert())};")
@@ -45,6 +50,9 @@ class Echo(BaseHTTPRequestHandler):
         if name == "auth":
             status = {"good": 200, "banned": 403, "crash": 500}.get(self.headers["X-Token"] or "", 401)
             headers = {"X-User": "alice", "X-Asked": self.headers["X-Original-URL"] or "", "Set-Cookie": "session=1"}
+        # Of every three requests for such a target, the last succeeds.
+        if "flaky" in self.path and sum(lines[1] in seen for seen in SEEN) % 3:
+            status = 503
         if "slow-head" in self.path:
             time.sleep(30)
         body = "\n".join(lines).encode()

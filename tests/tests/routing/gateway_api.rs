@@ -1,4 +1,5 @@
-//! Gateway API. The CRDs have no schemas, unless `KUBUS_GATEWAY_CRDS` names a file or directory with the real ones.
+//! Gateway API. The CRDs have no schemas, unless `KUBUS_GATEWAY_CRDS` names a file or directory with those of the
+//! experimental channel.
 
 use super::*;
 
@@ -13,6 +14,8 @@ fn install_definitions(site: &Site) {
             ("Gateway", "gateways", "Namespaced", "v1"),
             ("HTTPRoute", "httproutes", "Namespaced", "v1"),
             ("GRPCRoute", "grpcroutes", "Namespaced", "v1"),
+            ("TLSRoute", "tlsroutes", "Namespaced", "v1"),
+            ("BackendTLSPolicy", "backendtlspolicies", "Namespaced", "v1"),
             ("ReferenceGrant", "referencegrants", "Namespaced", "v1beta1"),
         ];
         let definitions = kinds.map(|(kind, plural, scope, version)| {
@@ -37,6 +40,51 @@ fn wait_for_conditions(site: &Site, object: &str, path: &str, expected: &str) {
     site.cluster.wait_for(&format!("kubus get {object} -o 'jsonpath={template}'"), SOON, |found| {
         expected.split(' ').all(|condition| found.contains(condition))
     });
+}
+
+fn backend_tls_policy_is_enforced(site: &Site) {
+    let (policy, url) = ("backendtlspolicy verified", "http://extended.shop.test/tls");
+    let trust = |name: &str| {
+        let data = json!({"ca.crt": std::fs::read_to_string(site.cluster.home().join(name)).expect(name)});
+        site.apply(vec![
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "backend-ca"}, "data": data}),
+        ]);
+    };
+    wait_for_conditions(site, policy, ".ancestors[0]", "Accepted=False/NoValidCACertificate ResolvedRefs=False");
+    site.check(&format!("{url} => 500"));
+    trust("other-ca.crt");
+    site.check(&format!("{url} => 502"));
+    trust("ca.crt");
+    site.check(&format!("{url} => server=tls;"));
+    wait_for_conditions(site, policy, ".ancestors[0]", "Accepted=True ResolvedRefs=True");
+    let names = |name: &str| json!([{"type": "Hostname", "hostname": name}]);
+    for (validation, expected) in [
+        (json!({"hostname": "other.test"}), "502"),
+        (json!({"subjectAltNames": names("tls.default.svc")}), "server=tls;"),
+        (json!({"hostname": "tls.default.svc", "subjectAltNames": names("other.test")}), "502"),
+    ] {
+        site.cluster
+            .run(&format!("kubus patch {policy} --type=merge -p '{}'", json!({"spec": {"validation": validation}})));
+        site.check(&format!("{url} => {expected}"));
+    }
+}
+
+fn overlapping_gateway_gets_an_address(site: &Site) {
+    let object = |kind: &str, spec: Value| json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": {"name": "twin"}, "spec": spec});
+    let listeners = json!([{"name": "http", "port": 80, "protocol": "HTTP"}]);
+    site.apply(vec![
+        object("Gateway", json!({"gatewayClassName": "kubus", "listeners": listeners})),
+        object(
+            "HTTPRoute",
+            json!({"parentRefs": [{"name": "twin"}], "rules": [{"backendRefs": [{"name": "b", "port": 80}]}]}),
+        ),
+    ]);
+    site.cluster.wait_for("kubus get gateway twin -o yaml", SOON, |gateway| gateway.contains("value: 127.80.0.1"));
+    site.check(
+        "--connect-to ::127.80.0.1:$HTTP http://match.shop.test/ => server=b;
+         http://match.shop.test/ => server=a;
+         http://unknown.test/ => 404",
+    );
 }
 
 #[test]
@@ -70,6 +118,11 @@ fn gateways_and_routes_work_for_real_clients() {
     }
     let gateway = site.cluster.json("kubus get gateway shop");
     assert_eq!(gateway["status"]["addresses"], json!([{"type": "IPAddress", "value": "127.0.0.1"}]));
+
+    site.cluster.wait_for("kubus get gatewayclass kubus -o yaml", SOON, |class| class.contains("name: HTTPRouteCORS"));
+    assert_eq!(site.count("-d 12345", "http://extended.shop.test/flaky/twice", 5, "200 OK"), 5);
+    backend_tls_policy_is_enforced(&site);
+    overlapping_gateway_gets_an_address(&site);
 
     // A grant and a label let other namespaces in, for as long as they exist.
     let from = ["HTTPRoute", "Gateway"].map(|kind| json!({"group": GROUP, "kind": kind, "namespace": "default"}));

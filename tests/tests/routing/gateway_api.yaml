@@ -18,6 +18,7 @@ spec:
     tls: {certificateRefs: [{namespace: shared, name: granted}]}
   # A backend has this port.
   - {name: taken, port: 9001, protocol: HTTP}
+  - {name: through, port: 443, protocol: TLS, hostname: "*.default.svc", tls: {mode: Passthrough}}
 ---
 apiVersion: v1
 kind: Namespace
@@ -146,3 +147,42 @@ spec:
     - {method: {service: shop.Cart}, headers: [{name: version, value: two}]}
     backendRefs: [{name: grpc-b, port: 80}]
   - matches: [{method: {service: shop.Empty}}]
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: extended}
+spec:
+  parentRefs: [{name: shop, sectionName: http}]
+  hostnames: [extended.shop.test]
+  rules:
+  - backendRefs: [{name: a, port: 80}]
+  - matches: [{path: {type: PathPrefix, value: /mirror}}]
+    filters:
+    - {type: RequestMirror, requestMirror: {backendRef: {name: b, port: 80}}}
+    - {type: RequestMirror, requestMirror: {backendRef: {name: auth, port: 80}, percent: 0}}
+    backendRefs: [{name: a, port: 80}]
+  - matches: [{path: {type: PathPrefix, value: /cors}}]
+    filters:
+    - type: CORS
+      cors: {allowOrigins: ["https://*.app.test"], allowCredentials: true, allowMethods: ["*"], allowHeaders: [x-a, x-b]}
+    backendRefs: [{name: a, port: 80}]
+  - matches: [{path: {type: PathPrefix, value: /flaky/twice}}]
+    retry: {codes: [503], attempts: 2, backoff: 10ms}
+    backendRefs: [{name: a, port: 80}]
+  - matches: [{path: {type: PathPrefix, value: /tls}}]
+    backendRefs: [{name: tls, port: 80}]
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: BackendTLSPolicy
+metadata: {name: verified}
+spec:
+  targetRefs: [{group: "", kind: Service, name: tls}]
+  validation: {hostname: tls.default.svc, caCertificateRefs: [{group: "", kind: ConfigMap, name: backend-ca}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: TLSRoute
+metadata: {name: through}
+spec:
+  parentRefs: [{name: shop, sectionName: through}]
+  hostnames: [tls.default.svc]
+  rules: [{backendRefs: [{name: tls, port: 80}]}]

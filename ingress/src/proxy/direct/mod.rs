@@ -6,7 +6,7 @@ mod pool;
 mod response;
 
 pub use pool::Pool;
-pub use response::decode_response;
+pub use response::{HEADERS_LIMIT, decode_response};
 
 use body::ResponseBody;
 use http::{Method, Response, header, request};

@@ -7,8 +7,8 @@ use httparse::Status;
 use hyper::ext::ReasonPhrase;
 use std::io;
 
-/// Maximum number of headers, and of trailers. The same as in hyper.
-const HEADERS_LIMIT: usize = 100;
+/// Maximum number of headers, and of trailers.
+pub const HEADERS_LIMIT: usize = 500;
 /// Maximum size of the head, of the trailers and of a chunk's size line, in bytes.
 const HEAD_BYTES: usize = 400 << 10;
 

@@ -1,0 +1,40 @@
+//! Sends copies of requests, and discards their responses.
+
+use super::Proxy;
+use super::upstream::backend_request;
+use crate::filters::Mirror;
+use crate::retryable_body::RetryableBody;
+use crate::settings::BackendProtocol;
+use http::{header, request};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use rand::seq::IndexedRandom;
+use std::time::Duration;
+
+/// The copies that may await their responses. Further requests are not mirrored.
+pub const IN_FLIGHT_LIMIT: usize = 1_024;
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Proxy {
+    /// Never delays the request itself. One whose body was not buffered is not mirrored, nor is an upgrade.
+    pub(super) fn mirror(&self, mirror: &Mirror, head: &request::Parts, body: &RetryableBody<Incoming>) {
+        let ((numerator, denominator), rule) = (mirror.fraction, mirror.rule.clone());
+        let is_chosen = rand::random_ratio(numerator, denominator);
+        let pod = rule.route.backends.choose(&mut rand::rng()).copied();
+        let Some(pod) =
+            pod.filter(|_| is_chosen && body.is_repeatable() && !head.headers.contains_key(header::UPGRADE))
+        else {
+            return;
+        };
+        let Ok(permit) = self.inner.mirrors.clone().try_acquire_owned() else { return };
+        let tls = rule.filters.as_ref().and_then(|filters| filters.backend_tls.clone());
+        let is_http2 = rule.route.settings.speech == Some(BackendProtocol::Http2);
+        let (proxy, request) = (self.clone(), backend_request(head, body.clone(), pod, is_http2, tls.is_some()));
+        tokio::spawn(tokio::time::timeout(TIMEOUT, async move {
+            let _permit = permit;
+            if let Ok(mut response) = proxy.send_with_hyper(request, pod, tls.as_deref()).await {
+                while let Some(Ok(_)) = response.body_mut().frame().await {}
+            }
+        }));
+    }
+}
