@@ -54,6 +54,7 @@ pub fn diagnose(view: &View, ingress: Ingress) -> Finding {
                 .as_ref()
                 .and_then(|port| port.number.map(IntOrString::Int).or(port.name.clone().map(IntOrString::String)));
             let summary = format!("cannot serve {route}");
+            let port = port.map(|port| service::port_of_ingress(view, &own.namespace, &service.name, port));
             problems.extend(service::backend(view, &own.namespace, &service.name, port, &summary));
         }
     }

@@ -49,6 +49,15 @@ pub fn port_in(reference: &Value) -> Option<IntOrString> {
     Some(IntOrString::Int(reference["port"].as_i64()?.try_into().ok()?))
 }
 
+/// The port of a Service that an Ingress means, which may name its target port instead.
+pub fn port_of_ingress(view: &View, namespace: &str, name: &str, port: IntOrString) -> IntOrString {
+    let service: Option<Service> = view.get_of(namespace, name).found();
+    let ports = service.map_or(&[][..], |service| service.spec.ports.or_empty());
+    let is_named = |own: &ServicePort| port == IntOrString::Int(own.port) || own.name == Some(port_text(&port));
+    let by_target = ports.iter().find(|own| own.target_port.as_ref() == Some(&port) && !ports.iter().any(is_named));
+    by_target.map_or(port, |own| IntOrString::Int(own.port))
+}
+
 /// The problem of a Service that something sends traffic to, on one port or on any.
 pub fn backend(view: &View, namespace: &str, name: &str, port: Option<IntOrString>, summary: &str) -> Option<Finding> {
     let service = match view.get_of(namespace, name) {

@@ -234,3 +234,13 @@ async fn a_blocking_policy_shows_what_it_allows() {
     let expected = "allows 8080/TCP from pods with app=web in the namespace a";
     assert!(report.evidence.concat().contains(expected), "{report:#?}");
 }
+
+#[tokio::test]
+async fn an_unused_account_is_unhealthy_if_its_binding_has_no_role() {
+    let subject = "roleRef: {kind: Role, name: r}, subjects: [{kind: ServiceAccount, name: s}]";
+    for (name, expected) in [("r", "Healthy"), ("other", "role/r RoleNotFound")] {
+        let [binding, role] = [("RoleBinding b".to_owned(), subject), (format!("Role {name}"), "")]
+            .map(|(head, rest)| object(&format!("rbac.authorization.k8s.io/v1 {head}"), rest));
+        assert_eq!(verdict(&Fake::with([object("v1 ServiceAccount s", ""), binding, role]).explain().await), expected);
+    }
+}

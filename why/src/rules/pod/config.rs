@@ -20,8 +20,12 @@ pub fn blame(view: &View, pod: Pod, message: &str, summary: &str) -> Option<Find
         }
     }
     let lacks_key = |object: ObjectRef, key: &str| {
-        let next = object.command("edit");
-        Some(Finding::unhealthy("KeyNotFound", summary).caused_by(object, &format!("has no key {key}")).next(next))
+        let found = view.optional(|| view.get(("v1", &object.kind), &object.namespace, &object.name).found());
+        let keys: Vec<&String> =
+            found.iter().flat_map(|own| own.json["data"].as_object()).flat_map(|all| all.keys()).collect();
+        let keys = (!keys.is_empty()).then(|| format!("{object} has the keys {}", crate::text::enumerate(&keys)));
+        let (next, predicate) = (object.command("edit"), format!("has no key {key}"));
+        Some(Finding::unhealthy("KeyNotFound", summary).caused_by(object, &predicate).evidence(keys).next(next))
     };
     if let Some(key) = word_after(message, "couldn't find key ") {
         let kind = if message.contains(" in Secret ") { SECRET } else { CONFIG_MAP };

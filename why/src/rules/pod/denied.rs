@@ -4,6 +4,7 @@ use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
 use crate::report::ObjectRef;
+use crate::rules::access::{RBAC, role};
 use crate::rules::pods;
 use crate::text::{enumerate, quoted};
 use crate::typed::Pod;
@@ -17,7 +18,6 @@ use serde_json::Value;
 const RECENT_S: i64 = 120;
 /// The most bindings that are listed as evidence.
 const BINDINGS_LIMIT: usize = 4;
-const RBAC: &str = "rbac.authorization.k8s.io/v1";
 
 /// The problem of a ready pod that keeps sending denied requests. A single one is often a test for a feature.
 pub fn of_ready(view: &View, pod: Pod) -> Option<Finding> {
@@ -44,7 +44,26 @@ pub fn service_account(view: &View, account: &Object) -> Finding {
     let summary = "lacks permissions that its pods use";
     pods::problem(view, &users, summary)
         .or_else(|| pods::latent_problem(view, &users, summary))
-        .unwrap_or_else(|| Finding::healthy("exists, and no pod's requests with it keep being denied"))
+        .or_else(|| view.optional(|| dangling_binding(view, account)))
+        .unwrap_or_else(|| {
+            Finding::healthy("exists; its bindings have roles, and its pods' requests are not being denied")
+        })
+}
+
+/// The problem of a binding that names the account and a role that does not exist.
+fn dangling_binding(view: &View, account: &Object) -> Option<Finding> {
+    let lists =
+        ["RoleBinding", "ClusterRoleBinding"].map(|kind| view.list((RBAC, kind), account.namespace(), Filter::All));
+    let names_it = |binding: &&Object| {
+        let is_it = |own: &Value| own["namespace"].as_str().unwrap_or(binding.namespace()) == account.namespace();
+        items(&binding.json["subjects"])
+            .any(|own| own["kind"] == "ServiceAccount" && own["name"] == account.name() && is_it(own))
+    };
+    let mut own = lists.into_iter().flatten().flatten().filter(names_it);
+    own.find_map(|binding| match role(view, binding) {
+        Lookup::Missing(role) => Some(Finding::missing(format!("gets nothing from {}", binding.reference()), role)),
+        _ => None,
+    })
 }
 
 fn account_of(pod: Pod<'_>) -> &str {
@@ -75,7 +94,7 @@ fn bindings(view: &View, account: &ObjectRef, scope: &str, denial: &Denial) -> V
 /// A binding's role, and what keeps its closest rule from allowing a request.
 fn role_of(view: &View, binding: &Object, denial: &Denial) -> String {
     let (kind, name) = (text(&binding.json["roleRef"]["kind"]), text(&binding.json["roleRef"]["name"]));
-    let flaw = match view.get((RBAC, kind), if kind == "Role" { binding.namespace() } else { "" }, name) {
+    let flaw = match role(view, binding) {
         Lookup::Missing(_) => Some("does not exist".to_owned()),
         Lookup::Found(_) if denial.namespace.is_empty() && !binding.namespace().is_empty() => {
             Some(format!("a RoleBinding grants only in the namespace {}", binding.namespace()))

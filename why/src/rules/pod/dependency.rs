@@ -128,7 +128,9 @@ fn broken_service(view: &View, pod: Pod, host: &Host, symptom: &str) -> Option<F
     let ports = service.spec.ports.or_empty();
     let Some(port) = ports.iter().find(|port| host.port.is_none_or(|wanted| port.port == i32::from(wanted))) else {
         let (own, wanted) = (service.reference(), host.port.filter(|_| service::has_virtual_ip(service))?);
-        return Some(Finding::unhealthy("PortNotFound", summary).caused_by(own, &format!("has no port {wanted}")));
+        let known = crate::text::enumerate(&ports.iter().map(|port| port.port).collect::<Vec<_>>());
+        let predicate = format!("has no port {wanted}, only {known}");
+        return Some(Finding::unhealthy("PortNotFound", summary).caused_by(own, &predicate));
     };
     let servers = pods::labelled(view, service.namespace(), selector).filter(|_| !selector.is_empty())?;
     let server = servers.into_iter().find(|server| server.is_ready())?;

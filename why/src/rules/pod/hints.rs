@@ -36,7 +36,19 @@ pub fn of(pod: Pod, container: &Container) -> Vec<Hint> {
         is_run && file_mode(volume).is_some_and(|mode| mode & EXECUTE == 0)
     });
     let hiding = places(&|mount, _| mount.sub_path.or_empty().is_empty());
-    let hints: [(&[&str], Option<String>); 6] = [
+    let others = pod.statuses().filter(|status| status.running.is_some() && status.name != container.name);
+    let others: Vec<&str> = others.map(|status| status.name).collect();
+    let port_holder = match pod.spec.host_network {
+        Some(true) => Some(format!("it uses the host's network, so another process on {} has its port", pod.node())),
+        _ => (!others.is_empty()).then(|| {
+            format!(
+                "the containers of a pod share their ports, so {} may have it; give each its own",
+                enumerate(&others)
+            )
+        }),
+    };
+    let hints: [(&[&str], Option<String>); 7] = [
+        (&["address already in use", "address in use", "eaddrinuse"], port_holder),
         (
             &["read-only file system"],
             is_read_only.then(|| "it has readOnlyRootFilesystem; mount an emptyDir where it writes".into()),
