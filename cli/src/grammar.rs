@@ -2,6 +2,7 @@
 
 use crate::commands;
 use clap::{Args, Parser, Subcommand};
+use kubus_lifecycle::internal::JoinFlags;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -201,7 +202,6 @@ pub enum Command {
     Expose(commands::expose::ExposeArgs),
     Get(commands::get::GetArgs),
     History(commands::history::HistoryArgs),
-    #[command(args = kubus_lifecycle::internal::JoinFlags::definitions())]
     Join(kubus_lifecycle::JoinArgs),
     Kustomize(commands::kustomize::KustomizeArgs),
     Label(commands::label::LabelArgs),
@@ -235,6 +235,7 @@ pub enum Command {
     /// Mark nodes schedulable again
     Uncordon(commands::cordon::CordonArgs),
     Undo(commands::undo::UndoArgs),
+    #[command(arg = kubus_lifecycle::internal::config_flag())]
     Up(kubus_lifecycle::UpArgs),
     Version(commands::version::VersionArgs),
     Wait(commands::wait::WaitArgs),
@@ -243,7 +244,9 @@ pub enum Command {
 
 /// The complete grammar, with examples. Its flags take values as kubectl's do.
 pub fn command() -> clap::Command {
-    crate::help::with_examples(crate::arguments::adapt(<Cli as clap::CommandFactory>::command()))
+    let derived = <Cli as clap::CommandFactory>::command();
+    let whole = derived.mut_subcommands(|own| if own.get_name() == "join" { JoinFlags::add_to(own) } else { own });
+    crate::help::with_examples(crate::arguments::adapt(whole))
 }
 
 #[cfg(test)]

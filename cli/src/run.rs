@@ -11,7 +11,7 @@ use crate::{grammar, release};
 use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use kubus_lifecycle as lifecycle;
-use kubus_lifecycle::internal::JoinFlags;
+use kubus_lifecycle::internal::{JoinFlags, config_arguments};
 use std::ffi::OsString;
 use std::sync::Arc;
 
@@ -66,10 +66,17 @@ pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context:
 }
 
 fn parse(words: &[OsString], console: &Console) -> Result<(Cli, ConnectionFlags, JoinFlags), clap::Error> {
-    let grammar = grammar::command();
+    let mut grammar = grammar::command();
     let line = CommandLine::new(&grammar, words);
-    let matches = grammar.try_get_matches_from(line.words())?;
-    let join = matches.subcommand_matches("join").map(JoinFlags::of).unwrap_or_default();
+    let mut matches = grammar.try_get_matches_from_mut(line.words())?;
+    if let Some((name @ ("up" | "join"), own)) = matches.subcommand()
+        && let Some(command) = grammar.find_subcommand(name)
+        && let Some(more) = config_arguments(command, own)
+            .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error:#}\n")))?
+    {
+        matches = grammar.try_get_matches_from(line.words().into_iter().chain(more.into_iter().map(Into::into)))?;
+    }
+    let join = matches.subcommand_matches("join").map(JoinFlags::of).transpose()?.unwrap_or_default();
     let parsed = (Cli::from_arg_matches(&matches)?, ConnectionFlags::of(&matches)?, join);
     line.warnings().iter().for_each(|warning| console.error_line(warning));
     Ok(parsed)

@@ -2,7 +2,7 @@
 # Adds this machine to a Kubus cluster, or removes it. Needs root. Runs Kubus as a systemd service if systemd is present.
 #
 #   host.sh first [--address IP] [--node-name NAME]   creates a cluster; accepts the flags of `kubus up`
-#   host.sh join TOKEN [--node-name NAME]             joins a cluster; accepts the arguments of `kubus join`, including @FILE and -
+#   host.sh join TOKEN [--node-name NAME]             joins a cluster; accepts the arguments of `kubus join`, such as @FILE, - or --config FILE
 #   host.sh upgrade                                   installs the binaries next to this script and restarts one process at a time
 #   host.sh remove [--force]                          leaves the cluster and removes everything; the last host needs --force
 #   host.sh run                                       runs the supervisor in the foreground; used by systemd and containers
@@ -53,6 +53,16 @@ fail() { echo "$1" >&2; exit 1; }
 # Saves a command's arguments, one per line, for the first `run`.
 save_command() {
     [ ! -f "$KUBUS_HOME/cluster.json" ] || fail "this machine already belongs to a cluster; to leave it: $0 remove"
+    flag=
+    for word in "$@"; do
+        shift
+        case "$flag $word" in
+        "--restore "* | "--config "* | "--manifests-dir "*) word=$(absolute "$word") ;;
+        *" --restore="* | *" --config="* | *" --manifests-dir="*) word=${word%%=*}=$(absolute "${word#*=}") ;;
+        esac
+        flag=$word
+        set -- "$@" "$word"
+    done
     mkdir -p "$(dirname "$KUBUS_HOME")"
     (umask 077 && printf '%s\n' "$@" >"$begin")
 }
@@ -76,16 +86,6 @@ absolute() {
 case ${1:-} in
 first)
     shift
-    flag=
-    for word in "$@"; do
-        shift
-        case "$flag $word" in
-        "--restore "*) word=$(absolute "$word") ;;
-        *" --restore="*) word=--restore=$(absolute "${word#*=}") ;;
-        esac
-        flag=$word
-        set -- "$@" "$word"
-    done
     install_binaries
     save_command up "$@"
     start
@@ -93,11 +93,16 @@ first)
 join)
     shift
     given=${1:-}
-    [ $# = 0 ] || shift
     install_binaries
-    # Pass the token in a file, because every user on the machine can read command lines.
-    save_command join "@$token" "$@"
-    (umask 077 && rm -f "$token" && read_token "$given" >"$token")
+    case $given in
+    --config | --config=*) save_command join "$@" ;;
+    *)
+        [ $# = 0 ] || shift
+        # Pass the token in a file, because every user on the machine can read command lines.
+        save_command join "@$token" "$@"
+        (umask 077 && rm -f "$token" && read_token "$given" >"$token")
+        ;;
+    esac
     start
     ;;
 run)

@@ -4,7 +4,7 @@ use super::internal::JoinFlags;
 use super::progress::step;
 use super::spec::{ClusterSpec, ControlPlane, NodeSpec};
 use super::tokens::{JoinToken, content};
-use super::{Home, JoinArgs, LeaveArgs, UpArgs, down, home, members, nats, pki, preflight, up};
+use super::{Home, JoinArgs, LeaveArgs, UpArgs, down, home, manifests, members, nats, pki, preflight, up};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, BusError, Credentials};
 use kubus_proto::join::{
@@ -14,7 +14,7 @@ use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, subject};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// Timeout for a new cluster to create its system namespaces.
@@ -75,8 +75,13 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
         ..ClusterSpec::new(token.cluster.0)
     };
     spec.docker_socket = existing.as_ref().and_then(|old| old.docker_socket.clone());
-    spec.settings.seccomp_default = flags.seccomp_default.unwrap_or(spec.settings.seccomp_default);
-    spec.set_provider_id(flags.provider_id.or_else(|| existing.as_ref()?.nodes.first()?.provider_id.clone()))?;
+    spec.set_provider_id(existing.as_ref().and_then(|old| old.nodes.first()?.provider_id.clone()))?;
+    let own = UpArgs { supervise: args.supervise, ..*flags.0 };
+    // A wrong setting must not be found only after the cluster has added this host.
+    let mut planned = spec.clone();
+    planned.control_planes.push(ControlPlane::on_host(0, Ipv4Addr::UNSPECIFIED.into()));
+    planned.change(&own, up::free_port)?;
+    manifests::check(&planned)?;
     preflight::run(&spec, home, args.supervise)?;
     if existing.is_none() {
         spec.adopt_docker_context()?;
@@ -110,7 +115,7 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
         };
         pki::save_credentials(home, &credentials)?;
     }
-    spec.change(&UpArgs::default(), up::free_port)?;
+    spec.change(&own, up::free_port)?;
     spec.save(home)?;
     if existing.is_some() {
         down::stop_processes(home)?;
@@ -119,7 +124,7 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
         "Joined as {}",
         response.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
     ));
-    up::start(UpArgs { supervise: args.supervise, ..UpArgs::default() }, home.clone()).await
+    up::start(own, home.clone()).await
 }
 
 fn host_name() -> anyhow::Result<String> {

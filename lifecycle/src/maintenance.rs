@@ -1,7 +1,8 @@
-//! The supervisor's periodic work: log rotation, renewal of credentials, and applying the cluster's revocations.
+//! The supervisor's periodic work: log rotation, renewal of credentials, and applying the cluster's revocations and
+//! the host's manifests.
 
 use super::spec::ClusterSpec;
-use super::{Home, credentials, hosts, logs, process, up};
+use super::{Home, credentials, hosts, logs, manifests, process, up};
 use jiff::Timestamp;
 use kubus_client::internal::panics;
 use kubus_client::{Bus, Credentials};
@@ -23,9 +24,14 @@ pub async fn run(home: Home) {
 
 async fn repeat(home: &Home) {
     let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
+    let mut applying = tokio::task::JoinSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Ok(spec) = ClusterSpec::existing(home) else { continue };
+        applying.try_join_next();
+        if spec.manifests_dir.is_some() && applying.is_empty() {
+            applying.spawn(manifests::follow(home.clone()));
+        }
         // One log that fails must not keep the others from being rotated.
         let rotated: Vec<_> = process::known(home).iter().map(|name| logs::rotate(&home.log(name))).collect();
         let rotated: std::io::Result<()> = rotated.into_iter().collect();

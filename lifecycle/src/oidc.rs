@@ -5,6 +5,7 @@ use anyhow::{Context, bail, ensure};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -122,6 +123,14 @@ impl OidcSettings {
             bail!("--oidc-required-claim: {claim:?} must be KEY=VALUE");
         }
         Ok(())
+    }
+
+    /// The saved values by their flags' names, without the CA.
+    pub fn fields(&self) -> impl Iterator<Item = (String, Value)> {
+        let field = |(name, values): (&String, &Vec<String>)| {
+            (format!("oidc-{name}"), if values.len() > 1 { json!(values) } else { json!(values.first()) })
+        };
+        self.flags.iter().map(field)
     }
 
     /// The API server's arguments.

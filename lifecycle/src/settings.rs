@@ -1,7 +1,7 @@
 //! Operational settings of one host. They are saved with the cluster, so every later command uses them.
 
 use super::oidc::{OidcArgs, OidcSettings};
-use super::variables::Variables;
+use super::variables::{VariableArgs, Variables};
 use kubus_formats::internal::with_days;
 use kubus_proto::credentials::LIFETIME_S;
 use kubus_proto::quantity::Quantity;
@@ -16,6 +16,9 @@ const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
 const HISTORY_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
 /// The smallest store quota, in bytes.
 const SMALLEST_QUOTA_BYTES: u64 = 1 << 20;
+
+/// The flag that stands for the fields of `kubus join` in the configuration file of `kubus up`.
+pub const JOINED_FLAG: &str = "joined";
 
 /// Flags for backups, history, the store quota, credentials, restarts, nodes and OIDC.
 #[derive(clap::Args, Clone, Debug, Default)]
@@ -50,8 +53,18 @@ pub struct SettingsArgs {
     /// Whether containers without a seccomp profile get Docker's; false runs them unconfined [default: true]
     #[arg(long, value_name = "BOOL")]
     seccomp_default: Option<bool>,
+    /// Directory of manifests that are applied at start and when they change; empty turns that off
+    #[arg(long, value_name = "DIR")]
+    pub(crate) manifests_dir: Option<String>,
     #[command(flatten)]
     oidc: OidcArgs,
+    #[command(flatten)]
+    variables: VariableArgs,
+    /// Print this host's settings as a file for --config, with the other flags applied, and change nothing
+    #[arg(long)]
+    pub(crate) print_config: bool,
+    #[arg(long = JOINED_FLAG, hide = true)]
+    pub(crate) must_have_joined: bool,
 }
 
 /// A value of `--disable`.
@@ -155,7 +168,7 @@ impl Settings {
         }
         self.seccomp_default = args.seccomp_default.unwrap_or(self.seccomp_default);
         self.oidc = args.oidc.apply(self.oidc.clone(), is_control_plane)?;
-        Ok(())
+        Ok(self.variables.change(&args.variables)?)
     }
 
     /// A component's `flag`, if the built-in is turned off.

@@ -133,6 +133,9 @@ pub struct ClusterSpec {
     /// Backups, credentials and restarts.
     #[serde(default)]
     pub settings: Settings,
+    /// The manifests that this host keeps applied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifests_dir: Option<std::path::PathBuf>,
 }
 
 impl ClusterSpec {
@@ -189,6 +192,7 @@ impl ClusterSpec {
             revoked: Vec::new(),
             network: NetworkSpec::default(),
             settings: Settings::default(),
+            manifests_dir: None,
         }
     }
 
@@ -213,6 +217,13 @@ impl ClusterSpec {
         }
         self.change_control_planes(args, &mut free_port)?;
         self.settings.change(&args.settings, self.is_control_plane())?;
+        if let Some(directory) = &args.settings.manifests_dir {
+            anyhow::ensure!(
+                self.is_control_plane(),
+                "--manifests-dir: this host is a worker; set it on a control plane"
+            );
+            self.manifests_dir = (!directory.is_empty()).then(|| std::path::absolute(directory)).transpose()?;
+        }
         self.change_gateways(args, &mut free_port)?;
         if let Some(name) = args.node_name.as_ref().filter(|_| !exists) {
             self.nodes.push(NodeSpec::new(name));

@@ -33,6 +33,7 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
             Err(error) => problems.push(format!("no API server responds: {error:#}")),
         }
         storage(&spec, home, &mut problems);
+        problems.extend(super::manifests::problem(&spec, home));
     }
     expiries(&spec, home, &mut problems)?;
     anyhow::ensure!(problems.is_empty(), "the cluster is not healthy:\n  {}", problems.join("\n  "));

@@ -1,12 +1,12 @@
 //! `kubus up`: turns the spec into configuration files and running processes.
 
 use super::process::{self, Process, binary_path};
-use super::progress::step;
+use super::progress::{print_line, step};
 use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
 use super::{
-    Home, Runtime, UpArgs, apiserver, down, gateway, home, ingress, kubeconfig, nats, pki, preflight, purge, ready,
-    recover, revocations, supervise,
+    Home, Runtime, UpArgs, apiserver, config_file, down, gateway, home, ingress, kubeconfig, manifests, nats, pki,
+    preflight, purge, ready, recover, revocations, supervise,
 };
 use anyhow::{Context, bail};
 use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
@@ -29,7 +29,17 @@ pub const SIM_PROCESS: &str = "nodeagent-sim";
 
 pub async fn run(args: UpArgs, home: Home) -> anyhow::Result<()> {
     let mut planned = ClusterSpec::load(&home)?.unwrap_or_else(|| ClusterSpec::new(String::new()));
+    if args.settings.must_have_joined && !planned.joined {
+        bail!("the configuration file is for a host that joins a cluster; run: kubus join --config FILE");
+    }
+    planned.settings.variables.read_environment()?;
     planned.change(&args, free_port)?;
+    if args.settings.print_config {
+        print_line!("{}", config_file::effective(&planned, &home).trim_end());
+        return Ok(());
+    } else if args.settings.manifests_dir.is_some() {
+        manifests::check(&planned)?;
+    }
     preflight::run(&planned, &home, args.supervise)?;
     // Before the home is created.
     if let Some(file) = args.restore.as_ref().filter(|_| !home.spec().exists()) {
@@ -94,8 +104,8 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
     };
     let (nodes_before, before) = (spec.nodes.len(), processes(&spec, home)?);
     let old = spec.clone();
-    spec.change(args, free_port)?;
     spec.settings.variables.read_environment()?;
+    spec.change(args, free_port)?;
     match &args.restore {
         Some(file) => recover::check_restore(&spec, home, file)?,
         None => recover::check_stores(&spec, home)?,

@@ -1,7 +1,8 @@
-//! The settings of this host that come from environment variables, and the arguments that they become. They are saved
-//! in `cluster.json` under the variables' names.
+//! The settings of this host that environment variables can also set, and the arguments that they become. They are
+//! saved in `cluster.json` under the variables' names.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::path::PathBuf;
 
 /// The variables that [`Variables`] reads. Components do not inherit them, so that only the saved values count.
@@ -14,6 +15,32 @@ pub const NAMES: [&str; 7] = [
     "KUBUS_POD_LOGS_DIR",
     "KUBUS_CGROUP_ROOT",
 ];
+
+/// The flags that override those variables. An empty value clears a setting.
+#[derive(clap::Args, Clone, Debug, Default)]
+pub struct VariableArgs {
+    /// Flags for the node agents, separated by spaces
+    #[arg(long, value_name = "FLAGS")]
+    node_arguments: Option<String>,
+    /// KubeSchedulerConfiguration of this control plane
+    #[arg(long, value_name = "FILE")]
+    scheduler_config: Option<String>,
+    /// Addresses for LoadBalancer Services, separated by commas; must be the same on every control plane
+    #[arg(long, value_name = "CIDRS")]
+    load_balancer_pool: Option<String>,
+    /// Hard eviction thresholds, such as memory.available<100Mi; empty disables them
+    #[arg(long, value_name = "THRESHOLDS")]
+    eviction_hard: Option<String>,
+    /// Directory for mounted volumes and plugin sockets [default: /var/lib/kubelet]
+    #[arg(long, value_name = "DIR")]
+    kubelet_dir: Option<String>,
+    /// Parent of the pods and containers directories for log collectors [default: /var/log]
+    #[arg(long, value_name = "DIR")]
+    pod_logs_dir: Option<String>,
+    /// Parent of the kubepods cgroup [default: /]
+    #[arg(long, value_name = "CGROUP")]
+    cgroup_root: Option<String>,
+}
 
 /// `None` leaves a setting to its component. Earlier releases read this as a map of strings, so it is never null.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +68,28 @@ impl Variables {
         self.apply(NAMES.map(|name| std::env::var(name).ok()))
     }
 
+    /// Applies the flags that were given.
+    pub fn change(&mut self, args: &VariableArgs) -> std::io::Result<()> {
+        let values = [
+            &args.node_arguments,
+            &args.scheduler_config,
+            &args.load_balancer_pool,
+            &args.eviction_hard,
+            &args.kubelet_dir,
+            &args.pod_logs_dir,
+            &args.cgroup_root,
+        ];
+        self.apply(values.map(Option::clone))
+    }
+
+    /// The saved values by their flags' names.
+    pub fn fields(&self) -> impl Iterator<Item = (String, Value)> {
+        let saved = serde_json::json!(self).as_object().cloned().unwrap_or_default();
+        saved
+            .into_iter()
+            .map(|(name, value)| (name.trim_start_matches("KUBUS_").to_lowercase().replace('_', "-"), value))
+    }
+
     /// `values` has the order of [`NAMES`].
     fn apply(&mut self, values: [Option<String>; NAMES.len()]) -> std::io::Result<()> {
         fn set<T: From<String>>(saved: &mut Option<T>, value: Option<String>) {
@@ -56,7 +105,9 @@ impl Variables {
         set(&mut self.pod_logs_dir, pod_logs_dir);
         set(&mut self.cgroup_root, cgroup_root);
         self.eviction_hard = eviction_hard.or(self.eviction_hard.take());
-        self.scheduler_config = self.scheduler_config.as_ref().map(std::path::absolute).transpose()?;
+        for path in [&mut self.scheduler_config, &mut self.kubelet_dir, &mut self.pod_logs_dir].into_iter().flatten() {
+            *path = std::path::absolute(&*path)?;
+        }
         Ok(())
     }
 
@@ -85,7 +136,7 @@ impl Variables {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{Map, Value, json};
+    use serde_json::{Map, json};
 
     #[test]
     fn variables_are_saved_under_their_names_and_cleared_when_empty() {

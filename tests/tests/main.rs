@@ -9,6 +9,7 @@ mod certificates;
 mod client_patches;
 mod clients;
 mod compose;
+mod configuration;
 mod dashboard;
 mod direct_paths;
 mod ecosystem;

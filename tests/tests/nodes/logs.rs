@@ -62,19 +62,19 @@ fn logs_are_rotated() {
 #[test]
 fn a_followed_log_keeps_every_line_across_rotations() {
     images::ensure();
-    let rotation = [("KUBUS_NODE_ARGUMENTS", "--container-log-max-size=64Ki --container-log-max-files=100")];
+    let rotation = [("KUBUS_NODE_ARGUMENTS", "--container-log-max-size=1Mi --container-log-max-files=100")];
     let cluster = Cluster::up_with_variables(&rotation, &[]);
     cluster.wait_for("kubus get serviceaccount default", LIMIT, |_| true);
-    let script = "for i in 0 1 2 3 4; do sleep 0.5; busybox seq $((i * 8000 + 1)) $((i * 8000 + 8000)); done";
+    let script = "for i in 0 1 2 3 4; do sleep 0.5; busybox seq $((i * 20000 + 1)) $((i * 20000 + 20000)); done";
     let containers = [container("c", script, json!({})), container("terminal", script, json!({"tty": true}))];
     create(&cluster, &pod("busy", &containers, json!({})));
     cluster.wait_for("kubus logs busy -c c", LIMIT, |_| true);
-    let expected: String = (1..=40_000).map(|number| format!("{number}\n")).collect();
+    let expected: String = (1..=100_000).map(|number| format!("{number}\n")).collect();
     for name in ["c", "terminal"] {
         let read = || cluster.wait_for(&format!("kubus logs busy -c {name} --follow"), LIMIT, |_| true);
         assert!(read().replace('\r', "") == expected, "container {name}");
     }
-    cluster.wait("the copy of the last line", LIMIT, || collected("busy").ends_with("\n40000\n").then_some(()));
+    cluster.wait("the copy of the last line", LIMIT, || collected("busy").ends_with("\n100000\n").then_some(()));
     cluster.run("kubus delete pod busy");
     assert!(cluster.run("kubus logs busy -c c") == expected, "the stored log");
 }

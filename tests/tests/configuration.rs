@@ -1,0 +1,50 @@
+//! The configuration file of `kubus up`, and the manifests directory.
+
+use kubus_tests::Cluster;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const NAMESPACE: &str = "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n";
+
+fn config_map(value: &str) -> String {
+    format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{namespace: shop, name: m}}\ndata: {{k: {value}}}\n")
+}
+
+#[test]
+fn a_file_configures_the_host_and_its_manifests_stay_applied() {
+    let cluster = Cluster::up(&["--runtime", "sim"]);
+    std::fs::create_dir(cluster.home().join("manifests")).expect("a directory");
+    // The namespace comes after the object that needs it.
+    cluster.manifest("manifests/a.yaml", &config_map("one"));
+    cluster.manifest("manifests/b.yaml", NAMESPACE);
+    cluster.manifest("manifests/.a.yaml", "an editor's file");
+    let file = cluster.manifest("config.yaml", "nodes: 3\nbackup-retention: 5\nmanifests-dir: manifests\n");
+    cluster.run(&format!("kubus up --config {file} --nodes 2"));
+    assert_eq!(cluster.run("kubus get nodes -o name").lines().count(), 2, "the flag overrides the file");
+    let value = "kubus get configmap -n shop m -o jsonpath={.data.k}";
+    assert_eq!(cluster.run(value), "one");
+
+    let (printed, server) = (cluster.run("kubus up --print-config"), cluster.pid("apiserver-1"));
+    assert!(printed.contains("\nbackup-retention: 5\n"), "{printed}");
+    cluster.run(&format!("kubus up --config {}", cluster.manifest("printed.yaml", &printed)));
+    assert_eq!((cluster.run("kubus up --print-config"), cluster.pid("apiserver-1")), (printed, server));
+
+    // A broken file is reported, and does not hold back the others.
+    let broken = cluster.manifest("manifests/0.yaml", "kind: [");
+    cluster.manifest("manifests/a.yaml", &config_map("two"));
+    cluster.wait_for(value, TIMEOUT, |value| value == "two");
+    let status = || cluster.command(&["status"]).output().expect("kubus runs");
+    cluster.wait("the problem", TIMEOUT, || String::from_utf8_lossy(&status().stderr).contains("0.yaml").then_some(()));
+    std::fs::remove_file(broken).expect("removed");
+    cluster.wait("a healthy status", TIMEOUT, || status().status.success().then_some(()));
+
+    for (command, content, expected) in [
+        ("up", "nodes: 2\nbackup-retension: 1\n", "line 2: unknown field \"backup-retension\"; did you mean"),
+        ("up", "token: x\n", "run: kubus join --config"),
+        ("join", "node-name: a\n", "has no field \"token\""),
+        ("join", "token: x\npod-cidr: 10.1.0.0/16\n", "line 2: pod-cidr is set on the first host"),
+    ] {
+        let error = cluster.fails(&format!("kubus {command} --config {}", cluster.manifest("wrong.yaml", content)));
+        assert!(error.contains(expected), "{error}");
+    }
+}
