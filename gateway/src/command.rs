@@ -8,7 +8,7 @@ use clap::Parser;
 use futures::future::LocalBoxFuture;
 use kubus_client::internal::{ShortcutSlot, panics, use_shortcut};
 use kubus_client::{Bus, Credentials, metrics, open_files};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
@@ -37,6 +37,9 @@ struct Arguments {
     /// Address and port to listen on (repeatable)
     #[arg(long, value_name = "ADDRESS:PORT", required = true)]
     listen: Vec<SocketAddr>,
+    /// Also listen on this IPv4 address and port, which the host has only at times
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    listen_floating: Option<SocketAddrV4>,
     /// Cluster CA certificate, used to verify client certificates
     #[arg(long, value_name = "FILE")]
     authority: PathBuf,
@@ -94,6 +97,9 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     for address in arguments.listen {
         sockets.push(listen::bind(address).await.with_context(|| format!("cannot listen on {address}"))?);
         tracing::info!(%address, "listening");
+    }
+    if let Some(address) = arguments.listen_floating {
+        sockets.push(listen::bind_floating(address).with_context(|| format!("cannot listen on {address}"))?);
     }
     let mut gateway = Gateway::new(stop.clone()).with_certificate(serving.clone());
     match sessions {

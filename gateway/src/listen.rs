@@ -18,9 +18,21 @@ use tokio_util::task::TaskTracker;
 #[doc(hidden)]
 pub use crate::compat::listen::*;
 
+/// Connections that the kernel queues before they are accepted.
+const BACKLOG: u32 = 1_024;
+
 /// Binds a listening socket.
 pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     TcpListener::bind(address).await
+}
+
+/// Binds an address that the host need not have yet.
+pub(crate) fn bind_floating(address: std::net::SocketAddrV4) -> std::io::Result<TcpListener> {
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::IpFreebind, &true)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address.into())?;
+    socket.listen(BACKLOG)
 }
 
 /// Serves up to `max` concurrent connections until the gateway stops, then drains them.

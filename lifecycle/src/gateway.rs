@@ -34,7 +34,10 @@ fn arguments(spec: &ClusterSpec, home: &Home, name: &str, port: u16) -> Vec<Stri
         ("--certificate", text(home.pki(&format!("{name}.crt")))),
         ("--key", text(home.pki(&format!("{name}.key")))),
     ];
-    let arguments = arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
+    let floating = spec.api_address().filter(|_| spec.gateways.first() == Some(&port));
+    let floating =
+        floating.into_iter().flat_map(|own| [("--listen-floating", own.to_string()), ("--name", own.ip().to_string())]);
+    let arguments = arguments.into_iter().chain(floating).flat_map(|(flag, value)| [flag.to_owned(), value]);
     arguments.chain(spec.network.gateway_arguments()).collect()
 }
 

@@ -4,7 +4,7 @@ use super::internal::JoinFlags;
 use super::progress::step;
 use super::spec::{ClusterSpec, ControlPlane, NodeSpec};
 use super::tokens::{JoinToken, content};
-use super::{Home, JoinArgs, LeaveArgs, UpArgs, down, home, manifests, members, nats, pki, preflight, up};
+use super::{Home, JoinArgs, LeaveArgs, UpArgs, api_address, down, home, manifests, members, nats, pki, preflight, up};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, BusError, Credentials};
 use kubus_proto::join::{
@@ -82,6 +82,7 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
     planned.control_planes.push(ControlPlane::on_host(0, Ipv4Addr::UNSPECIFIED.into()));
     planned.change(&own, up::free_port)?;
     manifests::check(&planned)?;
+    api_address::check(&planned)?;
     preflight::run(&spec, home, args.supervise)?;
     if existing.is_none() {
         spec.adopt_docker_context()?;

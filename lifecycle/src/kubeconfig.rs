@@ -28,6 +28,7 @@ impl ApiAddresses {
         let mut hosts: Vec<String> = spec.control_planes.iter().map(|one| one.address.to_string()).collect();
         hosts.extend(spec.is_on_one_machine().then(|| "localhost".to_owned()));
         let aliases = spec.network.tls_sans.iter().map(|name| name.to_ascii_lowercase());
+        let aliases = aliases.chain(spec.api_address().map(|own| own.ip().to_string()));
         let aliases = aliases.filter(|name| !hosts.contains(name)).collect();
         Self { url: url(&spec).unwrap_or_default(), hosts, ports: spec.gateways, aliases }
     }
@@ -40,7 +41,8 @@ impl ApiAddresses {
 }
 
 fn url(spec: &ClusterSpec) -> Option<String> {
-    Some(format!("https://{}", std::net::SocketAddr::new(spec.address, *spec.gateways.first()?)))
+    let own = std::net::SocketAddr::new(spec.address, *spec.gateways.first()?);
+    Some(format!("https://{}", spec.api_address().map_or(own, Into::into)))
 }
 
 /// Writes the cluster, admin user and context entries. User additions, such as a default namespace, are kept.

@@ -17,6 +17,7 @@ macro_rules! eprintln {
     }};
 }
 
+mod api_address;
 mod apiserver;
 mod backup;
 mod clocks;

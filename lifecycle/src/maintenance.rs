@@ -1,12 +1,14 @@
-//! The supervisor's periodic work: log rotation, renewal of credentials, and applying the cluster's revocations and
-//! the host's manifests.
+//! The supervisor's periodic work: log rotation, renewal of credentials, applying the cluster's revocations and the
+//! host's manifests, and holding the API's virtual IP.
 
 use super::spec::ClusterSpec;
-use super::{Home, credentials, hosts, logs, manifests, process, up};
+use super::{Home, api_address, credentials, hosts, logs, manifests, process, up};
 use jiff::Timestamp;
 use kubus_client::internal::panics;
 use kubus_client::{Bus, Credentials};
+use std::net::{IpAddr, SocketAddrV4};
 use std::time::Duration;
+use tokio::task::JoinSet;
 
 /// Also bounds how long a revocation takes to reach this host.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -22,16 +24,38 @@ pub async fn run(home: Home) {
     }
 }
 
+/// The work that has its own pace. Dropping it ends the tasks.
+#[derive(Default)]
+struct Tasks {
+    manifests: JoinSet<()>,
+    api_address: JoinSet<()>,
+    /// The virtual and the own address that the task was started with.
+    addresses: Option<(SocketAddrV4, IpAddr)>,
+}
+
+impl Tasks {
+    /// Starts those that `spec` needs, also after a panic.
+    fn update(&mut self, spec: &ClusterSpec, home: &Home) {
+        self.manifests.try_join_next();
+        if spec.manifests_dir.is_some() && self.manifests.is_empty() {
+            self.manifests.spawn(manifests::follow(home.clone()));
+        }
+        let addresses = spec.api_address().filter(|_| !spec.awaits_vote).map(|own| (own, spec.address));
+        if self.api_address.try_join_next().is_some() || addresses != self.addresses {
+            (self.api_address, self.addresses) = (JoinSet::new(), addresses);
+            addresses.inspect(|_| _ = self.api_address.spawn(api_address::follow(spec.clone(), home.clone())));
+        }
+    }
+}
+
 async fn repeat(home: &Home) {
     let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
-    let mut applying = tokio::task::JoinSet::new();
+    let mut tasks = Tasks::default();
+    ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home));
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Ok(spec) = ClusterSpec::existing(home) else { continue };
-        applying.try_join_next();
-        if spec.manifests_dir.is_some() && applying.is_empty() {
-            applying.spawn(manifests::follow(home.clone()));
-        }
+        tasks.update(&spec, home);
         // One log that fails must not keep the others from being rotated.
         let rotated: Vec<_> = process::known(home).iter().map(|name| logs::rotate(&home.log(name))).collect();
         let rotated: std::io::Result<()> = rotated.into_iter().collect();

@@ -79,6 +79,9 @@ pub struct NetworkSpec {
     pub cluster_network: bool,
     /// `None` for all addresses.
     pub ingress_address: Option<IpAddr>,
+    /// The API's virtual IP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_address: Option<Ipv4Addr>,
 }
 
 impl NetworkSpec {

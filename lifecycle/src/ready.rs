@@ -5,7 +5,7 @@ use super::process;
 use super::progress::step;
 use super::spec::ClusterSpec;
 use super::up::{self, SIM_PROCESS, connect};
-use super::{Home, Runtime, UpArgs, apiserver, credentials, hosts, manifests, members};
+use super::{Home, Runtime, UpArgs, api_address, apiserver, credentials, hosts, manifests, members};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, Credentials};
 use kubus_proto::kinds::node;
@@ -68,6 +68,7 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
         spec = amend(home, is_locked, |spec| spec.restore = None).await?;
         adopt_service_cidr(&spec, home, is_locked).await?;
     }
+    api_address::wait(&spec, home).await;
     manifests::apply_at_start(&spec, home).await;
     announce(&spec, home, started);
     Ok(())

@@ -6,6 +6,7 @@ use kubus_formats::internal::with_days;
 use kubus_proto::credentials::LIFETIME_S;
 use kubus_proto::quantity::Quantity;
 use serde::{Deserialize, Serialize};
+use std::net::Ipv4Addr;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
@@ -53,6 +54,10 @@ pub struct SettingsArgs {
     /// Whether containers without a seccomp profile get Docker's; false runs them unconfined [default: true]
     #[arg(long, value_name = "BOOL")]
     seccomp_default: Option<bool>,
+    /// Virtual IPv4 address of the API, which one ready control plane holds; it must be unused and in the control planes'
+    /// subnet. Empty turns it off
+    #[arg(long, value_name = "IP", value_parser = optional_address)]
+    pub(crate) api_address: Option<Ipv4Addr>,
     /// Directory of manifests that are applied at start and when they change; empty turns that off
     #[arg(long, value_name = "DIR")]
     pub(crate) manifests_dir: Option<String>,
@@ -84,6 +89,11 @@ fn seconds(text: &str) -> Result<u64, String> {
     is_whole
         .then_some(duration.as_secs())
         .ok_or_else(|| "must be a whole number of seconds, and not negative".to_owned())
+}
+
+/// Returns the unspecified address for none.
+fn optional_address(text: &str) -> Result<Ipv4Addr, &'static str> {
+    if text.is_empty() { Ok(Ipv4Addr::UNSPECIFIED) } else { text.parse().map_err(|_| "expected an IPv4 address") }
 }
 
 fn lifetime(text: &str) -> Result<u64, String> {

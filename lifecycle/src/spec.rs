@@ -25,7 +25,7 @@ const NODE_GRACE_MS: u64 = 10_000;
 const LARGE_NODE_COUNT: usize = 1_000;
 const LARGE_NODE_GRACE_MS: u64 = 50_000;
 /// Default port of the first gateway, as in Kubernetes.
-const GATEWAY_PORT: u16 = 6443;
+pub const GATEWAY_PORT: u16 = 6443;
 /// Maximum number of gateways on one machine.
 const GATEWAY_LIMIT: u8 = 9;
 /// Maximum number of nodes on one machine.
@@ -225,6 +225,7 @@ impl ClusterSpec {
             self.manifests_dir = (!directory.is_empty()).then(|| std::path::absolute(directory)).transpose()?;
         }
         self.change_gateways(args, &mut free_port)?;
+        self.change_api_address(args.settings.api_address)?;
         if let Some(name) = args.node_name.as_ref().filter(|_| !exists) {
             self.nodes.push(NodeSpec::new(name));
             self.name.clone_from(name);

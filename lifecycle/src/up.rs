@@ -5,8 +5,8 @@ use super::progress::{print_line, step};
 use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
 use super::{
-    Home, Runtime, UpArgs, apiserver, config_file, down, gateway, home, ingress, kubeconfig, manifests, nats, pki,
-    preflight, purge, ready, recover, revocations, supervise,
+    Home, Runtime, UpArgs, api_address, apiserver, config_file, down, gateway, home, ingress, kubeconfig, manifests,
+    nats, pki, preflight, purge, ready, recover, revocations, supervise,
 };
 use anyhow::{Context, bail};
 use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
@@ -39,6 +39,9 @@ pub async fn run(args: UpArgs, home: Home) -> anyhow::Result<()> {
         return Ok(());
     } else if args.settings.manifests_dir.is_some() {
         manifests::check(&planned)?;
+    }
+    if args.settings.api_address.is_some() {
+        api_address::check(&planned)?;
     }
     preflight::run(&planned, &home, args.supervise)?;
     // Before the home is created.

@@ -1,6 +1,7 @@
 //! The crate's integration tests, linked as one binary.
 
 mod access;
+mod api_address;
 mod apiserver_faults;
 mod atomic_apply;
 mod bad_input;

@@ -54,6 +54,7 @@ fn values(spec: &ClusterSpec, home: &Home) -> Map<String, Value> {
         "store-quota": settings.store_quota_bytes,
         "credential-lifetime": seconds(settings.credential_lifetime_s),
         "disable": settings.disabled,
+        "api-address": network.api_address,
         "manifests-dir": spec.manifests_dir,
         "oidc-ca-file": settings.oidc.as_ref().and_then(|oidc| oidc.ca.as_ref()).map(|_| home.pki(CA_FILE)),
     });

@@ -56,7 +56,7 @@ fn a_printed_configuration_restores_every_setting() {
         oidc-username-claim: a, oidc-username-prefix: b, oidc-groups-claim: c, oidc-groups-prefix: d,
         oidc-required-claim: [a=b, c=d], oidc-signing-algs: [ES256], node-arguments: [--max-pods=9, --node-labels=a=b],
         scheduler-config: scheduler.yaml, load-balancer-pool: [10.0.1.0/24], eviction-hard: '', kubelet-dir: /k,
-        pod-logs-dir: /l, cgroup-root: /c}";
+        pod-logs-dir: /l, api-address: 10.0.0.9, cgroup-root: /c}";
     let (spec, home) = (spec_of(file).expect("valid"), Home::at("/home".into()));
     assert_eq!(spec.manifests_dir, Some("/etc/kubus/manifests".into()));
     let printed = effective(&spec, &home);

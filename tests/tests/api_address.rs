@@ -1,0 +1,58 @@
+//! The API's virtual IP on several hosts, as kubectl outside them sees it. Needs root.
+#![allow(clippy::unwrap_used)]
+
+use kubus_tests::cluster::program;
+use kubus_tests::testbed::{Host, Link, Size, Testbed, command};
+use kubus_tests::tools;
+use nix::sys::signal::Signal;
+use std::process::Command;
+use std::time::Instant;
+
+#[test]
+fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
+    let size = Size { control_planes: 3, ..Size::default() };
+    let testbed = Testbed::up(size, program("kubus").parent().unwrap()).unwrap();
+    let [a, b, c, _] = testbed.hosts[0].address.octets();
+    let address = format!("{a}.{b}.{c}.100");
+    let error = testbed.hosts[0].kubus(&["up", "--api-address", "192.0.2.1"]).unwrap_err();
+    assert!(format!("{error:#}").contains("is not a host address in"), "{error:#}");
+    for host in &testbed.hosts {
+        host.kubus(&["up", "--api-address", &address]).unwrap();
+    }
+    let kubeconfig = testbed.hosts[0].home().join("kubeconfig");
+    assert!(std::fs::read_to_string(&kubeconfig).unwrap().contains(&format!("https://{address}:6443")));
+    let has_address = |host: &&Host| {
+        command::output(host.command("ip").args(["-4", "address"])).unwrap().contains(&format!("{address}/32"))
+    };
+    let is_served = || {
+        let mut kubectl = Command::new(tools::require("kubectl-1.36"));
+        kubectl.env("KUBECONFIG", &kubeconfig).env("NO_PROXY", &address);
+        command::output(kubectl.args(["get", "--raw=/api/v1/namespaces/default", "--request-timeout=500ms"])).is_ok()
+    };
+    let holder = |other_than: &str| {
+        let mut holders = Vec::new();
+        let has_moved = || {
+            holders = testbed.hosts.iter().filter(has_address).collect();
+            Ok(matches!(holders[..], [only] if only.name != other_than) && is_served())
+        };
+        testbed
+            .wait("one holder that serves", has_moved)
+            .unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
+        holders[0]
+    };
+    let (first, began) = (holder(""), Instant::now());
+    first.set_link(&Link { is_cut: true, ..Link::default() }).unwrap();
+    let second = holder(&first.name);
+    println!("kubectl worked again after {:.1?}", began.elapsed());
+
+    testbed.heal().unwrap();
+    second.freeze(true).unwrap();
+    testbed.wait("the API on another host", || Ok(is_served())).unwrap();
+    second.freeze(false).unwrap();
+    let third = holder(&second.name);
+
+    let id = testbed.hosts.iter().position(|host| host.name == third.name).unwrap() + 1;
+    testbed.wait("all members", || Ok(testbed.kubus(&["member", "list"])?.matches("Healthy").count() == 3)).unwrap();
+    third.signal(&format!("apiserver-{id}"), Signal::SIGSTOP).unwrap();
+    holder(&third.name);
+}
