@@ -1,11 +1,13 @@
 //! Throughput of the Ingress controller, compared with nginx and Traefik.
 //!
 //! All three proxy HTTP/1.1 with keepalive to the same backend, set forwarding headers and write an access log. Each
-//! route is a host with one path, and `wrk` requests the last one.
+//! route is a host with one path, and `wrk` requests the last one. With the fewest routes, nginx and Kubus also get
+//! requests with a body, and requests over TLS.
 
 use crate::measurement::print_value;
 use anyhow::{Context, ensure};
 use kubus_tests::cluster::text;
+use kubus_tests::testbed::command::output;
 use kubus_tests::{Cluster, images, tools};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -20,7 +22,10 @@ const BACKEND_ADDRESS: &str = "198.51.100.2";
 const BACKEND_PORT: u16 = 19_000;
 const NGINX_PORT: u16 = 19_001;
 const TRAEFIK_PORT: u16 = 19_002;
+const NGINX_TLS_PORT: u16 = 19_003;
+const NGINX_TLS: &str = "ssl_certificate tls.crt; ssl_certificate_key tls.key; ssl_protocols TLSv1.3;";
 const CONNECTIONS: usize = 64;
+const BODY_BYTES: usize = 4_096;
 /// The proxies take turns this often, and the median counts.
 const ROUNDS: usize = 3;
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -44,7 +49,15 @@ pub fn measure(span: Duration, routes: &[usize]) -> anyhow::Result<()> {
     let backend = format!("access_log off; server {{ listen {BACKEND_ADDRESS}:{BACKEND_PORT}; return 200 'ok'; }}");
     let _backend = nginx(&cluster, "backend", "1", &backend)?;
     let proxies = [("nginx", NGINX_PORT), ("Traefik", TRAEFIK_PORT), ("Kubus", cluster.ingress_ports().0)];
-    let mut first = None;
+    let (mut first, key) =
+        (None, ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "tls.key"]);
+    output(
+        Command::new("openssl")
+            .args(["req", "-x509", "-subj", "/CN=bench", "-out", "tls.crt"])
+            .args(key)
+            .current_dir(cluster.home()),
+    )?;
+    let post = cluster.manifest("post.lua", &format!("wrk.method = 'POST'\nwrk.body = string.rep('x', {BODY_BYTES})"));
     for &count in routes {
         println!("\nIngress with {count} routes, {CONNECTIONS} connections");
         apply_ingresses(&cluster, count);
@@ -53,16 +66,7 @@ pub fn measure(span: Duration, routes: &[usize]) -> anyhow::Result<()> {
         for (name, port) in proxies {
             cluster.wait(name, START_TIMEOUT, || is_served(port, &last).unwrap_or(false).then_some(()));
         }
-        let mut rates = proxies.map(|_| Vec::new());
-        for _ in 0..ROUNDS {
-            for ((name, port), rates) in proxies.iter().zip(&mut rates) {
-                rates.push(wrk(*port, &last, span).with_context(|| format!("cannot measure {name}"))?);
-            }
-        }
-        let [nginx, traefik, kubus] = rates.map(|mut rates| {
-            rates.sort_by(f64::total_cmp);
-            rates[ROUNDS / 2]
-        });
+        let [nginx, traefik, kubus] = medians(proxies.map(|(_, port)| vec![url("http", port)]), &last, span)?;
         print_value("nginx", format!("{nginx:>7.0} requests/s"));
         print_value("Traefik", format!("{traefik:>7.0} requests/s"));
         let ratios = [nginx, traefik, *first.get_or_insert(kubus)].map(|baseline| kubus / baseline);
@@ -71,8 +75,35 @@ pub fn measure(span: Duration, routes: &[usize]) -> anyhow::Result<()> {
             ratios[0], ratios[1], routes[0], ratios[2]
         );
         print_value("Kubus", format!("{kubus:>7.0} requests/s   {ratios}"));
+        let (http, https) = cluster.ingress_ports();
+        let others = [
+            ("POST of 4 KiB", [NGINX_PORT, http].map(|port| vec![format!("--script={post}"), url("http", port)])),
+            ("GET over TLS", [NGINX_TLS_PORT, https].map(|port| vec![url("https", port)])),
+        ];
+        for (name, targets) in others.into_iter().filter(|_| count == routes[0]) {
+            let [nginx, kubus] = medians(targets, &last, span)?;
+            print_value(name, format!("{kubus:>7.0} requests/s   nginx: {nginx:.0}   vs nginx: {:.2}x", kubus / nginx));
+        }
     }
     Ok(())
+}
+
+fn url(scheme: &str, port: u16) -> String {
+    format!("{scheme}://127.0.0.1:{port}/api/x")
+}
+
+/// The median rate of each target, given as the last arguments of `wrk`.
+fn medians<const N: usize>(targets: [Vec<String>; N], host: &str, span: Duration) -> anyhow::Result<[f64; N]> {
+    let mut rates = [const { Vec::new() }; N];
+    for _ in 0..ROUNDS {
+        for (target, rates) in targets.iter().zip(&mut rates) {
+            rates.push(wrk(target, host, span).with_context(|| format!("cannot measure {target:?}"))?);
+        }
+    }
+    Ok(rates.map(|mut rates| {
+        rates.sort_by(f64::total_cmp);
+        rates[ROUNDS / 2]
+    }))
 }
 
 fn host(number: usize) -> String {
@@ -112,8 +143,14 @@ fn nginx_routes(count: usize) -> String {
         keepalive {CONNECTIONS}; keepalive_requests 1000000; }}\n"
     );
     let server = |number| {
+        // A TLS context for each of thousands of servers would delay the start.
+        let tls = if number + 1 == count {
+            format!("listen 127.0.0.1:{NGINX_TLS_PORT} ssl; {NGINX_TLS}")
+        } else {
+            String::new()
+        };
         format!(
-            "server {{ listen 127.0.0.1:{NGINX_PORT}; server_name {}; location /api {{ proxy_pass http://web; }} }}\n",
+            "server {{ listen 127.0.0.1:{NGINX_PORT}; {tls} server_name {}; location /api {{ proxy_pass http://web; }} }}\n",
             host(number)
         )
     };
@@ -157,7 +194,7 @@ fn is_served(port: u16, host: &str) -> std::io::Result<bool> {
 }
 
 /// Requests per second. Any failed request is an error.
-fn wrk(port: u16, host: &str, span: Duration) -> anyhow::Result<f64> {
+fn wrk(target: &[String], host: &str, span: Duration) -> anyhow::Result<f64> {
     let mut wrk = Command::new(tools::require("wrk"));
     wrk.args([
         "--threads=1",
@@ -165,8 +202,7 @@ fn wrk(port: u16, host: &str, span: Duration) -> anyhow::Result<f64> {
         &format!("--connections={CONNECTIONS}"),
         &format!("--duration={}s", span.as_secs()),
     ]);
-    let output =
-        wrk.args(["--header", &format!("Host: {host}"), &format!("http://127.0.0.1:{port}/api/x")]).output()?;
+    let output = wrk.args(["--header", &format!("Host: {host}")]).args(target).output()?;
     let report = text(&[output.stdout, output.stderr].concat());
     ensure!(!report.contains("Non-2xx") && !report.contains("Socket errors"), "requests failed:\n{report}");
     let rate = report.lines().find_map(|line| line.strip_prefix("Requests/sec:")?.trim().parse().ok());
