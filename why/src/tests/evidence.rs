@@ -160,8 +160,12 @@ async fn a_denied_account_shows_the_binding_for_another_namespace() {
 
 #[tokio::test]
 async fn a_script_from_a_volume_needs_an_executable_mode() {
-    for (command, mode, is_named) in [("/v/run", 0o644, true), ("/v/run", 0o755, false), ("cat, /v/key", 0o400, false)]
-    {
+    for (command, mode, is_named) in [
+        ("/v/run", 0o644, true),
+        ("/v/run", 0o755, false),
+        ("cat, /v/key", 0o400, false),
+        ("sh, -ec, 'cd /; exec /v/run'", 0o644, true),
+    ] {
         let patch = format!(
             "spec: {{volumes: [{{name: v, configMap: {{name: m, defaultMode: {mode}}}}}],
                containers: [{{name: c, command: [{command}], volumeMounts: [{{name: v, mountPath: /v}}]}}]}}, {}",
@@ -236,11 +240,29 @@ async fn a_blocking_policy_shows_what_it_allows() {
 }
 
 #[tokio::test]
-async fn an_unused_account_is_unhealthy_if_its_binding_has_no_role() {
-    let subject = "roleRef: {kind: Role, name: r}, subjects: [{kind: ServiceAccount, name: s}]";
-    for (name, expected) in [("r", "Healthy"), ("other", "role/r RoleNotFound")] {
-        let [binding, role] = [("RoleBinding b".to_owned(), subject), (format!("Role {name}"), "")]
+async fn an_unused_account_is_unhealthy_if_its_binding_misses_it_or_its_role() {
+    for (name, namespace, expected) in
+        [("r", "a", "Healthy"), ("other", "a", "role/r RoleNotFound"), ("r", "b", "rolebinding/b WrongSubject")]
+    {
+        let subject = format!(
+            "roleRef: {{kind: Role, name: r}}, subjects: [{{kind: ServiceAccount, name: s, namespace: {namespace}}}]"
+        );
+        let [binding, role] = [("RoleBinding b".to_owned(), subject.as_str()), (format!("Role {name}"), "")]
             .map(|(head, rest)| object(&format!("rbac.authorization.k8s.io/v1 {head}"), rest));
         assert_eq!(verdict(&Fake::with([object("v1 ServiceAccount s", ""), binding, role]).explain().await), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_sub_path_that_is_no_key_is_named() {
+    for (file, is_named) in [("a.yml", true), ("a.yaml", false)] {
+        let patch = format!(
+            "spec: {{volumes: [{{name: v, configMap: {{name: m}}}}],
+               containers: [{{name: c, volumeMounts: [{{name: v, mountPath: /a, subPath: {file}}}]}}]}}, {}",
+            crashed("Error")
+        );
+        let report =
+            Fake::with([pod("p", &patch), node(), object("v1 ConfigMap m", "data: {a.yaml: x}")]).explain().await;
+        assert_eq!(report.evidence.concat().contains("files of configmap/m: a.yaml"), is_named, "{report:#?}");
     }
 }

@@ -120,3 +120,30 @@ fn volume_sources<'a>(volume: &'a Volume) -> Vec<VolumeSource<'a>> {
     }
     all
 }
+
+/// Explains a `subPath` that names no file of its ConfigMap or Secret, for which the node mounts an empty directory.
+pub fn empty_sub_paths(view: &View, pod: Pod) -> Vec<String> {
+    let mounts = kubus_proto::internal::pod::containers(pod.spec).flat_map(|own| own.volume_mounts.or_empty());
+    let describe = |mount: &k8s_openapi::api::core::v1::VolumeMount| {
+        let wanted = mount.sub_path.as_deref()?.split('/').find(|part| !matches!(*part, "" | "."))?;
+        let volume =
+            pod.spec.volumes.or_empty().iter().find(|own| own.name == mount.name && own.projected.is_none())?;
+        let source = volume_sources(volume).into_iter().next()?;
+        let object = view.get(source.kind, pod.namespace(), source.name).found()?;
+        let keys = ["data", "binaryData"]
+            .into_iter()
+            .filter_map(|field| object.json[field].as_object())
+            .flat_map(|all| all.keys());
+        let files: Vec<&String> =
+            if source.items.is_empty() { keys.collect() } else { source.items.iter().map(|item| &item.path).collect() };
+        let is_missing = files.iter().all(|file| file.split('/').next() != Some(wanted));
+        let (own, files) = (object.reference(), crate::text::enumerate(&files));
+        is_missing.then(|| {
+            format!(
+                "{} is an empty directory: its subPath {wanted} is not among the files of {own}: {files}",
+                mount.mount_path
+            )
+        })
+    };
+    view.optional(|| mounts.filter_map(describe).collect())
+}

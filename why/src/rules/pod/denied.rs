@@ -42,28 +42,46 @@ pub fn service_account(view: &View, account: &Object) -> Finding {
     let mut users: Vec<Pod> = view.optional(|| view.list_of(account.namespace(), Filter::All)).unwrap_or_default();
     users.retain(|pod| account_of(*pod) == account.name() && of_ready(view, *pod).is_some());
     let summary = "lacks permissions that its pods use";
+    let next = format!(
+        "kubus auth can-i --list --as={} -n {}",
+        user_of(account.namespace(), account.name()),
+        quoted(account.namespace())
+    );
     pods::problem(view, &users, summary)
         .or_else(|| pods::latent_problem(view, &users, summary))
         .or_else(|| view.optional(|| dangling_binding(view, account)))
-        .unwrap_or_else(|| {
-            Finding::healthy("exists; its bindings have roles, and its pods' requests are not being denied")
-        })
+        .unwrap_or_else(|| Finding::healthy("exists, and no pod's requests with it are being denied").next(next))
 }
 
-/// The problem of a binding that names the account and a role that does not exist.
+/// The problem of a binding that is meant for the account: its role does not exist, or it names the account in a
+/// namespace that has none of that name.
 fn dangling_binding(view: &View, account: &Object) -> Option<Finding> {
     let lists =
         ["RoleBinding", "ClusterRoleBinding"].map(|kind| view.list((RBAC, kind), account.namespace(), Filter::All));
-    let names_it = |binding: &&Object| {
-        let is_it = |own: &Value| own["namespace"].as_str().unwrap_or(binding.namespace()) == account.namespace();
-        items(&binding.json["subjects"])
-            .any(|own| own["kind"] == "ServiceAccount" && own["name"] == account.name() && is_it(own))
-    };
-    let mut own = lists.into_iter().flatten().flatten().filter(names_it);
-    own.find_map(|binding| match role(view, binding) {
-        Lookup::Missing(role) => Some(Finding::missing(format!("gets nothing from {}", binding.reference()), role)),
-        _ => None,
+    lists.into_iter().flatten().flatten().find_map(|binding| {
+        let (named, own) = (subject_namespaces(binding, account.name()), binding.reference());
+        if named.contains(&account.namespace()) {
+            let Lookup::Missing(role) = role(view, binding) else { return None };
+            return Some(Finding::missing(format!("gets nothing from {own}"), role));
+        }
+        let other = named
+            .into_iter()
+            .find(|other| matches!(view.get(SERVICE_ACCOUNT, other, account.name()), Lookup::Missing(_)))?;
+        let predicate = format!("names {} in the namespace {other}, where it does not exist", account.name());
+        let (summary, next) = (format!("gets nothing from {own}"), own.command("edit"));
+        (binding.label("kubernetes.io/bootstrapping").is_empty())
+            .then(|| Finding::unhealthy("WrongSubject", summary).caused_by(own, &predicate).next(next))
     })
+}
+
+/// The namespaces in which a binding names a service account.
+fn subject_namespaces<'a>(binding: &'a Object, name: &str) -> Vec<&'a str> {
+    let named = items(&binding.json["subjects"]).filter(|own| own["kind"] == "ServiceAccount" && own["name"] == name);
+    named.map(|own| own["namespace"].as_str().unwrap_or(binding.namespace())).collect()
+}
+
+fn user_of(namespace: &str, account: &str) -> String {
+    quoted(&format!("system:serviceaccount:{namespace}:{account}"))
 }
 
 fn account_of(pod: Pod<'_>) -> &str {
@@ -74,9 +92,7 @@ fn account_of(pod: Pod<'_>) -> &str {
 fn bindings(view: &View, account: &ObjectRef, scope: &str, denial: &Denial) -> Vec<String> {
     let lists = ["RoleBinding", "ClusterRoleBinding"].map(|kind| view.list((RBAC, kind), scope, Filter::All));
     let describe = |binding: &Object| {
-        let named = items(&binding.json["subjects"])
-            .filter(|own| own["kind"] == "ServiceAccount" && own["name"] == *account.name);
-        let namespaces: Vec<&str> = named.map(|own| own["namespace"].as_str().unwrap_or(binding.namespace())).collect();
+        let namespaces = subject_namespaces(binding, &account.name);
         let own = binding.reference();
         Some(match namespaces.contains(&account.namespace.as_str()) {
             true => format!("{own} gives it {}", role_of(view, binding, denial)),
@@ -144,7 +160,7 @@ fn blame(view: &View, pod: Pod, denials: &[Denial], summary: &str) -> Option<Fin
         "" => ("ClusterRoleBinding", pod.namespace()),
         namespace => ("RoleBinding", namespace),
     };
-    let user = quoted(&format!("system:serviceaccount:{}:{name}", pod.namespace()));
+    let user = user_of(pod.namespace(), name);
     // The pod chose the requests, so the next command does not grant them.
     let next = format!("kubus auth can-i --list --as={user} -n {}", quoted(scope));
     let bindings = view.optional(|| bindings(view, &account, scope, first));

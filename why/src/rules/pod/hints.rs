@@ -32,7 +32,7 @@ pub fn of(pod: Pod, container: &Container) -> Vec<Hint> {
     let is_read_only = own.is_some_and(|own| own.read_only_root_filesystem == Some(true));
     let read_only = places(&|mount, volume| mount.read_only == Some(true) || file_mode(volume).is_some());
     let unexecutable = places(&|mount, volume| {
-        let is_run = container.command.or_empty().first().is_some_and(|file| file.starts_with(&mount.mount_path));
+        let is_run = programs(container).any(|file| file.starts_with(&mount.mount_path));
         is_run && file_mode(volume).is_some_and(|mode| mode & EXECUTE == 0)
     });
     let hiding = places(&|mount, _| mount.sub_path.or_empty().is_empty());
@@ -73,6 +73,14 @@ pub fn of(pod: Pod, container: &Container) -> Vec<Hint> {
         ),
     ];
     hints.into_iter().filter_map(|(errors, line)| Some((errors, line?))).collect()
+}
+
+/// The container's program, and those that begin the commands of a script after `-c`.
+fn programs(container: &Container) -> impl Iterator<Item = &str> {
+    let words = || container.command.or_empty().iter().chain(container.args.or_empty()).map(String::as_str);
+    let script = words().skip_while(|word| !(word.starts_with('-') && word.ends_with('c'))).nth(1).unwrap_or_default();
+    let commands = script.split(['\n', ';', '&', '|']);
+    words().take(1).chain(commands.filter_map(|command| command.split_whitespace().find(|word| *word != "exec")))
 }
 
 /// The mode of the files of a volume that the node writes.

@@ -77,7 +77,7 @@ fn examine(view: &View, pod: Pod) -> Finding {
     let events = view.events(&pod);
     let problems = pod.statuses().filter_map(|status| container::diagnose(view, pod, status, &events));
     if let Some(finding) = Finding::worst(problems.collect()) {
-        return stale::blame(view, pod, finding);
+        return stale::blame(view, pod, finding).evidence(config::empty_sub_paths(view, pod));
     }
     if !pod.is_ready() {
         return not_ready(view, pod, &events);
@@ -109,6 +109,7 @@ fn running(view: &View, pod: Pod) -> Finding {
     Finding::healthy(format!("is running on {node}, and all of its containers are ready"))
         .evidence(restarts)
         .evidence(denied::occasional(view, pod))
+        .evidence(config::empty_sub_paths(view, pod))
         .evidence(network_policy::isolation(view, pod))
 }
 
