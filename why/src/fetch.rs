@@ -187,18 +187,27 @@ async fn send<T: DeserializeOwned>(source: &dyn Source, request: ApiRequest) -> 
     decode(&source.request(request).await?)
 }
 
-/// The same, and adds the response's size to `received`, unless that has reached its limit.
+/// The same, within the limit of `received`.
 async fn send_counted(
     source: &dyn Source,
     request: ApiRequest,
     received: &AtomicUsize,
 ) -> Result<Option<Value>, String> {
+    decode(&request_counted(source, request, received).await?)
+}
+
+/// Sends a request and adds the response's size to `received`, unless that has reached its limit.
+async fn request_counted(
+    source: &dyn Source,
+    request: ApiRequest,
+    received: &AtomicUsize,
+) -> Result<ApiResponse, String> {
     if received.load(Relaxed) >= RESPONSES_LIMIT_BYTES {
         return Err(format!("the limit of {} MiB of responses was reached", RESPONSES_LIMIT_BYTES >> 20));
     }
     let response = source.request(request).await?;
     received.fetch_add(response.body.len(), Relaxed);
-    decode(&response)
+    Ok(response)
 }
 
 /// `None` if the server lacks the route or the user may not read it. An outage is no evidence of health.
@@ -207,8 +216,7 @@ async fn read_document(
     document: &Document,
     received: &AtomicUsize,
 ) -> Result<Option<Value>, String> {
-    let response = source.request(get(document)).await?;
-    received.fetch_add(response.body.len(), Relaxed);
+    let response = request_counted(source, get(document), received).await?;
     match response.code {
         TOO_MANY_REQUESTS | 500.. => decode(&response),
         _ => Ok(decode(&response).unwrap_or_default()),
