@@ -62,12 +62,11 @@ impl<'a> Backends<'a> {
         let shown = name.map_or_else(|| number.unwrap_or_default().to_string(), str::to_owned);
         let nothing = ResolvedBackend { name: format!("{}:{shown}", wanted.name), ..ResolvedBackend::default() };
         let key = (namespace, wanted.name.as_str());
-        let ports = self.services.get(&key).and_then(|service| service.spec.as_ref()?.ports.as_ref());
         let is_meant = |port: &&ServicePort| match name {
             Some(name) => port.name.as_deref() == Some(name),
             None => Some(port.port) == number,
         };
-        let Some(port) = ports.into_iter().flatten().filter(|port| is_tcp(&port.protocol)).find(is_meant) else {
+        let Some(port) = self.ports(namespace, &wanted.name).find(is_meant) else {
             return nothing;
         };
         let slices = self.slices.get(&key).map(Vec::as_slice).unwrap_or_default();

@@ -54,25 +54,29 @@ pub struct Filters {
 impl Filters {
     pub fn is_empty(&self) -> bool {
         matches!(
-                   self,
-                   Self {
-                       refusal: None,
-        is_acme_solver: false, cors_policy: None, external_host: None, mirrors, retry: None,
-                       limits: None,
-                       cors: None,
-                       access: None,
-                       redirect: None,
-                       body_limit: None,
-                       split: None,
-                       rewrite: None,
-                       host: None,
-                       affinity: None,
-                       backend_tls: None,
-                       request_edits: None,
-                       timeout: None,
-                       response_edits: None,
-                   } if mirrors.is_empty()
-               )
+            self,
+            Self {
+                refusal: None,
+                is_acme_solver: false,
+                cors_policy: None,
+                external_host: None,
+                mirrors,
+                retry: None,
+                limits: None,
+                cors: None,
+                access: None,
+                redirect: None,
+                body_limit: None,
+                split: None,
+                rewrite: None,
+                host: None,
+                affinity: None,
+                backend_tls: None,
+                request_edits: None,
+                timeout: None,
+                response_edits: None,
+            } if mirrors.is_empty()
+        )
     }
 }
 

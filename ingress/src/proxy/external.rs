@@ -19,7 +19,7 @@ pub struct Names(Mutex<HashMap<(String, u16), Resolved>>);
 type Resolved = (Vec<SocketAddr>, Instant);
 
 impl Names {
-    /// The addresses of a host, except those that would reach the controller's own host or a cloud's metadata.
+    /// The addresses of a host, except loopback and link-local ones.
     pub async fn resolve(&self, target: &(String, u16)) -> Result<Vec<SocketAddr>, Reply> {
         let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = known().get(target).filter(|(_, at)| at.elapsed() < CACHE_TIME).map(|(all, _)| all.clone());

@@ -16,7 +16,7 @@ pub const IN_FLIGHT_LIMIT: usize = 1_024;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Proxy {
-    /// Never delays the request itself. One whose body was not buffered is not mirrored, nor is an upgrade.
+    /// Does not wait for the copy. A request whose body was not buffered is not mirrored, nor is an upgrade.
     pub(super) fn mirror(&self, mirror: &Mirror, head: &request::Parts, body: &RetryableBody<Incoming>) {
         let ((numerator, denominator), rule) = (mirror.fraction, mirror.rule.clone());
         let is_chosen = rand::random_ratio(numerator, denominator);
