@@ -113,7 +113,7 @@ fn role_of(view: &View, binding: &Object, denial: &Denial) -> String {
     let flaw = match role(view, binding) {
         Lookup::Missing(_) => Some("does not exist".to_owned()),
         Lookup::Found(_) if denial.namespace.is_empty() && !binding.namespace().is_empty() => {
-            Some(format!("a RoleBinding grants only in the namespace {}", binding.namespace()))
+            Some(format!("is bound only in the namespace {}", binding.namespace()))
         }
         found => found.found().and_then(|role| items(&role.json["rules"]).find_map(|rule| near_miss(rule, denial))),
     };
