@@ -1,8 +1,6 @@
 //! Downloads manifests by URL, for `-f` and for static pods.
 
-use std::sync::Arc;
 use std::time::Duration;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 /// Attempts for a server that responds with 5xx.
 const ATTEMPT_LIMIT: usize = 3;
@@ -61,15 +59,8 @@ fn fetch(address: &str) -> Result<String, DownloadError> {
 
 /// An HTTP client that uses the system's CA certificates and the proxy environment variables.
 fn agent() -> ureq::Agent {
-    let trusted = rustls_native_certs::load_native_certs().certs;
-    let trusted: Vec<Certificate> =
-        trusted.iter().map(|certificate| Certificate::from_der(certificate).to_owned()).collect();
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .root_certs(RootCerts::new_with_certs(&trusted))
-        .build();
     let config = ureq::Agent::config_builder()
-        .tls_config(tls)
+        .tls_config(crate::system_tls::system_tls())
         .timeout_global(Some(TIMEOUT))
         .http_status_as_error(false)
         .user_agent(format!("kubus/{}", kubus_proto::VERSION));

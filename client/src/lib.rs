@@ -6,6 +6,7 @@
 // These macros panic when the log's disk is full or has failed.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+mod arp;
 pub mod backoff;
 pub mod backups;
 pub mod bus;
@@ -33,6 +34,7 @@ pub mod secondary_connection;
 pub mod stored;
 pub mod stream;
 mod subprocess;
+mod system_tls;
 mod tls;
 pub mod transcode;
 pub mod usage;
@@ -48,6 +50,10 @@ pub mod internal {
     pub use crate::bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
     pub use crate::bus::shortcut::{Destination, Shortcut, ShortcutSlot, use_shortcut};
 
+    pub use crate::system_tls::system_tls;
+    pub mod arp {
+        pub use crate::arp::{Interface, Mac, Packet};
+    }
     pub mod docker {
         pub use crate::docker_context::{ContextError, context_socket, default_socket};
     }

@@ -83,6 +83,24 @@ pub mod internal {
         pub use crate::parts::*;
     }
 
+    /// The annotation of an object that runs in a federation's members instead of here. It names the placement policy.
+    pub const PLACEMENT: &str = "federation.kubus.io/placement";
+    /// The ending of the name of the Service that serves a ServiceImport, and so `clusterset.local`.
+    pub const IMPORTED_SUFFIX: &str = "-clusterset";
+    /// The condition of a Service whose address is from Kubus' own pool. Nodes announce no other address.
+    pub const POOL_CONDITION: &str = "kubus.io/PoolAddress";
+    /// The label of a worker that runs an Ingress controller. A node cannot set it itself.
+    pub const INGRESS_ROLE: &str = "node-role.kubernetes.io/ingress";
+    /// A node with that label posts a token of its own here, and gets one for its Ingress controller.
+    pub const INGRESS_TOKEN_PATH: &str = "/kubus/renew/ingress";
+    /// The group ID of Ingress controllers, by which a node recognizes their connections to pods.
+    pub const INGRESS_GROUP: u32 = 65_075;
+
+    /// The source address of those connections: the last one of the node's pod CIDR, which no pod has.
+    pub fn ingress_source(pod_cidr: ipnet::Ipv4Net) -> std::net::Ipv4Addr {
+        pod_cidr.broadcast()
+    }
+
     /// The annotation of `kube-system` that applies egress policies to cluster DNS, and its value. Clusters of earlier
     /// releases lack it, and their policies may rely on DNS being exempt.
     pub const DNS_EGRESS: (&str, &str) = ("network.kubus.io/dns-egress", "enforced");
