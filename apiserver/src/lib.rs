@@ -40,4 +40,5 @@ pub use compat::root::*;
 pub mod internal {
     pub use crate::command::{Gateway, main_with};
     pub use crate::version::set_commit;
+    pub use kubus_storage::internal::STORE_FORMAT;
 }

@@ -6,6 +6,7 @@ use super::{Api, internal, response, store_error};
 use kubus_client::bus_token;
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{Owner, RENEWER, Registration, Registry, Renewed};
+use kubus_proto::internal::INGRESS_ROLE;
 use kubus_proto::kinds::{config_map, node};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -22,6 +23,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// How long an expired token stays listed, for NATS servers whose clocks are behind.
 const CLOCK_SKEW_MS: i64 = 3_600_000;
 
+/// How long a worker can act as an Ingress controller after it has lost its label.
+const INGRESS_LIFETIME: Duration = Duration::from_secs(3_600);
+
 /// The registry and its revision.
 pub(crate) fn stored(state: &State) -> Result<(Registry, Option<u64>), ApiError> {
     let Some(object) = state.get(&Key::new(config_map::ROW.resource_key(), "kube-system", NAME)) else {
@@ -37,6 +41,16 @@ pub(crate) fn stored(state: &State) -> Result<(Registry, Option<u64>), ApiError>
 
 fn node_uid(state: &State, name: &str) -> Option<String> {
     state.get(&Key::new(node::ROW.resource_key(), "", name)).map(|node| node.uid.clone())
+}
+
+/// The identity of a worker's Ingress controller. Its number is from the Node's uid, and far above those of members.
+fn ingress_identity(state: &State, node: &str) -> Result<String, ApiError> {
+    let stored = state.get(&Key::new(node::ROW.resource_key(), "", node)).ok_or_else(|| removed(node))?;
+    if call::decode::<Value>(&stored.bytes)?["metadata"]["labels"].get(INGRESS_ROLE).is_none() {
+        return Err(ApiError::new(Reason::Forbidden, format!("node {node:?} does not have the label {INGRESS_ROLE}")));
+    }
+    let digits = stored.uid.chars().filter_map(|digit| digit.to_digit(16)).take(15);
+    Ok(format!("ingress-{}", digits.fold(1, |number: u64, digit| number << 4 | u64::from(digit))))
 }
 
 fn removed(node: &str) -> ApiError {
@@ -62,8 +76,8 @@ impl Api {
         self.change_registry(&|registry, _| registry.register(registration)).await
     }
 
-    /// Issues new tokens for the calling node's key.
-    pub(super) async fn renew(&self, call: &PathCall) -> Result<ApiResponse, ApiError> {
+    /// Issues new tokens for the calling node's key: its own, or one for its Ingress controller.
+    pub(super) async fn renew(&self, call: &PathCall, is_for_ingress: bool) -> Result<ApiResponse, ApiError> {
         let (identity, token): (_, String) = (&call.caller.identity, call::decode(&call.body)?);
         let issuer = self.join_handler.as_ref().filter(|issuer| issuer.authority.has_signed(&token));
         let node = subject::node_of(identity).or(identity.strip_prefix(RENEWER));
@@ -88,6 +102,10 @@ impl Api {
                 .issue_token(&name, &role, &key, life)
                 .map_err(|error| internal("a token cannot be signed", &error))
         };
+        if is_for_ingress {
+            let life = issuer.lifetime.min(INGRESS_LIFETIME);
+            return response::value(200, &sign(ingress_identity(&state, node)?, Role::Ingress, Some(life))?);
+        }
         let token = sign(subject::node_identity(node), Role::Node(node.to_owned()), Some(issuer.lifetime))?;
         response::value(200, &Renewed { token, renewal_token: sign(format!("{RENEWER}{node}"), Role::Joining, None)? })
     }

@@ -13,6 +13,7 @@ use kubus_client::etag;
 use kubus_proto::atomic::ATOMIC_APPLY_PATH;
 use kubus_proto::binding::BINDINGS_PATH;
 use kubus_proto::credentials::{CREDENTIALS_PATH, RENEW_PATH};
+use kubus_proto::internal::INGRESS_TOKEN_PATH;
 use kubus_proto::join::{BACKUP_PATH, JOIN_PATH, MEMBERS_PATH};
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::request::Method;
@@ -57,8 +58,8 @@ impl Api {
         if path == JOIN_PATH && call.method == Method::Post {
             return self.join(&call).await;
         }
-        if path == RENEW_PATH && call.method == Method::Post {
-            return self.renew(&call).await;
+        if [RENEW_PATH, INGRESS_TOKEN_PATH].contains(&path.as_str()) && call.method == Method::Post {
+            return self.renew(&call, path == INGRESS_TOKEN_PATH).await;
         }
         if let Some(remote) = aggregation::find(&self.store.state(), &path) {
             return self.proxy_to_aggregated(&call, &remote).await;

@@ -33,7 +33,7 @@ pub(crate) mod transfer;
 mod transport;
 mod types;
 pub(crate) mod usage;
-mod verify;
+pub(crate) mod verify;
 mod watermark;
 pub mod wire;
 

@@ -11,7 +11,7 @@ use openraft::entry::RaftEntry;
 
 /// The format that this release writes. Format 2 added the rows for format, store id and digest, and format 3 the
 /// change segments and compressed log entries.
-const FORMAT: u32 = 3;
+pub const FORMAT: u32 = 3;
 
 /// Returns an error message if a newer release wrote the store.
 pub(super) fn newer_format(disk: &dyn Disk) -> Result<Option<String>, LoadError> {
