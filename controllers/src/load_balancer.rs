@@ -1,5 +1,5 @@
-//! Assigns external addresses to LoadBalancer Services: those of the nodes, or one from a pool that the network routes
-//! to the nodes. <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
+//! Assigns external addresses to LoadBalancer Services: those of the nodes, or one from a pool.
+//! <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
 
 use crate::api::FIELD_MANAGER;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
@@ -11,6 +11,7 @@ use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use kubus_proto::endpoints::SERVICE_LABEL;
+use kubus_proto::internal::POOL_CONDITION;
 use kubus_proto::kinds::{endpoint_slice, ingress, node, service};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -267,17 +268,32 @@ fn refuse(service: &Service, why: &str) -> Plan {
     plan
 }
 
+/// The Service's conditions with or without the one that lets nodes announce its address; `None` if they are right.
+fn changed_conditions(service: &Service, is_from_pool: bool) -> Option<Vec<Value>> {
+    let all = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let (own, others): (Vec<_>, Vec<_>) = all.partition(|condition| condition.type_ == POOL_CONDITION);
+    let wanted = json!({"type": POOL_CONDITION, "status": "True", "reason": "Assigned",
+        "message": "The address is from the load balancer pool",
+        "lastTransitionTime": service.metadata.creation_timestamp});
+    let conditions = others.into_iter().map(|other| json!(other)).chain(is_from_pool.then_some(wanted));
+    (own.is_empty() == is_from_pool).then(|| conditions.collect())
+}
+
 /// Sets a Service's load balancer addresses, with the IP mode `mode`.
 fn write(service: &Service, addresses: Vec<Ipv4Addr>, mode: &str) -> Plan {
     let mut plan = Plan::nothing();
     let before = given(service);
-    if before == addresses && ingress_points(service).all(|point| point.ip_mode.as_deref().unwrap_or(VIP_MODE) == mode)
-    {
+    let has_mode = ingress_points(service).all(|point| point.ip_mode.as_deref().unwrap_or(VIP_MODE) == mode);
+    let conditions = changed_conditions(service, mode == VIP_MODE);
+    if before == addresses && has_mode && conditions.is_none() {
         return plan;
     }
     let ingress: Vec<_> = addresses.iter().map(|address| json!({"ip": address, "ipMode": mode})).collect();
     // A merge patch takes a field away by null.
-    let patch = json!({"status": {"loadBalancer": {"ingress": Some(ingress).filter(|all| !all.is_empty())}}});
+    let mut patch = json!({"status": {"loadBalancer": {"ingress": Some(ingress).filter(|all| !all.is_empty())}}});
+    if let Some(conditions) = conditions {
+        patch["status"]["conditions"] = json!(Some(conditions).filter(|all| !all.is_empty()));
+    }
     let action =
         Action::Patch { target: Target::exact(&service::ROW, &service.metadata), subresource: "status", patch };
     if before.is_empty() {
