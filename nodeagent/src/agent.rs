@@ -199,6 +199,7 @@ impl Agent {
     /// Terminates every pod for a host shutdown, then stops the agent.
     pub async fn shut_down(self, periods: Periods) {
         self.health.send_modify(|health| health.ends = true);
+        self.context.network.stop_announcing(false).await;
         shutdown::end(&self.pods, periods).await;
         self.leave().await;
     }
@@ -207,6 +208,7 @@ impl Agent {
     pub async fn leave(mut self) {
         // The heartbeat task lives as long as the agent.
         let _ = self.leaving.send(true);
+        self.context.network.stop_announcing(true).await;
         if tokio::time::timeout(LEAVE_TIMEOUT, &mut self.heartbeat).await.is_err() {
             tracing::warn!("the last heartbeat could not be sent");
         }

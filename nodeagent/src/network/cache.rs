@@ -46,6 +46,10 @@ pub struct Cache {
     pub addresses: BTreeSet<Ipv4Addr>,
     /// The node's zone; empty if it has none.
     pub zone: String,
+    /// Whether the node has the label that excludes it from load balancers.
+    pub is_excluded: bool,
+    /// The node's IPv4 pod CIDR.
+    pub pod_cidr: Option<ipnet::Ipv4Net>,
 }
 
 /// What the node serves for one Service.

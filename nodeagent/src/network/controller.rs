@@ -12,10 +12,12 @@ use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
 use super::subnet::{Layout, pod_cidrs};
 use super::table::{Part, Table};
-use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, routes, rules, udp};
+use super::{NetworkConfig, Notice, Services, Shared, affinity, announce, dns, kernel, routes, rules, udp};
 use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
+use kubus_proto::internal::{INGRESS_GROUP, ingress_source};
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +32,7 @@ const RETRY: Duration = Duration::from_secs(5);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 /// The node's zone label.
 const ZONE: &str = "topology.kubernetes.io/zone";
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// Which initial lists have arrived. The table is not replaced until all have, so the old rules keep working while an
 /// agent restarts.
@@ -61,6 +64,8 @@ struct Controller {
     /// Pods that wait for their rules.
     joining: Vec<oneshot::Sender<()>>,
     drains: Drains,
+    /// Those that the loaded table serves.
+    pool_addresses: watch::Sender<BTreeSet<Ipv4Addr>>,
 }
 
 /// Runs until every [`Network`](super::Network) handle is dropped.
@@ -70,6 +75,7 @@ pub(super) async fn run(
     mut notices: mpsc::Receiver<Notice>,
     mut layouts: watch::Receiver<Option<Layout>>,
     names: Arc<DnsState>,
+    pool_addresses: watch::Sender<BTreeSet<Ipv4Addr>>,
 ) {
     let dns_port = loop {
         let started = dns::server::start(names.clone()).await;
@@ -91,6 +97,7 @@ pub(super) async fn run(
         has_stale_policies: true,
         joining: Vec::new(),
         drains: Drains::default(),
+        pool_addresses,
         status,
         dns_address: options.cluster_dns,
         dns_port,
@@ -195,7 +202,7 @@ impl Controller {
         true
     }
 
-    /// Handles a change of this Node. Returns whether its zone or addresses changed.
+    /// Handles a change of this Node. Returns whether that affects the table or the announcements.
     fn follow_node(&mut self, change: Change<Node>) -> bool {
         let node = match change {
             Change::All(mut nodes) => nodes.pop(),
@@ -207,13 +214,17 @@ impl Controller {
         // Other components may have added addresses to the status.
         let noted = routes::addresses(&node).map(|(_, address)| address);
         let addresses = noted.chain(self.config.node_ip.parse()).collect();
-        let zone = node.metadata.labels.and_then(|mut labels| labels.remove(ZONE)).unwrap_or_default();
+        let pod_cidr = node.spec.as_ref().and_then(|spec| routes::first_ipv4(&routes::ranges(spec)));
+        let mut labels = node.metadata.labels.unwrap_or_default();
+        let (zone, is_excluded) = (labels.remove(ZONE).unwrap_or_default(), labels.contains_key(EXCLUDED));
+        let has_changed = (pod_cidr, is_excluded) != (self.cache.pod_cidr, self.cache.is_excluded);
+        (self.cache.pod_cidr, self.cache.is_excluded) = (pod_cidr, is_excluded);
         let has_moved = (&zone, &addresses) != (&self.cache.zone, &self.cache.addresses);
         if has_moved {
             (self.cache.zone, self.cache.addresses) = (zone, addresses);
             self.service_sync.invalidate(self.cache.services.read().keys().cloned());
         }
-        has_moved
+        has_moved || has_changed
     }
 
     /// Brings the kernel's table up to date. On failure, returns when to retry.
@@ -238,6 +249,7 @@ impl Controller {
         }
         pods.put("pod_cidrs", pod_cidrs(&inside, false));
         pods.put("peers", hosts.iter().map(ToString::to_string));
+        pods.put("ingress_source", self.cache.pod_cidr.map(|own| format!("{INGRESS_GROUP} : {}", ingress_source(own))));
         self.table.set(Part::Pods, &pods);
         let script = match self.is_loaded {
             true => self.table.changes(&self.name),
@@ -262,6 +274,8 @@ impl Controller {
             // The pod may have stopped waiting.
             let _ = done.send(());
         }
+        let served = if loaded.is_ok() { announce::served(&self.cache, &self.config.node) } else { BTreeSet::new() };
+        self.pool_addresses.send_if_modified(|known| std::mem::replace(known, served.clone()) != served);
         if loaded.is_err() {
             return Some(Instant::now() + RETRY);
         }

@@ -26,6 +26,8 @@ pub struct Openings {
     pub pod_cidrs: Vec<IpNet>,
     /// Ports of the API's gateways.
     pub api_ports: std::collections::BTreeSet<u16>,
+    /// The port of WireGuard, which authenticates its peers itself.
+    pub wireguard_port: Option<u16>,
 }
 
 /// A rule in the spelling of `iptables -S`, without comment and target, and the flag that adds it.
@@ -59,8 +61,9 @@ impl Openings {
         if !is_ipv6 && !self.pod_cidrs.is_empty() {
             let tunnel =
                 format!("INPUT -p udp -m udp --dport {} -m mark --mark {PEER_MARK:#x}/{PEER_MARK:#x}", tunnel::PORT);
+            let wireguard = self.wireguard_port.map(|port| format!("INPUT -p udp -m udp --dport {port}"));
             let api = self.api_ports.iter().map(|port| format!("INPUT -i {bridge} -p tcp -m tcp --dport {port}"));
-            rules.extend(api.chain([tunnel]).map(|rule| ("-I", rule)));
+            rules.extend(api.chain([tunnel]).chain(wireguard).map(|rule| ("-I", rule)));
         }
         rules
     }

@@ -47,6 +47,11 @@ pub async fn run(program: &str, arguments: &[&str], input: &str) -> Result<(), K
     execute(program, arguments, input).await.map(drop)
 }
 
+/// The same, and returns its standard output without the line break.
+pub async fn filter(program: &str, arguments: &[&str], input: &str) -> Result<String, KernelError> {
+    Ok(String::from_utf8_lossy(&execute(program, arguments, input).await?).trim().to_owned())
+}
+
 async fn execute(program: &str, arguments: &[&str], input: &str) -> Result<Vec<u8>, KernelError> {
     let mut command = Command::new(kubus_client::host::find_tool(program).unwrap_or_else(|| program.into()));
     let timeout = TIMEOUT + Duration::from_secs(input.len() as u64 / BYTES_PER_SECOND);

@@ -17,11 +17,12 @@ pub struct Links {
     networks: Vec<Ipv4Net>,
     mtu: u32,
     is_tunnelled: bool,
+    overhead: u32,
 }
 
 impl Default for Links {
     fn default() -> Self {
-        Self { networks: Vec::new(), mtu: MTU, is_tunnelled: false }
+        Self { networks: Vec::new(), mtu: MTU, is_tunnelled: false, overhead: TUNNEL_BYTES }
     }
 }
 
@@ -63,10 +64,15 @@ impl Links {
         Self { is_tunnelled: true, ..self }
     }
 
+    /// The same links for a tunnel that takes this many more bytes than VXLAN.
+    pub(super) fn with_overhead(self, bytes: u32) -> Self {
+        Self { overhead: TUNNEL_BYTES + bytes, ..self }
+    }
+
     /// The pods' MTU. It always leaves room for encapsulation, because a host behind a router may join at any time and
     /// running pods keep their MTU.
     pub fn pod_mtu(&self) -> u32 {
-        self.mtu.saturating_sub(TUNNEL_BYTES)
+        self.mtu.saturating_sub(self.overhead)
     }
 }
 

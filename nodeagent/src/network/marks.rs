@@ -4,6 +4,7 @@
 //! Only the highest byte of the mark is used, and only on the cluster's connections.
 
 use super::tunnel::DEVICE;
+use super::wireguard::DEVICES;
 
 /// A class of connections.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +43,8 @@ impl Mark {
 /// sets `pods` and `pod_cidrs`, and for IPv4 `peers`.
 ///
 /// The tunnel must not be a way past the rules for the interface that it runs over, so it leads only to pods. That is
-/// checked last, because the tables of all agents on a host share the tunnel.
+/// checked last, because the tables of all agents on a host share the tunnel. A pod that is reached through WireGuard
+/// cannot be impersonated in plain packets.
 pub fn chains(family: &str) -> String {
     let (to_pod, is_service) = (TO_POD.set(), SERVICE.test("=="));
     let (is_done, own, is_foreign) = (TO_POD.test("=="), OWN.set(), OWN.test("!="));
@@ -56,12 +58,15 @@ pub fn chains(family: &str) -> String {
     {is_service} {family} daddr @pod_cidrs {to_pod}
     {family} saddr @pod_cidrs {family} daddr @pod_cidrs {to_pod}
     iifname \"{DEVICE}\" {family} daddr @pod_cidrs {to_pod}
+    iifname \"{DEVICES}\" {family} daddr @pod_cidrs {to_pod}
 {peers}    {is_foreign} ct direction original {family} saddr @pods {own}
     {is_foreign} ct status dnat {family} daddr @pod_cidrs {own}
   }}
   chain tunnel {{
     type filter hook forward priority -1; policy accept;
     iifname \"{DEVICE}\" ct state new {is_foreign} drop
+    iifname \"{DEVICES}\" ct state new {is_foreign} drop
+    ct state new iifname != \"{DEVICES}\" {family} saddr @pod_cidrs fib saddr oifname \"{DEVICES}\" drop
   }}
 "
     )

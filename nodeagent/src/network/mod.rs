@@ -3,6 +3,7 @@
 //! <https://kubernetes.io/docs/reference/networking/virtual-ips/>
 
 mod affinity;
+mod announce;
 mod cache;
 mod conntrack;
 pub mod content;
@@ -40,9 +41,11 @@ mod topology;
 mod tunnel;
 mod udp;
 mod unenforced;
+mod wireguard;
 
 use crate::api::NodeApi;
 use crate::runtime::{Runtime, SandboxSpec};
+use announce::{Announcer, Standing};
 use cache::Joined;
 use dns::DnsState;
 use draining::Drain;
@@ -137,6 +140,7 @@ pub struct Network {
     options: Options,
     status: Option<Status>,
     unenforced: Option<Unenforced>,
+    announcer: Announcer,
 }
 
 impl Network {
@@ -171,7 +175,9 @@ impl Network {
         tokio::spawn(subnet::run(shared.clone(), runtime, known, openings));
         let ipv6 = Ipv6::start(shared.clone(), layout.clone());
         let services = Services::default();
-        tokio::spawn(controller::run(shared, services.clone(), received, layout.clone(), names));
+        let (pool_addresses, served) = watch::channel(Default::default());
+        let announcer = Announcer::start(served, shared.api.clone(), status.clone());
+        tokio::spawn(controller::run(shared, services.clone(), received, layout.clone(), names, pool_addresses));
         Self {
             notices: Some(notices),
             layout: Some(layout),
@@ -180,7 +186,13 @@ impl Network {
             options,
             status: Some(status),
             unenforced: None,
+            announcer,
         }
+    }
+
+    /// Hands the load balancer addresses to other nodes at once, or keeps them for an agent that `is_restarting`.
+    pub(crate) async fn stop_announcing(&self, is_restarting: bool) {
+        self.announcer.stop(if is_restarting { Standing::Restarting } else { Standing::Resigned }).await;
     }
 
     /// Refuses a pod whose networking or NetworkPolicies would not work.

@@ -10,6 +10,8 @@ pub(crate) enum Backend {
     Vxlan,
     /// Route within a subnet, encapsulate between subnets
     HostGw,
+    /// Encrypt with WireGuard
+    Wireguard,
 }
 
 // Settings that must be the same on every node. Not a doc comment, which clap would print as the command's summary.

@@ -66,6 +66,14 @@ impl ClusterRoutes {
         }
         found
     }
+
+    pub(super) fn own_ipv4(&self) -> Option<Ipv4Net> {
+        first_ipv4(&self.own)
+    }
+}
+
+pub(super) fn first_ipv4(ranges: &[IpNet]) -> Option<Ipv4Net> {
+    ranges.iter().find_map(|range| if let IpNet::V4(range) = range { Some(*range) } else { None })
 }
 
 /// IPv6 is always tunnelled, because hosts know only each other's IPv4 addresses.
@@ -74,7 +82,7 @@ fn next_hop(range: IpNet, host: Ipv4Addr, is_beside: bool) -> NextHop {
 }
 
 /// A node's pod CIDRs.
-fn ranges(spec: &NodeSpec) -> Vec<IpNet> {
+pub(super) fn ranges(spec: &NodeSpec) -> Vec<IpNet> {
     let all = spec.pod_cidrs.iter().flatten();
     let all: Vec<IpNet> = all.filter_map(|range| range.parse().ok()).collect();
     let one = || spec.pod_cidr.iter().filter_map(|range| range.parse().ok()).collect();
@@ -87,7 +95,7 @@ pub fn addresses(node: &Node) -> impl Iterator<Item = (&str, Ipv4Addr)> {
     all.filter_map(|address| Some((address.type_.as_str(), address.address.parse().ok()?)))
 }
 
-fn internal_address(node: &Node) -> Option<Ipv4Addr> {
+pub(super) fn internal_address(node: &Node) -> Option<Ipv4Addr> {
     addresses(node).find(|(kind, _)| *kind == "InternalIP").map(|(_, address)| address)
 }
 

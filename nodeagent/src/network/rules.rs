@@ -11,6 +11,7 @@ use super::policy::PolicyChains;
 use super::protocol::Protocol;
 use super::sources;
 use super::tunnel::{DEVICE, PORT};
+use super::wireguard::DEVICES;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -162,6 +163,7 @@ table ip {table} {{
   map leaving {{ type ipv4_addr : verdict; }}
   map resolving {{ type ipv4_addr : verdict; }}
   map arriving {{ type ipv4_addr : verdict; }}
+  map ingress_source {{ type gid : ipv4_addr; }}
   chain enter {{
     type filter hook prerouting priority -106; policy accept;
     ct state new ip daddr . meta l4proto . th dport vmap @guarded
@@ -191,6 +193,8 @@ table ip {table} {{
     ip saddr @pods ip daddr != @inside masquerade
     ip saddr 127.0.0.0/8 oifname != \"lo\" {is_own} masquerade
     oifname \"{DEVICE}\" fib saddr type local ct status dnat masquerade
+    oifname \"{DEVICES}\" fib saddr type local ct status dnat masquerade
+    ip daddr @pod_cidrs ip daddr != @pods snat to meta skgid map @ingress_source
   }}
   chain input {{
     {INPUT_HOOK}

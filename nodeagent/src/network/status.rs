@@ -36,18 +36,22 @@ pub(super) enum Fault {
     FirewallSetupFailed,
     RouteSetupFailed,
     DnsSetupFailed,
+    WireGuardFailed,
+    AnnouncementFailed,
 }
 
 impl Fault {
     fn condition(self) -> &'static str {
         match self {
-            Self::NotPrivileged | Self::FirewallSetupFailed | Self::RouteSetupFailed => DEGRADED,
+            Self::NotPrivileged | Self::FirewallSetupFailed | Self::RouteSetupFailed | Self::AnnouncementFailed => {
+                DEGRADED
+            }
             _ => UNAVAILABLE,
         }
     }
 
     fn breaks_policies(self) -> bool {
-        self == Self::NotPrivileged || self.condition() == UNAVAILABLE
+        self == Self::NotPrivileged || (self.condition() == UNAVAILABLE && self != Self::WireGuardFailed)
     }
 }
 

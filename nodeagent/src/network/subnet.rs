@@ -5,7 +5,7 @@ use super::links::{self, Links};
 use super::options::Backend;
 use super::routes::{self, ClusterRoutes, NextHop, Routes};
 use super::status::{Fault, Status};
-use super::{NetworkConfig, Shared, host, kernel, tunnel};
+use super::{NetworkConfig, Shared, host, kernel, tunnel, wireguard};
 use crate::api::Change;
 use crate::runtime::{NetworkSpec, PodNetwork, Runtime, RuntimeError};
 use futures::StreamExt;
@@ -62,7 +62,9 @@ pub(super) async fn run(
 ) {
     let open = |bridge: &str, pod_cidrs: &[IpNet]| {
         let api_ports = config.gateways.iter().map(|gateway| gateway.port()).collect();
-        openings.send_replace(Some(Openings { bridge: bridge.to_owned(), pod_cidrs: pod_cidrs.to_vec(), api_ports }));
+        let wireguard_port = (options.network_backend == Backend::Wireguard).then_some(wireguard::PORT);
+        let (bridge, pod_cidrs) = (bridge.to_owned(), pod_cidrs.to_vec());
+        openings.send_replace(Some(Openings { bridge, pod_cidrs, api_ports, wireguard_port }));
     };
     if options.cluster_network {
         return tokio::select! {
@@ -80,7 +82,11 @@ pub(super) async fn run(
     let mut made: Option<(Vec<IpNet>, Option<PodNetwork>)> = None;
     let mut links = links(&config, options.network_backend, Links::default()).await;
     let mut due = Instant::now() + CHECK;
-    let mut cluster = ClusterRoutes::default();
+    let (mut cluster, mut keys) = (ClusterRoutes::default(), None);
+    let mut device = (options.network_backend == Backend::Wireguard).then(|| wireguard::Device::new(&table));
+    if device.is_none() {
+        status.report(Fault::RouteSetupFailed, &wireguard::remove(&table).await);
+    }
     loop {
         let mut is_due = false;
         tokio::select! {
@@ -101,10 +107,11 @@ pub(super) async fn run(
             () = layout.closed() => return,
         }
         let now = ClusterRoutes::new(nodes.values(), &config.node, &config.node_ip, &links);
-        if now == cluster && !is_due {
+        let published = device.as_ref().map(|_| wireguard::Keys::of(nodes.values(), &config.node));
+        if now == cluster && published == keys && !is_due {
             continue;
         }
-        cluster = now;
+        (cluster, keys) = (now, published);
         due = Instant::now() + CHECK;
         // A node that registers again keeps its network until it gets a new CIDR.
         if cluster.own.is_empty() {
@@ -129,7 +136,15 @@ pub(super) async fn run(
             layout.send_replace(Some(Layout { hosts: cluster.hosts.clone(), ..Layout::default() }));
             continue;
         };
-        status.report(Fault::RouteSetupFailed, &sync_routes(&cluster, &links, routes::metric(&table)).await);
+        if let Some((device, keys)) = device.as_mut().zip(keys.as_ref()) {
+            let plain = sync_routes(&ClusterRoutes::default(), &links, routes::metric(&table)).await;
+            status.report(Fault::RouteSetupFailed, &plain);
+            let synced = device.sync(&cluster, keys, links.pod_mtu(), &*api).await;
+            status.report(Fault::WireGuardFailed, &synced);
+            due = Instant::now() + host::CHECK;
+        } else {
+            status.report(Fault::RouteSetupFailed, &sync_routes(&cluster, &links, routes::metric(&table)).await);
+        }
         let (inside, hosts) = (cluster.inside.clone(), cluster.hosts.clone());
         let new = Some(Layout { network: Some(network.clone()), inside, hosts });
         layout.send_if_modified(|known| std::mem::replace(known, new.clone()) != new);
@@ -176,7 +191,11 @@ async fn links(config: &NetworkConfig, backend: Backend, known: Links) -> Links 
         tracing::warn!(%error, "cannot list the host's subnets; keeping the last list");
         known
     });
-    if backend == Backend::Vxlan { links.tunnelled() } else { links }
+    match backend {
+        Backend::HostGw => links,
+        Backend::Vxlan => links.tunnelled(),
+        Backend::Wireguard => links.tunnelled().with_overhead(wireguard::EXTRA_BYTES),
+    }
 }
 
 /// The pod network; `None` if the runtime has none or is on another host, which it is not if the node `had_bridge`.
@@ -198,11 +217,11 @@ async fn network(
 
 /// Installs the routes to other nodes' pods, and creates or removes the tunnel as needed.
 async fn sync_routes(cluster: &ClusterRoutes, links: &Links, metric: u32) -> Result<(), kernel::KernelError> {
-    let own = cluster.own.iter().find_map(|range| match range {
-        IpNet::V4(range) => Some(range.network()),
-        IpNet::V6(_) => None,
-    });
-    match own.filter(|_| cluster.routes.values().any(|next_hop| matches!(next_hop, NextHop::Tunnel(_)))) {
+    match cluster
+        .own_ipv4()
+        .map(|own| own.network())
+        .filter(|_| cluster.routes.values().any(|next_hop| matches!(next_hop, NextHop::Tunnel(_))))
+    {
         Some(own) => {
             // Routes to on-link hosts are installed even if this fails.
             let opened = tunnel::open(own, links.pod_mtu()).await;
@@ -232,5 +251,6 @@ async fn apply_routes(wanted: &Routes, metric: u32) -> Result<(), kernel::Kernel
 /// Removes the routes of the agent with this table.
 pub(super) async fn remove_routes(table: &str) -> Result<(), kernel::KernelError> {
     apply_routes(&Routes::new(), routes::metric(table)).await?;
+    wireguard::remove(table).await?;
     tunnel::close_unused().await
 }

@@ -14,6 +14,7 @@ mod upstream;
 pub mod zone;
 
 use forwarder::Forwarder;
+use kubus_proto::internal::IMPORTED_SUFFIX;
 use records::{Lookup, QueryType, Records};
 use std::sync::{PoisonError, RwLock};
 use zone::Zone;
@@ -37,6 +38,18 @@ impl DnsState {
 
     /// Looks up a name in the cluster zone.
     fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
-        self.cluster.read().unwrap_or_else(PoisonError::into_inner).lookup(name, wanted)
+        let zone = self.cluster.read().unwrap_or_else(PoisonError::into_inner);
+        // Other names of `clusterset.local` are forwarded, in case another server has them.
+        let imported = imported_service(name).map(|own| zone.lookup(&own, wanted));
+        imported.filter(|found| matches!(found, Lookup::Known(_))).unwrap_or_else(|| zone.lookup(name, wanted))
     }
+}
+
+/// The cluster's own name for a name of the Multi-Cluster Services API.
+fn imported_service(name: &str) -> Option<String> {
+    const DOMAIN: &str = ".svc.clusterset.local";
+    let name = name.trim_end_matches('.');
+    let (labels, domain) = name.split_at_checked(name.len().checked_sub(DOMAIN.len())?)?;
+    let (service, namespace) = labels.rsplit_once('.').filter(|_| domain.eq_ignore_ascii_case(DOMAIN))?;
+    Some(format!("{service}{IMPORTED_SUFFIX}.{namespace}.svc.{}", super::CLUSTER_DOMAIN))
 }

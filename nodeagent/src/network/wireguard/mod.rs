@@ -1,0 +1,133 @@
+//! The WireGuard interface for pod traffic. Its private key exists only in the interface, and the Node has the public one.
+
+mod peers;
+
+pub use peers::Keys;
+
+use super::host::has_device;
+use super::kernel::{self, KernelError};
+use super::routes::{self, ClusterRoutes};
+use crate::api::{ApiFailure, NodeApi};
+use ipnet::IpNet;
+use jiff::Timestamp;
+use peers::{PROTOCOL, Peers};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The names of these interfaces, as an nftables pattern.
+pub const DEVICES: &str = "kubus-wg*";
+/// Not 51820, which the host's own VPN may have.
+pub const PORT: u16 = 51_875;
+/// How many more bytes than VXLAN it adds to a packet.
+pub const EXTRA_BYTES: u32 = 10;
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+pub enum WireGuardError {
+    #[error("pod traffic cannot be encrypted; install wireguard-tools, and the kernel module or wireguard-go: {0}")]
+    Missing(KernelError),
+    #[error("cannot configure WireGuard: {0}")]
+    Failed(#[from] KernelError),
+}
+
+/// The interface of the agent with one nftables table.
+pub struct Device {
+    name: String,
+    /// The metric of its routes. Those that take over without the interface have the next one.
+    metric: u32,
+    applied: Peers,
+    /// The public key that was published last, which the cached Node may not have yet.
+    published: Option<(String, tokio::time::Instant)>,
+}
+
+impl Device {
+    pub fn new(table: &str) -> Self {
+        let metric = routes::metric(table) & !1;
+        Self { name: format!("kubus-wg{:06x}", metric >> 8), metric, applied: Peers::new(), published: None }
+    }
+
+    /// Brings the interface, its key, its peers and the routes up to date.
+    pub async fn sync(
+        &mut self,
+        cluster: &ClusterRoutes,
+        keys: &Keys,
+        mtu: u32,
+        api: &dyn NodeApi,
+    ) -> Result<(), WireGuardError> {
+        // First, so that pod traffic never takes the default route, whatever fails.
+        let remote = cluster.routes.keys().copied().collect();
+        sync_routes(&remote, None, self.metric + 1).await?;
+        if !has_device(&self.name) {
+            self.applied.clear();
+            self.create().await.map_err(WireGuardError::Missing)?;
+        }
+        let name = self.name.clone();
+        let current =
+            kernel::filter("wg", &["show", &name, "public-key"], "").await.map_err(WireGuardError::Missing)?;
+        self.sync_key(current, keys, api).await?;
+        let address = cluster.own_ipv4().map(|own| format!("address replace {}/32 dev {name}\n", own.network()));
+        let script = format!("link set {name} mtu {mtu} up\n{}", address.unwrap_or_default());
+        kernel::run("ip", &["-batch", "-"], &script).await?;
+        for gone in kernel::output("wg", &["show", &name, "peers"]).await?.lines() {
+            if !keys.peers.contains_key(gone) {
+                kernel::run("wg", &["set", &name, "peer", gone, "remove"], "").await?;
+            }
+        }
+        let changed = peers::configuration(&keys.peers, &std::mem::take(&mut self.applied));
+        if !changed.is_empty() {
+            kernel::run("wg", &["addconf", &name, "/dev/stdin"], &changed).await?;
+        }
+        self.applied.clone_from(&keys.peers);
+        Ok(sync_routes(&remote, Some(&name), self.metric).await?)
+    }
+
+    async fn create(&self) -> Result<(), KernelError> {
+        if let Err(error) = kernel::run("ip", &["link", "add", &self.name, "type", "wireguard"], "").await {
+            kernel::run("wireguard-go", &[&self.name], "").await?;
+            tracing::warn!(%error, "the kernel has no WireGuard; using wireguard-go, which is slower");
+        }
+        Ok(())
+    }
+
+    /// Replaces a key that is missing, old or not the published one. The old key stays while the API is unavailable.
+    async fn sync_key(&mut self, current: String, keys: &Keys, api: &dyn NodeApi) -> Result<(), KernelError> {
+        let is_fresh =
+            self.published.as_ref().is_some_and(|(key, at)| *key == current && at.elapsed() < PUBLISH_TIMEOUT);
+        if is_fresh || (keys.own.as_ref() == Some(&current) && !keys.is_rotation_due(Timestamp::now())) {
+            return Ok(());
+        }
+        let private = kernel::filter("wg", &["genkey"], "").await?;
+        let public = kernel::filter("wg", &["pubkey"], &private).await?;
+        let annotations = json!({peers::KEY: public, peers::CREATED: format!("{:.0}", Timestamp::now())});
+        let patch = api.patch_node(json!({"metadata": {"annotations": annotations}}));
+        let result = tokio::time::timeout(PUBLISH_TIMEOUT, patch).await;
+        if let Err(error) = result.unwrap_or_else(|timeout| Err(ApiFailure::Unavailable(timeout.to_string()))) {
+            tracing::warn!(%error, "cannot publish a new WireGuard key; retrying");
+            return Ok(());
+        }
+        self.published = Some((public, tokio::time::Instant::now()));
+        let arguments = ["set", &self.name, "listen-port", &PORT.to_string(), "private-key", "/dev/stdin"];
+        kernel::run("wg", &arguments, &private).await
+    }
+}
+
+async fn sync_routes(wanted: &BTreeSet<IpNet>, device: Option<&str>, metric: u32) -> Result<(), KernelError> {
+    let mut listing = String::new();
+    for family in ["-4", "-6"] {
+        listing += &kernel::list("ip", &[family, "route", "show", "proto", PROTOCOL]).await?;
+    }
+    match peers::route_script(&listing, wanted, device, metric) {
+        script if script.is_empty() => Ok(()),
+        script => kernel::run("ip", &["-force", "-batch", "-"], &script).await,
+    }
+}
+
+/// Removes the interface and the routes of the agent with this table, if it has any.
+pub async fn remove(table: &str) -> Result<(), KernelError> {
+    let Device { name, metric, .. } = Device::new(table);
+    if has_device(&name) {
+        kernel::run("ip", &["link", "delete", &name], "").await?;
+    }
+    sync_routes(&BTreeSet::new(), None, metric + 1).await
+}
