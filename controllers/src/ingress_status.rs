@@ -1,4 +1,4 @@
-//! Publishes in each Ingress's status the addresses of the control plane hosts, which each run an Ingress controller.
+//! Publishes in each Ingress's status the addresses of the hosts that run an Ingress controller.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::{Effect, unsupported};
+use kubus_proto::internal::INGRESS_ROLE;
 use kubus_proto::kinds::{ingress, ingress_class, node};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -39,22 +40,25 @@ fn all(caches: &Caches) -> Vec<Key> {
 /// All Ingresses, if a node's address or role changed.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     let seen = |object: &Option<Object>| match object {
-        Some(Object::Node(node)) => (external_address(node), is_control_plane(node)),
+        Some(Object::Node(node)) => (external_address(node), has_controller(node)),
         _ => (None, false),
     };
     if seen(&change.before) == seen(&change.after) { Vec::new() } else { all(caches) }
 }
 
-fn is_control_plane(node: &Node) -> bool {
-    node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(CONTROL_PLANE))
+pub(crate) fn has_controller(node: &Node) -> bool {
+    node.metadata
+        .labels
+        .as_ref()
+        .is_some_and(|labels| [CONTROL_PLANE, INGRESS_ROLE].iter().any(|role| labels.contains_key(*role)))
 }
 
-/// The addresses of control plane hosts with a ready node. A host may have several nodes, and the labelled one may be
+/// The addresses of the hosts with a controller and a ready node. A host may have several nodes, and the labelled one may be
 /// down.
-fn control_plane_addresses(caches: &Caches) -> BTreeSet<IpAddr> {
+fn controller_addresses(caches: &Caches) -> BTreeSet<IpAddr> {
     let nodes = caches.nodes.all();
     let marked: BTreeSet<Ipv4Addr> =
-        nodes.iter().filter(|node| is_control_plane(node)).filter_map(|node| address(node)).collect();
+        nodes.iter().filter(|node| has_controller(node)).filter_map(|node| address(node)).collect();
     let ready = nodes.iter().filter_map(|node| external_address(node));
     ready.filter(|address| marked.contains(address)).map(IpAddr::V4).collect()
 }
@@ -80,14 +84,14 @@ pub fn first_served(caches: &Caches, ingress_ports: &[u16], ports: &BTreeSet<i32
 fn in_the_way(
     services: &[std::sync::Arc<Service>],
     ports: &[u16],
-    control_plane_addresses: &BTreeSet<IpAddr>,
+    controller_addresses: &BTreeSet<IpAddr>,
 ) -> Option<Key> {
     let has_port = |service: &Service| {
         let mut own = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
         own.any(|own| ports.iter().any(|port| i32::from(*port) == own.port))
     };
     let found = services.iter().find(|service| {
-        has_port(service) && given(service).iter().any(|at| control_plane_addresses.contains(&IpAddr::V4(*at)))
+        has_port(service) && given(service).iter().any(|at| controller_addresses.contains(&IpAddr::V4(*at)))
     });
     found.map(|service| Key::of(&service.metadata))
 }
@@ -110,7 +114,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     }));
     let (before, now) = (
         named(&ingress),
-        o.settings.ingress_address.map_or_else(|| control_plane_addresses(o.caches), |address| [address].into()),
+        o.settings.ingress_address.map_or_else(|| controller_addresses(o.caches), |address| [address].into()),
     );
     if o.settings.ingress_ports.is_empty() || before == now {
         return plan;

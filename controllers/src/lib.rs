@@ -22,6 +22,7 @@ pub mod expectations;
 mod flow_schemas;
 pub mod garbage;
 pub mod informer;
+mod ingress_peers;
 pub mod ingress_status;
 pub mod job;
 pub mod load_balancer;

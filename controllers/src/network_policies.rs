@@ -3,6 +3,8 @@
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
+use crate::ingress_peers::{self, Location};
+use crate::ingress_status::has_controller;
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Plan, Severity, Step, Target};
 use k8s_openapi::api::core::v1::Node;
@@ -67,10 +69,13 @@ fn snapshot_key(policy: &NetworkPolicy) -> Key {
     Key::new(snapshot::NAMESPACE, snapshot::name(policy))
 }
 
-/// All policies, if a node begins or ceases to need their annotations.
+/// All policies, if a node begins or ceases to need their annotations, or to be a source of Ingress traffic.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
-    let is_old = |object: &Option<Object>| matches!(object, Some(Object::Node(node)) if needs_annotation(node));
-    if is_old(&change.before) == is_old(&change.after) { Vec::new() } else { all_keys(caches) }
+    let seen = |object: &Option<Object>| match object {
+        Some(Object::Node(node)) => (needs_annotation(node), has_controller(node), Location::of(node)),
+        _ => (false, false, None),
+    };
+    if seen(&change.before) == seen(&change.after) { Vec::new() } else { all_keys(caches) }
 }
 
 fn needs_annotation(node: &Node) -> bool {
@@ -143,7 +148,7 @@ fn resolve(caches: &Caches, policy: &NetworkPolicy) -> Rules {
         concerns(policy, &member, &namespaces)
     });
     let pods: Vec<Member> = pods.iter().map(|pod| Member::of(pod)).collect();
-    Rules::new(policy, &pods, &namespaces)
+    ingress_peers::resolve(policy, pods, namespaces, &Location::all(&caches.nodes.all()))
 }
 
 /// The write that brings the snapshot of `policy` up to date; `None` if it is.

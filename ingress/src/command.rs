@@ -65,6 +65,11 @@ pub fn main() -> anyhow::Result<()> {
 async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
+    if nix::unistd::geteuid().is_root()
+        && let Err(error) = nix::unistd::setegid(kubus_proto::internal::INGRESS_GROUP.into())
+    {
+        tracing::warn!(%error, "cannot change the group; NetworkPolicies on other hosts cannot admit this controller");
+    }
     tracing::info!(identity = credentials.identity, version = kubus_proto::VERSION, "starting");
     let mut terminate = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
