@@ -3,6 +3,7 @@
 #
 #   host.sh first [--address IP] [--node-name NAME]   creates a cluster; accepts the flags of `kubus up`
 #   host.sh join TOKEN [--node-name NAME]             joins a cluster; accepts the arguments of `kubus join`, such as @FILE, - or --config FILE
+#   host.sh restore --bucket URL --key FILE …         creates a cluster from a bucket; accepts the flags of `kubus backup restore`
 #   host.sh upgrade                                   installs the binaries next to this script and restarts one process at a time
 #   host.sh remove [--force]                          leaves the cluster and removes everything; the last host needs --force
 #   host.sh run                                       runs the supervisor in the foreground; used by systemd and containers
@@ -105,6 +106,12 @@ join)
     esac
     start
     ;;
+restore)
+    shift
+    install_binaries
+    kubus backup restore "$@"
+    start
+    ;;
 run)
     if [ -f "$KUBUS_HOME/cluster.json" ]; then
         rm -f "$begin" "$token"
@@ -133,5 +140,5 @@ remove)
     fi
     rm -f "$begin" "$token"
     ;;
-*) sed -n '2,10s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+*) sed -n '2,9s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac

@@ -51,7 +51,7 @@ async fn create(home: &Home, file: &Path) -> anyhow::Result<()> {
 }
 
 /// Writes the cluster's backup to a private temporary file, which replaces `file` once it is complete. Returns its size.
-async fn download(bus: &Bus, file: &Path, progress: &Step) -> anyhow::Result<usize> {
+pub async fn download(bus: &Bus, file: &Path, progress: &Step) -> anyhow::Result<usize> {
     let unwritable = || format!("cannot write {}", file.display());
     let mut temporary = tempfile::NamedTempFile::new_in(file.with_file_name(".")).with_context(unwritable)?;
     let (first, mut rest) = request_ok_in_parts(bus, ApiRequest::new(Method::Get, BACKUP_PATH)).await?;

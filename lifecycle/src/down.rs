@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 /// Processes that only use the API.
-const CLIENTS: [&str; 4] = ["ingress-", "gateway-", "controllers-", "scheduler-"];
+const CLIENTS: [&str; 5] = [super::hub::PROCESS, "ingress-", "gateway-", "controllers-", "scheduler-"];
 /// Grace period for a process to exit.
 const GRACE: Duration = Duration::from_secs(5);
 

@@ -4,15 +4,27 @@ use super::Home;
 use super::process::{Process, binary_path};
 use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
-use super::{Runtime, UpArgs};
-use anyhow::bail;
+use super::{Runtime, UpArgs, up};
+use anyhow::{Context, bail};
+use jiff::Timestamp;
+use kubus_client::{Bus, Credentials, bus_token};
+use kubus_proto::internal::{INGRESS_ROLE, INGRESS_TOKEN_PATH};
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, codec, subject};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::time::Duration;
 
 /// Maximum number of ports to try.
 const TRIES: u16 = 100;
 /// Ports that are neither well known nor ephemeral. They should stay free, because the controller binds its ports only
 /// once an Ingress exists.
 const QUIET_PORTS: std::ops::Range<u16> = 20_000..30_000;
+
+const ON_WORKERS: IngressPorts = IngressPorts { http: 80, https: 443 };
+/// How often a worker checks its label.
+const LABEL_INTERVAL: Duration = Duration::from_secs(10);
+const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// The listening ports of the Ingress controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +74,7 @@ impl ClusterSpec {
         args: &UpArgs,
         free_port: &mut impl FnMut(u16) -> u16,
     ) -> anyhow::Result<()> {
-        if self.settings.disabled.contains(&BuiltIn::Ingress) {
+        if self.settings.disabled.contains(&BuiltIn::Ingress) && self.is_control_plane() {
             if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
                 bail!("--ingress-http-port, --ingress-https-port: the Ingress controller is turned off; see --disable");
             }
@@ -70,19 +82,22 @@ impl ClusterSpec {
         } else if self.is_control_plane() && self.runtime == Runtime::Docker && !self.nodes.is_empty() {
             self.ingress = Some(ports(self.ingress, args, free_port)?);
         } else if args.network.ingress_address.is_some() {
-            bail!("--ingress-address: only a control plane with Docker nodes runs an Ingress controller");
+            bail!("--ingress-address: only a control plane with Docker nodes has this setting");
         } else if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
-            bail!(
-                "--ingress-http-port, --ingress-https-port: only a control plane with Docker nodes runs an Ingress controller"
-            );
+            bail!("--ingress-http-port, --ingress-https-port: only a control plane with Docker nodes has this setting");
         }
         Ok(())
     }
 
     /// Name of this machine's Ingress controller, and its ports.
     pub fn ingress_name(&self) -> Option<(String, IngressPorts)> {
-        let replica = self.replica()?;
-        self.ingress.map(|ports| (format!("ingress-{replica}"), ports))
+        self.ingress.map(|ports| (format!("ingress-{}", self.replica().unwrap_or(0)), ports))
+    }
+
+    /// The ports of this host's controller, or else of those that workers may run.
+    pub fn cluster_ingress_ports(&self) -> Option<IngressPorts> {
+        let has_workers = !self.is_on_one_machine() && self.runtime == Runtime::Docker;
+        self.ingress.or((has_workers && !self.settings.disabled.contains(&BuiltIn::Ingress)).then_some(ON_WORKERS))
     }
 }
 
@@ -98,6 +113,50 @@ pub fn process(spec: &ClusterSpec, home: &Home) -> Option<Process> {
     let address = spec.network.ingress_address.map(|address| ("--address", address.to_string()));
     let arguments = arguments.into_iter().chain(address).flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
     Some(Process { name, program: binary_path("kubus-ingress"), arguments })
+}
+
+/// Runs a controller on this worker while its Node has the label for that. `bus` has the node's identity.
+pub async fn follow_label(home: &Home, bus: &Bus) {
+    let (mut renew_at, mut printed) = (Timestamp::MIN, String::new());
+    loop {
+        if let Err(error) = apply_label(home, bus, &mut renew_at).await
+            && format!("{error:#}") != printed
+        {
+            printed = format!("{error:#}");
+            eprintln!("Cannot check whether this worker runs an Ingress controller; retrying: {printed}");
+        }
+        tokio::time::sleep(LABEL_INTERVAL).await;
+    }
+}
+
+async fn apply_label(home: &Home, bus: &Bus, renew_at: &mut Timestamp) -> anyhow::Result<()> {
+    let path = format!("/api/v1/nodes/{}", subject::node_of(bus.identity()).unwrap_or_default());
+    let request = ApiRequest { query: "resourceVersion=0".to_owned(), ..ApiRequest::new(Method::Get, path) };
+    let response = bus.request(request).await?;
+    // The agent registers the node shortly.
+    let Some(node) = (response.code == 200).then(|| codec::decode::<Value>(&response.body)).transpose()? else {
+        return Ok(());
+    };
+    let (is_wanted, name) = (node["metadata"]["labels"].get(INGRESS_ROLE).is_some(), "ingress-0".to_owned());
+    if is_wanted && *renew_at <= Timestamp::now() {
+        let own = Credentials::load(&home.credentials(bus.identity()))?;
+        let request =
+            ApiRequest { body: codec::encode(&own.token)?.into(), ..ApiRequest::new(Method::Post, INGRESS_TOKEN_PATH) };
+        let token: String = codec::decode(&bus.request_ok(request).await?)?;
+        let (identity, expiry) = bus_token::identity(&token).zip(bus_token::expiry(&token)).context("invalid token")?;
+        Credentials { identity, token, ..own }.save(&home.credentials(&name))?;
+        *renew_at = Timestamp::now() + Timestamp::now().duration_until(expiry) / 2;
+    }
+    if ClusterSpec::existing(home)?.ingress.is_some() != is_wanted {
+        let _lock = up::lock_async(home).await?;
+        let spec = ClusterSpec { ingress: is_wanted.then_some(ON_WORKERS), ..ClusterSpec::existing(home)? };
+        spec.save(home)?;
+        match process(&spec, home) {
+            Some(controller) => _ = super::process::start(home, &controller)?,
+            None => tokio::task::block_in_place(|| super::process::stop(home, &[name], STOP_GRACE))?,
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

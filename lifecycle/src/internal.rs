@@ -1,11 +1,17 @@
 //! For the CLI; not part of the API.
 
-use crate::{Home, JoinArgs, RecoverArgs, RotateArgs, hosts, preflight, status, supervise};
+use crate::{
+    Home, JoinArgs, RecoverArgs, RotateArgs, clusters, hosts, image, offsite, preflight, status, supervise, upgrade,
+};
 use std::path::PathBuf;
 
+pub use crate::clusters::{home_of as named_home, home_of_context};
 pub use crate::config_file::{arguments as config_arguments, flag as config_flag};
+pub use crate::hub::enable as enable_hub;
 pub use crate::join_flags::JoinFlags;
 pub use crate::kubeconfig::ApiAddresses;
+pub use crate::offsite::OffsiteCommand;
+pub use crate::upgrade::release::{FLAG as RELEASE_FLAG, Release};
 
 /// Runs `kubus doctor`, which passes each check's lines to `print`.
 pub fn run_doctor(home: PathBuf, print: impl Fn(&str)) -> anyhow::Result<()> {
@@ -36,4 +42,32 @@ pub async fn run_status(home: PathBuf, version: &str) -> anyhow::Result<()> {
 pub async fn run_supervise(home: PathBuf) -> anyhow::Result<()> {
     supervise::run_background(&Home::at(home)).await;
     Ok(())
+}
+
+/// The lifecycle commands that the CLI's released enum cannot have.
+#[derive(clap::Subcommand, Clone, Debug)]
+pub enum HostCommand {
+    /// List the clusters on this machine
+    #[command(subcommand)]
+    Cluster(clusters::ClusterCommand),
+    /// Put images on the cluster's nodes
+    #[command(subcommand)]
+    Image(image::ImageCommand),
+    Upgrade(upgrade::UpgradeArgs),
+    #[command(skip)]
+    Backup(OffsiteCommand),
+}
+
+impl HostCommand {
+    /// Runs it.
+    pub async fn run(self, home: PathBuf) -> anyhow::Result<()> {
+        let home = Home::at(home);
+        match self {
+            Self::Cluster(command) => clusters::run(command),
+            Self::Image(command) => image::run(command, &home).await?,
+            Self::Upgrade(args) => upgrade::run(args, &home).await?,
+            Self::Backup(command) => offsite::run(command, &home).await?,
+        }
+        Ok(())
+    }
 }

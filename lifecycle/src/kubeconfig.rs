@@ -3,12 +3,13 @@
 
 use super::Home;
 use super::spec::ClusterSpec;
-use anyhow::Context;
+use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kubus_client::internal::tls::to_sec1;
 use kubus_formats::internal::{ADMIN, KubeconfigFile, Section};
 use serde_json::json;
+use std::path::PathBuf;
 
 /// The addresses at which a home's cluster serves HTTPS.
 #[derive(Debug, Default)]
@@ -55,18 +56,72 @@ pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let server = url(spec).context("the cluster has no gateway")?;
     let mut config = KubeconfigFile::load(&home.kubeconfig())?;
     let before = config.value().clone();
-    fill(&mut config, &spec.name, &server, files.each_ref().map(String::as_str));
+    let (name, files) = (spec.context(), files.each_ref().map(String::as_str));
+    let user = if spec.context.is_some() { own_user(name) } else { ADMIN.to_owned() };
+    fill(&mut config, name, &user, &server, files);
     if *config.value() != before {
         config.save()?;
+    }
+    let Some(path) = &spec.merged_kubeconfig else { return Ok(()) };
+    let mut merged = KubeconfigFile::load(path)?;
+    let before = merged.value().clone();
+    fill(&mut merged, name, &own_user(name), &server, files);
+    if *merged.value() != before {
+        merged.save()?;
     }
     Ok(())
 }
 
-fn fill(config: &mut KubeconfigFile, name: &str, server: &str, [ca, certificate, key]: [&str; 3]) {
+/// The name of a user entry that no other cluster has.
+fn own_user(context: &str) -> String {
+    format!("{context}-admin")
+}
+
+/// The user's own kubeconfig.
+pub fn user_file() -> anyhow::Result<PathBuf> {
+    Ok(PathBuf::from(std::env::var_os("HOME").context("--merge-kubeconfig: HOME is not set")?).join(".kube/config"))
+}
+
+/// Fails if merging would replace entries that this cluster did not write.
+pub fn check_merge(old: &ClusterSpec, spec: &ClusterSpec) -> anyhow::Result<()> {
+    let Some(path) = spec.merged_kubeconfig.as_ref().filter(|_| old.merged_kubeconfig.is_none()) else { return Ok(()) };
+    let config = KubeconfigFile::load(path)?;
+    match entries(spec.context()).into_iter().find(|(section, name)| config.entry(*section, name).is_some()) {
+        Some((section, name)) => {
+            bail!(
+                "--merge-kubeconfig: {} already has a {} {name}; delete it, or use --name",
+                path.display(),
+                section.keys().1
+            )
+        }
+        None => Ok(()),
+    }
+}
+
+fn entries(context: &str) -> [(Section, String); 3] {
+    [
+        (Section::Clusters, context.to_owned()),
+        (Section::Contexts, context.to_owned()),
+        (Section::Users, own_user(context)),
+    ]
+}
+
+/// Removes the cluster from the kubeconfig that it was merged into.
+pub fn unmerge(spec: &ClusterSpec) -> anyhow::Result<()> {
+    let Some(path) = spec.merged_kubeconfig.as_ref().filter(|path| path.exists()) else { return Ok(()) };
+    let mut config = KubeconfigFile::load(path)?;
+    entries(spec.context()).iter().for_each(|(section, name)| _ = config.remove(*section, name));
+    if config.current() == spec.context() {
+        config.set_current("");
+    }
+    Ok(config.save()?)
+}
+
+fn fill(config: &mut KubeconfigFile, name: &str, user: &str, server: &str, [ca, certificate, key]: [&str; 3]) {
     config.set(Section::Clusters, name, json!({"certificate-authority-data": ca, "server": server}));
-    config.set(Section::Users, ADMIN, json!({"client-certificate-data": certificate, "client-key-data": key}));
+    config.set(Section::Users, user, json!({"client-certificate-data": certificate, "client-key-data": key}));
     if config.entry(Section::Contexts, name).is_none() {
-        config.set(Section::Contexts, name, json!({"cluster": name, "user": ADMIN}));
+        config.set(Section::Contexts, name, json!({"cluster": name, "user": user}));
     }
     if config.current().is_empty() {
         config.set_current(name);
@@ -81,7 +136,7 @@ mod tests {
     fn it_is_a_kubeconfig_and_keeps_what_users_add() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut config = KubeconfigFile::load(&directory.path().join("kubeconfig")).expect("an empty one");
-        fill(&mut config, "kubus", "https://127.0.0.1:6443", ["Y2E=", "Y2VydA==", "a2V5"]);
+        fill(&mut config, "kubus", ADMIN, "https://127.0.0.1:6443", ["Y2E=", "Y2VydA==", "a2V5"]);
         let expected = json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "kubus",
             "clusters": [{"name": "kubus",
@@ -98,7 +153,7 @@ mod tests {
         );
         config.set(Section::Contexts, "mine", json!({}));
         config.set_current("mine");
-        fill(&mut config, "kubus", "https://127.0.0.1:7443", ["Y2E=", "Y2VydA==", "a2V5"]);
+        fill(&mut config, "kubus", ADMIN, "https://127.0.0.1:7443", ["Y2E=", "Y2VydA==", "a2V5"]);
         let cluster = config.entry(Section::Clusters, "kubus").expect("the cluster");
         let context = config.entry(Section::Contexts, "kubus").expect("the context");
         assert_eq!((&cluster["server"], &context["namespace"]), (&json!("https://127.0.0.1:7443"), &json!("a")));

@@ -21,6 +21,7 @@ mod api_address;
 mod apiserver;
 mod backup;
 mod clocks;
+mod clusters;
 mod compat;
 mod config_file;
 mod credentials;
@@ -30,7 +31,9 @@ mod exits;
 mod gateway;
 mod home;
 mod hosts;
+mod hub;
 mod identity;
+mod image;
 mod ingress;
 #[doc(hidden)]
 pub mod internal;
@@ -43,7 +46,9 @@ mod members;
 mod nats;
 mod network;
 mod node;
+mod offsite;
 mod oidc;
+mod pipe;
 mod pki;
 mod preflight;
 mod process;
@@ -52,6 +57,7 @@ mod purge;
 mod quota;
 mod ready;
 mod recover;
+mod remote;
 mod restart;
 mod revocations;
 mod rotate;
@@ -61,6 +67,7 @@ mod status;
 mod supervise;
 mod tokens;
 mod up;
+mod upgrade;
 mod variables;
 
 pub use home::Home;
@@ -138,12 +145,13 @@ pub struct UpArgs {
     /// Re-encrypt Secrets with a new key; the API servers restart one at a time
     #[arg(long, conflicts_with = "supervise")]
     pub rotate_encryption_key: bool,
+    /// Operational settings.
+    // Before `network`, which takes the value of `--network-backend` out of the matches.
+    #[command(flatten)]
+    pub settings: SettingsArgs,
     /// Network settings.
     #[command(flatten)]
     pub network: NetworkArgs,
-    /// Operational settings.
-    #[command(flatten)]
-    pub settings: SettingsArgs,
 }
 
 /// Stop the pods gracefully, then every process of the cluster
@@ -247,7 +255,7 @@ pub struct LeaveArgs {
     pub force: bool,
 }
 
-/// Create and verify backups of the cluster's objects; volume contents are not included
+/// Create, verify, upload and restore backups
 #[derive(Args, Clone, Debug)]
 pub struct BackupArgs {
     /// The subcommand.

@@ -1,8 +1,8 @@
 //! The supervisor's periodic work: log rotation, renewal of credentials, applying the cluster's revocations and the
-//! host's manifests, and holding the API's virtual IP.
+//! host's manifests, holding the API's virtual IP, uploading backups, and serving the administrator's requests.
 
 use super::spec::ClusterSpec;
-use super::{Home, api_address, credentials, hosts, logs, manifests, process, up};
+use super::{Home, api_address, credentials, hosts, hub, logs, manifests, offsite, process, remote, up};
 use jiff::Timestamp;
 use kubus_client::internal::panics;
 use kubus_client::{Bus, Credentials};
@@ -17,6 +17,9 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// How long the cluster may take to respond in one round.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Every so many rounds, a control plane checks whether the cluster has become a hub.
+const HUB_CHECK_ROUNDS: u64 = 5;
+
 /// Runs until it is dropped. It starts again after a panic, since nothing restarts a background supervisor.
 pub async fn run(home: Home) {
     while panics::contain(repeat(&home)).await.is_none() {
@@ -29,8 +32,10 @@ pub async fn run(home: Home) {
 struct Tasks {
     manifests: JoinSet<()>,
     api_address: JoinSet<()>,
-    /// The virtual and the own address that the task was started with.
-    addresses: Option<(SocketAddrV4, IpAddr)>,
+    offsite: JoinSet<()>,
+    remote: JoinSet<()>,
+    /// The virtual and the own address that the task was started with, and the CA that it trusts.
+    addresses: Option<(SocketAddrV4, IpAddr, Vec<u8>)>,
 }
 
 impl Tasks {
@@ -40,10 +45,21 @@ impl Tasks {
         if spec.manifests_dir.is_some() && self.manifests.is_empty() {
             self.manifests.spawn(manifests::follow(home.clone()));
         }
-        let addresses = spec.api_address().filter(|_| !spec.awaits_vote).map(|own| (own, spec.address));
+        self.offsite.try_join_next();
+        if spec.offsite.is_some() && self.offsite.is_empty() {
+            self.offsite.spawn(offsite::follow(home.clone()));
+        }
+        self.remote.try_join_next();
+        if !spec.is_on_one_machine() && self.remote.is_empty() {
+            self.remote.spawn(remote::follow(home.clone()));
+        }
+        let ca = || std::fs::read(home.pki("ca.crt")).unwrap_or_default();
+        let addresses = spec.api_address().filter(|_| !spec.awaits_vote).map(|own| (own, spec.address, ca()));
         if self.api_address.try_join_next().is_some() || addresses != self.addresses {
             (self.api_address, self.addresses) = (JoinSet::new(), addresses);
-            addresses.inspect(|_| _ = self.api_address.spawn(api_address::follow(spec.clone(), home.clone())));
+            if self.addresses.is_some() {
+                self.api_address.spawn(api_address::follow(spec.clone(), home.clone()));
+            }
         }
     }
 }
@@ -52,7 +68,7 @@ async fn repeat(home: &Home) {
     let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
     let mut tasks = Tasks::default();
     ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home));
-    loop {
+    for round in 0_u64.. {
         tokio::time::sleep(INTERVAL).await;
         let Ok(spec) = ClusterSpec::existing(home) else { continue };
         tasks.update(&spec, home);
@@ -60,7 +76,7 @@ async fn repeat(home: &Home) {
         let rotated: Vec<_> = process::known(home).iter().map(|name| logs::rotate(&home.log(name))).collect();
         let rotated: std::io::Result<()> = rotated.into_iter().collect();
         let renewed = renew(&spec, home, &mut renew_at).await;
-        let followed = tokio::time::timeout(TIMEOUT, follow_cluster(&spec, home, &mut bus)).await;
+        let followed = tokio::time::timeout(TIMEOUT, follow_cluster(&spec, home, &mut bus, round)).await;
         let results = [
             ("rotate logs", rotated.map_err(Into::into)),
             ("renew credentials", renewed),
@@ -92,7 +108,7 @@ async fn renew(spec: &ClusterSpec, home: &Home, at: &mut Timestamp) -> anyhow::R
 }
 
 /// Registers this control plane's keys, and takes over the revoked keys and the other control planes' addresses.
-async fn follow_cluster(spec: &ClusterSpec, home: &Home, kept: &mut Option<Bus>) -> anyhow::Result<()> {
+async fn follow_cluster(spec: &ClusterSpec, home: &Home, kept: &mut Option<Bus>, round: u64) -> anyhow::Result<()> {
     if spec.is_on_one_machine() || !spec.is_control_plane() || spec.restore.is_some() {
         return Ok(());
     }
@@ -109,6 +125,7 @@ async fn follow_cluster(spec: &ClusterSpec, home: &Home, kept: &mut Option<Bus>)
     // Both need a quorum, which the revocations must not wait for.
     let registered = credentials::register_host(spec, home, &bus, &registry).await;
     let learned = hosts::refresh_control_planes_from(&mut next, &bus).await;
+    next.is_hub = spec.is_hub || (round.is_multiple_of(HUB_CHECK_ROUNDS) && hub::is_hub(&bus).await);
     if next != *spec
         && let Some(_lock) = up::try_lock(home)
         && ClusterSpec::existing(home)? == *spec

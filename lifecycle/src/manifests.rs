@@ -81,6 +81,7 @@ async fn apply(home: &Home, listing: anyhow::Result<Listing>) -> anyhow::Result<
             return Ok(());
         }
         files.iter().for_each(|file| _ = command.arg("-f").arg(file));
+        let _waiting = crate::pipe::WAITING.read().await;
         let output = tokio::task::spawn_blocking(move || subprocess::output(command, APPLY_TIMEOUT)).await??;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
         Ok(())

@@ -1,7 +1,8 @@
 //! Network settings of a cluster: their flags, their validation, and the arguments that they become.
 
 use anyhow::{bail, ensure};
-use clap::{Args, ValueEnum};
+use clap::builder::{EnumValueParser, TypedValueParser};
+use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use ipnet::Ipv4Net;
 use kubus_proto::network::{DEFAULT_POD_CIDR, DEFAULT_SERVICE_CIDR, api_address, dns_address};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,50 @@ pub enum Backend {
     HostGw,
 }
 
+/// The backends with the one that the released [`Backend`] cannot have. A release without it cannot read such a join
+/// token, and so does not send pod traffic unencrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PodBackend {
+    /// Encapsulate in UDP port 4790; works on any network, including EC2 and Azure
+    Vxlan,
+    /// Route within a subnet, which must carry pod addresses; encapsulate between subnets
+    HostGw,
+    /// Encrypt, in UDP port 51875
+    Wireguard,
+}
+
+/// For [`NetworkArgs`], WireGuard is a tunnel like VXLAN. [`WireguardFlag`] has the difference.
+fn backend_parser() -> impl TypedValueParser<Value = Backend> {
+    EnumValueParser::<PodBackend>::new()
+        .map(|own| if own == PodBackend::HostGw { Backend::HostGw } else { Backend::Vxlan })
+}
+
+/// Whether `--network-backend` is `wireguard`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WireguardFlag(pub bool);
+
+impl FromArgMatches for WireguardFlag {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = matches.try_get_raw("network_backend").ok().flatten();
+        Ok(Self(given.is_some_and(|mut given| given.next_back().is_some_and(|last| last == "wireguard"))))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|own| self.0 |= own.0)
+    }
+}
+
+impl Args for WireguardFlag {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
 /// The network flags of `kubus up`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct NetworkArgs {
@@ -39,7 +84,7 @@ pub struct NetworkArgs {
     #[arg(long, value_name = "CIDR", value_parser = |text: &str| cidr(text, SERVICE_PREFIXES))]
     pub service_cidr: Option<Ipv4Net>,
     /// How pod traffic crosses between hosts; must be the same on every host [default: vxlan]
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = backend_parser())]
     pub network_backend: Option<Backend>,
     /// Address that the Ingress controller listens on; 0.0.0.0 or :: for all of both families [default: all with --address, else 127.0.0.1]
     #[arg(long, value_name = "IP")]
@@ -74,7 +119,7 @@ pub struct NetworkSpec {
     pub tls_sans: BTreeSet<String>,
     pub pod_cidr: Option<Ipv4Net>,
     pub service_cidr: Option<Ipv4Net>,
-    pub backend: Option<Backend>,
+    pub backend: Option<PodBackend>,
     /// Pods without a CIDR are on a Docker network of the cluster's own, not on the default bridge.
     pub cluster_network: bool,
     /// `None` for all addresses.
@@ -89,7 +134,7 @@ impl NetworkSpec {
     pub fn change(&mut self, args: &NetworkArgs, exists: bool, address: IpAddr) -> anyhow::Result<()> {
         if !exists {
             (self.pod_cidr, self.service_cidr) = (args.pod_cidr, args.service_cidr);
-            self.backend = Some(Backend::Vxlan);
+            self.backend = Some(PodBackend::Vxlan);
             self.cluster_network = self.pods(address).is_none();
             self.ingress_address = address.is_loopback().then_some(Ipv4Addr::LOCALHOST.into());
         }
@@ -109,15 +154,21 @@ impl NetworkSpec {
             args.network_backend.is_none() || !address.is_loopback(),
             "--network-backend: a cluster without --address has only one host"
         );
-        self.backend = args.network_backend.or(self.backend);
+        let asked =
+            args.network_backend.map(|own| if own == Backend::HostGw { PodBackend::HostGw } else { PodBackend::Vxlan });
+        self.backend = asked.or(self.backend);
         self.tls_sans.extend(args.tls_san.iter().cloned());
         self.ingress_address =
             args.ingress_address.or(self.ingress_address).filter(|address| !address.is_unspecified());
         Ok(())
     }
 
-    /// Fails if the pod CIDR is too small for this many nodes.
+    /// Fails if the pod CIDR or the backend does not allow this many nodes on a host.
     pub fn check_capacity(&self, nodes: usize) -> anyhow::Result<()> {
+        ensure!(
+            nodes < 2 || self.backend != Some(PodBackend::Wireguard),
+            "with WireGuard, a host can have only one node"
+        );
         let Some(cidr) = self.pod_cidr else { return Ok(()) };
         let capacity = 1_usize << NODE_PREFIX.saturating_sub(cidr.prefix_len());
         ensure!(
@@ -155,7 +206,8 @@ impl NetworkSpec {
             self.pods(address).map(|_| "--pod-cidr-network".to_owned()),
             (self.cluster_network && self.pods(address).is_none()).then(|| "--cluster-network".to_owned()),
             self.service_cidr.map(|cidr| format!("--cluster-dns={}", dns_address(cidr))),
-            (self.backend == Some(Backend::Vxlan)).then(|| "--network-backend=vxlan".to_owned()),
+            (self.backend == Some(PodBackend::Vxlan)).then(|| "--network-backend=vxlan".to_owned()),
+            (self.backend == Some(PodBackend::Wireguard)).then(|| "--network-backend=wireguard".to_owned()),
         ];
         arguments.into_iter().flatten().collect()
     }
@@ -168,7 +220,6 @@ pub fn overlap(a: Ipv4Net, b: Ipv4Net) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::FromArgMatches;
 
     fn changed(flags: &str, exists: bool, address: [u8; 4]) -> anyhow::Result<NetworkSpec> {
         let command = NetworkArgs::augment_args(clap::Command::new("up")).no_binary_name(true);
@@ -189,7 +240,7 @@ mod tests {
             assert_eq!(arguments.contains(&"--cluster-network".to_owned()), expected, "{flags}");
         }
         let spec = changed("", false, [10, 0, 0, 1]).expect("valid");
-        assert_eq!((spec.backend, spec.ingress_address), (Some(Backend::Vxlan), None));
+        assert_eq!((spec.backend, spec.ingress_address), (Some(PodBackend::Vxlan), None));
     }
 
     #[test]

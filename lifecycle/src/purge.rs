@@ -2,7 +2,7 @@
 
 use super::identity::{is_component, is_identity};
 use super::spec::ClusterSpec;
-use super::{Home, credentials, down, home};
+use super::{Home, clusters, credentials, down, home, hub, kubeconfig, offsite, upgrade};
 use kubus_client::backups;
 use kubus_client::certificate::REVOKED_FILE;
 use kubus_proto::join::SHARED_FILES;
@@ -17,10 +17,14 @@ fn is_ours(directory: &str, name: &str) -> bool {
     // A write that was interrupted leaves NAME.RANDOM.new.
     let name = name.strip_suffix(".new").and_then(|rest| rest.rsplit_once('.')).map_or(name, |(name, _)| name);
     let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
-    let is_process = |name: &str| is_component(name) || name == "supervisor" || name.starts_with("nodeagent-");
+    let is_process = |name: &str| {
+        is_component(name) || ["supervisor", hub::PROCESS].contains(&name) || name.starts_with("nodeagent-")
+    };
     match (directory, extension) {
         ("", "watermark") | ("nats", "conf") => is_component(stem),
+        ("", "") if [offsite::DIRECTORY, upgrade::host::DIRECTORY].contains(&name) => true,
         ("", _) => ["audit-policy.yaml", "kubeconfig", "supervisor", "supervisor.pause"].contains(&name),
+        ("backups", "backup") if stem.starts_with("before-upgrade-") => true,
         ("backups", "backup") => stem.strip_prefix("recovered-").is_some_and(|time| time.parse::<u64>().is_ok()),
         ("backups", "") => name == "scheduled",
         ("cache", _) => name == "kinds.json",
@@ -37,6 +41,7 @@ fn is_ours(directory: &str, name: &str) -> bool {
                 || [REVOKED_FILE, super::revocations::REVOKED_KEYS_FILE, credentials::RENEWAL_TOKEN].contains(&name)
         }
         ("run", "pid" | "started" | "starting") => is_process(stem),
+        ("run", "error" | "lock" | "upload") => ["manifests", "offsite"].contains(&stem),
         ("run", "") => ["boot", "lock"].contains(&name),
         _ => false,
     }
@@ -78,6 +83,8 @@ pub fn run(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
             _ = std::fs::remove_dir(data);
         }
     }
+    kubeconfig::unmerge(spec)?;
+    clusters::remove_node_directories(home)?;
     backups::list(&home.backups()).iter().try_for_each(|(_, file)| home::remove(file))?;
     for directory in DIRECTORIES.into_iter().chain([""]) {
         let path = root.join(directory);

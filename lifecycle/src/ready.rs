@@ -65,7 +65,8 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
     control_plane(args, &spec, home).await?;
     if spec.restore.is_some() {
         credentials::revoke_again(&spec, home).await.context("cannot repeat the revocations of keys")?;
-        spec = amend(home, is_locked, |spec| spec.restore = None).await?;
+        let is_hub = super::hub::is_hub(&connect(home).await?).await;
+        spec = amend(home, is_locked, |spec| (spec.restore, spec.is_hub) = (None, is_hub)).await?;
         adopt_service_cidr(&spec, home, is_locked).await?;
     }
     api_address::wait(&spec, home).await;
@@ -124,12 +125,13 @@ fn announce(spec: &ClusterSpec, home: &Home, started: Instant) {
             ports.http, ports.https
         );
     }
-    eprintln!("Next:  kubus get nodes");
-    eprintln!("       kubus create deployment web --image=nginx --replicas=2");
+    let [lifecycle, others] = super::clusters::hint_flags(home);
+    eprintln!("Next:  kubus get nodes{others}");
+    eprintln!("       kubus create deployment web --image=nginx --replicas=2{others}");
     eprintln!("       export KUBECONFIG={}    # for kubectl, helm and client libraries", home.kubeconfig().display());
     match spec.is_on_one_machine() {
-        true => eprintln!("       kubus down"),
-        false => eprintln!("       kubus token create    # lets another host join"),
+        true => eprintln!("       kubus down{lifecycle}"),
+        false => eprintln!("       kubus token create{lifecycle}    # lets another host join"),
     }
 }
 

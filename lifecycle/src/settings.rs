@@ -61,10 +61,20 @@ pub struct SettingsArgs {
     /// Directory of manifests that are applied at start and when they change; empty turns that off
     #[arg(long, value_name = "DIR")]
     pub(crate) manifests_dir: Option<String>,
+    /// Whether `kubus upgrade` may install a release on this host [default: true]
+    #[arg(long, value_name = "BOOL")]
+    remote_upgrade: Option<bool>,
+    /// Keep this cluster's context in ~/.kube/config too; `kubus down --purge` removes it [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) merge_kubeconfig: Option<bool>,
+    #[command(flatten)]
+    pub(crate) offsite: super::offsite::OffsiteArgs,
+    #[command(flatten)]
+    pub(crate) wireguard: super::network::WireguardFlag,
     #[command(flatten)]
     oidc: OidcArgs,
     #[command(flatten)]
-    variables: VariableArgs,
+    pub(crate) variables: VariableArgs,
     /// Print this host's settings as a file for --config, with the other flags applied, and change nothing
     #[arg(long)]
     pub(crate) print_config: bool,
@@ -131,6 +141,7 @@ pub struct Settings {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub disabled: Vec<BuiltIn>,
     pub seccomp_default: bool,
+    pub remote_upgrade: bool,
     pub oidc: Option<OidcSettings>,
     pub variables: Variables,
 }
@@ -147,6 +158,7 @@ impl Default for Settings {
             auto_restart: true,
             disabled: Vec::new(),
             seccomp_default: true,
+            remote_upgrade: true,
             oidc: None,
             variables: Variables::default(),
         }
@@ -177,6 +189,7 @@ impl Settings {
             self.disabled = args.disable.iter().copied().filter(|name| *name != BuiltIn::None).collect();
         }
         self.seccomp_default = args.seccomp_default.unwrap_or(self.seccomp_default);
+        self.remote_upgrade = args.remote_upgrade.unwrap_or(self.remote_upgrade);
         self.oidc = args.oidc.apply(self.oidc.clone(), is_control_plane)?;
         Ok(self.variables.change(&args.variables)?)
     }

@@ -1,7 +1,7 @@
 //! The cluster's configuration, saved in `cluster.json`. `up` and `node` change it, and all lifecycle commands read it.
 
 use super::ingress::IngressPorts;
-use super::network::NetworkSpec;
+use super::network::{NetworkSpec, PodBackend};
 use super::settings::Settings;
 use super::{Home, Runtime, UpArgs};
 use anyhow::{Context, bail};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The format of the home directory. Format 2 added watermarks, epochs and saved settings.
-const FORMAT: u32 = 2;
+pub const FORMAT: u32 = 2;
 /// NATS client port; on a single machine, that of the first server.
 const NATS_PORT: u16 = 4222;
 /// NATS route port, likewise.
@@ -136,6 +136,18 @@ pub struct ClusterSpec {
     /// The manifests that this host keeps applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifests_dir: Option<std::path::PathBuf>,
+    /// Where this host uploads backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsite: Option<super::offsite::Offsite>,
+    /// The kubeconfig context, if it is not `name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<String>,
+    /// Another kubeconfig that has that context too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merged_kubeconfig: Option<std::path::PathBuf>,
+    /// Whether the cluster is a federation's hub, whose controller this control plane runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hub: bool,
 }
 
 impl ClusterSpec {
@@ -157,7 +169,10 @@ impl ClusterSpec {
 
     /// Reads the spec, and fails if there is no cluster.
     pub fn existing(home: &Home) -> anyhow::Result<Self> {
-        Self::load(home)?.with_context(|| format!("no cluster in {}; start one with: kubus up", home.root().display()))
+        Self::load(home)?.with_context(|| {
+            let [flags, _] = super::clusters::hint_flags(home);
+            format!("no cluster in {}; start one with: kubus up{flags}", home.root().display())
+        })
     }
 
     /// Writes the spec.
@@ -193,7 +208,16 @@ impl ClusterSpec {
             network: NetworkSpec::default(),
             settings: Settings::default(),
             manifests_dir: None,
+            offsite: None,
+            context: None,
+            merged_kubeconfig: None,
+            is_hub: false,
         }
+    }
+
+    /// The name of its kubeconfig context.
+    pub fn context(&self) -> &str {
+        self.context.as_ref().unwrap_or(&self.name)
     }
 
     /// Applies the flags in `args`, and rejects changes that an existing cluster does not allow. `free_port` returns
@@ -202,6 +226,9 @@ impl ClusterSpec {
         let exists = !self.control_planes.is_empty();
         self.change_address(args)?;
         self.network.change(&args.network, exists, self.address)?;
+        if args.settings.wireguard.0 {
+            self.network.backend = Some(PodBackend::Wireguard);
+        }
         if args.dual_stack && exists && !self.is_dual_stack {
             bail!("--dual-stack: this cluster is IPv4-only, which cannot be changed");
         }
@@ -224,6 +251,14 @@ impl ClusterSpec {
             );
             self.manifests_dir = (!directory.is_empty()).then(|| std::path::absolute(directory)).transpose()?;
         }
+        self.offsite = args.settings.offsite.apply(self.offsite.clone(), self.is_control_plane())?;
+        if let Some(is_merged) = args.settings.merge_kubeconfig {
+            anyhow::ensure!(
+                self.is_control_plane(),
+                "--merge-kubeconfig: this host is a worker, and has no kubeconfig"
+            );
+            self.merged_kubeconfig = is_merged.then(super::kubeconfig::user_file).transpose()?;
+        }
         self.change_gateways(args, &mut free_port)?;
         self.change_api_address(args.settings.api_address)?;
         if let Some(name) = args.node_name.as_ref().filter(|_| !exists) {
@@ -245,6 +280,7 @@ impl ClusterSpec {
         for name in self.free_node_names().take(usize::from(nodes) - self.nodes.len()) {
             self.add_named_node(&name)?;
         }
+        self.network.check_capacity(self.nodes.len())?;
         self.set_provider_id(args.settings.provider_id.clone())?;
         self.change_ingress(args, &mut free_port)
     }

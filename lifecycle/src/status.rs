@@ -34,6 +34,7 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
         }
         storage(&spec, home, &mut problems);
         problems.extend(super::manifests::problem(&spec, home));
+        problems.extend(super::offsite::problem(&spec, home));
     }
     expiries(&spec, home, &mut problems)?;
     anyhow::ensure!(problems.is_empty(), "the cluster is not healthy:\n  {}", problems.join("\n  "));

@@ -333,6 +333,7 @@ fn is_host_shutting_down() -> bool {
 
 /// Reaps exited children, which would otherwise stay zombies.
 fn reap() {
+    let Ok(_alone) = crate::pipe::WAITING.try_write() else { return };
     while let Ok(status) = waitpid(None, Some(WaitPidFlag::WNOHANG)) {
         if status == WaitStatus::StillAlive {
             return;

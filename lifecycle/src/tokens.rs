@@ -4,7 +4,6 @@ use super::network::NetworkSpec;
 use super::progress::print_line;
 use super::settings::Settings;
 use super::spec::ClusterSpec;
-use super::variables::Variables;
 use super::{Home, TokenArgs, TokenCommand, credentials, hosts, pki, up};
 use anyhow::{Context, bail};
 use base64::Engine;
@@ -131,7 +130,7 @@ async fn create(
         runtime: spec.runtime,
         node_grace_ms: spec.node_grace_ms,
         epoch: spec.epoch,
-        settings: Settings { variables: Variables::default(), ..spec.settings },
+        settings: Settings { variables: spec.settings.variables.of_cluster(), ..spec.settings },
         network: NetworkSpec { ingress_address: None, ..spec.network },
         credentials,
     };

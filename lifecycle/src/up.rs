@@ -5,8 +5,8 @@ use super::progress::{print_line, step};
 use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
 use super::{
-    Home, Runtime, UpArgs, api_address, apiserver, config_file, down, gateway, home, ingress, kubeconfig, manifests,
-    nats, pki, preflight, purge, ready, recover, revocations, supervise,
+    Home, Runtime, UpArgs, api_address, apiserver, clusters, config_file, down, gateway, home, ingress, kubeconfig,
+    manifests, nats, pki, preflight, purge, ready, recover, revocations, supervise,
 };
 use anyhow::{Context, bail};
 use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
@@ -27,18 +27,22 @@ const LOCK_POLL: Duration = Duration::from_millis(100);
 /// The process that runs all simulated nodes.
 pub const SIM_PROCESS: &str = "nodeagent-sim";
 
-pub async fn run(args: UpArgs, home: Home) -> anyhow::Result<()> {
+pub async fn run(mut args: UpArgs, home: Home) -> anyhow::Result<()> {
+    clusters::set_defaults(&mut args, &home)?;
     let mut planned = ClusterSpec::load(&home)?.unwrap_or_else(|| ClusterSpec::new(String::new()));
     if args.settings.must_have_joined && !planned.joined {
         bail!("the configuration file is for a host that joins a cluster; run: kubus join --config FILE");
     }
     planned.settings.variables.read_environment()?;
-    planned.change(&args, free_port)?;
+    planned.change(&args, clusters::free_port(&home))?;
     if args.settings.print_config {
         print_line!("{}", config_file::effective(&planned, &home).trim_end());
         return Ok(());
     } else if args.settings.manifests_dir.is_some() {
         manifests::check(&planned)?;
+    }
+    if let Some(offsite) = planned.offsite.as_ref().filter(|_| args.settings.offsite.is_given()) {
+        offsite.bucket()?;
     }
     if args.settings.api_address.is_some() {
         api_address::check(&planned)?;
@@ -102,13 +106,18 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
             home::remove(&home.root().join(purge::MARKER))?;
             // The keys may have been copied from another host.
             pki::remove_server_certificate(home)?;
-            ClusterSpec::new(uuid::Uuid::new_v4().simple().to_string()[..8].to_owned())
+            let id = uuid::Uuid::new_v4().simple().to_string()[..8].to_owned();
+            ClusterSpec { context: clusters::context_of(home), ..ClusterSpec::new(id) }
         }
     };
     let (nodes_before, before) = (spec.nodes.len(), processes(&spec, home)?);
     let old = spec.clone();
     spec.settings.variables.read_environment()?;
-    spec.change(args, free_port)?;
+    spec.change(args, clusters::free_port(home))?;
+    kubeconfig::check_merge(&old, &spec)?;
+    if spec.merged_kubeconfig != old.merged_kubeconfig {
+        kubeconfig::unmerge(&old)?;
+    }
     match &args.restore {
         Some(file) => recover::check_restore(&spec, home, file)?,
         None => recover::check_stores(&spec, home)?,
@@ -265,7 +274,8 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
         // A process with hundreds of nodes can stall briefly and lose its connections.
         let runs_many_nodes = spec.runtime == Runtime::Sim && (spec.is_on_one_machine() || spec.nodes.len() > 1);
         let silence = runs_many_nodes.then(|| "--node-silence-only".to_owned());
-        let ingress = spec.ingress.map(|ports| format!("--ingress-ports={},{}", ports.http, ports.https));
+        let ingress =
+            spec.cluster_ingress_ports().map(|ports| format!("--ingress-ports={},{}", ports.http, ports.https));
         // On a single machine, each node agent knows all gateways instead.
         let gateway = spec.gateways.first().filter(|_| !spec.is_on_one_machine());
         let gateway = gateway.map(|port| format!("--gateway-port={port}"));
@@ -280,6 +290,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
         all.push(ours(&name, "kubus-controllers", &name, more.collect()));
     }
     all.extend(ingress::process(spec, home));
+    all.extend(super::hub::process(spec, home));
     match spec.runtime {
         Runtime::Docker => {
             all.extend(spec.nodes.iter().filter(|n| !n.stopped).map(|n| node_process(spec, home, &n.name)))

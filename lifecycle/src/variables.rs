@@ -42,6 +42,15 @@ pub struct VariableArgs {
     cgroup_root: Option<String>,
 }
 
+impl VariableArgs {
+    /// Sets the kubelet directory and the parent of the log directories, unless a flag or a variable does.
+    pub fn default_directories(&mut self, [kubelet, logs]: [String; 2]) {
+        let unless_set = |name, default| std::env::var_os(name).is_none().then_some(default);
+        self.kubelet_dir = self.kubelet_dir.take().or(unless_set("KUBUS_KUBELET_DIR", kubelet));
+        self.pod_logs_dir = self.pod_logs_dir.take().or(unless_set("KUBUS_POD_LOGS_DIR", logs));
+    }
+}
+
 /// `None` leaves a setting to its component. Earlier releases read this as a map of strings, so it is never null.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Variables {
@@ -66,6 +75,11 @@ impl Variables {
     /// Saves the variables that are set. An empty one clears its saved value.
     pub fn read_environment(&mut self) -> std::io::Result<()> {
         self.apply(NAMES.map(|name| std::env::var(name).ok()))
+    }
+
+    /// Those that joining hosts inherit. A controller manager without the pool would take the Services' addresses away.
+    pub fn of_cluster(&self) -> Self {
+        Self { load_balancer_pool: self.load_balancer_pool.clone(), ..Self::default() }
     }
 
     /// Applies the flags that were given.

@@ -6,8 +6,8 @@ use super::Home;
 use super::progress::step;
 use super::spec::{ClusterSpec, GATEWAY_PORT};
 use anyhow::{Context, ensure};
-use interface::Interface;
 use kubus_client::election::{self, ElectionConfig};
+use kubus_client::internal::arp::Interface;
 use kubus_client::{Bus, Credentials};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -17,9 +17,12 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 const LEASE: &str = "kubus-api-address";
-/// Short, because clients are cut off until it ends.
-const LEASE_MS: u64 = 1_500;
-const RENEW_MS: u64 = 250;
+/// Short, because clients are cut off until it ends. It may start again after the election of a Raft leader.
+const LEASE_MS: u64 = 800;
+const RENEW_MS: u64 = 200;
+/// How long the address outlasts the Lease, so that one slow write does not remove it. If another host has taken it
+/// meanwhile, that host's first announcements last longer.
+const GRACE: Duration = Duration::from_secs(1);
 /// How often the address's lifetime is extended and the gateway is probed.
 const INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,11 +58,11 @@ impl ClusterSpec {
 /// Fails if this host cannot hold the address.
 pub fn check(spec: &ClusterSpec) -> anyhow::Result<()> {
     let Some(address) = spec.api_address() else { return Ok(()) };
-    let (ip, Interface { name, subnet }) = (address.ip(), Interface::of(spec.address).context("--api-address")?);
+    let (ip, interface) = (address.ip(), interface::of(spec.address).context("--api-address")?);
+    let (name, subnet) = (&interface.name, interface.address.trunc());
     ensure!(nix::unistd::geteuid().is_root(), "--api-address: only root can add {ip} to {name}; use sudo");
-    let is_host = subnet.contains(ip) && ![subnet.network(), subnet.broadcast()].contains(ip);
     ensure!(
-        is_host,
+        interface.has_room_for(*ip),
         "--api-address: {ip} is not a host address in {subnet}, the subnet of {name}, so ARP cannot move it"
     );
     Ok(())
@@ -109,7 +112,7 @@ async fn compete(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         return Ok(());
     };
     check(spec)?;
-    let (interface, gateway) = (Interface::of(spec.address)?, (spec.address, *port).into());
+    let (interface, gateway) = (interface::of(spec.address)?, (spec.address, *port).into());
     // A component's requests do not wait behind those of users.
     let file = home.credentials(&format!("controllers-{replica}"));
     let bus = Bus::connect_renewing(&Credentials::load(&file)?, &file).await;
@@ -129,7 +132,7 @@ async fn compete(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         error = hold_while_leading(&interface, address, election.leads()) => error,
     };
     // It fails if this host did not have the address.
-    _ = interface.release(*address.ip()).await;
+    _ = interface::release(&interface, *address.ip()).await;
     election.resign().await;
     Err(error)
 }
@@ -142,13 +145,19 @@ async fn hold_while_leading(
     let ip = *address.ip();
     while leads.wait_for(|leads| *leads).await.is_ok() {
         eprintln!("Holding the API address {ip} on {}", interface.name);
+        let loss = async {
+            while leads.wait_for(|leads| !*leads).await.is_ok()
+                && timeout(GRACE, leads.wait_for(|leads| *leads)).await.is_ok_and(|regained| regained.is_ok())
+            {
+            }
+        };
         tokio::select! {
             error = hold(interface, ip) => return error,
-            _ = leads.changed() => {}
+            () = loss => {}
         }
         eprintln!("Giving up the API address {ip}: the Lease could not be renewed");
         // Otherwise its lifetime ends.
-        _ = interface.release(ip).await;
+        _ = interface::release(interface, ip).await;
     }
     anyhow::anyhow!("the election ended")
 }
@@ -157,7 +166,9 @@ async fn hold(interface: &Interface, ip: Ipv4Addr) -> anyhow::Error {
     let (mut round, mut failures) = (0, 0);
     loop {
         let is_due = round < FIRST_ANNOUNCEMENTS || round.is_multiple_of(ANNOUNCE_EVERY);
-        let held = interface.hold(ip).await.and_then(|()| if is_due { interface.announce(ip) } else { Ok(()) });
+        let held = interface::hold(interface, ip)
+            .await
+            .and_then(|()| if is_due { interface::announce(interface, ip) } else { Ok(()) });
         match held {
             Ok(()) => failures = 0,
             Err(error) if failures == FAILURES_LIMIT => return error.context(format!("cannot use {}", interface.name)),

@@ -25,13 +25,15 @@ pub fn effective(spec: &ClusterSpec, home: &Home) -> String {
 fn values(spec: &ClusterSpec, home: &Home) -> Map<String, Value> {
     let (network, settings, node) = (&spec.network, &spec.settings, spec.nodes.first());
     let (is_alone, seconds) = (spec.is_on_one_machine(), |seconds: u64| format!("{seconds}s"));
+    // A worker has an Ingress controller because of its label.
+    let ingress = spec.ingress.filter(|_| spec.is_control_plane());
     let every_host = json!({
         "control-planes": is_alone.then_some(spec.control_planes.len()),
         "nodes": spec.nodes.len(),
         "runtime": spec.runtime,
-        "ingress-http-port": spec.ingress.map(|ports| ports.http),
-        "ingress-https-port": spec.ingress.map(|ports| ports.https),
-        "ingress-address": spec.ingress.map(|_| network.ingress_address.map_or("::".into(), |own| own.to_string())),
+        "ingress-http-port": ingress.map(|ports| ports.http),
+        "ingress-https-port": ingress.map(|ports| ports.https),
+        "ingress-address": ingress.map(|_| network.ingress_address.map_or("::".into(), |own| own.to_string())),
         "node-grace-ms": spec.node_grace_ms,
         "address": (!is_alone).then_some(spec.address),
         "dual-stack": spec.is_dual_stack.then_some(true),
@@ -42,6 +44,7 @@ fn values(spec: &ClusterSpec, home: &Home) -> Map<String, Value> {
         "auto-restart": (!settings.auto_restart).then_some(false),
         "provider-id": node.and_then(|node| node.provider_id.as_ref()),
         "seccomp-default": settings.seccomp_default,
+        "remote-upgrade": settings.remote_upgrade,
     });
     let control_plane = json!({
         "gateways": if spec.gateway_member().is_some() { 0 } else { spec.gateways.len() },
@@ -55,11 +58,13 @@ fn values(spec: &ClusterSpec, home: &Home) -> Map<String, Value> {
         "credential-lifetime": seconds(settings.credential_lifetime_s),
         "disable": settings.disabled,
         "api-address": network.api_address,
+        "merge-kubeconfig": spec.merged_kubeconfig.as_ref().map(|_| true),
         "manifests-dir": spec.manifests_dir,
         "oidc-ca-file": settings.oidc.as_ref().and_then(|oidc| oidc.ca.as_ref()).map(|_| home.pki(CA_FILE)),
     });
     let oidc = settings.oidc.iter().filter(|_| spec.is_control_plane()).flat_map(|oidc| oidc.fields());
-    let parts = [every_host, if spec.is_control_plane() { control_plane } else { Value::Null }];
+    let offsite = spec.offsite.as_ref().map(|offsite| offsite.fields()).unwrap_or_default();
+    let parts = [every_host, if spec.is_control_plane() { control_plane } else { Value::Null }, offsite];
     let own = parts.iter().filter_map(Value::as_object).flatten().map(|(name, value)| (name.clone(), value.clone()));
     own.chain(oidc).chain(settings.variables.fields()).collect()
 }

@@ -50,14 +50,18 @@ fn a_printed_configuration_restores_every_setting() {
     let file = "{address: 10.0.0.1, dual-stack: true, supervise: false, node-name: '007', nodes: 2, gateways: 2,
         gateway-port: 7443, ingress-http-port: 81, ingress-https-port: 444, ingress-address: 10.0.0.1,
         node-grace-ms: 20000, tls-san: [a.test, b.test], pod-cidr: 10.42.0.0/16, service-cidr: 10.43.0.0/16,
-        network-backend: host-gw, backup-interval: 0, backup-retention: 3, history-retention: 1d, history-size: 8Mi,
+        network-backend: host-gw, remote-upgrade: false, merge-kubeconfig: true,
+        backup-bucket: 'https://s3.test/b', backup-region: r, backup-credentials: s3.env, backup-volumes: true,
+        backup-recipient: RECIPIENT,
+        backup-interval: 0, backup-retention: 3, history-retention: 1d, history-size: 8Mi,
         store-quota: 1Gi, credential-lifetime: 24h, auto-restart: no, provider-id: 'aws:///i', disable: [metrics],
         seccomp-default: false, manifests-dir: manifests, oidc-issuer-url: 'https://id.test', oidc-client-id: c,
         oidc-username-claim: a, oidc-username-prefix: b, oidc-groups-claim: c, oidc-groups-prefix: d,
         oidc-required-claim: [a=b, c=d], oidc-signing-algs: [ES256], node-arguments: [--max-pods=9, --node-labels=a=b],
         scheduler-config: scheduler.yaml, load-balancer-pool: [10.0.1.0/24], eviction-hard: '', kubelet-dir: /k,
         pod-logs-dir: /l, api-address: 10.0.0.9, cgroup-root: /c}";
-    let (spec, home) = (spec_of(file).expect("valid"), Home::at("/home".into()));
+    let file = file.replace("RECIPIENT", &age::pq::Identity::generate().to_public().to_string());
+    let (spec, home) = (spec_of(&file).expect("valid"), Home::at("/home".into()));
     assert_eq!(spec.manifests_dir, Some("/etc/kubus/manifests".into()));
     let printed = effective(&spec, &home);
     assert_eq!(spec_of(&printed).expect(&printed), spec);
@@ -66,4 +70,12 @@ fn a_printed_configuration_restores_every_setting() {
     assert_eq!(unset, ["control-planes", "oidc-ca-file"]);
     let plain = effective(&spec_of("").expect("empty"), &home);
     assert_eq!(effective(&spec_of(&plain).expect(&plain), &home), plain);
+}
+
+#[test]
+fn the_wireguard_backend_reaches_the_node_agent() {
+    let spec = spec_of("{address: 10.0.0.1, network-backend: wireguard}").expect("valid");
+    assert!(spec.network.node_arguments(spec.address).contains(&"--network-backend=wireguard".to_owned()));
+    assert_eq!(spec_of(&effective(&spec, &Home::at("/home".into()))).expect("valid"), spec);
+    assert!(spec_of("{address: 10.0.0.1, network-backend: wireguard, nodes: 2}").is_err());
 }

@@ -1,0 +1,82 @@
+//! Off-site backups: the cluster's objects, keys, settings and volumes, encrypted, in an S3-compatible bucket.
+
+mod bucket;
+mod catalog;
+mod key;
+mod restore;
+mod settings;
+mod upload;
+pub mod volumes;
+
+pub use settings::{Offsite, OffsiteArgs};
+pub use upload::{follow, problem};
+
+use crate::Home;
+use crate::progress::print_line;
+use crate::spec::ClusterSpec;
+use anyhow::Context;
+use bucket::Bucket;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The directory in the home for files on their way to or from the bucket.
+pub const DIRECTORY: &str = "offsite";
+
+/// The subcommands of `kubus backup` for a bucket.
+#[derive(clap::Subcommand, Clone, Debug)]
+pub enum OffsiteCommand {
+    /// Create a recovery key for off-site backups, and print its public key
+    Key {
+        /// Path of the key file to write
+        file: PathBuf,
+    },
+    /// Upload a backup to this host's bucket now
+    Upload,
+    /// List the backups in a bucket
+    List(BucketArgs),
+    /// Start a cluster on this host from a bucket; run it again to restore the volumes of nodes that have joined since
+    Restore(restore::RestoreArgs),
+}
+
+#[derive(clap::Args, Clone, Debug)]
+pub struct BucketArgs {
+    /// https://ENDPOINT/BUCKET[/PREFIX] [default: this host's --backup-bucket]
+    #[arg(long, value_name = "URL")]
+    bucket: Option<String>,
+    /// Region of that bucket
+    #[arg(long, value_name = "NAME", requires = "bucket", default_value = settings::DEFAULT_REGION)]
+    region: String,
+    /// File with AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=… for that bucket [default: those variables]
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    bucket_credentials: Option<PathBuf>,
+}
+
+impl BucketArgs {
+    fn open(&self, home: &Home) -> anyhow::Result<Bucket> {
+        match &self.bucket {
+            Some(url) => Bucket::new(url, &self.region, self.bucket_credentials.as_deref()),
+            None => configured(&ClusterSpec::load(home)?.context("there is no cluster here; pass --bucket")?)?.bucket(),
+        }
+    }
+}
+
+fn configured(spec: &ClusterSpec) -> anyhow::Result<&Offsite> {
+    spec.offsite.as_ref().context("this host has no bucket; set one with: kubus up --backup-bucket URL")
+}
+
+pub async fn run(command: OffsiteCommand, home: &Home) -> anyhow::Result<()> {
+    match command {
+        OffsiteCommand::Key { file } => key::create(&file),
+        OffsiteCommand::Upload => upload::upload(home, Duration::ZERO).await.map(drop),
+        OffsiteCommand::Restore(args) => restore::run(args, home).await,
+        OffsiteCommand::List(bucket) => {
+            let all = catalog::backups(&bucket.open(home)?.list()?);
+            print_line!("{:<28} {:<11} {:>10}  VOLUMES OF", "NAME", "STATE", "SIZE");
+            for backup in all {
+                let (state, size) = (format!("{:?}", backup.state), format!("{:.1} MB", backup.bytes as f64 / 1e6));
+                print_line!("{:<28} {state:<11} {size:>10}  {}", backup.name(), backup.nodes.join(","));
+            }
+            Ok(())
+        }
+    }
+}

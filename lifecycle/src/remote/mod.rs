@@ -1,0 +1,230 @@
+//! Requests of the administrator to the supervisors of the cluster's hosts. They are NATS streams on subjects that only
+//! the identity `admin` may publish on, so no RBAC permission can send one. Calls block.
+
+mod serve;
+mod streams;
+
+pub use serve::follow;
+
+use crate::spec::ClusterSpec;
+use crate::{Home, hosts, image, offsite, up, upgrade};
+use anyhow::{Context, anyhow};
+use futures::StreamExt;
+use kubus_client::{Bus, stream};
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::request::Method;
+use kubus_proto::stream::StreamTicket;
+use kubus_proto::{ApiRequest, codec, subject};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::io::{self, Read, Write};
+use std::time::Duration;
+use streams::{Reader, Writer};
+use tokio::runtime::Handle;
+
+const ADMIN: &str = "admin";
+/// The session on whose subject a supervisor learns of new sessions. Those of API servers have random names.
+const LISTENER: &str = "host";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest response other than the contents of volumes.
+const RESPONSE_LIMIT_BYTES: u64 = 4 << 20;
+const HOSTS_IN_FLIGHT: usize = 16;
+
+/// The first line of a stream. Supervisors of other releases read it, so variants and fields are only added.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Returns a [`Description`].
+    Describe,
+    /// Unpacks the release archive that follows.
+    Stage { sha256: String },
+    /// Starts to install it.
+    Install { sha256: String },
+    /// Loads the images that follow.
+    LoadImages,
+    /// Returns a tar archive of a node's local volumes.
+    ReadVolumes { node: String },
+    /// Unpacks such an archive.
+    WriteVolumes { node: String },
+}
+
+/// The state of a host.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Description {
+    pub nodes: Vec<String>,
+    pub runs_containers: bool,
+    /// The PID of each process that should run, if it does.
+    pub processes: Vec<(String, Option<i32>)>,
+    pub upgrade: upgrade::host::State,
+}
+
+fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn Write) -> anyhow::Result<()> {
+    let spec = ClusterSpec::existing(home)?;
+    let response = match request {
+        Request::Describe => {
+            let running = |name: String| (name.clone(), crate::process::running(home, &name));
+            serde_json::json!(Description {
+                nodes: spec.nodes.iter().map(|node| node.name.clone()).collect(),
+                runs_containers: spec.runs_containers(),
+                processes: up::processes(&spec, home)?.into_iter().map(|process| running(process.name)).collect(),
+                upgrade: upgrade::host::state(&spec, home)?,
+            })
+        }
+        Request::Stage { sha256 } => serde_json::json!(upgrade::host::stage(&spec, home, &sha256, input)?),
+        Request::Install { sha256 } => serde_json::json!(upgrade::host::install(&spec, home, &sha256).map(|()| true)?),
+        Request::LoadImages => image::load_here(&spec, input)?.into(),
+        Request::ReadVolumes { node } => return offsite::volumes::read(&spec, home, &node, output),
+        Request::WriteVolumes { node } => serde_json::json!(offsite::volumes::write(&spec, home, &node, input)?),
+    };
+    Ok(output.write_all(response.to_string().as_bytes())?)
+}
+
+/// The name under which a control plane listens, whether or not it has a node. No node can have it.
+fn member_listener(id: u64) -> String {
+    format!("_member-{id}")
+}
+
+/// A host of the cluster.
+#[derive(Clone, Debug)]
+pub struct Host {
+    /// Its first node, or else its address.
+    pub name: String,
+    pub member: Option<u64>,
+    /// Its response when the hosts were listed, or the error.
+    pub description: Result<Description, String>,
+    /// `None` for the only host of a loopback cluster.
+    listener: Option<String>,
+}
+
+/// The administrator's connection, for blocking code.
+pub struct Admin {
+    pub home: Home,
+    pub bus: Bus,
+    runtime: Handle,
+}
+
+impl Admin {
+    /// Connects, and runs `work` on a thread that may block.
+    pub async fn run<T: Send + 'static>(
+        home: &Home,
+        work: impl FnOnce(&Self) -> anyhow::Result<T> + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let is_control_plane = ClusterSpec::existing(home)?.is_control_plane();
+        anyhow::ensure!(is_control_plane, "this host is a worker; run this on a control plane");
+        let admin = Self { home: home.clone(), bus: up::connect(home).await?, runtime: Handle::current() };
+        tokio::task::spawn_blocking(move || work(&admin)).await?
+    }
+
+    pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(future)
+    }
+
+    /// Sends a request to the API. A patch is a merge patch.
+    pub fn api(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
+        let mut request = ApiRequest::new(method, path);
+        if method == Method::Patch {
+            "application/merge-patch+json".clone_into(&mut request.content_type);
+        }
+        if !body.is_null() {
+            request.body = codec::encode(body)?.into();
+        }
+        Ok(codec::decode(&self.wait(self.bus.request_ok(request))?)?)
+    }
+
+    /// All hosts, the control planes first.
+    pub fn hosts(&self) -> anyhow::Result<Vec<Host>> {
+        let mut spec = ClusterSpec::existing(&self.home)?;
+        let host = |name, member, listener| Host { name, member, listener, description: Err(String::new()) };
+        if spec.is_on_one_machine() {
+            return Ok(self.described(vec![host(spec.name.clone(), spec.replica(), None)]));
+        }
+        self.wait(hosts::refresh_control_planes_from(&mut spec, &self.bus))?;
+        let members = spec.control_planes.iter();
+        let members = members.map(|one| host(one.address.to_string(), Some(one.id), Some(member_listener(one.id))));
+        let members = self.described(members.collect());
+        let nodes = self.api(Method::Get, "/api/v1/nodes", &Value::Null)?;
+        let is_worker = |name: &&str| !members.iter().any(|member| member.has_node(name));
+        let workers = items(&nodes["items"]).map(|node| text(&node["metadata"]["name"])).filter(is_worker);
+        let workers = self.described(workers.map(|name| host(name.to_owned(), None, Some(name.to_owned()))).collect());
+        Ok([members, workers].concat())
+    }
+
+    fn described(&self, hosts: Vec<Host>) -> Vec<Host> {
+        let describe = |mut host: Host| {
+            let admin = Self { home: self.home.clone(), bus: self.bus.clone(), runtime: self.runtime.clone() };
+            self.runtime.spawn_blocking(move || {
+                host.description = admin.describe(&host).map_err(|error| format!("{error:#}"));
+                if let Some(description) = host.description.as_mut().ok().filter(|_| host.member.is_none()) {
+                    // A worker must not stand in for other nodes.
+                    description.nodes.retain(|node| *node == host.name);
+                }
+                host.name = host.nodes().first().cloned().unwrap_or(host.name.clone());
+                host
+            })
+        };
+        let all = futures::stream::iter(hosts).map(describe).buffered(HOSTS_IN_FLIGHT).collect::<Vec<_>>();
+        self.wait(all).into_iter().flatten().collect()
+    }
+
+    pub fn describe(&self, host: &Host) -> anyhow::Result<Description> {
+        self.call(host, Request::Describe, &mut io::empty())
+    }
+
+    /// Sends a request with its `input`, and decodes the response.
+    pub fn call<T: DeserializeOwned>(&self, host: &Host, request: Request, input: &mut dyn Read) -> anyhow::Result<T> {
+        let mut response = Vec::new();
+        self.stream(host, request, input, &mut Limited(&mut response))?;
+        serde_json::from_slice(&response).context("the host's response cannot be decoded")
+    }
+
+    /// The same with a response of any size.
+    pub fn stream(
+        &self,
+        host: &Host,
+        request: Request,
+        input: &mut dyn Read,
+        output: &mut dyn Write,
+    ) -> anyhow::Result<()> {
+        let Some(node) = host.listener.clone() else { return execute(&self.home, request, input, output) };
+        let ticket = StreamTicket { node, identity: ADMIN.to_owned(), session: uuid::Uuid::new_v4().to_string() };
+        let (mut sender, mut receiver) = self.wait(async {
+            let listener = subject::stream_up(&ticket.node, ADMIN, LISTENER);
+            self.bus.nats().context("not connected to NATS")?.publish(listener, ticket.session.clone().into()).await?;
+            let silent = |_| anyhow!("its supervisor does not respond; it may be down, or of release 0.2.0 or earlier");
+            anyhow::Ok(
+                tokio::time::timeout(CONNECT_TIMEOUT, stream::connect(&self.bus, &ticket)).await.map_err(silent)??,
+            )
+        })?;
+        let line = format!("{}\n", serde_json::json!(request));
+        let mut writer = Writer::new(&mut sender, &self.runtime);
+        io::copy(&mut line.as_bytes().chain(input), &mut writer)?;
+        writer.close()?;
+        Ok(io::copy(&mut Reader::until_end(&mut receiver, &self.runtime), output).map(drop)?)
+    }
+}
+
+impl Host {
+    pub fn nodes(&self) -> &[String] {
+        self.description.as_ref().map_or(&[], |description| &description.nodes)
+    }
+
+    pub fn has_node(&self, name: &str) -> bool {
+        self.nodes().iter().any(|node| node == name)
+    }
+}
+
+struct Limited<'a>(&'a mut Vec<u8>);
+
+impl Write for Limited<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if (self.0.len() + bytes.len()) as u64 > RESPONSE_LIMIT_BYTES {
+            return Err(io::Error::other("the host's response is too long"));
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
