@@ -58,6 +58,11 @@ pub fn is_deleting(metadata: &ObjectMeta) -> bool {
     metadata.deletion_timestamp.is_some()
 }
 
+/// Whether a workload runs in a federation's members, and so gets no pods here.
+pub(crate) fn is_placed(metadata: &ObjectMeta) -> bool {
+    metadata.annotations.as_ref().is_some_and(|all| all.contains_key(kubus_proto::internal::PLACEMENT))
+}
+
 /// The owner that manages the object, if any.
 pub fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
     metadata.owner_references.iter().flatten().find(|o| o.controller == Some(true))

@@ -42,7 +42,7 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
-    let Some(cron_job) = o.caches.cron_jobs.get(key) else {
+    let Some(cron_job) = o.caches.cron_jobs.get(key).filter(|own| !object::is_placed(&own.metadata)) else {
         return Plan::nothing();
     };
     if o.caches.is_terminating(&key.namespace) {

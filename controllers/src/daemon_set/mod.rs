@@ -118,7 +118,7 @@ pub struct Observed<'a> {
 }
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
-    let Some(set) = o.caches.daemon_sets.get(key) else {
+    let Some(set) = o.caches.daemon_sets.get(key).filter(|own| !object::is_placed(&own.metadata)) else {
         return Plan::nothing();
     };
     let uid = object::uid(&set.metadata);

@@ -100,7 +100,7 @@ pub struct Observed<'a> {
 }
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
-    let Some(deployment) = o.caches.deployments.get(key) else {
+    let Some(deployment) = o.caches.deployments.get(key).filter(|own| !object::is_placed(&own.metadata)) else {
         return Plan::nothing();
     };
     let sets = o.caches.replica_sets.select(&Index::Owner(object::uid(&deployment.metadata).to_owned()));

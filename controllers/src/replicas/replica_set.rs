@@ -85,7 +85,7 @@ pub fn desired(set: &ReplicaSet) -> Option<Desired<'_>> {
 }
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
-    let Some(set) = o.caches.replica_sets.get(key) else {
+    let Some(set) = o.caches.replica_sets.get(key).filter(|own| !object::is_placed(&own.metadata)) else {
         return Plan::nothing();
     };
     let Some(desired) = desired(&set) else {

@@ -96,7 +96,7 @@ pub struct Observed<'a> {
 }
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
-    let Some(set) = o.caches.stateful_sets.get(key) else {
+    let Some(set) = o.caches.stateful_sets.get(key).filter(|own| !object::is_placed(&own.metadata)) else {
         return Plan::nothing();
     };
     let (owned, orphans) = (Index::Owner(object::uid(&set.metadata).to_owned()), Index::Orphans(key.namespace.clone()));

@@ -12,6 +12,7 @@ mod gateway;
 mod ingress;
 mod network_policy;
 mod node;
+mod placement;
 mod pod;
 mod pods;
 mod service;
@@ -29,6 +30,7 @@ use crate::text::enumerate;
 use crate::typed::{Parts, Typed};
 use crate::view::{Lookup, View};
 use crate::workload::Workload;
+use kubus_proto::internal::PLACEMENT;
 use std::ops::Deref;
 
 /// How long a controller may take to act on a new object, in seconds.
@@ -60,6 +62,7 @@ fn apply_rule(view: &View, object: &Object) -> Finding {
     match (group_of(&object.reference().api_version), object.kind()) {
         ("", "Pod") => typed(view, object, pod::diagnose),
         _ if object.is_deleting() => deletion::diagnose(view, object),
+        _ if object.annotation(PLACEMENT).is_some() && placement::has_status(object) => placement::diagnose(object),
         ("", "Node") => typed(view, object, node::diagnose),
         ("", "Namespace") => deletion::active_namespace(object),
         ("", "Service") => typed(view, object, service::diagnose),
