@@ -33,8 +33,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("ingress", &["proto", "client", "http"]),
     // It starts the components as processes, and links none of them.
     ("lifecycle", &["proto", "manifest", "client", "formats"]),
+    ("federation", &["proto", "manifest", "client", "formats", "lifecycle"]),
     // `kubus proxy` runs the gateway's own code.
-    ("cli", &["proto", "manifest", "client", "formats", "telemetry", "http", "gateway", "why", "lifecycle"]),
+    (
+        "cli",
+        &["proto", "manifest", "client", "formats", "telemetry", "http", "gateway", "why", "lifecycle", "federation"],
+    ),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),
     ("xtask", &["testbed"]),
 ];

@@ -1,0 +1,224 @@
+# What the first `kubus federation join` installs on the hub. It fills in the placeable kinds.
+apiVersion: v1
+kind: Namespace
+metadata: {name: kubus-federation}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: memberclusters.federation.kubus.io}
+spec:
+  group: federation.kubus.io
+  scope: Cluster
+  names: {kind: MemberCluster, plural: memberclusters, shortNames: [members]}
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources: {status: {}}
+    additionalPrinterColumns:
+    - {name: State, type: string, jsonPath: .status.state}
+    - {name: Server, type: string, jsonPath: .spec.server}
+    schema:
+      openAPIV3Schema:
+        description: A cluster that this hub places objects in. `kubus federation join` creates it.
+        type: object
+        required: [spec]
+        x-kubernetes-validations:
+        - {rule: "self.metadata.name != 'hub'", message: the name hub stands for this cluster}
+        properties:
+          spec:
+            type: object
+            required: [id, server]
+            properties:
+              id: {type: string, description: The UID of its namespace kube-system.}
+              server: {type: string, pattern: "^https://"}
+              certificateAuthorities: {type: array, items: {type: string, format: byte}}
+              tlsServerName: {type: string}
+              insecureSkipTlsVerify: {type: boolean}
+              context: {type: string, description: The context that --all-clusters looks for in a user's kubeconfig.}
+              gracePeriodSeconds:
+                {type: integer, minimum: 0, default: 60, description: How long it may be unreachable before its replicas move.}
+              tokenLifetimeSeconds: {type: integer, minimum: 600, default: 2592000}
+              multiClusterServices: {type: boolean, description: Whether it exports and imports Services.}
+          status:
+            type: object
+            properties:
+              state: {type: string, enum: [Ready, Unreachable, Failed]}
+              message: {type: string}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: placementpolicies.federation.kubus.io}
+spec:
+  group: federation.kubus.io
+  scope: Namespaced
+  names: {kind: PlacementPolicy, plural: placementpolicies, shortNames: [placement, placements]}
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources: {status: {}}
+    additionalPrinterColumns:
+    - {name: Replicas, type: string, jsonPath: .spec.replicas}
+    - {name: Objects, type: integer, jsonPath: .status.objects}
+    - {name: Problem, type: string, jsonPath: ".status.problems[0]"}
+    schema:
+      openAPIV3Schema:
+        description: Places objects of its namespace in member clusters.
+        type: object
+        required: [spec]
+        properties:
+          spec:
+            type: object
+            required: [resources]
+            x-kubernetes-validations:
+            - {rule: "!has(self.weights) || self.replicas == 'ByWeight'", message: "weights need replicas: ByWeight"}
+            properties:
+              resources:
+                description: The objects. Each item selects those that match all of its fields.
+                type: array
+                minItems: 1
+                maxItems: 32
+                items:
+                  type: object
+                  required: [kind]
+                  properties:
+                    kind: {type: string, enum: $KINDS}
+                    name: {type: string}
+                    matchLabels: {type: object, additionalProperties: {type: string}}
+              clusters:
+                description: The members that match all of these fields. The hub is selected only by the name hub.
+                type: object
+                properties:
+                  names: {type: array, minItems: 1, x-kubernetes-list-type: set, items: {type: string}}
+                  matchLabels: {type: object, additionalProperties: {type: string}}
+              replicas:
+                description: Whether each cluster runs all replicas of a Deployment or StatefulSet, or a part of them.
+                type: string
+                enum: [Duplicate, ByWeight, ByCapacity]
+                default: Duplicate
+              weights:
+                description: By cluster name. A cluster that is not listed has 1.
+                type: object
+                additionalProperties: {type: integer, minimum: 0, maximum: 1000000}
+              overrides:
+                description: JSON patches for the copies in some clusters.
+                type: array
+                maxItems: 32
+                items:
+                  type: object
+                  required: [clusters, kind, patch]
+                  properties:
+                    clusters: {type: array, minItems: 1, items: {type: string}}
+                    kind: {type: string, enum: $KINDS}
+                    name: {type: string}
+                    matchLabels: {type: object, additionalProperties: {type: string}}
+                    patch:
+                      type: array
+                      items:
+                        type: object
+                        required: [op, path]
+                        properties:
+                          op: {type: string, enum: [add, remove, replace]}
+                          path: {type: string, pattern: "^/(spec|data|binaryData|metadata/(labels|annotations))/"}
+                          value: {x-kubernetes-preserve-unknown-fields: true}
+              rollout:
+                description: Sequential updates a cluster only after those before it are healthy.
+                type: string
+                enum: [Parallel, Sequential]
+                default: Parallel
+              removeOnDelete: {type: boolean, description: Whether deleting this policy deletes the copies.}
+          status:
+            type: object
+            properties:
+              observedGeneration: {type: integer}
+              objects: {type: integer}
+              problems: {type: array, items: {type: string}}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: federation.kubus.io}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - {apiGroups: [federation.kubus.io], apiVersions: ["*"], resources: [placementpolicies], operations: [CREATE, UPDATE]}
+  variables:
+  - name: kinds
+    expression: >-
+      object.spec.resources.map(own, own.kind) +
+      (has(object.spec.overrides) ? object.spec.overrides.map(own, own.kind) : [])
+  validations: $PERMISSIONS
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: federation.kubus.io}
+spec: {policyName: federation.kubus.io, validationActions: [Deny]}
+---
+# Marks a selected workload before the hub's controllers see it. The federation controller marks those that this misses.
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata: {name: federation.kubus.io}
+spec:
+  failurePolicy: Ignore
+  reinvocationPolicy: Never
+  paramKind: {apiVersion: federation.kubus.io/v1alpha1, kind: PlacementPolicy}
+  matchConstraints:
+    objectSelector: {matchExpressions: [{key: federation.kubus.io/hub, operator: DoesNotExist}]}
+    resourceRules:
+    - apiGroups: [apps, batch]
+      apiVersions: [v1]
+      resources: [deployments, statefulsets, daemonsets, cronjobs]
+      operations: [CREATE, UPDATE]
+  matchConditions:
+  - name: unmarked
+    expression: "!has(object.metadata.annotations) || !('federation.kubus.io/placement' in object.metadata.annotations)"
+  - name: selected
+    expression: >-
+      params.spec.resources.exists(own, own.kind == request.kind.kind &&
+      (!has(own.name) || own.name == request.name) &&
+      (!has(own.matchLabels) || own.matchLabels.all(key, has(object.metadata.labels) &&
+      key in object.metadata.labels && object.metadata.labels[key] == own.matchLabels[key])))
+  mutations:
+  - patchType: ApplyConfiguration
+    applyConfiguration:
+      expression: >-
+        Object{metadata: Object.metadata{annotations: {'federation.kubus.io/placement': string(params.metadata.name)}}}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata: {name: federation.kubus.io}
+spec:
+  policyName: federation.kubus.io
+  paramRef: {selector: {}, parameterNotFoundAction: Allow}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kubus:federation:edit
+  labels: {rbac.authorization.k8s.io/aggregate-to-edit: "true"}
+rules:
+- apiGroups: [federation.kubus.io, multicluster.x-k8s.io]
+  resources: [placementpolicies, serviceexports]
+  verbs: [create, update, patch, delete, deletecollection]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kubus:federation:view
+  labels: {rbac.authorization.k8s.io/aggregate-to-view: "true"}
+rules:
+- {apiGroups: [federation.kubus.io, multicluster.x-k8s.io], resources: [placementpolicies, serviceexports], verbs: [get, list, watch]}
+---
+# Users need the members' names for policies and for --all-clusters.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "kubus:federation:members"}
+rules:
+- {apiGroups: [federation.kubus.io], resources: [memberclusters], verbs: [get, list, watch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: "kubus:federation:members"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "kubus:federation:members"}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:authenticated"}]

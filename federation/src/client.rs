@@ -1,0 +1,92 @@
+//! Requests to the hub, over NATS, and to members, over HTTPS.
+
+use crate::kinds::Kind;
+use http::Method;
+use kubus_proto::internal::json::{items, text};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const PAGE_SIZE: usize = 500;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The API server responded.
+    #[error("{message}")]
+    Refused { code: u16, message: String },
+    #[error("{0}")]
+    Unreachable(String),
+}
+
+impl Error {
+    pub fn code(&self) -> Option<u16> {
+        match self {
+            Self::Refused { code, .. } => Some(*code),
+            Self::Unreachable(_) => None,
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct Client(pub kube::Client);
+
+impl Client {
+    pub async fn get(&self, path: &str) -> Result<Value, Error> {
+        self.send(Method::GET, path, &Value::Null).await
+    }
+
+    /// A patch is a merge patch.
+    pub async fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value, Error> {
+        let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        self.request(method, path, content_type, body).await
+    }
+
+    /// Applies an object of any kind that `kubus federation join` installs.
+    pub async fn apply(&self, object: &Value) -> Result<Value, Error> {
+        let (version, kind) = (text(&object["apiVersion"]), text(&object["kind"]).to_lowercase());
+        let resource = kind.strip_suffix('y').map_or(format!("{kind}s"), |stem| format!("{stem}ies"));
+        let scope = object["metadata"]["namespace"].as_str().map(|name| format!("/namespaces/{name}"));
+        let (root, name) = (if version == "v1" { "api" } else { "apis" }, text(&object["metadata"]["name"]));
+        let path = format!("/{root}/{version}{}/{resource}/{name}", scope.unwrap_or_default());
+        let path = format!("{path}?fieldManager=kubus-federation&force=true");
+        self.request(Method::PATCH, &path, "application/apply-patch+yaml", object).await
+    }
+
+    /// Deletes this object, and not a later one with its name.
+    pub async fn delete(&self, path: &str, uid: &Value) -> Result<Value, Error> {
+        let options = json!({"preconditions": {"uid": uid}, "propagationPolicy": "Background"});
+        self.send(Method::DELETE, path, &options).await
+    }
+
+    /// Calls `each` for the objects that match `query`, reading them in pages.
+    pub async fn list(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        query: &str,
+        mut each: impl FnMut(&Value),
+    ) -> Result<(), Error> {
+        let mut next = String::new();
+        loop {
+            let page = self.get(&format!("{}?limit={PAGE_SIZE}&continue={next}&{query}", kind.path(namespace))).await?;
+            items(&page["items"]).for_each(&mut each);
+            next = text(&page["metadata"]["continue"]).replace('+', "%2B");
+            if next.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn request(&self, method: Method, path: &str, content_type: &str, body: &Value) -> Result<Value, Error> {
+        let request = http::Request::builder().method(method).uri(path).header("content-type", content_type);
+        let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+        let request = request.header("user-agent", "kubus-federation").body(body);
+        let request = request.map_err(|error| Error::Refused { code: 400, message: error.to_string() })?;
+        match tokio::time::timeout(TIMEOUT, self.0.request(request)).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(kube::Error::Api(status))) => Err(Error::Refused { code: status.code, message: status.message }),
+            Ok(Err(error)) => Err(Error::Unreachable(anyhow::Error::from(error).root_cause().to_string())),
+            Err(_) => Err(Error::Unreachable(format!("no response within {TIMEOUT:?}"))),
+        }
+    }
+}
