@@ -2,7 +2,6 @@
 
 use crate::commands;
 use clap::{Args, Parser, Subcommand};
-use kubus_lifecycle::internal::JoinFlags;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,11 +12,14 @@ const HELP: &str = "\
 Cluster lifecycle:
   up             Start a cluster on this machine, or reconfigure the running one
   down           Stop the cluster, or delete it with --purge
+  cluster        List the clusters on this machine
   status         Show processes, Raft members, store size, backups and certificate expiry
   node           List, add, stop, start and delete the nodes on this machine
   doctor         Run the preflight checks on this host and suggest fixes
   restart        Restart the components one at a time, using the installed binaries
-  backup         Create and verify backups of the cluster's objects
+  upgrade        Upgrade every host from a release archive, one at a time
+  image          Put local images on every node
+  backup         Create, verify, upload and restore backups
   recover        Recover a cluster that lost its quorum or its store
   rotate         Replace the admin credentials or the certificate authorities
   supervise      Run the process supervisor; `kubus up` starts it in the background
@@ -27,6 +29,7 @@ Multi-host clusters:
   join           Join this host to an existing cluster
   leave          Remove this host from its cluster
   member         List, remove and repair the API servers of the Raft cluster
+  federation     Join other clusters, to place workloads in them
 
 Basic commands:
   create         Create resources from manifests or from flags
@@ -244,8 +247,7 @@ pub enum Command {
 
 /// The complete grammar, with examples. Its flags take values as kubectl's do.
 pub fn command() -> clap::Command {
-    let derived = <Cli as clap::CommandFactory>::command();
-    let whole = derived.mut_subcommands(|own| if own.get_name() == "join" { JoinFlags::add_to(own) } else { own });
+    let whole = crate::additions::add_to(<Cli as clap::CommandFactory>::command());
     crate::help::with_examples(crate::arguments::adapt(whole))
 }
 

@@ -93,7 +93,7 @@ impl Kubeconfig {
         let text = |key: &str| user[key].as_str().unwrap_or_default().to_owned();
         let credential = match text("token") {
             token if !token.is_empty() => Credential::Bearer(token),
-            _ if name == ADMIN => Credential::Anonymous,
+            _ if name == ADMIN || (name.starts_with("kubus-") && name.ends_with("-admin")) => Credential::Anonymous,
             _ => fail!(
                 "user {name:?} has no token in {}: its other credentials work only over HTTPS; use kubectl, or pass \
                  another NATS identity with --credentials",

@@ -1,5 +1,7 @@
 //! The `kubus` command: kubectl-compatible commands over NATS or HTTPS, and the command line of `kubus_lifecycle`.
 
+mod additions;
+mod all_clusters;
 mod arguments;
 pub mod commands;
 mod compat;
@@ -14,6 +16,7 @@ pub mod error;
 pub(crate) mod fake;
 mod global;
 pub mod grammar;
+mod guide;
 mod help;
 mod https;
 pub mod known_kinds;
@@ -38,4 +41,5 @@ pub use kubus_proto::jsonpath;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::release::{set_commit, version};
+    pub use kubus_lifecycle::internal::{RELEASE_FLAG, Release};
 }

@@ -1,14 +1,14 @@
 //! The entry point: parses the command line, dispatches it and returns an exit code.
 
+use crate::additions::{AddedCommand, Invocation};
 use crate::arguments::CommandLine;
 use crate::commands;
-use crate::connection::{self, ConnectionFlags};
+use crate::connection;
 use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::grammar::{Cli, Command};
-use crate::{grammar, release};
-use clap::FromArgMatches;
+use crate::{all_clusters, grammar, guide, release};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use kubus_lifecycle as lifecycle;
 use kubus_lifecycle::internal::{JoinFlags, config_arguments};
@@ -18,7 +18,8 @@ use std::sync::Arc;
 /// Runs the process's command line and returns its exit code.
 pub fn main() -> i32 {
     // Logging is off unless requested, because it would mix with the command's output.
-    kubus_client::process::init_logging("off");
+    let is_controller = std::env::args_os().skip(1).take(2).eq(["federation", "run"]);
+    kubus_client::process::init_logging(if is_controller { "info" } else { "off" });
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -30,7 +31,7 @@ pub fn main() -> i32 {
         let console = Arc::new(Console::standard());
         let words: Vec<OsString> = std::env::args_os().collect();
         match parse(&words, &console) {
-            Ok((cli, flags, join)) => run_with_cluster(cli, &flags, join, console).await,
+            Ok(invocation) => run_with_cluster(invocation, &words, console).await,
             // An unknown command may be a plugin.
             Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
                 match commands::plugin::replace(&words[1..]) {
@@ -47,12 +48,12 @@ pub fn main() -> i32 {
 }
 
 /// Runs a command against the cluster that the global flags select.
-async fn run_with_cluster(cli: Cli, flags: &ConnectionFlags, join: JoinFlags, console: Arc<Console>) -> i32 {
-    if let Err(error) = flags.check(&cli) {
+async fn run_with_cluster(invocation: Invocation, words: &[OsString], console: Arc<Console>) -> i32 {
+    if let Err(error) = invocation.flags.check(&invocation.cli) {
         return fail_with(&error, &console);
     }
-    let context = connection::context(&cli, flags, console);
-    run(cli, join, context).await
+    let context = connection::context(&invocation.cli, &invocation.flags, console);
+    run(invocation, words, context).await
 }
 
 /// Runs a command line with the given context.
@@ -60,12 +61,12 @@ async fn run_with_cluster(cli: Cli, flags: &ConnectionFlags, join: JoinFlags, co
 pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context: Context) -> i32 {
     let words: Vec<OsString> = words.map(Into::into).collect();
     match parse(&words, &context.console) {
-        Ok((cli, _, join)) => run(cli, join, context).await,
+        Ok(invocation) => run(invocation, &words, context).await,
         Err(error) => report_usage(&error, &words, &context.console),
     }
 }
 
-fn parse(words: &[OsString], console: &Console) -> Result<(Cli, ConnectionFlags, JoinFlags), clap::Error> {
+fn parse(words: &[OsString], console: &Console) -> Result<Invocation, clap::Error> {
     let mut grammar = grammar::command();
     let line = CommandLine::new(&grammar, words);
     let mut matches = grammar.try_get_matches_from_mut(line.words())?;
@@ -76,8 +77,7 @@ fn parse(words: &[OsString], console: &Console) -> Result<(Cli, ConnectionFlags,
     {
         matches = grammar.try_get_matches_from(line.words().into_iter().chain(more.into_iter().map(Into::into)))?;
     }
-    let join = matches.subcommand_matches("join").map(JoinFlags::of).transpose()?.unwrap_or_default();
-    let parsed = (Cli::from_arg_matches(&matches)?, ConnectionFlags::of(&matches)?, join);
+    let parsed = Invocation::of(&matches)?;
     line.warnings().iter().for_each(|warning| console.error_line(warning));
     Ok(parsed)
 }
@@ -95,6 +95,13 @@ fn missing_flags(error: &clap::Error) -> Option<String> {
 
 /// Prints a usage error, the help or the version, and returns the exit code.
 fn report_usage(error: &clap::Error, words: &[OsString], console: &Console) -> i32 {
+    if words.len() == 1 {
+        console.print(guide::GUIDE);
+        return 0;
+    } else if let Some(hint) = guide::equivalent(words).filter(|_| error.use_stderr()) {
+        console.error_line(&format!("{}\n{hint}", error.render().to_string().lines().next().unwrap_or_default()));
+        return 1;
+    }
     // `diff` reserves exit code 1 for differences.
     let failure = if CommandLine::new(&grammar::command(), words).is_command("diff") { 2 } else { 1 };
     if let Some(flags) = missing_flags(error) {
@@ -110,16 +117,34 @@ fn report_usage(error: &clap::Error, words: &[OsString], console: &Console) -> i
     0
 }
 
-async fn run(cli: Cli, join: JoinFlags, mut context: Context) -> i32 {
+async fn run(invocation: Invocation, words: &[OsString], mut context: Context) -> i32 {
+    let cli = &invocation.cli;
     // `-n "$NS"` with an empty NS means the default namespace, never all namespaces.
     context.explicit_namespace = cli.global.namespace.clone().filter(|namespace| !namespace.is_empty());
     context.verbosity = cli.global.verbosity;
     let is_strict = cli.global.warnings_as_errors;
-    let done = dispatch(cli, join, &context).await.and_then(|()| context.console.check());
+    let done = match invocation.added {
+        Some(command) => dispatch_added(command, &invocation.cli, &context).await,
+        None if invocation.is_for_all_clusters => all_clusters::run(&invocation, words, &context).await,
+        None => dispatch(invocation.cli, invocation.join, &context).await,
+    };
+    let done = done.and_then(|()| context.console.check());
     match done.and_then(|()| if is_strict { context.console.check_warnings() } else { Ok(()) }) {
         Ok(()) => 0,
-        Err(error) => fail_with(&error, &context.console),
+        Err(error) => {
+            let code = fail_with(&error, &context.console);
+            guide::equivalent(words).inspect(|hint| context.console.error_line(hint));
+            code
+        }
     }
+}
+
+async fn dispatch_added(command: AddedCommand, cli: &Cli, context: &Context) -> Result<()> {
+    let home = cli.global.home()?;
+    process(match command {
+        AddedCommand::Host(command) => command.run(home).await,
+        AddedCommand::Federation(command) => command.run(home, |line| context.console.line(line)).await,
+    })
 }
 
 fn fail_with(error: &CliError, console: &Console) -> i32 {

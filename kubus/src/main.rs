@@ -1,5 +1,6 @@
 //! The multi-call binary: the CLI and every component, selected by the name it is called with.
 
+use kubus_cli::internal::{RELEASE_FLAG, Release};
 use std::ffi::{CString, OsStr};
 use std::io::Write;
 use std::path::PathBuf;
@@ -22,6 +23,10 @@ fn main() -> anyhow::Result<()> {
         "kubus-ingress" => kubus_ingress::main,
         "kubus-nodeagent" => kubus_nodeagent::main,
         "kubus-scheduler" => kubus_scheduler::main,
+        _ if std::env::args_os().nth(1).is_some_and(|flag| flag == RELEASE_FLAG) => {
+            let release = Release::describe(kubus_cli::internal::version(), kubus_apiserver::internal::STORE_FORMAT);
+            return Ok(writeln!(std::io::stdout(), "{release}")?);
+        }
         _ => std::process::exit(kubus_cli::run::main()),
     };
     if std::env::args_os().nth(1).is_some_and(|flag| flag == "--version" || flag == "-V") {

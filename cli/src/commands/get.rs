@@ -26,13 +26,13 @@ pub struct GetArgs {
     #[command(flatten)]
     selectors: SelectorArgs,
     #[command(flatten)]
-    output: OutputArgs,
+    pub(crate) output: OutputArgs,
     /// Keep watching for changes after the list
     #[arg(short = 'w', long)]
-    watch: bool,
+    pub(crate) watch: bool,
     /// Watch for changes without listing first
     #[arg(long)]
-    watch_only: bool,
+    pub(crate) watch_only: bool,
     /// Labels to show as extra columns
     #[arg(short = 'L', long, value_name = "LABEL", value_delimiter = ',')]
     label_columns: Vec<String>,

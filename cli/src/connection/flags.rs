@@ -113,6 +113,23 @@ impl ConnectionFlags {
         Self::from_arg_matches(&visible)
     }
 
+    /// Whether a flag or a variable names a kubeconfig file.
+    pub(crate) fn names_kubeconfig(&self) -> bool {
+        given(&self.kubectl.kubeconfig).is_some() || !super::Environment::of_process().kubeconfig.is_empty()
+    }
+
+    /// The first flag that applies to one cluster only, such as a credential.
+    pub(crate) fn first_of_one_cluster(&self, global: &GlobalArgs) -> Option<&'static str> {
+        let mut rest = self.clone();
+        rest.kubectl.kubeconfig = None;
+        let own = [
+            ("--token", global.token.is_some()),
+            ("--server", !global.server.is_empty()),
+            ("--credentials", global.credentials.is_some()),
+        ];
+        rest.first_of_kubeconfig(&GlobalArgs::default()).or(own.iter().find(|flag| flag.1).map(|flag| flag.0))
+    }
+
     /// The first flag that refers to a kubeconfig or to HTTPS.
     pub(super) fn first_of_kubeconfig(&self, global: &GlobalArgs) -> Option<&'static str> {
         let args = &self.kubectl;
@@ -155,7 +172,7 @@ impl ConnectionFlags {
         match flag {
             Some(flag) if manages_host(&cli.command) => fail!(
                 "{flag} does not apply to this command: it manages the cluster in this host's home directory, as its \
-                 administrator; select another home with --home"
+                 administrator; select another with --name or --home"
             ),
             _ => Ok(()),
         }

@@ -1,9 +1,10 @@
 //! Checks that the help of every command is complete and that its examples are valid.
 
 use super::sections;
+use crate::additions::Invocation;
 use crate::fake::FakeServer;
-use crate::grammar::{self, Cli};
-use clap::{Command, FromArgMatches};
+use crate::grammar;
+use clap::Command;
 
 /// Most examples in the help of one command.
 const EXAMPLE_LIMIT: usize = 4;
@@ -65,7 +66,7 @@ fn every_example_is_commented_and_parses_as_its_command() {
             assert!(comment.starts_with("# ") && line.starts_with("kubus "), "[{path}]: {example:?}");
             let matches =
                 grammar.try_get_matches_from_mut(shell_words(line)).unwrap_or_else(|error| panic!("{line}: {error}"));
-            Cli::from_arg_matches(&matches).unwrap_or_else(|error| panic!("{line}: {error}"));
+            Invocation::of(&matches).unwrap_or_else(|error| panic!("{line}: {error}"));
             let subcommands = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
             assert_eq!(subcommands.map(|(name, _)| name).collect::<Vec<_>>().join(" "), path, "{line}");
         }
