@@ -9,6 +9,7 @@ mod built_ins;
 mod certificates;
 mod client_patches;
 mod clients;
+mod clusters;
 mod compose;
 mod configuration;
 mod dashboard;

@@ -48,6 +48,8 @@ impl Shell {
             .args(["--foreground", &COMMAND_LIMIT_S.to_string(), "bash", "-c", &script])
             .current_dir(&self.folder)
             .env("KUBUS_HOME", &self.home)
+            // Named clusters live below it.
+            .env("HOME", &self.folder)
             .env_remove("KUBECONFIG")
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -93,7 +93,7 @@ impl Host {
     }
 
     /// Runs the deployment script.
-    pub(crate) fn deploy(&self, arguments: &[&str]) -> anyhow::Result<()> {
+    pub fn deploy(&self, arguments: &[&str]) -> anyhow::Result<()> {
         output(self.script().args(arguments)).map(drop)
     }
 
@@ -148,6 +148,12 @@ impl Host {
     pub fn set_link(&self, link: &Link) -> anyhow::Result<()> {
         link.apply(&self.name)?;
         latency::set(self.testbed, &self.name, link.delay)
+    }
+
+    /// Pulls the host's cable, or plugs it in again. Unlike a cut [`Link`], this stops ARP too.
+    pub fn unplug(&self, is_unplugged: bool) -> anyhow::Result<()> {
+        crate::command::run(&format!("ip link set {} {}", self.name, if is_unplugged { "down" } else { "up" }))
+            .map(drop)
     }
 
     /// The data directory of the first API server created on this host.

@@ -48,6 +48,13 @@ impl Testbed {
 
     /// Like [`Testbed::up`], with extra `flags` for `kubus up` on the first host.
     pub fn up_with(size: Size, programs: &Path, flags: &[&str]) -> anyhow::Result<Self> {
+        let testbed = Self::without_cluster(size, programs)?;
+        testbed.form_cluster(size, flags)?;
+        Ok(testbed)
+    }
+
+    /// Creates only the hosts, for [`Host::deploy`].
+    pub fn without_cluster(size: Size, programs: &Path) -> anyhow::Result<Self> {
         let (number, lock) = cleanup::claim()?;
         let (folder, bridge) = (cleanup::directory(number), cleanup::bridge(number));
         std::fs::create_dir_all(&folder)?;
@@ -95,7 +102,6 @@ impl Testbed {
         if size.has_engines {
             testbed.start_daemons()?;
         }
-        testbed.form_cluster(size, flags)?;
         Ok(testbed)
     }
 

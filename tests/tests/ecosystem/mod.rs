@@ -1,5 +1,8 @@
 //! Unmodified third-party software against a cluster with real containers; `cargo xtask test --ecosystem` runs these.
 
+mod federation;
+mod production;
+
 use kubus_tests::{Cluster, images, tools};
 use std::path::Path;
 use std::process::Command;

@@ -7,7 +7,7 @@ mod cron;
 mod differential;
 mod generated;
 mod network;
-mod node;
+pub mod node;
 mod pods;
 mod requests;
 mod stored_objects;

@@ -23,6 +23,12 @@ fn run(name: &str) -> Cluster {
     cluster
 }
 
+#[test]
+fn federation() {
+    images::ensure();
+    follow(&Page::read(&Path::new(DIRECTORY).join("../federation.md")), &Cluster::up(&[]));
+}
+
 /// Defines one test per page, so that pages run in parallel, and a test that no page is left out. A function after
 /// `=>` reuses the page's cluster for what a reader need not try.
 macro_rules! pages {

@@ -79,7 +79,7 @@ impl<'a> Selection<'a> {
     pub fn tools(&self) -> Vec<&'static Tool> {
         let mut needed = vec![&tools::NATS_SERVER, &tools::NEXTEST, &tools::TIME_ZONES];
         if self.is_ecosystem {
-            return [&needed, tools::SANDBOX, tools::ECOSYSTEM_TESTS].concat();
+            return [&needed, tools::SANDBOX, tools::CLUSTER_TESTS, tools::ECOSYSTEM_TESTS].concat();
         }
         if self.runs_all_of(&NODE_CRATES) {
             needed.extend([tools::SANDBOX, tools::NODE_TESTS].concat());

@@ -164,9 +164,20 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
     &conda("mongodb=4.2", &["mongod", "mongo"], "a replicated database to run as a StatefulSet"),
 ];
 
-/// What the ecosystem tests need besides [`SANDBOX`].
+/// What the ecosystem tests need besides [`SANDBOX`] and [`CLUSTER_TESTS`].
 pub const ECOSYSTEM_TESTS: &[&Tool] = &[
-    &CLIENTS,
+    // Installing these packages would also install a kernel.
+    &Tool {
+        source: Source::Other(|| apt_binary("wireguard-tools", "usr/bin/wg")),
+        ..debian("wireguard-tools", &["wg"], "configures WireGuard")
+    },
+    &Tool {
+        source: Source::Other(|| apt_binary("wireguard-go", "usr/bin/wireguard-go")),
+        ..debian("wireguard-go", &["wireguard-go"], "encrypts pod traffic without the kernel's module")
+    },
+    &debian("tcpdump", &["tcpdump"], "captures the traffic between hosts"),
+    &conda("seaweedfs", &["weed"], "an S3 server for off-site backups"),
+    &conda("age=1.3 zstd", &["age", "zstd"], "read a backup without Kubus"),
     &conda("argocd-cli=3 redis-server=8 git=2", &["argocd"], "Argo CD, whose one binary has every component"),
     &conda("opentofu=1 terraform-provider-kubernetes=3", &["tofu"], "OpenTofu and its Kubernetes provider"),
     &conda("ansible=13 python-kubernetes=35", &["ansible-playbook"], "Ansible with kubernetes.core"),
