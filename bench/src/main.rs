@@ -3,6 +3,7 @@
 mod api;
 mod churn;
 mod etcd;
+mod federation;
 mod gateway;
 mod ingress;
 mod load;
@@ -55,6 +56,12 @@ enum Command {
         /// Number of API servers
         #[arg(long, default_value_t = 1)]
         control_planes: u8,
+    },
+    /// The time to place Deployments in three member clusters, compared with creating them there
+    Federation {
+        /// Number of Deployments
+        #[arg(long, default_value_t = 1_000)]
+        deployments: usize,
     },
     /// API throughput and latency over HTTPS, compared with NATS; gateway memory with 1,000 watches
     Gateway {
@@ -178,6 +185,7 @@ fn main() -> anyhow::Result<()> {
             Command::Churn { minutes, control_planes } => {
                 churn::measure(Duration::from_secs(60 * minutes), control_planes).await
             }
+            Command::Federation { deployments } => federation::measure(deployments),
             Command::Ingress { seconds, routes } => ingress::measure(Duration::from_secs(seconds), &routes),
             Command::Logs { megabytes, only } => logs::measure(megabytes, only),
             Command::Network { seconds, services } => network::measure(Duration::from_secs(seconds), services).await,

@@ -1,0 +1,75 @@
+//! How fast a hub places Deployments in three members, compared with creating them in each member directly.
+
+use crate::measurement::print_value;
+use anyhow::ensure;
+use kubus_tests::Cluster;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const TIMEOUT: Duration = Duration::from_secs(600);
+const IDLE: Duration = Duration::from_secs(30);
+const PODS_PER_NODE: usize = 100;
+const POLICY: &str = "
+apiVersion: federation.kubus.io/v1alpha1
+kind: PlacementPolicy
+metadata: {name: all}
+spec: {resources: [{kind: Deployment}]}
+";
+
+fn members(count: usize) -> [Cluster; 3] {
+    [(); 3].map(|()| Cluster::up(&["--runtime=sim", &format!("--nodes={}", count.div_ceil(PODS_PER_NODE))]))
+}
+
+fn create(cluster: &Cluster, count: usize) {
+    let deployment = |index| {
+        let labels = json!({"app": format!("web-{index}")});
+        let template =
+            json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "nginx"}]}});
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": labels["app"]},
+            "spec": {"selector": {"matchLabels": labels}, "template": template}})
+    };
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": (0..count).map(deployment).collect::<Vec<_>>()});
+    cluster.run(&format!("create -f {}", cluster.manifest("all.json", &list.to_string())));
+}
+
+/// Waits until `count` rows of the cluster's Deployments contain `text`.
+fn wait(cluster: &Cluster, count: usize, text: &str) {
+    cluster.wait_for("get deployments --no-headers", TIMEOUT, |rows| {
+        rows.lines().filter(|row| row.contains(text)).count() == count
+    });
+}
+
+pub fn measure(count: usize) -> anyhow::Result<()> {
+    println!("{count} Deployments with one pod in each of 3 members, which have simulated nodes");
+    let (direct, began) = (members(count), Instant::now());
+    std::thread::scope(|scope| direct.iter().for_each(|member| _ = scope.spawn(|| create(member, count))));
+    print_value("baseline: created in each member", format!("{:.1?}", began.elapsed()));
+    direct.iter().for_each(|member| wait(member, count, " 1/1 "));
+    print_value("baseline: available in each member", format!("{:.1?}", began.elapsed()));
+    drop(direct);
+
+    let (hub, members) = (Cluster::up(&["--runtime=sim"]), members(count));
+    for (index, member) in members.iter().enumerate() {
+        hub.run(&format!("federation join member-{index} --member-kubeconfig {}", member.kubeconfig().display()));
+    }
+    hub.run(&format!("apply -f {}", hub.manifest("policy.yaml", POLICY)));
+    let began = Instant::now();
+    create(&hub, count);
+    members.iter().for_each(|member| wait(member, count, ""));
+    print_value("placed in each member", format!("{:.1?}", began.elapsed()));
+    wait(&hub, count, " 1/1 ");
+    print_value("available, as the hub reports it", format!("{:.1?}", began.elapsed()));
+
+    let versions = || {
+        let list = |cluster: &Cluster, kinds| {
+            cluster.run(&format!("get {kinds} -A -o jsonpath={{.items[*].metadata.resourceVersion}}"))
+        };
+        let all = members.iter().chain([&hub]).map(|cluster| list(cluster, "deployments,namespaces,secrets,services"));
+        all.chain([list(&hub, "memberclusters,placementpolicies")]).collect::<Vec<_>>()
+    };
+    let before = versions();
+    std::thread::sleep(IDLE);
+    ensure!(versions() == before, "the idle federation wrote");
+    print_value("objects written while idle", format!("none in {IDLE:?}, apart from Leases"));
+    Ok(())
+}
