@@ -12,12 +12,13 @@ mod tests;
 use crate::api::{HASH, HUB, HUB_LABEL};
 use crate::health::State;
 use crate::kinds::Kind;
-use crate::objects::{Key, Objects, annotation, is_deleting, is_of_hub, of_kind};
+use crate::objects::{Key, Objects, annotation, is_deleting, is_of_hub, label, of_kind};
 use kubus_proto::pod_resources::Amounts;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
+const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 pub const FOREIGN: &str = "it already exists and the hub did not create it; rename or delete one of them";
 
 /// The message and time of each write that a cluster refused.
@@ -188,7 +189,17 @@ impl<'a> Plan<'a> {
     fn namespace(&mut self, cluster: &Cluster<'a>, name: &str) -> Result<bool, String> {
         let (key, id) = (Key::new(Kind::Namespace, "", name), self.view.id);
         match cluster.get(&key) {
-            Some(own) if cluster.name == HUB || is_of_hub(own, id) => Ok(true),
+            Some(own) if cluster.name == HUB || is_of_hub(own, id) => {
+                // Only the member sees the pods, so it must enforce the hub's level.
+                let level = self.view.hub.get(&key).and_then(|source| label(source, POD_SECURITY));
+                let rank = |level| ["baseline", "restricted"].iter().position(|own| Some(*own) == level);
+                match level.filter(|_| rank(label(own, POD_SECURITY)) < rank(level)) {
+                    Some(level) => {
+                        Err(format!("its namespace {name} needs the label {POD_SECURITY}={level}, as on the hub"))
+                    }
+                    None => Ok(true),
+                }
+            }
             Some(_) => Err(format!(
                 "its namespace {name} is not shared; there, run: kubectl label namespace {name} {HUB_LABEL}={id}"
             )),

@@ -163,6 +163,18 @@ fn a_members_own_objects_and_namespaces_are_left_alone() {
 }
 
 #[test]
+fn a_member_with_a_weaker_pod_security_level_gets_no_update() {
+    let mut world = World::new(json!({}));
+    world.settle().edit(HUB, &Key::new(Kind::Namespace, "", "shop"))["metadata"]["labels"] =
+        json!({POD_SECURITY: "baseline"});
+    world.edit("west", &Key::new(Kind::Namespace, "", "shop"))["metadata"]["labels"][POD_SECURITY] =
+        "restricted".into();
+    world.edit(HUB, &web())["spec"]["template"]["spec"]["hostPID"] = true.into();
+    assert_eq!(world.settle().field("/spec/template/spec/hostPID"), [Value::Null, json!(true)]);
+    assert!(world.problems().contains("enforce=baseline"));
+}
+
+#[test]
 fn deleting_a_policy_removes_copies_only_if_it_asked_for_that() {
     for (removes, expected) in [(false, [6, 6]), (true, [-1, -1])] {
         let mut world = World::new(json!({"removeOnDelete": removes}));
