@@ -84,6 +84,7 @@ const FILES: &[(&str, &[u8])] = embed! {
     "views/object/drain.js"
     "views/object/events.js"
     "views/object/logs.js"
+    "views/object/members.js"
     "views/object/page.js"
     "views/object/related.js"
     "views/object/summary.js"

@@ -51,6 +51,7 @@ fn users_operate_a_cluster_from_the_browser() {
     browser.open(cluster.run("dashboard --url").trim());
     browser.sees(".user", "kubernetes-admin");
     a_node_is_drained(&cluster, &browser);
+    a_placed_workload_links_to_its_member(&cluster, &browser);
     assert_eq!(browser.script_errors(), Vec::<String>::new());
 }
 
@@ -261,6 +262,19 @@ fn summaries_show_variables_and_links(browser: &Browser) {
             .then(({appLinks}) => appLinks({kind: 'Ingress', spec: {rules, tls: [{hosts: ['c.test']}]}}))",
     );
     assert_eq!(links, json!(["http://a.test/v1", "https://c.test/v1"]));
+}
+
+fn a_placed_workload_links_to_its_member(cluster: &Cluster, browser: &Browser) {
+    let member = Cluster::up(&["--runtime=sim"]);
+    cluster.run(&format!("federation join east --member-kubeconfig {}", member.kubeconfig().display()));
+    let policy = json!({"apiVersion": "federation.kubus.io/v1alpha1", "kind": "PlacementPolicy",
+        "metadata": {"name": "all"}, "spec": {"resources": [{"kind": "Deployment"}]}});
+    cluster.run(&format!("create -f {}", cluster.manifest("policy.json", &policy.to_string())));
+    cluster.run("create deployment placed --image=nginx");
+    browser.go("deployments.apps/default/placed");
+    browser.sees("[aria-label=Clusters]", "1 of 1 available");
+    let link = format!(":{}/dashboard/#/deployments.apps/default/placed", member.gateway_port(1));
+    browser.sees(&format!("[aria-label=Clusters] a[href$='{link}']"), "east");
 }
 
 fn markup_stays_text(browser: &Browser) {

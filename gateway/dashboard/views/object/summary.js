@@ -12,6 +12,7 @@ import { liveTable } from "../list.js";
 import { HEALTH_TONES, reportDetails } from "../report.js";
 import { podCharts, usageCharts } from "../usage.js";
 import { conditionsCard, detailsCard, labelsCard, tableCards } from "./details.js";
+import { membersCard } from "./members.js";
 
 const DIAGNOSIS_MS = 4000;
 
@@ -33,6 +34,7 @@ export function summaryTab(context) {
     "div",
     { class: "stack" },
     diagnosis(context),
+    membersCard(context),
     kind.id === "nodes" && usageCard(context),
     upper,
     kind.id === "pods" && podUsageCard(context),
