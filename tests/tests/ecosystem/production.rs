@@ -315,7 +315,6 @@ impl Scenario {
             self.testbed.kubus(&["exec", "web", "--", "sh", "-c", script]).unwrap()
         });
         self.wait("the bucket", || self.s3(&format!("-X PUT {root}")).map(|_| true));
-        let checksum = exec("busybox head -c 20000000 /dev/urandom >/data/file; busybox md5sum /data/file");
         let right = std::fs::read_to_string(std::env::temp_dir().join("s3.env")).unwrap();
         file("s3.env", &right.replace("=secret", "=wrong"));
         let error = self.host(1).kubus(&["backup", "upload"]).unwrap_err().to_string();
@@ -323,13 +322,16 @@ impl Scenario {
         assert!(self.host(1).kubus(&["status"]).unwrap_err().to_string().contains("the last backup"));
         file("s3.env", &right);
 
+        (0..2).for_each(|_| _ = self.kubus("backup upload"));
+        // More than one part.
+        let checksum = exec("busybox head -c 9000000 /dev/urandom >/data/file; busybox md5sum /data/file");
         let has_parts = || Ok(self.s3(&format!("'{root}?uploads='"))?.contains(&self.host(5).name));
         let mut upload =
             self.host(1).command("kubus").args(["backup", "upload"]).stderr(Stdio::null()).spawn().unwrap();
         self.wait("an upload in progress", has_parts);
         _ = (upload.kill(), upload.wait());
-        assert!(!self.kubus("backup list").contains("Complete"));
-        (0..3).for_each(|_| _ = self.kubus("backup upload"));
+        assert!(self.kubus("backup list").contains("Unfinished"));
+        self.kubus("backup upload");
         assert!(!has_parts().unwrap(), "the interrupted upload's parts remain");
         assert_eq!(self.kubus("backup list").matches("Complete").count(), 2);
 
