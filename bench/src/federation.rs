@@ -20,13 +20,13 @@ fn members(count: usize) -> [Cluster; 3] {
     [(); 3].map(|()| Cluster::up(&["--runtime=sim", &format!("--nodes={}", count.div_ceil(PODS_PER_NODE))]))
 }
 
-fn create(cluster: &Cluster, count: usize) {
+fn create(cluster: &Cluster, count: usize, replicas: u8) {
     let deployment = |index| {
         let labels = json!({"app": format!("web-{index}")});
         let template =
             json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "nginx"}]}});
         json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": labels["app"]},
-            "spec": {"selector": {"matchLabels": labels}, "template": template}})
+            "spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}})
     };
     let list = json!({"apiVersion": "v1", "kind": "List", "items": (0..count).map(deployment).collect::<Vec<_>>()});
     cluster.run(&format!("create -f {}", cluster.manifest("all.json", &list.to_string())));
@@ -39,12 +39,13 @@ fn wait(cluster: &Cluster, count: usize, text: &str) {
     });
 }
 
-pub fn measure(count: usize) -> anyhow::Result<()> {
-    println!("{count} Deployments with one pod in each of 3 members, which have simulated nodes");
+pub fn measure(count: usize, replicas: u8) -> anyhow::Result<()> {
+    println!("{count} Deployments with {replicas} pod(s) in each of 3 members, which have simulated nodes");
+    let available = format!(" {replicas}/{replicas} ");
     let (direct, began) = (members(count), Instant::now());
-    std::thread::scope(|scope| direct.iter().for_each(|member| _ = scope.spawn(|| create(member, count))));
+    std::thread::scope(|scope| direct.iter().for_each(|member| _ = scope.spawn(|| create(member, count, replicas))));
     print_value("baseline: created in each member", format!("{:.1?}", began.elapsed()));
-    direct.iter().for_each(|member| wait(member, count, " 1/1 "));
+    direct.iter().for_each(|member| wait(member, count, &available));
     print_value("baseline: available in each member", format!("{:.1?}", began.elapsed()));
     drop(direct);
 
@@ -54,10 +55,10 @@ pub fn measure(count: usize) -> anyhow::Result<()> {
     }
     hub.run(&format!("apply -f {}", hub.manifest("policy.yaml", POLICY)));
     let began = Instant::now();
-    create(&hub, count);
+    create(&hub, count, replicas);
     members.iter().for_each(|member| wait(member, count, ""));
     print_value("placed in each member", format!("{:.1?}", began.elapsed()));
-    wait(&hub, count, " 1/1 ");
+    wait(&hub, count, &available);
     print_value("available, as the hub reports it", format!("{:.1?}", began.elapsed()));
 
     let versions = || {
@@ -67,7 +68,12 @@ pub fn measure(count: usize) -> anyhow::Result<()> {
         let all = members.iter().chain([&hub]).map(|cluster| list(cluster, "deployments,namespaces,secrets,services"));
         all.chain([list(&hub, "memberclusters,placementpolicies")]).collect::<Vec<_>>()
     };
-    let before = versions();
+    let mut before = versions();
+    // Without pods, the last statuses may still be on their way.
+    hub.wait("the last writes", TIMEOUT, || {
+        let now = versions();
+        (std::mem::replace(&mut before, now) == before).then_some(())
+    });
     std::thread::sleep(IDLE);
     ensure!(versions() == before, "the idle federation wrote");
     print_value("objects written while idle", format!("none in {IDLE:?}, apart from Leases"));

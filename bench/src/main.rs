@@ -62,6 +62,9 @@ enum Command {
         /// Number of Deployments
         #[arg(long, default_value_t = 1_000)]
         deployments: usize,
+        /// Pods of each Deployment in each member
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=1))]
+        replicas: u8,
     },
     /// API throughput and latency over HTTPS, compared with NATS; gateway memory with 1,000 watches
     Gateway {
@@ -185,7 +188,7 @@ fn main() -> anyhow::Result<()> {
             Command::Churn { minutes, control_planes } => {
                 churn::measure(Duration::from_secs(60 * minutes), control_planes).await
             }
-            Command::Federation { deployments } => federation::measure(deployments),
+            Command::Federation { deployments, replicas } => federation::measure(deployments, replicas),
             Command::Ingress { seconds, routes } => ingress::measure(Duration::from_secs(seconds), &routes),
             Command::Logs { megabytes, only } => logs::measure(megabytes, only),
             Command::Network { seconds, services } => network::measure(Duration::from_secs(seconds), services).await,
