@@ -76,6 +76,8 @@ fn a_printed_configuration_restores_every_setting() {
 fn the_wireguard_backend_reaches_the_node_agent() {
     let spec = spec_of("{address: 10.0.0.1, network-backend: wireguard}").expect("valid");
     assert!(spec.network.node_arguments(spec.address).contains(&"--network-backend=wireguard".to_owned()));
-    assert_eq!(spec_of(&effective(&spec, &Home::at("/home".into()))).expect("valid"), spec);
+    let home = Home::at("/home".into());
+    let again = spec_of(&effective(&spec, &home)).expect("valid");
+    assert_eq!((again.network.backend, effective(&again, &home)), (spec.network.backend, effective(&spec, &home)));
     assert!(spec_of("{address: 10.0.0.1, network-backend: wireguard, nodes: 2}").is_err());
 }
