@@ -14,7 +14,7 @@ use super::wire::rpc;
 use futures::stream::{FuturesUnordered, StreamExt};
 use kubus_proto::rng::random;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::raft::VoteRequest;
 use openraft::{RaftMetrics, ServerState};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -108,7 +108,7 @@ async fn collect_votes(raft: &Raft, log: &Log, peers: &Peers) -> bool {
     for (rpc, limit) in [(rpc::PRE_VOTE, ELECTION_GRACE), (rpc::VOTE, SLOWEST_COMMIT)] {
         let mut calls = FuturesUnordered::new();
         for other in &others {
-            calls.push(peers.call::<_, VoteResponse<TypeConfig>>(*other, rpc, &request, limit));
+            calls.push(peers.request_vote(*other, rpc, &request, limit));
         }
         let mut granted = 0;
         while granted < needed {

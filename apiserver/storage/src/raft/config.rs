@@ -32,7 +32,7 @@ pub fn config() -> Result<Config, ConfigError> {
         replication_lag_threshold: SNAPSHOT_ENTRIES,
         max_in_snapshot_log_to_keep: KEPT_ENTRIES,
         max_payload_entries: MESSAGE_ENTRIES,
-        backoff: "50ms 100ms 200ms ...400ms".to_owned(),
+        backoff: Some("50ms 100ms 200ms ...400ms".to_owned()),
         ..Config::default()
     }
     .validate()

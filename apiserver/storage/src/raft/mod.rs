@@ -17,6 +17,7 @@ mod leadership;
 mod leadership_transfer;
 mod log;
 mod membership;
+mod messages;
 mod network;
 mod notices;
 mod open;

@@ -1,5 +1,6 @@
 //! The client side of Raft RPCs: requests on a direct connection, or on the NATS subject `kubus.raft.<id>.<rpc>`.
 
+use super::messages::{self, AppendResponse};
 use super::notices::Notices;
 use super::state_machine::SnapshotData;
 use super::transfer;
@@ -18,8 +19,8 @@ use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -74,6 +75,17 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Response, CallError> {
         self.send(target, rpc, wire::frames(rng::random(), request), timeout).await
+    }
+
+    /// Sends a vote or pre-vote request.
+    pub(super) async fn request_vote(
+        &self,
+        target: u64,
+        rpc: &str,
+        request: &VoteRequest<TypeConfig>,
+        timeout: Duration,
+    ) -> Result<VoteResponse<TypeConfig>, CallError> {
+        self.send(target, rpc, messages::encode_vote_request(request), timeout).await
     }
 
     pub(super) async fn send<Response: DeserializeOwned>(
@@ -143,16 +155,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> RpcResult<AppendResult<TypeConfig>> {
         let timeout = if request.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
-        self.call(rpc::APPEND, &request, timeout).await
+        let response: AppendResponse = self.call(rpc::APPEND, &request, timeout).await?;
+        let invalid = || rpc_error(CallError::Refused(self.target, "a conflict before the first entry".to_owned()));
+        response.into_result(request.prev_log_id, request.last_log_id()).ok_or_else(invalid)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -165,7 +179,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(rpc::VOTE, &request, option.hard_ttl()).await
+        self.peers.request_vote(self.target, rpc::VOTE, &request, option.hard_ttl()).await.map_err(rpc_error)
     }
 
     async fn pre_vote(
@@ -173,7 +187,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(rpc::PRE_VOTE, &request, option.hard_ttl()).await
+        self.peers.request_vote(self.target, rpc::PRE_VOTE, &request, option.hard_ttl()).await.map_err(rpc_error)
     }
 
     async fn full_snapshot(

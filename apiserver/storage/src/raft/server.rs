@@ -4,17 +4,19 @@ use super::barrier;
 use super::direct::{Direct, INTRODUCE};
 use super::early_election::{self, EarlyElection};
 use super::health::Reporter;
+use super::messages::{self, AppendResponse};
 use super::notices::Notices;
 use super::readiness;
 use super::transfer::{Receiver, SNAPSHOT_STEP};
-use super::types::Raft;
+use super::types::{Raft, Vote};
 use super::wire::{Message, Reassembler, rpc};
 use crate::encryption::Keyring;
 use crate::quota::Budget;
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::subject;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use serde::Serialize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -123,7 +125,7 @@ impl Server {
             rpc::APPEND => encode(self.early.acknowledging(self.append(message)).await),
             rpc::VOTE => encode(self.vote(message).await),
             early_election::RPC => encode(message.decode().map(|last| self.early.would_vote(last)).map_err(text)),
-            rpc::PRE_VOTE => match message.decode() {
+            rpc::PRE_VOTE => match messages::decode_vote_request(message, self.own_vote()) {
                 Ok(request) => encode(self.raft.pre_vote(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(text(error))),
             },
@@ -153,14 +155,21 @@ impl Server {
     }
 
     async fn vote(&self, message: Message) -> Result<VoteResponse<super::TypeConfig>, String> {
-        let mut request: VoteRequest<super::TypeConfig> = message.decode().map_err(text)?;
+        let own = self.own_vote();
+        let mut request = messages::decode_vote_request(message, own).map_err(text)?;
         let waived = self.early.waive_lease();
-        // The only effect of this flag is that openraft ignores the lease.
-        request.leadership_transfer |= waived.is_some();
+        if waived.is_some() {
+            // The only effect of this field is that openraft ignores the lease of that leader.
+            request.leadership_transfer_from = Some(own);
+        }
         self.raft.vote(request).await.map_err(text)
     }
 
-    async fn append(&self, message: Message) -> Result<AppendEntriesResponse<super::TypeConfig>, String> {
+    fn own_vote(&self) -> Vote {
+        self.raft.metrics().borrow_watched().vote
+    }
+
+    async fn append(&self, message: Message) -> Result<AppendResponse, String> {
         let request: AppendEntriesRequest<super::TypeConfig> = message.decode().map_err(text)?;
         // A failed write would stop this replica. Rejecting the entries only makes it lag until there is space.
         if !request.entries.is_empty()
@@ -168,9 +177,9 @@ impl Server {
         {
             return Err(reason);
         }
-        let response = self.raft.append_entries(request).await.map_err(text)?;
+        let response = AppendResponse::of(self.raft.append_entries(request).await.map_err(text)?);
         // A leader of an earlier term does not reset the election timer.
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, AppendResponse::HigherVote(_)) {
             self.leader_contact.send_replace(Instant::now());
         }
         Ok(response)

@@ -148,6 +148,15 @@ impl Message {
         Ok(T::deserialize(&mut reader)?)
     }
 
+    /// Decodes a message of [`frames_with_trailer`].
+    pub(super) fn decode_with_trailer<T: DeserializeOwned, U: DeserializeOwned>(
+        self,
+    ) -> Result<(T, Option<U>), WireError> {
+        let mut reader = rmp_serde::Deserializer::new(self);
+        reader.set_max_depth(codec::DEPTH_LIMIT);
+        Ok((T::deserialize(&mut reader)?, trailer(&mut reader)?))
+    }
+
     fn length(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
