@@ -30,6 +30,7 @@ pub mod metrics;
 pub mod open_files;
 mod panics;
 pub mod process;
+mod rereads;
 pub mod secondary_connection;
 pub mod stored;
 pub mod stream;
@@ -50,6 +51,7 @@ pub mod internal {
     pub use crate::bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
     pub use crate::bus::shortcut::{Destination, Shortcut, ShortcutSlot, use_shortcut};
 
+    pub use crate::rereads::rereads;
     pub use crate::system_tls::system_tls;
     pub mod arp {
         pub use crate::arp::{Interface, Mac, Packet};

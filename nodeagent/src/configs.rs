@@ -10,8 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often an object is read again, in case a notification was lost.
-const REREAD: Duration = Duration::from_secs(300);
 /// Poll interval for a missing object.
 const MISSING: Duration = Duration::from_secs(10);
 /// Delay before a failed read is retried.
@@ -140,17 +138,17 @@ async fn keep(configs: Arc<Configs>, key: Key, sender: watch::Sender<Known>) {
                         now.as_ref().map_or(futures::stream::pending().boxed(), |uid| configs.api.touches(uid));
                     uid = now;
                 }
-                if uid.is_some() { REREAD } else { MISSING }
+                uid.is_none().then_some(MISSING)
             }
             Err(error) => {
                 tracing::debug!(name = %key.name, %error, "cannot read a ConfigMap or Secret; retrying");
-                RETRY
+                Some(RETRY)
             }
         };
         tokio::select! {
             () = sender.closed() => if configs.forget(&key, &sender) { return },
             Some(()) = notifications.next() => {}
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
         }
     }
 }

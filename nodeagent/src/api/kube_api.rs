@@ -6,7 +6,7 @@ use super::{ApiFailure, Change, NodeApi};
 use crate::pod::tokens::TokenNeed;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream};
+use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryFutureExt};
 use k8s_openapi::api::core::v1::{
     ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,
@@ -18,7 +18,7 @@ use kube::Resource;
 use kube::runtime::watcher;
 use kubus_client::secondary_connection::SecondaryConnection;
 use kubus_client::watch::{Progress, objects};
-use kubus_client::{Bus, BusError, invalidation, stored};
+use kubus_client::{Bus, BusError, stored};
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
@@ -188,8 +188,8 @@ impl NodeApi for KubeApi {
         let (bus, uid) = (self.bus.clone(), uid.to_owned());
         let listening = async move {
             loop {
-                match invalidation::subscribe(&bus, &uid).await {
-                    Ok(notifications) => return stream::once(std::future::ready(())).chain(notifications),
+                match kubus_client::internal::rereads(&bus, &uid).await {
+                    Ok(rereads) => return rereads,
                     Err(error) => tracing::warn!(%error, "cannot subscribe to ConfigMap and Secret changes; retrying"),
                 }
                 tokio::time::sleep(SUBSCRIBE_RETRY).await;

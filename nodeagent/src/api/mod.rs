@@ -72,7 +72,8 @@ pub trait NodeApi: Send + Sync + 'static {
     }
     /// Watches the node's local PersistentVolumes.
     fn watch_volumes(&self) -> BoxStream<'static, Change<PersistentVolume>>;
-    /// Notifies of each change of the ConfigMap or Secret with this uid, and once when the subscription starts.
+    /// Notifies of each change of the ConfigMap or Secret with this uid, when the subscription starts, and when a
+    /// notification may have been lost.
     fn touches(&self, uid: &str) -> BoxStream<'static, ()>;
     /// Creates the mirror pod of a static pod.
     fn create_pod(&self, pod: Pod) -> BoxFuture<'_, Result<(), ApiFailure>>;
