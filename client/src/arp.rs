@@ -1,11 +1,11 @@
 //! ARP over Ethernet, for addresses that move between hosts. <https://www.rfc-editor.org/rfc/rfc5227>
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{LinkAddr, MsgFlags, SockaddrStorage, sendto};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd;
 
 /// An Ethernet address.
@@ -38,20 +38,21 @@ impl Packet {
         [REQUEST, REPLY].contains(operation).then_some(Self { is_request: *operation == REQUEST, sender, target })
     }
 
-    fn frame(&self) -> Vec<u8> {
+    /// The Ethernet frame.
+    pub fn frame(&self) -> Vec<u8> {
         let (to, operation) = if self.is_request { ([0xff; 6], REQUEST) } else { (self.target.0, REPLY) };
         let ((mac, ip), (target_mac, target_ip)) = (self.sender, self.target);
         [&to[..], &mac, &HEADER, &[operation], &mac, &ip.octets(), &target_mac, &target_ip.octets()].concat()
     }
 }
 
-/// One IPv4 address of an Ethernet interface.
+/// One IP address of an Ethernet interface.
 #[derive(Clone, Debug)]
 pub struct Interface {
     /// The interface's name.
     pub name: String,
     /// The address with its prefix.
-    pub address: Ipv4Net,
+    pub address: IpNet,
     /// The Ethernet address.
     pub mac: Mac,
     /// Whether it has a carrier.
@@ -63,9 +64,12 @@ impl Interface {
     /// Those of this host.
     pub fn all() -> io::Result<Vec<Self>> {
         let all: Vec<InterfaceAddress> = getifaddrs()?.collect();
-        let ip = |own: Option<SockaddrStorage>| Some(own?.as_sockaddr_in()?.ip());
+        let ip = |own: Option<SockaddrStorage>| {
+            let ipv4 = own?.as_sockaddr_in().map(|own| IpAddr::from(own.ip()));
+            ipv4.or_else(|| Some(own?.as_sockaddr_in6()?.ip().into()))
+        };
         let read = |one: &InterfaceAddress| {
-            let address = Ipv4Net::with_netmask(ip(one.address)?, ip(one.netmask)?).ok()?;
+            let address = IpNet::with_netmask(ip(one.address)?, ip(one.netmask)?).ok()?;
             let mut same = all.iter().filter(|other| other.interface_name == one.interface_name);
             let link = same.find_map(|other| other.address?.as_link_addr().copied())?;
             let is_running = one.flags.contains(InterfaceFlags::IFF_RUNNING);
@@ -81,13 +85,13 @@ impl Interface {
     }
 
     /// Whether a host in the interface's subnet can have `ip`.
-    pub fn has_room_for(&self, ip: Ipv4Addr) -> bool {
+    pub fn has_room_for(&self, ip: IpAddr) -> bool {
         self.address.contains(&ip) && ![self.address.network(), self.address.broadcast()].contains(&ip)
     }
 
-    /// Sends `packet` through a raw packet socket.
-    pub fn send(&self, socket: &impl AsRawFd, packet: &Packet) -> io::Result<()> {
-        Ok(sendto(socket.as_raw_fd(), &packet.frame(), &self.link, MsgFlags::MSG_DONTWAIT).map(drop)?)
+    /// Sends an Ethernet frame through a raw packet socket.
+    pub fn send(&self, socket: &impl AsRawFd, frame: &[u8]) -> io::Result<()> {
+        Ok(sendto(socket.as_raw_fd(), frame, &self.link, MsgFlags::MSG_DONTWAIT).map(drop)?)
     }
 }
 

@@ -8,6 +8,7 @@ use crate::settings::Settings;
 use crate::table::CONTROLLERS;
 use anyhow::Context;
 use clap::Parser;
+use ipnet::IpNet;
 use kubus_client::election::{ElectionConfig, LEASE_MS, RENEW_MS};
 use kubus_client::internal::election::Role;
 use kubus_client::{Bus, Credentials};
@@ -76,10 +77,9 @@ struct Arguments {
     /// Prefix length of each node's IPv6 pod CIDR
     #[arg(long, value_name = "BITS", default_value_t = 64, value_parser = clap::value_parser!(u8).range(8..=124))]
     node_cidr_mask_size_ipv6: u8,
-    /// Address pool for LoadBalancer Services, which your network must route to the nodes; without it, the nodes'
-    /// addresses are used
+    /// IPv4 and IPv6 addresses for LoadBalancer Services; without a pool, the nodes' addresses are used
     #[arg(long, env = "KUBUS_LOAD_BALANCER_POOL", value_name = "CIDR,…", value_delimiter = ',')]
-    load_balancer_pool: Vec<ipnet::Ipv4Net>,
+    load_balancer_pool: Vec<IpNet>,
     /// Assign no addresses to LoadBalancer Services, and remove those that were assigned
     #[arg(long)]
     disable_load_balancer: bool,
@@ -123,10 +123,18 @@ impl Arguments {
             cluster_ipv6: self.cluster_cidr_ipv6.trunc(),
             node_ipv6_length: self.node_cidr_mask_size_ipv6,
         };
+        let (mut ipv4_pool, mut ipv6_pool) = (Vec::new(), Vec::new());
+        for range in &self.load_balancer_pool {
+            match *range {
+                IpNet::V4(range) => ipv4_pool.push(range),
+                IpNet::V6(range) => ipv6_pool.push(range),
+            }
+        }
+        crate::address_pool::IPV6_RANGES.get_or_init(|| ipv6_pool);
         Ok(Settings {
             signer,
             pod_ranges: self.allocate_node_cidrs.then_some(ranges),
-            load_balancer_pool: self.load_balancer_pool.clone(),
+            load_balancer_pool: ipv4_pool,
             gateway_port: self.gateway_port,
             ingress_ports: self.ingress_ports.clone(),
             ingress_address: self.ingress_address,

@@ -3,6 +3,7 @@
 // These macros panic when the log's disk is full or has failed.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+mod address_pool;
 pub mod api;
 pub mod autoscaler;
 pub mod back_offs;

@@ -1,6 +1,7 @@
 //! Assigns external addresses to LoadBalancer Services: those of the nodes, or one from a pool.
 //! <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
 
+use crate::address_pool::{self, assigned};
 use crate::api::FIELD_MANAGER;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
@@ -8,14 +9,13 @@ use crate::ingress_status::first_served;
 use crate::node_lifecycle::is_ready;
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
-use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::internal::POOL_CONDITION;
 use kubus_proto::kinds::{endpoint_slice, ingress, node, service};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 #[doc(hidden)]
@@ -76,7 +76,7 @@ fn all_balanced(caches: &Caches) -> Vec<Key> {
 
 /// The service itself and, where it gives up or takes what others may want, those.
 fn keys_of_service(caches: &Caches, change: &Change) -> Vec<Key> {
-    let concerns = |service: &Service| is_balanced(service) || !given(service).is_empty();
+    let concerns = |service: &Service| is_balanced(service) || !assigned(service).is_empty();
     let mut states = change.states().filter_map(|state| match state {
         Object::Service(service) => Some(service),
         _ => None,
@@ -131,7 +131,7 @@ pub fn address(node: &Node) -> Option<Ipv4Addr> {
     of("ExternalIP").or_else(|| of("InternalIP"))
 }
 
-/// The addresses in a Service's load balancer status.
+/// The IPv4 addresses in a Service's load balancer status.
 pub fn given(service: &Service) -> Vec<Ipv4Addr> {
     ingress_points(service).filter_map(|point| point.ip.as_ref()?.parse().ok()).collect()
 }
@@ -174,15 +174,16 @@ fn assign(o: &Observation<'_>, key: &Key, service: &Service) -> Plan {
     if !is_balanced(service) {
         return write(service, Vec::new(), PROXY_MODE);
     }
-    if let Some(pool) = Some(&o.settings.load_balancer_pool).filter(|pool| !pool.is_empty()) {
+    let pool = address_pool::ranges(o.settings);
+    if !pool.is_empty() {
         let lookup = Lookup::list(&service::ROW);
         let Some(Found::Object(list)) = o.live.get(&lookup) else {
             return Plan { lookups: vec![lookup], ..Plan::nothing() };
         };
         let services = list["items"].as_array().into_iter().flatten();
         let services: Vec<Service> = services.filter_map(|s| kubus_client::stored::from_value(s).ok()).collect();
-        return match from_pool(service, &services, pool) {
-            Ok(address) => write(service, vec![address], VIP_MODE),
+        return match address_pool::choose(service, &services, &pool) {
+            Ok(addresses) => write(service, addresses, VIP_MODE),
             Err(why) => refuse(service, &why),
         };
     }
@@ -223,10 +224,10 @@ fn hosts(caches: &Caches, key: &Key) -> BTreeSet<String> {
 }
 
 /// Addresses of the nodes, of those with such names where these are given.
-fn of_nodes(nodes: &[Arc<Node>], hosts: Option<&BTreeSet<String>>) -> Vec<Ipv4Addr> {
+fn of_nodes(nodes: &[Arc<Node>], hosts: Option<&BTreeSet<String>>) -> Vec<IpAddr> {
     let chosen = nodes.iter().filter(|node| hosts.is_none_or(|hosts| hosts.contains(object::name(&node.metadata))));
     let addresses: BTreeSet<Ipv4Addr> = chosen.filter_map(|node| external_address(node)).collect();
-    addresses.into_iter().take(NODES_LIMIT).collect()
+    addresses.into_iter().take(NODES_LIMIT).map(IpAddr::from).collect()
 }
 
 /// Whether `other` has a port at the nodes' addresses that `service` wants: because it has it already or came first.
@@ -242,22 +243,6 @@ fn is_in_the_way(other: &Service, service: &Service) -> bool {
     let order =
         |service: &Service| (given(service).is_empty(), object::created(&service.metadata), Key::of(&service.metadata));
     order(other) < order(service)
-}
-
-/// The address of the pool that a service has, asks for or gets.
-fn from_pool(service: &Service, all: &[Service], pool: &[Ipv4Net]) -> Result<Ipv4Addr, String> {
-    let key = Key::of(&service.metadata);
-    let taken: BTreeSet<Ipv4Addr> =
-        all.iter().filter(|other| Key::of(&other.metadata) != key).flat_map(given).collect();
-    let is_ours = |address: &Ipv4Addr| pool.iter().any(|range| range.contains(address));
-    let wanted = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref()).filter(|ip| !ip.is_empty());
-    if let Some(wanted) = wanted {
-        let address = wanted.parse().ok().filter(is_ours).ok_or_else(|| format!("{wanted} is not in the pool"))?;
-        return if taken.contains(&address) { Err(format!("{wanted} is taken")) } else { Ok(address) };
-    }
-    let kept = given(service).into_iter().find(|address| is_ours(address) && !taken.contains(address));
-    let free = || pool.iter().flat_map(|range| range.hosts()).find(|address| !taken.contains(address));
-    kept.or_else(free).ok_or_else(|| "no address of the pool is free".to_owned())
 }
 
 fn refuse(service: &Service, why: &str) -> Plan {
@@ -280,9 +265,9 @@ fn changed_conditions(service: &Service, is_from_pool: bool) -> Option<Vec<Value
 }
 
 /// Sets a Service's load balancer addresses, with the IP mode `mode`.
-fn write(service: &Service, addresses: Vec<Ipv4Addr>, mode: &str) -> Plan {
+fn write(service: &Service, addresses: Vec<IpAddr>, mode: &str) -> Plan {
     let mut plan = Plan::nothing();
-    let before = given(service);
+    let before = assigned(service);
     let has_mode = ingress_points(service).all(|point| point.ip_mode.as_deref().unwrap_or(VIP_MODE) == mode);
     let conditions = changed_conditions(service, mode == VIP_MODE);
     if before == addresses && has_mode && conditions.is_none() {

@@ -29,6 +29,8 @@ kind: Service
 metadata: {name: outside}
 spec: {type: NodePort, externalTrafficPolicy: Local, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
 ";
+const POOL_ADDRESS: &str = "2001:db8::1:c8";
+const OUTSIDE_CLIENT: &str = "2001:db8::fe";
 /// Says one word at once and another when it is told to, over one connection.
 const PATIENT_CLIENT: &str = "(echo before; until [ -f /tmp/go ]; do sleep 1; done; echo after; sleep 5) | \
     nc SERVER 9000 >/tmp/heard 2>&1 & sleep 0";
@@ -89,6 +91,47 @@ fn outsider_is_seen(testbed: &Testbed, host: &Host, pod: &str, port: &str) {
     testbed.wait(&expected, || Ok(ask()?.trim() == expected)).unwrap();
 }
 
+/// An IPv6 client on the hosts' network finds a pool address by neighbor discovery, also after its holder is unplugged.
+fn ipv6_pool_address_is_served(testbed: &Testbed) {
+    let shell = |script: String| output(Command::new("sh").args(["-ec", &script]));
+    let near = &testbed.hosts[..2];
+    let bridge = shell(format!("basename $(readlink /sys/class/net/{}/master)", near[0].name)).unwrap();
+    shell(format!("ip address add {OUTSIDE_CLIENT}/64 dev {} nodad", bridge.trim())).unwrap();
+    for (number, host) in (1..).zip(near) {
+        shell(format!("ip -n {} address add 2001:db8::{number}/64 dev eth0 nodad", host.name)).unwrap();
+    }
+    let file = near[0].folder.join("balanced.yaml");
+    let apply = |more: &str| {
+        let spec =
+            "type: LoadBalancer, ipFamilies: [IPv6], selector: {app: web}, ports: [{port: 80, targetPort: 8080}]";
+        let service = format!("apiVersion: v1\nkind: Service\nmetadata: {{name: balanced}}\nspec: {{{spec}, {more}}}");
+        std::fs::write(&file, service).unwrap();
+        testbed.kubus(&["apply", "-f", file.to_str().unwrap()]).unwrap();
+    };
+    let request = || shell(format!("curl -sgm 1 --noproxy '*' 'http://[{POOL_ADDRESS}]/cgi-bin/who'"));
+    apply("externalTrafficPolicy: Cluster");
+    for pod in ["pod-a", "pod-b", "pod-c"] {
+        testbed.wait(&format!("{pod} at the pool address"), || Ok(request()?.starts_with(pod))).unwrap();
+    }
+    testbed.wait("a pod as the client", || Ok(ask(testbed, "pod-c", POOL_ADDRESS, 80)?.contains(" sees "))).unwrap();
+
+    apply(&format!("externalTrafficPolicy: Local, loadBalancerSourceRanges: ['{OUTSIDE_CLIENT}/128']"));
+    let mut response = String::new();
+    let keeps_source = || request().map(|new| response = new).map(|()| response.trim().ends_with(OUTSIDE_CLIENT));
+    testbed.wait("the client's own address", keeps_source).unwrap();
+    let (holder, other) = if response.starts_with("pod-a") { (&near[0], "pod-b") } else { (&near[1], "pod-a") };
+    holder.unplug(true).unwrap();
+    let unplugged = std::time::Instant::now();
+    testbed.wait("the other host", || Ok(request()?.starts_with(other))).unwrap();
+    println!("the IPv6 address moved in {:.1?}", unplugged.elapsed());
+    holder.unplug(false).unwrap();
+    testbed.wait("the API", || testbed.kubus(&["get", "namespaces"]).map(|_| true)).unwrap();
+
+    apply("loadBalancerSourceRanges: [192.0.2.0/24]");
+    testbed.wait("a client outside the ranges", || Ok((0..3).all(|_| request().is_err()))).unwrap();
+    testbed.wait("every node", || Ok(testbed.ready_nodes()?.len() == testbed.hosts.len())).unwrap();
+}
+
 /// Who answers a pod that asks a service again and again.
 fn answering(testbed: &Testbed, pod: &str, service: &str) -> BTreeSet<String> {
     (0..12).map(|_| ask(testbed, pod, service, 80).unwrap()).collect()
@@ -107,7 +150,7 @@ fn pods_reach_pods_of_other_hosts_under_their_own_addresses() {
             ..Size::default()
         },
         &programs,
-        &["--network-backend", "host-gw"],
+        &["--network-backend", "host-gw", "--load-balancer-pool", &format!("{POOL_ADDRESS}/128")],
     )
     .unwrap();
     let file = testbed.hosts[0].folder.join("web.yaml");
@@ -138,6 +181,7 @@ fn pods_reach_pods_of_other_hosts_under_their_own_addresses() {
     for (name, host) in names.iter().zip(&testbed.hosts).take(2) {
         outsider_is_seen(&testbed, host, name, &port);
     }
+    ipv6_pool_address_is_served(&testbed);
     let chosen = answering(&testbed, "pod-a", "faithful");
     assert!(chosen.len() == 1 && chosen.iter().all(|answer| answer.contains(" sees ")), "{chosen:?}");
 

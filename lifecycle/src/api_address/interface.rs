@@ -37,5 +37,5 @@ async fn ip(interface: &Interface, verb: &str, address: Ipv4Addr, more: &[&str])
 pub fn announce(interface: &Interface, address: Ipv4Addr) -> anyhow::Result<()> {
     let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
     let packet = Packet { is_request: true, sender: (interface.mac, address), target: ([0; 6], address) };
-    Ok(interface.send(&socket, &packet)?)
+    Ok(interface.send(&socket, &packet.frame())?)
 }

@@ -62,7 +62,7 @@ pub fn check(spec: &ClusterSpec) -> anyhow::Result<()> {
     let (name, subnet) = (&interface.name, interface.address.trunc());
     ensure!(nix::unistd::geteuid().is_root(), "--api-address: only root can add {ip} to {name}; use sudo");
     ensure!(
-        interface.has_room_for(*ip),
+        interface.has_room_for((*ip).into()),
         "--api-address: {ip} is not a host address in {subnet}, the subnet of {name}, so ARP cannot move it"
     );
     Ok(())

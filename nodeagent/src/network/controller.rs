@@ -65,7 +65,7 @@ struct Controller {
     joining: Vec<oneshot::Sender<()>>,
     drains: Drains,
     /// Those that the loaded table serves.
-    pool_addresses: watch::Sender<BTreeSet<Ipv4Addr>>,
+    pool_addresses: watch::Sender<BTreeSet<std::net::IpAddr>>,
 }
 
 /// Runs until every [`Network`](super::Network) handle is dropped.
@@ -75,7 +75,7 @@ pub(super) async fn run(
     mut notices: mpsc::Receiver<Notice>,
     mut layouts: watch::Receiver<Option<Layout>>,
     names: Arc<DnsState>,
-    pool_addresses: watch::Sender<BTreeSet<Ipv4Addr>>,
+    pool_addresses: watch::Sender<BTreeSet<std::net::IpAddr>>,
 ) {
     let dns_port = loop {
         let started = dns::server::start(names.clone()).await;

@@ -160,7 +160,7 @@ fn addresses<'a>(all: impl Iterator<Item = &'a String>) -> Vec<Ipv4Addr> {
 /// The Service's load balancer IPs, and whether each has `ipMode: Proxy` and so is handled only by its own host. Node
 /// addresses have that mode, because only a node knows which of its ports are free.
 /// <https://kubernetes.io/docs/concepts/services-networking/service/#load-balancer-ip-mode>
-fn balanced(service: &Service) -> Vec<(&String, bool)> {
+pub(super) fn balanced(service: &Service) -> Vec<(&String, bool)> {
     let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
     let given = status.into_iter().flatten();
     given.filter_map(|given| Some((given.ip.as_ref()?, given.ip_mode.as_deref() == Some("Proxy")))).collect()

@@ -173,10 +173,11 @@ impl Network {
         tokio::spawn(host::maintain(table, wanted, status.clone()));
         let shared = Shared { config, options, api, status: status.clone() };
         tokio::spawn(subnet::run(shared.clone(), runtime, known, openings));
-        let ipv6 = Ipv6::start(shared.clone(), layout.clone());
+        let (is_ipv6_loaded, has_ipv6_rules) = watch::channel(false);
+        let ipv6 = Ipv6::start(shared.clone(), layout.clone(), is_ipv6_loaded);
         let services = Services::default();
         let (pool_addresses, served) = watch::channel(Default::default());
-        let announcer = Announcer::start(served, shared.api.clone(), status.clone());
+        let announcer = Announcer::start(served, has_ipv6_rules, shared.api.clone(), status.clone());
         tokio::spawn(controller::run(shared, services.clone(), received, layout.clone(), names, pool_addresses));
         Self {
             notices: Some(notices),

@@ -2,7 +2,7 @@
 //! works without the control plane, and fails over when outside clients lose the holder. Pure.
 
 use kubus_client::internal::arp::Mac;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// The value of an announcement's unused target address.
+    /// The value of an unused field of an announcement.
     pub fn tag(self) -> Mac {
         [0, b'k', b'u', b'b', b'e', self as u8]
     }
@@ -46,7 +46,7 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    pub fn new(address: Ipv4Addr, mac: Mac, now: Instant) -> Self {
+    pub fn new(address: IpAddr, mac: Mac, now: Instant) -> Self {
         let skew = crate::network::routes::metric(&format!("{address}{mac:?}")) % SKEW_LIMIT_MS;
         let skew = Duration::from_millis(skew.into());
         Self { is_holder: false, due: now + TIMEOUT + skew, mac, skew }
@@ -102,7 +102,7 @@ mod tests {
     fn one_node_holds_the_address_and_only_a_failure_moves_it() {
         for seed in 0..200 {
             let (mut rng, mut now) = (rand::rngs::StdRng::seed_from_u64(seed), Instant::now());
-            let address = Ipv4Addr::from(rng.random::<u32>());
+            let address = IpAddr::V4(rng.random::<u32>().into());
             let mut nodes = [(); 4].map(|()| (Candidate::new(address, rng.random(), now), Some(Standing::Connected)));
             let [first] = run(&mut nodes, &mut now, 2_500)[..] else { panic!("seed {seed}") };
             nodes[first].1 = None;

@@ -2,6 +2,7 @@
 //! the table is small and is replaced as a whole. Does nothing in an IPv4-only cluster.
 //! <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>
 
+mod load_balancers;
 pub mod rules;
 pub mod services;
 
@@ -23,6 +24,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::network_policy::Member;
+use load_balancers::Entry;
 use rules::Wanted;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
@@ -59,9 +61,13 @@ impl std::fmt::Debug for Notice {
 
 impl Ipv6 {
     /// Starts the controller, which becomes active once the cluster has an IPv6 pod CIDR.
-    pub(super) fn start(shared: Shared, layouts: watch::Receiver<Option<Layout>>) -> Self {
+    pub(super) fn start(
+        shared: Shared,
+        layouts: watch::Receiver<Option<Layout>>,
+        is_loaded: watch::Sender<bool>,
+    ) -> Self {
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
-        tokio::spawn(run(shared, received, layouts));
+        tokio::spawn(run(shared, received, layouts, is_loaded));
         Self(Some(notices))
     }
 
@@ -106,28 +112,32 @@ impl Cache {
         }
     }
 
-    fn wanted(&self, layout: &Layout, node: &str) -> Wanted {
+    fn wanted(&self, layout: &Layout, node: &str) -> (Wanted, Vec<Entry>) {
         let mut behind: BTreeMap<Key, Vec<&EndpointSlice>> = BTreeMap::new();
         for ((namespace, _), slice) in &self.slices {
             if let Some(service) = slice.labels().get(SERVICE_LABEL) {
                 behind.entry((namespace.clone(), service.clone())).or_default().push(slice);
             }
         }
-        let none = Vec::new();
-        let ports = self.services.iter();
-        let ports = ports.flat_map(|(key, service)| services::ports(service, behind.get(key).unwrap_or(&none), node));
+        let (mut ports, mut entries) = (Vec::new(), Vec::new());
+        for (key, service) in &self.services {
+            let slices = behind.get(key).map_or(&[][..], Vec::as_slice);
+            ports.extend(services::ports(service, slices, node));
+            entries.extend(load_balancers::entries(service, slices, node));
+        }
+        // Two Services with one address and port would make the whole table invalid.
+        let place = |port: &services::Port| (port.address, port.protocol, port.number);
+        let mut taken: std::collections::BTreeSet<_> = ports.iter().map(place).collect();
+        entries.retain(|entry| taken.insert(place(&entry.inside)));
+        ports.extend(entries.iter().map(|entry| entry.inside.clone()));
         // Prefer the pod's current labels to those that it started with.
         let member = |joined: &'_ Joined| self.pods.get(&joined.uid).or(joined.pod.as_ref()).cloned();
         let own: BTreeMap<Ipv6Addr, Member> =
             self.own.iter().filter_map(|(address, joined)| Some((*address, member(joined)?))).collect();
         let policies = policy::enforced(&self.policies, own.values());
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
-        Wanted {
-            pods: self.own.keys().copied().collect(),
-            inside: layout.inside.clone(),
-            ports: ports.collect(),
-            guards: PolicyChains::new(&own, &policies.iter().map(AsRef::as_ref).collect::<Vec<_>>()),
-        }
+        let guards = PolicyChains::new(&own, &policies.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+        (Wanted { pods: self.own.keys().copied().collect(), inside: layout.inside.clone(), ports, guards }, entries)
     }
 }
 
@@ -173,6 +183,7 @@ async fn run(
     Shared { config, api, status, .. }: Shared,
     mut notices: mpsc::Receiver<Notice>,
     mut layouts: watch::Receiver<Option<Layout>>,
+    is_loaded: watch::Sender<bool>,
 ) {
     let mut cache = Cache::default();
     if !wait_for_pod_cidr(&mut cache.own, &mut notices, &mut layouts).await {
@@ -222,13 +233,14 @@ async fn run(
             }
             () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() && synced == [true; 4] => {
                 let layout = layouts.borrow().clone().unwrap_or_default();
-                let wanted = cache.wanted(&layout, &config.node);
-                let content = rules::content(&wanted);
+                let (wanted, entries) = cache.wanted(&layout, &config.node);
+                let content = rules::content(&wanted) + &load_balancers::chains(&entries);
                 due = None;
                 if content != loaded {
                     let script = format!("add table ip6 {table}\ndelete table ip6 {table}\ntable ip6 {table} {{\n{content}}}\n");
                     let result = load(&script).await;
                     status.report(Fault::Ipv6RulesNotLoaded, &result);
+                    is_loaded.send_replace(result.is_ok());
                     match result {
                         Ok(()) => {
                             if std::mem::replace(&mut loaded, content).is_empty() {

@@ -108,7 +108,7 @@ pub fn content(wanted: &Wanted) -> String {
 }
 
 /// The DNAT rule that picks one of a port's backends.
-fn choice(port: &Port) -> String {
+pub(super) fn choice(port: &Port) -> String {
     let protocol = &port.protocol;
     if let [only] = port.backends.as_slice() {
         return format!("meta l4proto {protocol} dnat ip6 to {only}");

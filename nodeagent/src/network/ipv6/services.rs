@@ -2,7 +2,7 @@
 
 use crate::network::conntrack::Backends;
 use crate::network::protocol::Protocol;
-use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kubus_proto::endpoints::Endpoints;
 use std::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -31,6 +31,16 @@ pub fn address(service: &Service) -> Option<Ipv6Addr> {
 pub fn ports(service: &Service, behind: &[&EndpointSlice], node: &str) -> Vec<Port> {
     let (Some(address), Some(spec)) = (address(service), &service.spec) else { return Vec::new() };
     let near = (spec.internal_traffic_policy.as_deref() == Some("Local")).then_some(node);
+    ports_at(address, spec, behind, near)
+}
+
+/// A Service's ports at `address`, with only the backends on the node `near`, if given.
+pub(super) fn ports_at(
+    address: Ipv6Addr,
+    spec: &ServiceSpec,
+    behind: &[&EndpointSlice],
+    near: Option<&str>,
+) -> Vec<Port> {
     let port = |port: &ServicePort| {
         Some(Port {
             address,
