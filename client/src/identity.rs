@@ -34,14 +34,17 @@ pub enum Role {
     Joining,
 }
 
-/// The built-in groups and resources that an Ingress controller watches.
-const SEEN_BY_INGRESS: [(&str, &str); 6] = [
+/// What an Ingress controller watches besides [`gateway_api::RESOURCES`].
+const SEEN_BY_INGRESS: [(&str, &str); 9] = [
     ("networking.k8s.io", "ingresses"),
     ("networking.k8s.io", "ingressclasses"),
     ("", "services"),
     ("discovery.k8s.io", "endpointslices"),
     ("", "namespaces"),
     ("apiextensions.k8s.io", "customresourcedefinitions"),
+    (gateway_api::GROUP, "tlsroutes"),
+    (gateway_api::GROUP, "backendtlspolicies"),
+    (gateway_api::GROUP, "listenersets"),
 ];
 
 /// The permissions of `identity` in `role`.

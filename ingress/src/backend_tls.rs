@@ -25,6 +25,8 @@ use std::time::Instant;
 pub struct BackendTls {
     /// The client certificate and the CA.
     pub secret: Option<Arc<Contents>>,
+    /// The client certificate, if it is in another Secret.
+    pub client: Option<Arc<Contents>>,
     pub verifies: bool,
     pub name: String,
     pub sends_name: bool,
@@ -50,7 +52,8 @@ impl BackendTls {
         };
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-        let mut configuration = match self.secret.as_ref().and_then(|secret| secret.certificate.as_ref().ok()) {
+        let client = self.client.as_ref().or(self.secret.as_ref());
+        let mut configuration = match client.and_then(|secret| secret.certificate.as_ref().ok()) {
             Some(certificate) => {
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certificate.clone())))
             }
@@ -60,12 +63,22 @@ impl BackendTls {
         configuration.alpn_protocols = if is_http2 { vec![b"h2".to_vec()] } else { Vec::new() };
         Ok(configuration)
     }
+
+    pub fn connector(
+        &self,
+        address: SocketAddr,
+        is_http2: bool,
+    ) -> Result<HttpsConnector<PodConnector>, rustls::Error> {
+        let name = ServerName::try_from(self.name.clone()).unwrap_or_else(|_| address.ip().into());
+        let name = Arc::new(FixedServerNameResolver::new(name));
+        Ok(HttpsConnector::new(PodConnector::new(address), self.configuration(is_http2)?, false, name))
+    }
 }
 
 /// A client for one address. A request's scheme decides whether it uses TLS.
 pub type TlsClient<B> = Client<HttpsConnector<PodConnector>, B>;
-/// The address, the Secret's version, the server's names, and whether to verify, to send the name and to use HTTP/2.
-type PoolKey = (SocketAddr, Option<String>, String, Vec<String>, [bool; 3]);
+/// The address, the Secrets' versions, the server's names, and whether to verify, to send the name and to use HTTP/2.
+type PoolKey = (SocketAddr, [Option<String>; 2], String, Vec<String>, [bool; 3]);
 
 pub struct TlsClients<B>(Mutex<HashMap<PoolKey, (TlsClient<B>, Instant)>>);
 
@@ -81,10 +94,10 @@ impl<B: http_body::Body<Data: Send> + Send> TlsClients<B> {
         is_http2: bool,
         now: Instant,
     ) -> Result<TlsClient<B>, rustls::Error> {
-        let version = tls.secret.as_ref().map(|secret| secret.version.clone());
+        let versions = [&tls.secret, &tls.client].map(|secret| secret.as_ref().map(|secret| secret.version.clone()));
         let key = (
             address,
-            version,
+            versions,
             tls.name.clone(),
             tls.alternative_names.clone(),
             [tls.verifies, tls.sends_name, is_http2],
@@ -95,9 +108,7 @@ impl<B: http_body::Body<Data: Send> + Send> TlsClients<B> {
             return Ok(client.clone());
         }
         clients.retain(|_, (_, used)| now.duration_since(*used) < IDLE_TIMEOUT);
-        let name = ServerName::try_from(tls.name.clone()).unwrap_or_else(|_| address.ip().into());
-        let name = Arc::new(FixedServerNameResolver::new(name));
-        let connector = HttpsConnector::new(PodConnector::new(address), tls.configuration(is_http2)?, false, name);
+        let connector = tls.connector(address, is_http2)?;
         let client =
             client_builder().http2_only(is_http2).http2_keep_alive_interval(KEEPALIVE_INTERVAL).build(connector);
         clients.insert(key, (client.clone(), now));

@@ -1,7 +1,9 @@
 //! Selects the TLS certificate for each handshake by SNI. Certificates come from Secrets, with a self-signed default
 //! for other hosts.
 
+use crate::authority::Authority;
 use crate::table::{Key, Query, Table};
+use crate::termination::{RequiredCertificate, Termination};
 use arc_swap::ArcSwap;
 use k8s_openapi::api::core::v1::Secret;
 use kubus_client::internal::tls::{CertificateRequest, certified_key};
@@ -9,6 +11,7 @@ use rustls::ServerConfig;
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::collections::HashMap;
@@ -121,22 +124,43 @@ pub fn configuration(certificates: Arc<Certificates>) -> Result<Arc<ServerConfig
 /// The configuration for one handshake: `base`, unless a Gateway listener has the certificate, or the host requires one
 /// from the client. Also returns whether it does.
 pub(crate) fn choose(base: &Arc<ServerConfig>, table: &Table, query: &Query<'_>) -> (Arc<ServerConfig>, bool) {
-    let of_ingresses = table.candidates(query).filter(|one| one.with_ingresses);
-    let mut authorities = of_ingresses.flat_map(|one| &one.paths.client_auth).map(|auth| &auth.authority).peekable();
+    let of_ingresses = || table.candidates(query).filter(|one| one.with_ingresses).map(|one| one.paths);
+    let termination = table.termination(query);
+    let clients = termination.and_then(|termination| termination.clients.as_ref());
+    let authorities = of_ingresses().flat_map(|paths| &paths.client_auth).map(|auth| &auth.authority);
+    let mut authorities = authorities.chain(clients.into_iter().flat_map(|clients| &clients.authorities)).peekable();
     let asking = authorities.peek().is_some().then(|| {
-        let hints = authorities.flat_map(|authority| authority.roots.subjects()).collect();
-        with_certificate_request(base, CertificateRequest { hints })
+        // A listener must not lock out an Ingress's clients. The requests for its own routes are checked anyway.
+        let is_alone = of_ingresses().all(|paths| paths.ingress_owners.is_empty());
+        with_verifier(base, verifier(authorities, is_alone && clients.is_some_and(|clients| clients.is_required)))
     });
     let mut own = asking.and_then(Result::ok);
     let asks = own.is_some();
-    let certificates = table.listener_certificates(query).unwrap_or_default();
-    if let Some(certificate) =
-        certificates.iter().find(|one| certificates.len() == 1 || has_name(one, query.host)).or(certificates.first())
-    {
+    if let Some(certificate) = termination.and_then(|termination| termination.certificate(query.host)) {
         own.get_or_insert_with(|| ServerConfig::clone(base)).cert_resolver =
             Arc::new(SingleCertAndKey::from(certificate.clone()));
     }
     (own.map_or_else(|| base.clone(), Arc::new), asks)
+}
+
+/// The configuration for a connection of a TLSRoute, whose protocol the controller does not know.
+pub(crate) fn for_stream(base: &ServerConfig, termination: &Termination, name: &str) -> Option<Arc<ServerConfig>> {
+    let mut server = match &termination.clients {
+        Some(clients) => with_verifier(base, verifier(clients.authorities.iter(), clients.is_required)).ok()?,
+        None => base.clone(),
+    };
+    server.alpn_protocols.clear();
+    server.cert_resolver = Arc::new(SingleCertAndKey::from(termination.certificate(name)?.clone()));
+    Some(Arc::new(server))
+}
+
+fn verifier<'a>(
+    authorities: impl Iterator<Item = &'a Arc<Authority>>,
+    is_required: bool,
+) -> Arc<dyn ClientCertVerifier> {
+    let authorities: Vec<_> = authorities.cloned().collect();
+    let request = CertificateRequest { hints: authorities.iter().flat_map(|one| one.roots.subjects()).collect() };
+    if is_required { Arc::new(RequiredCertificate { request, authorities }) } else { Arc::new(request) }
 }
 
 pub(crate) fn has_name(certificate: &CertifiedKey, name: &str) -> bool {
@@ -145,10 +169,10 @@ pub(crate) fn has_name(certificate: &CertifiedKey, name: &str) -> bool {
 }
 
 /// Derives from `base` a configuration that asks the client for its certificate.
-fn with_certificate_request(base: &ServerConfig, request: CertificateRequest) -> Result<ServerConfig, rustls::Error> {
+fn with_verifier(base: &ServerConfig, verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, rustls::Error> {
     let mut server = ServerConfig::builder_with_provider(base.crypto_provider().clone())
         .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(Arc::new(request))
+        .with_client_cert_verifier(verifier)
         .with_cert_resolver(base.cert_resolver.clone());
     server.alpn_protocols.clone_from(&base.alpn_protocols);
     // The configuration lasts for one connection, so no session could be resumed.

@@ -36,6 +36,7 @@ pub mod rules;
 pub mod secrets;
 pub mod settings;
 pub mod table;
+mod termination;
 
 pub use command::main;
 #[doc(hidden)]

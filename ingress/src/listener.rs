@@ -3,6 +3,7 @@
 
 use crate::client_stream::ClientStream;
 use crate::filters::client_certificate::Presented;
+use crate::passthrough::Pods;
 use crate::proxy::{Connection, Peer, Proxy};
 use crate::{certificates, passthrough};
 use k8s_openapi::api::core::v1::Service;
@@ -142,15 +143,34 @@ impl Listener {
 
     async fn serve(self, stream: TcpStream, address: SocketAddr, mut connection: Connection) {
         let activity = Arc::new(Activity::new());
-        if self.tls.is_some() && self.proxy.table().has_passthrough(connection.query("").entrance) {
+        if let Some(base) = &self.tls
+            && self.proxy.table().has_streams(connection.query("").entrance)
+        {
             let name = tokio::select! {
                 name = Box::pin(passthrough::server_name(&stream)) => name,
                 () = self.places.evicted(&activity) => return,
             };
             let Ok(name) = name else { return };
-            let rule = self.proxy.table().passthrough(&connection.query(&name)).cloned();
-            if let Some(rule) = rule {
-                return Box::pin(passthrough::forward(stream, &rule, self.proxy.stopping())).await;
+            let (found, has_https) = {
+                let (table, query) = (self.proxy.table(), connection.query(&name));
+                let has_ingresses = connection.serves_ingresses && table.ingresses > 0;
+                (table.stream(&query).cloned(), has_ingresses || table.termination(&query).is_some())
+            };
+            if let Some((attachment, rule)) = found {
+                let Some(pods) = Pods::of(&rule) else { return };
+                let stop = self.proxy.stopping();
+                let Some(termination) = &attachment.termination else {
+                    return Box::pin(pods.forward(stream, stop)).await;
+                };
+                let Some(tls) = certificates::for_stream(base, termination, &name) else { return };
+                if let Ok(stream) =
+                    Box::pin(tls_handshake_with(stream, address, |_| tls, &activity, &self.places)).await
+                {
+                    Box::pin(pods.forward(stream, stop)).await;
+                }
+                return;
+            } else if !has_https {
+                return;
             }
         }
         let stream = WriteTimeout::new(stream, WRITE_TIMEOUT, TimeoutSwitch::default());

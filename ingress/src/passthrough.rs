@@ -1,14 +1,19 @@
-//! Forwards a TLS connection to a pod without decrypting it, by the server name in its handshake.
+//! Forwards the connections of TLSRoutes to pods, by the server name in their handshakes.
 
+use crate::backend_tls::BackendTls;
 use crate::proxy::CONNECT_TIMEOUT;
 use crate::table::Rule;
+use http::Uri;
+use hyper_util::rt::TokioIo;
 use rand::seq::IndexedRandom;
 use rustls::server::Acceptor;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
+use tower::Service;
 
 /// The largest ClientHello, and how long it may take to arrive.
 const HELLO_LIMIT_BYTES: usize = 16 << 10;
@@ -46,16 +51,44 @@ pub async fn server_name(stream: &TcpStream) -> io::Result<String> {
     tokio::time::timeout(HELLO_TIMEOUT, read).await?
 }
 
-/// Copies in both directions until both sides close. Without a reachable pod, it closes the connection.
-pub async fn forward(mut client: TcpStream, rule: &Rule, stop: &CancellationToken) {
-    let split = rule.filters.as_ref().and_then(|filters| filters.split.as_ref());
-    let route = &split.and_then(|split| split.by_weight(rand::random())).map_or(rule, |chosen| chosen).route;
-    let pods: Vec<SocketAddr> = route.backends.choose_multiple(&mut rand::rng(), ATTEMPTS).copied().collect();
-    for address in pods {
-        if let Ok(Ok(mut pod)) = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            _ = pod.set_nodelay(true);
-            stop.run_until_cancelled(tokio::io::copy_bidirectional(&mut client, &mut pod)).await;
-            return;
+/// The pods that one connection tries.
+pub struct Pods<'a> {
+    addresses: Vec<SocketAddr>,
+    tls: Option<&'a BackendTls>,
+}
+
+impl<'a> Pods<'a> {
+    /// Chooses a backend by weight; `None` if it has no pods.
+    pub fn of(rule: &'a Rule) -> Option<Self> {
+        let split = rule.filters.as_ref().and_then(|filters| filters.split.as_ref());
+        let chosen = split.and_then(|split| split.by_weight(rand::random())).map_or(rule, |chosen| chosen);
+        let addresses: Vec<_> = chosen.route.backends.choose_multiple(&mut rand::rng(), ATTEMPTS).copied().collect();
+        let tls = chosen.filters.as_ref().and_then(|filters| filters.backend_tls.as_deref());
+        (!addresses.is_empty()).then_some(Self { addresses, tls })
+    }
+
+    /// Copies in both directions until both sides close. Without a reachable pod, it closes the connection.
+    pub async fn forward(self, mut client: impl AsyncRead + AsyncWrite + Unpin, stop: &CancellationToken) {
+        for address in self.addresses {
+            if let Ok(Some(mut pod)) = tokio::time::timeout(CONNECT_TIMEOUT, connect(address, self.tls)).await {
+                stop.run_until_cancelled(copy_bidirectional(&mut client, &mut pod)).await;
+                return;
+            }
         }
     }
+}
+
+trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Duplex for S {}
+
+async fn connect(address: SocketAddr, tls: Option<&BackendTls>) -> Option<Box<dyn Duplex>> {
+    let Some(tls) = tls else {
+        let pod = TcpStream::connect(address).await.ok()?;
+        _ = pod.set_nodelay(true);
+        return Some(Box::new(pod));
+    };
+    // The connector has its address and name, and reads only the scheme.
+    let mut connector = tls.connector(address, false).ok()?;
+    let pod = connector.call(Uri::from_static("https://pod")).await.ok()?;
+    Some(Box::new(TokioIo::new(pod)))
 }

@@ -46,8 +46,8 @@ enum Only {
     Referenced,
     /// Secrets that the Ingress controller needs for the objects that it serves.
     Certificates,
-    /// ConfigMaps that a BackendTLSPolicy names.
-    BackendCas,
+    /// ConfigMaps that a BackendTLSPolicy or a Gateway names.
+    Cas,
 }
 
 /// Allows a role some verbs on some resources.
@@ -102,8 +102,8 @@ static RULES: &[Rule] = &[
     rule(Role::Ingress, "apiextensions.k8s.io", &["customresourcedefinitions"], LIST_WATCH, Only::All),
     rule(Role::Ingress, "", &["namespaces"], LIST_WATCH, Only::All),
     rule(Role::Ingress, gateway_api::GROUP, &gateway_api::RESOURCES, LIST_WATCH, Only::All),
-    rule(Role::Ingress, gateway_api::GROUP, &["tlsroutes", "backendtlspolicies"], LIST_WATCH, Only::All),
-    rule(Role::Ingress, "", &["configmaps"], &["get"], Only::BackendCas),
+    rule(Role::Ingress, gateway_api::GROUP, &["tlsroutes", "backendtlspolicies", "listenersets"], LIST_WATCH, Only::All),
+    rule(Role::Ingress, "", &["configmaps"], &["get"], Only::Cas),
     rule(Role::Ingress, gateway_api::GROUP, &["*/status"], &["patch"], Only::All),
     rule(Role::Ingress, gateway_api::GROUP, &["gatewayclasses"], &["create"], Only::Named("", OWN_CLASS)),
     rule(
@@ -264,7 +264,7 @@ impl Only {
                 !one.is_empty() && relations.node_uses(node, attributes.resource, attributes.namespace, one)
             }
             Only::Certificates => relations.ingress_uses(attributes.namespace, one),
-            Only::BackendCas => relations.ingress_trusts(attributes.namespace, one),
+            Only::Cas => relations.ingress_trusts(attributes.namespace, one),
         }
     }
 }

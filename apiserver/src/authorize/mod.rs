@@ -33,7 +33,7 @@ pub trait Relations {
     fn node_uses(&self, node: &str, resource: &str, namespace: &str, name: &str) -> bool;
     /// Whether the Ingress controller needs this Secret.
     fn ingress_uses(&self, namespace: &str, secret: &str) -> bool;
-    /// Whether it needs this ConfigMap to verify backends.
+    /// Whether it needs this ConfigMap to verify backends or clients.
     #[doc(hidden)]
     fn ingress_trusts(&self, _namespace: &str, _config_map: &str) -> bool {
         false

@@ -30,25 +30,53 @@ fn is_volume_secret(state: &State, node: &str, namespace: &str, name: &str) -> b
     })
 }
 
-/// Whether a Gateway of the built-in controller names this Secret and may use it.
-fn is_gateway_secret(state: &State, namespace: &str, name: &str) -> bool {
-    let stored = |resource: &str, namespace: Option<&str>| -> Vec<Value> {
-        let objects = state.list(&format!("{}/{resource}", gateway_api::GROUP), namespace, None);
-        objects.filter_map(|(_, object)| object.decode().ok()).collect()
-    };
+/// The objects of a Gateway API resource, in one namespace or in all.
+fn gateway_objects(state: &State, resource: &str, namespace: Option<&str>) -> Vec<Value> {
+    let objects = state.list(&format!("{}/{resource}", gateway_api::GROUP), namespace, None);
+    objects.filter_map(|(_, object)| object.decode().ok()).collect()
+}
+
+/// Whether `reference`, a field of `owner`, leads to this namespace and name.
+fn leads_to(reference: &Value, owner: &Value, namespace: &Value, name: &Value) -> bool {
+    reference["name"] == *name && reference.get("namespace").unwrap_or(&owner["metadata"]["namespace"]) == namespace
+}
+
+/// The references of a Gateway or a ListenerSet to objects of `kind`: Secrets, or ConfigMaps with a CA.
+fn tls_references<'a>(spec: &'a Value, kind: &str) -> Vec<&'a Value> {
+    let tls = &spec["tls"];
+    if kind == "Secret" {
+        let served = items(&spec["listeners"]).flat_map(|listener| items(&listener["tls"]["certificateRefs"]));
+        return served.chain([&tls["backend"]["clientCertificateRef"]]).collect();
+    }
+    let ports = items(&tls["frontend"]["perPort"]).map(|port| &port["tls"]).chain([&tls["frontend"]["default"]]);
+    ports.flat_map(|port| items(&port["validation"]["caCertificateRefs"])).filter(|one| one["kind"] == kind).collect()
+}
+
+/// Whether a Gateway of the built-in controller, or a ListenerSet for one, names this object and may use it.
+fn is_used_by_gateway(
+    stored: impl Fn(&str, Option<&str>) -> Vec<Value>,
+    kind: &str,
+    namespace: &str,
+    name: &str,
+) -> bool {
     let (classes, grants) = (stored("gatewayclasses", None), stored("referencegrants", Some(namespace)));
-    stored("gateways", None).iter().filter(|gateway| gateway_api::names_secret(gateway, namespace, name)).any(
-        |gateway| {
-            let is_ours = |class: &Value| {
-                class["metadata"]["name"] == gateway["spec"]["gatewayClassName"]
-                    && class["spec"]["controllerName"] == gateway_api::CONTROLLER
-            };
-            let from_namespace = gateway["metadata"]["namespace"].as_str().unwrap_or_default();
-            let reference = gateway_api::Reference { from_kind: "Gateway", from_namespace, kind: "Secret", name };
-            classes.iter().any(is_ours)
-                && (from_namespace == namespace || grants.iter().any(|grant| reference.is_granted_by(&grant["spec"])))
-        },
-    )
+    let mut gateways = stored("gateways", None);
+    gateways.retain(|gateway| {
+        let class = classes.iter().find(|class| class["metadata"]["name"] == gateway["spec"]["gatewayClassName"]);
+        class.is_some_and(|class| class["spec"]["controllerName"] == gateway_api::CONTROLLER)
+    });
+    let uses = |from_kind: &str, owner: &Value| {
+        let from_namespace = owner["metadata"]["namespace"].as_str().unwrap_or_default();
+        let reference = gateway_api::Reference { from_kind, from_namespace, kind, name };
+        tls_references(&owner["spec"], kind).iter().any(|one| leads_to(one, owner, &namespace.into(), &name.into()))
+            && (from_namespace == namespace || grants.iter().any(|grant| reference.is_granted_by(&grant["spec"])))
+    };
+    let has_parent = |set: &Value| {
+        let mut parents = gateways.iter().map(|gateway| &gateway["metadata"]);
+        parents.any(|parent| leads_to(&set["spec"]["parentRef"], set, &parent["namespace"], &parent["name"]))
+    };
+    gateways.iter().any(|gateway| uses("Gateway", gateway))
+        || stored("listenersets", None).iter().any(|set| uses("ListenerSet", set) && has_parent(set))
 }
 
 impl Relations for State {
@@ -85,16 +113,17 @@ impl Relations for State {
     fn ingress_uses(&self, namespace: &str, secret: &str) -> bool {
         let mut ingresses = self.list(&ingress::ROW.resource_key(), Some(namespace), None);
         ingresses.any(|(_, ingress)| ingress.decode().is_ok_and(|ingress| names_secret(&ingress, secret)))
-            || is_gateway_secret(self, namespace, secret)
+            || is_used_by_gateway(|resource, scope| gateway_objects(self, resource, scope), "Secret", namespace, secret)
     }
 
     fn ingress_trusts(&self, namespace: &str, config_map: &str) -> bool {
-        let names_it = |policy: Value| {
+        let names_it = |policy: &Value| {
             items(&policy["spec"]["validation"]["caCertificateRefs"])
                 .any(|one| one["kind"] == "ConfigMap" && one["name"] == config_map)
         };
-        let mut policies = self.list(&format!("{}/backendtlspolicies", gateway_api::GROUP), Some(namespace), None);
-        policies.any(|(_, policy)| policy.decode().is_ok_and(names_it))
+        let stored = |resource: &str, scope: Option<&str>| gateway_objects(self, resource, scope);
+        stored("backendtlspolicies", Some(namespace)).iter().any(names_it)
+            || is_used_by_gateway(stored, "ConfigMap", namespace, config_map)
     }
 }
 
@@ -107,5 +136,36 @@ mod tests {
     fn claims_of_a_pods_own_volumes_are_known_by_their_names() {
         let pod = json!({"metadata": {"name": "p"}, "spec": {"volumes": [{"name": "scratch", "ephemeral": {}}, {"name": "x"}]}});
         assert!(is_ephemeral(&pod, "p-scratch") && !is_ephemeral(&pod, "p-x") && !is_ephemeral(&pod, "scratch"));
+    }
+
+    #[test]
+    fn ingress_controller_reads_only_what_its_gateways_and_listener_sets_may_use() {
+        let object = |namespace: &str, name: &str, spec| json!({"metadata": {"namespace": namespace, "name": name}, "spec": spec});
+        let cas = json!([{"kind": "ConfigMap", "name": "ca"}, {"kind": "ConfigMap", "namespace": "b", "name": "ca"}]);
+        let tls = json!({"backend": {"clientCertificateRef": {"name": "client"}},
+            "frontend": {"perPort": [{"tls": {"validation": {"caCertificateRefs": cas}}}]}});
+        let set = |parent: &str, secret: &str| {
+            let listeners = json!([{"tls": {"certificateRefs": [{"name": secret}]}}]);
+            object("b", secret, json!({"parentRef": {"namespace": "a", "name": parent}, "listeners": listeners}))
+        };
+        let stored = |resource: &str, _: Option<&str>| match resource {
+            "gatewayclasses" => vec![object("", "kubus", json!({"controllerName": gateway_api::CONTROLLER}))],
+            "gateways" => vec![
+                object("a", "ours", json!({"gatewayClassName": "kubus", "tls": tls})),
+                object("a", "theirs", json!({"gatewayClassName": "other"})),
+            ],
+            "listenersets" => vec![set("ours", "served"), set("theirs", "foreign")],
+            _ => Vec::new(),
+        };
+        for (kind, namespace, name, expected) in [
+            ("Secret", "a", "client", true),
+            ("Secret", "a", "ca", false),
+            ("ConfigMap", "a", "ca", true),
+            ("ConfigMap", "b", "ca", false),
+            ("Secret", "b", "served", true),
+            ("Secret", "b", "foreign", false),
+        ] {
+            assert_eq!(is_used_by_gateway(stored, kind, namespace, name), expected, "{kind} {namespace}/{name}");
+        }
     }
 }

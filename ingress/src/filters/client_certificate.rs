@@ -6,6 +6,7 @@ use super::url::expand;
 use super::{Exchange, Reply};
 use crate::authority::Authority;
 use crate::path::VALUE_ESCAPES;
+use crate::termination::ClientValidation;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
@@ -43,6 +44,14 @@ impl Presented {
         let mut checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
         checked.take_if(|(known, _)| !Arc::ptr_eq(known, authority));
         checked.get_or_insert_with(|| (authority.clone(), authority.accepts_client(&self.chain, UnixTime::now()))).1
+    }
+
+    fn is_issued_by_any(&self, authorities: &[Arc<Authority>]) -> bool {
+        // The CA that accepted it last comes first, so that a further request costs no verification.
+        let last = self.checked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_known =
+            last.is_some_and(|(last, is_valid)| is_valid && authorities.iter().any(|one| Arc::ptr_eq(one, &last)));
+        is_known || authorities.iter().any(|authority| self.is_issued_by(authority))
     }
 }
 
@@ -86,19 +95,36 @@ impl ClientAuth {
         if self.subject.as_ref().is_some_and(|regex| is_valid != Some(true) || !regex.is_match(subject.as_bytes())) {
             return Err(forbidden());
         }
-        for name in HEADERS {
-            exchange.head.headers.remove(name);
-            exchange.head.headers.remove(name.replace('-', "_"));
-        }
-        let result = is_valid.map_or("NONE", |is_valid| if is_valid { "SUCCESS" } else { "FAILED" });
-        let mut values = vec![result.to_owned()];
-        if let Some(presented) = presented {
-            values.extend([presented.subject.clone(), presented.issuer.clone()]);
-            values.extend(self.settings.is_passed.then(|| escaped_pem(&presented.chain[0])));
-        }
-        HEADERS.into_iter().zip(&values).for_each(|(name, value)| exchange.set_header(name, value));
+        describe(exchange, presented.zip(is_valid), self.settings.is_passed);
         Ok(())
     }
+}
+
+/// Like [`ClientAuth::apply`], for the routes of a Gateway's listener.
+pub fn validate(validation: &ClientValidation, exchange: &mut Exchange<'_>) -> Result<(), Reply> {
+    let presented = exchange.connection.presented.as_ref();
+    let checked = presented.filter(|presented| !presented.chain.is_empty());
+    let checked = checked.map(|presented| (presented, presented.is_issued_by_any(&validation.authorities)));
+    if validation.is_required && !checked.is_some_and(|(_, is_valid)| is_valid) {
+        return Err(if presented.is_none() { Reply::misdirected() } else { forbidden() });
+    }
+    describe(exchange, checked, false);
+    Ok(())
+}
+
+/// Tells the backend about the client's certificate, if it has one, and whether that is valid.
+fn describe(exchange: &mut Exchange<'_>, checked: Option<(&Presented, bool)>, is_passed: bool) {
+    for name in HEADERS {
+        exchange.head.headers.remove(name);
+        exchange.head.headers.remove(name.replace('-', "_"));
+    }
+    let result = checked.map_or("NONE", |(_, is_valid)| if is_valid { "SUCCESS" } else { "FAILED" });
+    let mut values = vec![result.to_owned()];
+    if let Some((presented, _)) = checked {
+        values.extend([presented.subject.clone(), presented.issuer.clone()]);
+        values.extend(is_passed.then(|| escaped_pem(&presented.chain[0])));
+    }
+    HEADERS.into_iter().zip(&values).for_each(|(name, value)| exchange.set_header(name, value));
 }
 
 /// A distinguished name as nginx prints it. Separators in values are escaped, so a value cannot pose as an attribute.

@@ -175,6 +175,8 @@ pub struct Exchange<'a> {
     pub response_edits: Vec<Arc<HeaderEdits>>,
     /// When the response must have ended.
     pub deadline: Option<Instant>,
+    /// Whether it is an HTTPS request for an Ingress.
+    pub wants_hsts: bool,
 }
 
 impl Exchange<'_> {

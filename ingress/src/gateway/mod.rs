@@ -1,5 +1,5 @@
-//! Gateway API. `watch` follows its resources once their CRDs exist, `listeners`, `policies` and `routes` compile
-//! them into the table that Ingresses use too, and `status` turns the outcome into conditions.
+//! Gateway API. `watch` follows its resources once their CRDs exist, `listeners`, `sets`, `policies` and
+//! `routes` compile them into the table that Ingresses use too, and `status` turns the outcome into conditions.
 //! Only `watch` and `writer` do I/O.
 
 mod addresses;
@@ -10,9 +10,11 @@ mod matches;
 mod policies;
 mod routes;
 mod rules;
+mod sets;
 pub mod status;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod types;
 pub mod watch;
 pub mod writer;
@@ -20,6 +22,7 @@ pub mod writer;
 use crate::rules::Compiler;
 use crate::table::{Entrance, Key};
 use kubus_proto::gateway_api::Reference;
+use kubus_proto::selector::Selector;
 use listeners::GatewayOutcome;
 use policies::Policies;
 use routes::RouteOutcome;
@@ -27,26 +30,28 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use types::{BackendTlsPolicy, Gateway, GatewayClass, Object, Route};
+use types::{BackendTlsPolicy, Gateway, GatewayClass, ListenerSet, Namespaces, Object, Route};
 
 /// The objects of one resource.
 #[derive(Debug)]
 pub struct Cache<S> {
     /// The API version in use; `None` without a CRD.
     version: Option<String>,
+    /// Whether the CRD is of the experimental channel.
+    is_experimental: bool,
     is_synced: bool,
     objects: BTreeMap<Key, Arc<Object<S>>>,
 }
 
 impl<S> Default for Cache<S> {
     fn default() -> Self {
-        Self { version: None, is_synced: false, objects: BTreeMap::new() }
+        Self { version: None, is_experimental: false, is_synced: false, objects: BTreeMap::new() }
     }
 }
 
 impl<S> Clone for Cache<S> {
     fn clone(&self) -> Self {
-        Self { version: self.version.clone(), is_synced: self.is_synced, objects: self.objects.clone() }
+        Self { version: self.version.clone(), objects: self.objects.clone(), ..*self }
     }
 }
 
@@ -74,6 +79,7 @@ impl RouteKind {
 pub struct Resources {
     classes: Cache<GatewayClass>,
     gateways: Cache<Gateway>,
+    listener_sets: Cache<ListenerSet>,
     http_routes: Cache<Route>,
     grpc_routes: Cache<Route>,
     tls_routes: Cache<Route>,
@@ -89,6 +95,7 @@ impl Resources {
             && self.backend_tls_policies.is_synced
             && self.classes.is_synced
             && self.gateways.is_synced
+            && self.listener_sets.is_synced
             && self.grants.is_synced
             && self.namespaces.is_synced
     }
@@ -98,6 +105,21 @@ impl Resources {
             RouteKind::Http => &self.http_routes,
             RouteKind::Grpc => &self.grpc_routes,
             RouteKind::Tls => &self.tls_routes,
+        }
+    }
+
+    /// Whether `namespaces`, a field of an object in `own_namespace`, includes `namespace`.
+    fn selects(&self, namespaces: &Namespaces, namespace: &str, own_namespace: &str) -> bool {
+        let is_selected = || {
+            let selector = Selector::from_label_selector(namespaces.selector.as_ref()?).ok()?;
+            let found = self.namespaces.objects.get(&(String::new(), namespace.to_owned()))?;
+            Some(selector.matches(found.metadata.labels.as_ref().unwrap_or(&BTreeMap::new())))
+        };
+        match namespaces.from.as_deref() {
+            None | Some("Same") => namespace == own_namespace,
+            Some("All") => true,
+            Some("Selector") => is_selected() == Some(true),
+            Some(_) => false,
         }
     }
 

@@ -78,6 +78,7 @@ fn settings(compiler: &mut Compiler<'_>, namespace: &str, outcome: &mut PolicyOu
     let names = validation.subject_alt_names.iter().map(|name| name.hostname.clone().or(name.uri.clone()));
     Some(Arc::new(BackendTls {
         secret: Some(secret.ok()?),
+        client: None,
         verifies: true,
         name: validation.hostname.clone(),
         sends_name: true,

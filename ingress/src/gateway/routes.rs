@@ -5,7 +5,7 @@ use super::listeners::{GatewayOutcome, ListenerOutcome, claim_host};
 use super::policies::Policies;
 use super::rules::{CompiledRule, Source};
 use super::types::{self, Object, ObjectReference};
-use super::{Endpoint, Fault, Resources, RouteKind};
+use super::{Endpoint, Fault, Resources, RouteKind, sets};
 use crate::filters::url::Location;
 use crate::rules::{Compiler, seniority};
 use crate::table::{Conditions, Entrance, Key, Rule, covers};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub struct RouteOutcome<'a> {
     pub kind: RouteKind,
     pub object: &'a Object<types::Route>,
-    /// The references to Gateways of this controller, each with the reason why it is not accepted.
+    /// The references to this controller's Gateways and ListenerSets, each with the reason why it is not accepted.
     pub parents: Vec<(&'a ObjectReference, Option<Fault>)>,
     /// The Gateways that it is attached to, and the Services that it sends requests to.
     pub gateways: BTreeSet<Key>,
@@ -41,7 +41,8 @@ pub fn add<'a>(
     let (mut all, mut hostnames) = (Vec::from_iter(RouteKind::ALL.into_iter().flat_map(of_kind)), Hostnames::new());
     all.sort_by_key(|&(_, _, route)| seniority(&route.metadata));
     let add = |(kind, key, object)| {
-        add_route(compiler, &Source { key, kind, resources, endpoint, policies }, object, gateways, &mut hostnames)
+        let source = Source { key, kind, resources, endpoint, policies, identity: None, is_passthrough: false };
+        add_route(compiler, &source, object, gateways, &mut hostnames)
     };
     all.into_iter().map(add).collect()
 }
@@ -64,10 +65,16 @@ fn add_route<'a>(
     };
     // The hostnames by Gateway and listener position. Two references may select the same listener.
     let mut attached: BTreeMap<(Key, usize), Vec<String>> = BTreeMap::new();
-    for parent in object.spec.parent_refs.iter().filter(|parent| parent.is(GROUP, "Gateway")) {
-        let key = (parent.namespace.clone().unwrap_or_else(|| source.key.0.clone()), parent.name.clone());
+    for parent in &object.spec.parent_refs {
+        let named = (parent.namespace.clone().unwrap_or_else(|| source.key.0.clone()), parent.name.clone());
+        let (key, set) = match sets::parent(source.resources, &named) {
+            _ if parent.is(GROUP, "Gateway") => (named.clone(), None),
+            Some(key) if parent.is(GROUP, sets::KIND) => (key, Some(&named)),
+            _ => continue,
+        };
         let Some(gateway) = gateways.get(&key) else { continue };
-        let selected = source.select(parent, &key.0, &gateway.listeners, &object.spec.hostnames);
+        let listeners = gateway.listeners.iter().enumerate().filter(|(_, listener)| listener.set == set);
+        let selected = source.select(parent, &named.0, listeners.collect(), &object.spec.hostnames);
         let selected = selected.and_then(|all| clash(hostnames, &key, gateway, &all).map_or(Ok(all), Err));
         outcome.parents.push((parent, selected.as_ref().err().cloned()));
         attached.extend(selected.into_iter().flatten().map(|(position, hosts)| ((key.clone(), position), hosts)));
@@ -91,14 +98,20 @@ fn add_route<'a>(
     }
     let mut claimed = Hostnames::new();
     for ((key, position), hosts) in attached {
-        let Some(listener) = gateways.get_mut(&key).map(|gateway| &mut gateway.listeners[position]) else { continue };
+        let Some(gateway) = gateways.get_mut(&key) else { continue };
+        let (listener, identity) = (&mut gateway.listeners[position], gateway.identity.as_ref());
         listener.attached_routes += usize::from(!is_invalid);
         for host in hosts.iter().filter(|_| listener.is_served()) {
             claim_host(compiler, listener, host, &source.key.0);
             claim_host(compiler, listener, host, &key.0);
+            listener.set.iter().for_each(|set| claim_host(compiler, listener, host, &set.0));
             claimed.entry((listener.entrance, host.clone())).or_default().insert(key.clone());
         }
-        rules.iter().for_each(|rule| rule.insert(compiler, listener, &hosts));
+        // These listeners reach the backends in their own way.
+        let source = Source { identity, is_passthrough: listener.spec.is_passthrough(), ..*source };
+        let own: Option<Vec<_>> = (identity.is_some() || source.is_passthrough)
+            .then(|| specs.iter().map(|spec| source.rule(compiler, spec, &mut outcome)).collect());
+        own.as_ref().unwrap_or(&rules).iter().for_each(|rule| rule.insert(compiler, listener, &hosts));
         outcome.gateways.insert(key);
     }
     for (name, owners) in claimed {
@@ -132,11 +145,11 @@ impl CompiledRule {
     fn insert(&self, compiler: &mut Compiler<'_>, listener: &ListenerOutcome<'_>, hosts: &[String]) {
         let Some(attachment) = &listener.attachment else { return };
         let (mut filters, table) = (self.filters.clone(), &mut compiler.compiled.table);
-        if listener.spec.is_passthrough() {
+        if listener.spec.is_stream() {
             let rule = Rule::new(self.route.clone(), filters);
             return hosts
                 .iter()
-                .for_each(|host| table.paths_mut(host).passthroughs.push((attachment.clone(), rule.clone())));
+                .for_each(|host| table.paths_mut(host).streams.push((attachment.clone(), rule.clone())));
         }
         if let Some(Location::Url { host, port, .. }) = filters.redirect.as_mut().map(|redirect| &mut redirect.location)
         {
@@ -159,15 +172,14 @@ impl Source<'_> {
         &self,
         parent: &ObjectReference,
         namespace: &str,
-        listeners: &[ListenerOutcome<'_>],
+        mut found: Vec<(usize, &ListenerOutcome<'_>)>,
         hostnames: &[String],
     ) -> Result<Vec<(usize, Vec<String>)>, Fault> {
-        let mut found: Vec<_> = listeners.iter().enumerate().collect();
         let mut narrow = |reason, message: &str, keeps: &dyn Fn(&ListenerOutcome<'_>) -> bool| {
             found.retain(|(_, listener)| keeps(listener));
             if found.is_empty() { Err(Fault::new(reason, message)) } else { Ok(()) }
         };
-        narrow("NoMatchingParent", "the Gateway has no listener with this sectionName and port", &|listener| {
+        narrow("NoMatchingParent", "the parent has no listener with this sectionName and port", &|listener| {
             parent.section_name.as_ref().is_none_or(|name| *name == listener.spec.name)
                 && parent.port.is_none_or(|port| port == listener.spec.port)
         })?;

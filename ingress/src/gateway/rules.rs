@@ -3,8 +3,10 @@
 use super::matches::Matcher;
 use super::policies::Policies;
 use super::routes::RouteOutcome;
+use super::tls::Identity;
 use super::types::{self, Filter, Match, ObjectReference};
 use super::{Endpoint, Fault, Resources, RouteKind, filters};
+use crate::backend_tls::BackendTls;
 use crate::filters::{Filters, Mirror, Refusal, Split};
 use crate::rules::Compiler;
 use crate::settings::{BackendProtocol, Settings};
@@ -21,6 +23,10 @@ pub struct Source<'a> {
     pub resources: &'a Resources,
     pub endpoint: &'a Endpoint,
     pub policies: &'a Policies<'a>,
+    /// The Gateway's certificate for backends.
+    pub identity: Option<&'a Identity>,
+    /// Whether the backends get the client's own TLS connection, so that no BackendTLSPolicy applies.
+    pub is_passthrough: bool,
 }
 
 pub struct CompiledRule {
@@ -116,7 +122,8 @@ impl Source<'_> {
         Ok((route, filters))
     }
 
-    /// Also adds the backend to `services`. `None` if its BackendTLSPolicy cannot be applied, which has its own status.
+    /// Also adds the backend to `services`. `None` if its BackendTLSPolicy or the Gateway's certificate cannot be
+    /// applied, which their own status reports.
     fn resolve(
         &self,
         compiler: &Compiler<'_>,
@@ -138,9 +145,12 @@ impl Source<'_> {
             return Err(Fault::new("BackendNotFound", message));
         };
         services.insert(key.clone());
-        let backend_tls = match self.policies.of(key, port_name).filter(|_| self.kind != RouteKind::Tls) {
-            Some(None) => return Ok(None),
-            tls => tls.flatten(),
+        let backend_tls = match (self.policies.of(key, port_name).filter(|_| !self.is_passthrough), self.identity) {
+            (Some(None), _) | (Some(_), Some(Err(_))) => return Ok(None),
+            (Some(Some(tls)), Some(Ok(own))) => {
+                Some(Arc::new(BackendTls { client: Some(own.clone()), ..(*tls).clone() }))
+            }
+            (tls, _) => tls.flatten(),
         };
         let found = compiler.backends.of_port(namespace, name, port);
         let speech = Some(if self.is_grpc() { BackendProtocol::Http2 } else { found.speech });

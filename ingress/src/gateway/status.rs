@@ -1,8 +1,9 @@
 //! Turns the outcome of compiling into the status updates that are due. Pure.
 //! <https://gateway-api.sigs.k8s.io/geps/gep-1364/>
 
-use super::addresses::NOT_USABLE;
-use super::listeners::{GatewayOutcome, ListenerOutcome, class_fault};
+mod gateways;
+
+use super::listeners::class_fault;
 use super::policies::PolicyOutcome;
 use super::routes::RouteOutcome;
 use super::types::Object;
@@ -70,13 +71,17 @@ pub fn writes(resources: &Resources, outcome: &Outcome<'_>, context: &Context<'_
     }
     for class in classes.objects.values().filter(|class| class.spec.controller_name == CONTROLLER) {
         let accepted = context.conditions(class, &class.status).unless("Accepted", class_fault(&class.spec).as_ref());
-        let features: Vec<Value> = features::SUPPORTED.split(' ').map(|name| json!({"name": name})).collect();
+        let features = features::supported(resources.http_routes.is_experimental);
+        let features: Vec<Value> = features.into_iter().map(|name| json!({"name": name})).collect();
         // Separately, because older CRDs lack the list or have another type for it.
         let parts = [json!({"conditions": [accepted]}), json!({"supportedFeatures": features})];
         writes.extend(parts.into_iter().find_map(|status| patch(classes, "gatewayclasses", class, status)));
     }
     for gateway in outcome.gateways.values() {
         writes.extend(patch(&resources.gateways, "gateways", gateway.object, context.gateway(gateway)));
+        for set in &gateway.sets {
+            writes.extend(patch(&resources.listener_sets, "listenersets", set.object, context.set(gateway, set)));
+        }
     }
     for route in &outcome.routes {
         let (cache, resource) = (resources.routes(route.kind), format!("{}s", route.kind.name().to_ascii_lowercase()));
@@ -106,74 +111,6 @@ fn patch<S>(cache: &Cache<S>, resource: &str, object: &Object<S>, status: Value)
 impl Context<'_> {
     fn conditions<'a, S>(&self, object: &Object<S>, owner: &'a Value) -> Conditions<'a> {
         Conditions { previous: &owner["conditions"], generation: object.metadata.generation, now: self.now }
-    }
-
-    fn rejection(&self, listener: &ListenerOutcome<'_>) -> Option<Fault> {
-        let cause = self.unavailable.get(&listener.entrance).filter(|_| listener.is_served());
-        let unavailable = cause.map(|cause| {
-            Fault::new("PortUnavailable", format!("cannot listen on port {}: {cause}", listener.entrance.port))
-        });
-        listener.rejected.clone().or(listener.conflict.clone()).or(unavailable)
-    }
-
-    fn gateway(&self, gateway: &GatewayOutcome<'_>) -> Value {
-        let conditions = self.conditions(gateway.object, &gateway.object.status);
-        let all = || gateway.listeners.iter();
-        let is_up = all().any(|listener| listener.is_served() && self.rejection(listener).is_none());
-        let invalid: Vec<&str> =
-            all().filter(|listener| self.rejection(listener).is_some()).map(|listener| &*listener.spec.name).collect();
-        let unusable = gateway.rejected.clone().filter(|fault| fault.reason == NOT_USABLE);
-        let accepted = if gateway.rejected.is_some() || invalid.is_empty() {
-            conditions.unless("Accepted", gateway.rejected.as_ref().filter(|_| unusable.is_none()))
-        } else {
-            let message = format!("see the conditions of the listeners {}", invalid.join(", "));
-            conditions.of("Accepted", invalid.len() < gateway.listeners.len(), "ListenersNotValid", &message)
-        };
-        let down =
-            unusable.or((!is_up).then(|| Fault::new("Invalid", "no listener is served; see the other conditions")));
-        let own = gateway.address.as_ref().map_or(&self.endpoint.addresses[..], std::slice::from_ref);
-        let addresses: Vec<Value> = own.iter().map(|address| json!({"type": "IPAddress", "value": address})).collect();
-        json!({
-            "addresses": Some(addresses).filter(|all| is_up && !all.is_empty()),
-            "conditions": [accepted, conditions.unless("Programmed", down.as_ref())],
-            "listeners": all().map(|listener| self.listener(gateway, listener)).collect::<Vec<_>>(),
-        })
-    }
-
-    fn listener(&self, gateway: &GatewayOutcome<'_>, listener: &ListenerOutcome<'_>) -> Value {
-        let name = &listener.spec.name;
-        let previous =
-            items(&gateway.object.status["listeners"]).find(|old| old["name"] == *name).unwrap_or(&Value::Null);
-        let (conditions, rejection) = (self.conditions(gateway.object, previous), self.rejection(listener));
-        let cause = gateway
-            .rejected
-            .as_ref()
-            .or(rejection.as_ref())
-            .or(listener.unresolved.as_ref().filter(|_| !listener.is_served()));
-        let programmed = match cause {
-            Some(cause) => conditions.of("Programmed", false, "Invalid", &cause.message),
-            None => conditions.of(
-                "Programmed",
-                true,
-                "Programmed",
-                &format!("listening on port {}", listener.entrance.port),
-            ),
-        };
-        let conflicted = match &listener.conflict {
-            Some(conflict) => conditions.of("Conflicted", true, conflict.reason, &conflict.message),
-            None => conditions.of("Conflicted", false, "NoConflicts", ""),
-        };
-        let (accepted, resolved) = (
-            conditions.unless("Accepted", rejection.as_ref()),
-            conditions.unless("ResolvedRefs", listener.unresolved.as_ref()),
-        );
-        let kinds: Vec<Value> = listener.kinds.iter().map(|kind| json!({"group": GROUP, "kind": kind})).collect();
-        json!({
-            "name": name,
-            "supportedKinds": kinds,
-            "attachedRoutes": listener.attached_routes,
-            "conditions": [accepted, programmed, resolved, conflicted],
-        })
     }
 
     fn route(&self, route: &RouteOutcome<'_>) -> Option<Value> {
@@ -211,7 +148,7 @@ impl Context<'_> {
             items(&object.status[list]).partition(|entry| entry["controllerName"] == CONTROLLER);
         let entries = entries.map(|(mut gateway, [rejected, unresolved], dropped)| {
             // The CRD would add these defaults.
-            (gateway["group"], gateway["kind"]) = (json!(GROUP), json!("Gateway"));
+            (gateway["group"], gateway["kind"]) = (json!(GROUP), json!(gateway["kind"].as_str().unwrap_or("Gateway")));
             let previous = own.iter().copied().find(|old| old[field] == gateway).unwrap_or(&Value::Null);
             let conditions = self.conditions(object, previous);
             let mut all = vec![conditions.unless("Accepted", rejected), conditions.unless("ResolvedRefs", unresolved)];

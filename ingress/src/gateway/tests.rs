@@ -3,8 +3,10 @@
 use super::status::{Context, Write, writes};
 use super::*;
 use crate::rules::{Observed, key_of};
-use crate::secrets::Secrets;
+use crate::secrets::{Contents, Secrets};
 use crate::table::{Query, Regexes, Table};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -13,7 +15,7 @@ fn cache<S: DeserializeOwned + Default>(objects: &[Value]) -> Cache<S> {
     let objects =
         objects.iter().map(|object| kubus_client::stored::from_value::<Object<S>>(object).expect("an object"));
     let objects = objects.map(|object| (key_of(&object.metadata), Arc::new(object))).collect();
-    Cache { version: Some("v1".to_owned()), is_synced: true, objects }
+    Cache { version: Some("v1".to_owned()), is_synced: true, objects, ..Cache::default() }
 }
 
 fn object(name: &str, spec: Value) -> Value {
@@ -28,7 +30,14 @@ fn http(name: &str, hostname: &str) -> Value {
     json!({"name": name, "port": 80, "protocol": "HTTP", "hostname": hostname})
 }
 
-/// The table, and the new status of each object by name.
+fn certificate() -> Arc<Contents> {
+    let pair = rcgen::generate_simple_self_signed(vec!["a.test".to_owned()]).expect("a certificate");
+    let data = [("tls.crt", pair.cert.pem()), ("tls.key", pair.signing_key.serialize_pem())];
+    let data = Some(data.map(|(key, text)| (key.to_owned(), ByteString(text.into()))).into());
+    Arc::new(Contents::read(&Secret { data, ..Secret::default() }))
+}
+
+/// The table, and the new status of each object by name. `gateways` may include ListenerSets.
 fn compile(gateways: &[Value], routes: &[Value], now_s: i64) -> (Table, BTreeMap<String, Value>) {
     compile_at([192, 0, 2, 1].into(), gateways, routes, now_s)
 }
@@ -37,15 +46,18 @@ const HTTP: Entrance = Entrance { address: None, port: 8080 };
 
 fn compile_at(address: IpAddr, gateways: &[Value], routes: &[Value], now_s: i64) -> (Table, BTreeMap<String, Value>) {
     let class = json!({"metadata": {"name": "kubus"}, "spec": {"controllerName": CONTROLLER}});
+    let (sets, gateways): (Vec<_>, Vec<_>) = gateways.iter().cloned().partition(|one| one["kind"] == "ListenerSet");
     let resources = Resources {
         classes: cache(&[class]),
-        gateways: cache(gateways),
+        gateways: cache(&gateways),
+        listener_sets: cache(&sets),
         http_routes: cache(routes),
         ..Resources::default()
     };
     let service = serde_json::from_value(object("web", json!({"ports": [{"port": 80}]}))).expect("a Service");
     let observed = Observed { services: vec![Arc::new(service)], ..Observed::default() };
-    let (secrets, mut regexes) = (Secrets::new(), Regexes::default());
+    let (secrets, mut regexes) =
+        (Secrets::from([(("a".into(), "tls".into()), Some(certificate()))]), Regexes::default());
     let mut compiler = Compiler::new(&observed, &secrets, &mut regexes);
     let endpoint = Endpoint {
         addresses: vec![address],
@@ -103,7 +115,8 @@ fn a_gateway_with_an_unsupported_restriction_serves_nothing() {
         ("addresses", json!([{"type": "IPAddress"}]), ""),
         ("addresses", json!([{"value": "10.0.0.1"}]), "AddressNotUsable"),
         ("addresses", json!([{"type": "Hostname", "value": "a.test"}]), "UnsupportedAddress Invalid"),
-        ("tls", json!({"frontend": {"default": {}}}), "Invalid Invalid"),
+        ("tls", json!({"frontend": {"default": {}}}), ""),
+        ("tls", json!({"perPort": []}), "Invalid Invalid"),
         ("infrastructure", json!({"parametersRef": {"name": "x"}}), "InvalidParameters Invalid"),
     ] {
         let mut gateway = gateway("g", json!([http("l", "")]));
@@ -204,5 +217,76 @@ fn overlapping_gateways_get_their_own_addresses_or_a_condition() {
     }
     gateways[1]["status"]["addresses"] = statuses["h"]["addresses"].clone();
     assert_eq!(compile_at(loopback, &gateways[1..], &[], 0).1["h"]["addresses"], statuses["h"]["addresses"]);
-    assert!(features::SUPPORTED.split(' ').is_sorted());
+}
+
+#[test]
+fn features_are_sorted_and_retries_need_the_experimental_channel() {
+    for is_experimental in [false, true] {
+        let all = features::supported(is_experimental);
+        assert!(all.is_sorted() && !all.contains(&""));
+        assert_eq!(all.contains(&"HTTPRouteRetry"), is_experimental);
+    }
+}
+
+fn listener_set(namespace: &str, name: &str, listeners: Value) -> Value {
+    json!({"kind": "ListenerSet", "metadata": {"namespace": namespace, "name": name},
+        "spec": {"parentRef": {"namespace": "a", "name": "g"}, "listeners": listeners}})
+}
+
+#[test]
+fn listener_set_needs_permission_and_yields_to_earlier_listeners() {
+    let mut objects = vec![
+        gateway("g", json!([http("own", "own.test")])),
+        listener_set("a", "first", json!([http("l", "set.test"), http("m", "own.test")])),
+        listener_set("a", "second", json!([http("l", "set.test"), {"name": "m", "port": 80, "protocol": "TCP"}])),
+        listener_set("b", "foreign", json!([http("l", "foreign.test")])),
+    ];
+    assert_eq!(problems(&compile(&objects, &[], 0).1["first"]), "NotAllowed NotAllowed");
+    objects[0]["spec"]["allowedListeners"] = json!({"namespaces": {"from": "Same"}});
+    let (_, statuses) = compile(&objects, &[], 0);
+    assert_eq!(
+        ["g", "first", "second", "foreign"].map(|name| problems(&statuses[name])),
+        ["", "ListenersNotValid", "ListenersNotValid ListenersNotValid", "NotAllowed NotAllowed"]
+    );
+    for (name, position, reason) in
+        [("first", 1, "HostnameConflict"), ("second", 0, "HostnameConflict"), ("second", 1, "ProtocolConflict")]
+    {
+        assert_eq!(problems(&statuses[name]["listeners"][position]), [reason; 3].join(" "), "{name}");
+    }
+    assert_eq!(statuses["g"]["attachedListenerSets"], 1);
+    assert!(statuses["g"]["listeners"][1].is_null());
+}
+
+#[test]
+fn route_attaches_only_to_the_listeners_of_the_parent_that_it_names() {
+    let mut objects =
+        [gateway("g", json!([http("own", "")])), listener_set("a", "set", json!([http("l", "set.test")]))];
+    objects[0]["spec"]["allowedListeners"] = json!({"namespaces": {"from": "All"}});
+    let request = http::Request::new(()).into_parts().0;
+    for (kind, name, expected) in [("Gateway", "g", [true, false]), ("ListenerSet", "set", [false, true])] {
+        let route = object("r", json!({"parentRefs": [{"kind": kind, "name": name}]}));
+        let (table, statuses) = compile(&objects, &[route], 0);
+        let is_served = |host| {
+            table.find(&Query { entrance: HTTP, request: Some(&request), ..Query::of_host(host) }, "/", b"/").is_ok()
+        };
+        assert_eq!(["other.test", "set.test"].map(is_served), expected, "{kind}");
+        assert_eq!(statuses["r"]["parents"][0]["parentRef"]["kind"], kind);
+    }
+}
+
+#[test]
+fn listener_without_a_usable_client_ca_is_not_accepted() {
+    for (reference, expected) in [
+        (json!({"kind": "ConfigMap", "name": "missing"}), "InvalidCACertificateRef"),
+        (json!({"kind": "Secret", "name": "ca"}), "InvalidCACertificateKind"),
+        (json!({"kind": "ConfigMap", "namespace": "b", "name": "ca"}), "RefNotPermitted"),
+    ] {
+        let https = |name, port| json!({"name": name, "port": port, "protocol": "HTTPS", "tls": {"certificateRefs": [{"name": "tls"}]}});
+        let mut gateway = gateway("g", json!([https("l", 443), https("exempt", 444), http("plain", "")]));
+        let default = json!({"validation": {"caCertificateRefs": [reference]}});
+        gateway["spec"]["tls"] = json!({"frontend": {"default": default, "perPort": [{"port": 444, "tls": {}}]}});
+        let (_, statuses) = compile(&[gateway], &[], 0);
+        let found = [0, 1, 2].map(|position| problems(&statuses["g"]["listeners"][position]));
+        assert_eq!(found, [&format!("NoValidCACertificate Invalid {expected}"), "", ""]);
+    }
 }

@@ -29,7 +29,82 @@ pub struct Gateway {
     pub listeners: Vec<Listener>,
     pub addresses: Vec<Value>,
     pub infrastructure: Value,
-    pub tls: Value,
+    pub tls: GatewayTls,
+    pub allowed_listeners: AllowedListeners,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AllowedListeners {
+    pub namespaces: Namespaces,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListenerSet {
+    pub parent_ref: ObjectReference,
+    pub listeners: Vec<Listener>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct GatewayTls {
+    pub backend: GatewayBackendTls,
+    pub frontend: FrontendTls,
+    /// Fields of other versions.
+    #[serde(flatten)]
+    pub others: BTreeMap<String, Value>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct GatewayBackendTls {
+    pub client_certificate_ref: Option<ObjectReference>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct FrontendTls {
+    default: ClientTls,
+    per_port: Vec<PortTls>,
+}
+
+impl FrontendTls {
+    /// A port's entry replaces the default, even with no validation.
+    pub fn validation(&self, port: u16) -> Option<&FrontendValidation> {
+        self.per_port.iter().find(|own| own.port == port).map_or(&self.default, |own| &own.tls).validation.as_ref()
+    }
+
+    pub fn has_insecure_port(&self) -> bool {
+        let all = self.per_port.iter().map(|own| &own.tls).chain([&self.default]);
+        all.flat_map(|tls| &tls.validation).any(FrontendValidation::is_insecure)
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct PortTls {
+    port: u16,
+    tls: ClientTls,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ClientTls {
+    validation: Option<FrontendValidation>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct FrontendValidation {
+    pub ca_certificate_refs: Vec<ObjectReference>,
+    mode: String,
+}
+
+impl FrontendValidation {
+    pub fn is_insecure(&self) -> bool {
+        self.mode == "AllowInsecureFallback"
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -45,12 +120,21 @@ pub struct Listener {
 }
 
 impl Listener {
+    pub fn is_known(&self) -> bool {
+        self.protocol == "HTTP" || self.is_tls()
+    }
+
     pub fn is_tls(&self) -> bool {
-        self.protocol == "HTTPS" || self.is_passthrough()
+        self.protocol == "HTTPS" || self.is_stream()
+    }
+
+    /// Whether it forwards whole connections, for TLSRoutes.
+    pub fn is_stream(&self) -> bool {
+        self.protocol == "TLS"
     }
 
     pub fn is_passthrough(&self) -> bool {
-        self.protocol == "TLS"
+        self.is_stream() && self.tls.mode.as_deref() == Some("Passthrough")
     }
 }
 
@@ -66,13 +150,13 @@ pub struct ListenerTls {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct AllowedRoutes {
-    pub namespaces: RouteNamespaces,
+    pub namespaces: Namespaces,
     pub kinds: Vec<ObjectReference>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct RouteNamespaces {
+pub struct Namespaces {
     pub from: Option<String>,
     pub selector: Option<LabelSelector>,
 }

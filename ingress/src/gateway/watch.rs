@@ -17,6 +17,8 @@ use tokio::sync::watch;
 
 /// The versions that have the fields of `types`, the preferred one first.
 const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
+/// The annotation of a CRD that names its release channel.
+const CHANNEL: &str = "gateway.networking.k8s.io/channel";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -42,6 +44,7 @@ pub async fn follow(bus: &Bus, resources: &watch::Sender<Resources>) {
     tokio::join!(
         follow_one(bus, "gatewayclasses", None, resources, |all| &mut all.classes),
         follow_one(bus, "gateways", None, resources, |all| &mut all.gateways),
+        follow_one(bus, "listenersets", None, resources, |all| &mut all.listener_sets),
         follow_one(bus, "httproutes", None, resources, |all| &mut all.http_routes),
         follow_one(bus, "grpcroutes", None, resources, |all| &mut all.grpc_routes),
         follow_one(bus, "tlsroutes", None, resources, |all| &mut all.tls_routes),
@@ -79,6 +82,10 @@ async fn follow_one<S: DeserializeOwned + Default + Send + 'static>(
     loop {
         tokio::select! {
             Some(event) = definitions.next() => {
+                if let Ok(Event::InitApply(definition) | Event::Apply(definition)) = &event {
+                    let channel = definition.metadata.annotations.as_ref().and_then(|all| all.get(CHANNEL));
+                    update(&mut |cache| cache.is_experimental = channel.is_some_and(|name| name == "experimental"));
+                }
                 let served = match event {
                     Ok(Event::Init) => { listed_version = None; continue }
                     Ok(Event::InitApply(definition)) => { listed_version = definition.spec.version(); continue }
@@ -105,7 +112,7 @@ async fn follow_one<S: DeserializeOwned + Default + Send + 'static>(
                 Ok(Event::InitApply(object)) => listed.extend([entry(object)]),
                 Ok(Event::InitDone) => update(&mut |cache| {
                     let objects = std::mem::take(&mut listed);
-                    *cache = Cache { version: version.map(str::to_owned), is_synced: true, objects };
+                    *cache = Cache { version: version.map(str::to_owned), is_synced: true, objects, ..*cache };
                 }),
                 Ok(Event::Apply(object)) => {
                     let mut new = Some(entry(object));

@@ -11,7 +11,7 @@ mod workers;
 
 use crate::backend_tls::TlsClients;
 use crate::balancer::Balancer;
-use crate::filters::client_certificate::Presented;
+use crate::filters::client_certificate::{self, Presented};
 use crate::filters::limits::Limiter;
 use crate::filters::url::origin;
 use crate::filters::{Exchange, Reply};
@@ -59,6 +59,8 @@ const POOL_IDLE_LIMIT: usize = 64;
 const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of all request bodies that are kept for retries and mirrors.
 const BUFFERED_LIMIT_BYTES: usize = 64 << 20;
+/// The default `Strict-Transport-Security` of ingress-nginx: one year.
+const HSTS: &str = "max-age=31536000; includeSubDomains";
 /// Interval of HTTP/2 pings and TCP keepalive on backend connections.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -215,6 +217,7 @@ impl Proxy {
             response_headers: Vec::new(),
             response_edits: Vec::new(),
             deadline: None,
+            wants_hsts: false,
         };
         let mut response = match self.respond(&mut record, &mut exchange, body).await {
             Ok(response) => proxy_response(&connection.peer, record, client, response, self.stopping()).map(|body| {
@@ -226,6 +229,10 @@ impl Proxy {
             Err(reply) => local_response(record, reply),
         };
         response.headers_mut().entry(header::SERVER).or_insert(HeaderValue::from_static("kubus"));
+        if exchange.wants_hsts {
+            // A pod's own header stays, since nothing else can turn it off.
+            response.headers_mut().entry(header::STRICT_TRANSPORT_SECURITY).or_insert(HeaderValue::from_static(HSTS));
+        }
         exchange.finish(response.headers_mut());
         response
     }
@@ -254,8 +261,14 @@ impl Proxy {
             return Err(Reply::new(StatusCode::BAD_REQUEST, "400 the host is not valid\n"));
         }
         let (table, name) = (self.table(), exchange.connection.server_name.as_deref());
+        let found = table.find(&exchange.query(), exchange.uri.path(), exchange.path);
+        exchange.wants_hsts = exchange.connection.peer.is_tls
+            && match &found {
+                Ok(found) => found.rule.conditions.is_none(),
+                Err(_) => exchange.connection.serves_ingresses && table.certificate(exchange.host).is_some(),
+            };
         let is_misdirected = || name.is_some_and(|name| table.is_misdirected(&exchange.query(), name));
-        let found = table.find(&exchange.query(), exchange.uri.path(), exchange.path).map_err(|miss| match miss {
+        let found = found.map_err(|miss| match miss {
             Miss::NotFound if is_misdirected() => Reply::misdirected(),
             Miss::NotFound => Reply::new(StatusCode::NOT_FOUND, "default backend - 404\n"),
             Miss::Ambiguous => {
@@ -280,6 +293,10 @@ impl Proxy {
             && !conditions.attachment.serves(name)
         {
             return Err(Reply::misdirected());
+        }
+        let termination = found.rule.conditions.as_ref().and_then(|own| own.attachment.termination.as_ref());
+        if let Some(validation) = termination.and_then(|termination| termination.clients.as_ref()) {
+            client_certificate::validate(validation, exchange)?;
         }
         // The CA that validates a challenge has no client certificate, and the host may have no certificate yet.
         let is_solver = found.rule.filters.as_ref().is_some_and(|filters| filters.is_acme_solver);

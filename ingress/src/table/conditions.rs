@@ -1,6 +1,7 @@
 //! What a Gateway API rule requires of a request besides its path.
 
 use super::Query;
+use crate::termination::Termination;
 use http::{HeaderMap, HeaderName, Method, header};
 use regex::bytes::Regex;
 use std::net::IpAddr;
@@ -21,6 +22,8 @@ pub struct Attachment {
     pub hostname: String,
     /// The narrower hostnames of the Gateway's other listeners on this port.
     pub excluded: Vec<String>,
+    /// `None` for plain HTTP, and for TLS that is passed through.
+    pub termination: Option<Arc<Termination>>,
 }
 
 impl Attachment {

@@ -3,8 +3,8 @@
 use super::{Attachment, Entrance, Paths, Rank, Rule, Table};
 use crate::filters::client_certificate::ClientAuth;
 use crate::path;
+use crate::termination::Termination;
 use http::request;
-use rustls::sign::CertifiedKey;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -98,8 +98,8 @@ impl Table {
         })
     }
 
-    /// The certificates of the Gateway listener for `host`, unless an Ingress has one for a narrower name.
-    pub(crate) fn listener_certificates(&self, query: &Query<'_>) -> Option<&[Arc<CertifiedKey>]> {
+    /// The TLS settings of the HTTPS listener for `host`, unless an Ingress has a certificate for a narrower name.
+    pub(crate) fn termination(&self, query: &Query<'_>) -> Option<&Arc<Termination>> {
         let host = query.host;
         let wildcards = host.match_indices('.').map(|(at, _)| format!("*{}", &host[at..]));
         for (depth, name) in [host.to_owned()].into_iter().chain(wildcards).chain([String::new()]).enumerate() {
@@ -107,8 +107,8 @@ impl Table {
                 return None;
             }
             let paths = if name.is_empty() { Some(&self.anywhere) } else { self.hosts.get(&name) };
-            if let Some((_, found)) = paths
-                .and_then(|paths| paths.listener_certificates.iter().find(|(entrance, _)| *entrance == query.entrance))
+            if let Some((_, found)) =
+                paths.and_then(|paths| paths.terminations.iter().find(|(entrance, _)| *entrance == query.entrance))
             {
                 return Some(found);
             }
@@ -123,13 +123,13 @@ impl Table {
         listeners.peek().is_some() && listeners.all(|one| !one.serves(name))
     }
 
-    /// Whether any connections at `entrance` are passed through.
-    pub(crate) fn has_passthrough(&self, entrance: Entrance) -> bool {
-        self.anywhere.passthrough_entrances.contains(&entrance)
+    /// Whether any connections at `entrance` are for TLSRoutes.
+    pub(crate) fn has_streams(&self, entrance: Entrance) -> bool {
+        self.anywhere.stream_entrances.contains(&entrance)
     }
 
-    /// The TLSRoute rule for a server name. An Ingress or an HTTPS listener keeps its name, and those below it.
-    pub(crate) fn passthrough(&self, query: &Query<'_>) -> Option<&Arc<Rule>> {
+    /// The TLS listener and rule for a server name. An Ingress or an HTTPS listener keeps its name, and those below it.
+    pub(crate) fn stream(&self, query: &Query<'_>) -> Option<&(Arc<Attachment>, Arc<Rule>)> {
         for Candidate { paths, with_ingresses, narrower } in self.candidates(query) {
             let is_fallback = std::ptr::eq(paths, &self.anywhere);
             if with_ingresses && (is_fallback || !paths.ingress_owners.is_empty()) {
@@ -139,10 +139,10 @@ impl Table {
                 let is_permitted = narrower.is_none_or(|owners| owners.contains(&rule.route.ingress.0));
                 attachment.entrance == query.entrance && attachment.serves(query.host) && is_permitted
             };
-            if paths.listener_certificates.iter().any(|(entrance, _)| *entrance == query.entrance) {
+            if paths.terminations.iter().any(|(entrance, _)| *entrance == query.entrance) {
                 return None;
-            } else if let Some((_, rule)) = paths.passthroughs.iter().find(applies) {
-                return Some(rule);
+            } else if let Some(found) = paths.streams.iter().find(applies) {
+                return Some(found);
             }
         }
         None

@@ -17,11 +17,11 @@ pub(crate) use rule::{Rank, Rule};
 use crate::filters::client_certificate::ClientAuth;
 use crate::path::{normalize, without_trailing_slashes};
 use crate::settings::Settings;
+use crate::termination::Termination;
 use guards::Guards;
 use lookup::Owners;
 use patterns::PrefixIndex;
 use regex::bytes::Regex;
-use rustls::sign::CertifiedKey;
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -63,13 +63,13 @@ pub struct Paths {
     pub(crate) guards: Guards,
     /// A client's certificate must satisfy all of these.
     pub(crate) client_auth: Vec<Arc<ClientAuth>>,
-    /// The certificates of the Gateway listeners that have this hostname, by entrance.
-    pub(crate) listener_certificates: Vec<(Entrance, Vec<Arc<CertifiedKey>>)>,
+    /// The TLS settings of the HTTPS listeners that have this hostname, by entrance.
+    pub(crate) terminations: Vec<(Entrance, Arc<Termination>)>,
     /// The rules of TLSRoutes, the oldest first.
-    pub(crate) passthroughs: Vec<(Arc<Attachment>, Arc<Rule>)>,
+    pub(crate) streams: Vec<(Arc<Attachment>, Arc<Rule>)>,
     /// In [`Table::anywhere`] only: all HTTPS listeners, and the entrances of all TLS listeners.
     pub(crate) listeners: Vec<Arc<Attachment>>,
-    pub(crate) passthrough_entrances: BTreeSet<Entrance>,
+    pub(crate) stream_entrances: BTreeSet<Entrance>,
 }
 
 /// How a path is compared.

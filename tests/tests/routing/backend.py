@@ -47,13 +47,18 @@ class Echo(BaseHTTPRequestHandler):
             lines.append(f"client-certificate={bool(self.connection.getpeercert())};")
         status = 200
         headers = {"X-From-Pod": name}
+        if "no-hsts" in self.path:
+            headers["Strict-Transport-Security"] = "max-age=0"
         if name == "auth":
             status = {"good": 200, "banned": 403, "crash": 500}.get(self.headers["X-Token"] or "", 401)
             headers = {"X-User": "alice", "X-Asked": self.headers["X-Original-URL"] or "", "Set-Cookie": "session=1"}
         # Of every three requests for such a target, the last succeeds.
         if "flaky" in self.path and sum(lines[1] in seen for seen in SEEN) % 3:
             status = 503
-        if "slow-head" in self.path:
+            if "drop" in self.path:
+                self.close_connection = True
+                return
+        if "slow-head" in self.path or (status == 503 and "stall" in self.path):
             time.sleep(30)
         body = "\n".join(lines).encode()
         self.send_response(status)

@@ -12,6 +12,7 @@ fn install_definitions(site: &Site) {
         let kinds = [
             ("GatewayClass", "gatewayclasses", "Cluster", "v1"),
             ("Gateway", "gateways", "Namespaced", "v1"),
+            ("ListenerSet", "listenersets", "Namespaced", "v1"),
             ("HTTPRoute", "httproutes", "Namespaced", "v1"),
             ("GRPCRoute", "grpcroutes", "Namespaced", "v1"),
             ("TLSRoute", "tlsroutes", "Namespaced", "v1"),
@@ -57,6 +58,7 @@ fn backend_tls_policy_is_enforced(site: &Site) {
     trust("ca.crt");
     site.check(&format!("{url} => server=tls;"));
     wait_for_conditions(site, policy, ".ancestors[0]", "Accepted=True ResolvedRefs=True");
+    client_certificates_are_required_and_presented(site);
     let names = |name: &str| json!([{"type": "Hostname", "hostname": name}]);
     for (validation, expected) in [
         (json!({"hostname": "other.test"}), "502"),
@@ -67,6 +69,25 @@ fn backend_tls_policy_is_enforced(site: &Site) {
             .run(&format!("kubus patch {policy} --type=merge -p '{}'", json!({"spec": {"validation": validation}})));
         site.check(&format!("{url} => {expected}"));
     }
+}
+
+/// Needs a valid BackendTLSPolicy for the Service `tls`.
+fn client_certificates_are_required_and_presented(site: &Site) {
+    site.put_certificate("default", "identity", "alice");
+    site.put_certificate("team", "own", "second");
+    site.kubectl(&["apply", "-f", &file("gateway_tls.yaml").display().to_string()]);
+    wait_for_conditions(site, "gateway vault", ".listeners[0]", "Accepted=False/NoValidCACertificate");
+    site.kubectl(&["create", "configmap", "clients", "--from-file=ca.crt"]);
+    site.check_file("gateway_tls.txt");
+    wait_for_conditions(site, "gateway vault", "", "ResolvedRefs=True InsecureFrontendValidationMode=True");
+    wait_for_conditions(site, "listenerset -n team own", "", "Accepted=True/Accepted Programmed=True");
+    site.wait_for_certificate("team.shop.test", "second");
+
+    // Without its certificate, the Gateway does not connect anonymously.
+    site.cluster.run("kubus delete secret identity");
+    wait_for_conditions(site, "gateway vault", "", "ResolvedRefs=False/InvalidClientCertificateRef");
+    site.check("https://vault.shop.test:18443/tls => 500\nhttps://vault.shop.test:18443/ => server=a;");
+    site.cluster.run("kubus delete gateway vault");
 }
 
 fn overlapping_gateway_gets_an_address(site: &Site) {
@@ -121,6 +142,10 @@ fn gateways_and_routes_work_for_real_clients() {
 
     site.cluster.wait_for("kubus get gatewayclass kubus -o yaml", SOON, |class| class.contains("name: HTTPRouteCORS"));
     assert_eq!(site.count("-d 12345", "http://extended.shop.test/flaky/twice", 5, "200 OK"), 5);
+    for failure in ["stall", "drop"] {
+        let url = format!("http://extended.shop.test/flaky/{failure}");
+        assert_eq!(site.count("-d 12345", &url, 2, "200 OK"), 2, "{failure}");
+    }
     backend_tls_policy_is_enforced(&site);
     overlapping_gateway_gets_an_address(&site);
 

@@ -169,6 +169,10 @@ spec:
   - matches: [{path: {type: PathPrefix, value: /flaky/twice}}]
     retry: {codes: [503], attempts: 2, backoff: 10ms}
     backendRefs: [{name: a, port: 80}]
+  - matches: [{path: {type: PathPrefix, value: /flaky}}]
+    retry: {attempts: 5}
+    timeouts: {backendRequest: 1s}
+    backendRefs: [{name: a, port: 80}]
   - matches: [{path: {type: PathPrefix, value: /tls}}]
     backendRefs: [{name: tls, port: 80}]
 ---
