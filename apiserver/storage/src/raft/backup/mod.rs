@@ -162,7 +162,8 @@ pub(super) fn restore(file: &Path, disk: &SledDisk, options: &RaftOptions) -> Re
     let (mut staged, revision) = (staging.finish(disk, keyring).map_err(failed)?, kept + REVISION_JUMP);
     staged.history.skip(kept, revision);
     let first = options.members.iter().min().copied().unwrap_or(options.id);
-    let log_id = LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(1, first), 1);
+    // No leader has term 0, and a leader must not find its own id in the log that it inherits.
+    let log_id = LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(0, first), 1);
     let voters = options.members.iter().copied().collect();
     let membership = openraft::Membership::new_with_defaults(vec![voters], []);
     let raft = layout::encode(&(Some(log_id), Membership::new(Some(log_id), membership)));
