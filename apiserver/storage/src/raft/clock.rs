@@ -60,7 +60,9 @@ impl Timekeeper {
     /// The command for `transactions`, made at `now` with the wall clock at `date_ms`. If that clock has jumped, a last
     /// transaction records it; should that fail, a later command does.
     fn command(&mut self, mut transactions: Vec<Transaction>, state: &State, date_ms: i64, now: Instant) -> Command {
-        if state.revision() == 0 {
+        // The first command sets the store's time. The second may be made before the first is applied.
+        if state.revision() == 0 && self.last.is_none() {
+            self.last = Some((date_ms, now));
             return Command { transactions, now_ms: date_ms };
         }
         let lease = state.get(&self.key).map(|lease| &**lease);
@@ -166,6 +168,13 @@ mod tests {
             .into_iter()
             .for_each(|(after, error)| world.write(after, error));
         assert_eq!((world.state.now_ms(), world.state.len()), (world.true_ms, 1));
+    }
+
+    #[test]
+    fn a_jump_before_the_first_command_is_applied_does_not_move_the_stores_time() {
+        let (mut clock, state, now) = (Timekeeper::new(1), State::default(), Instant::now());
+        let times = [BEGIN, BEGIN + 300 * DAY].map(|date_ms| clock.command(Vec::new(), &state, date_ms, now).now_ms);
+        assert_eq!(times, [BEGIN, BEGIN + 1]);
     }
 
     #[test]
