@@ -5,15 +5,10 @@ use crate::load_balancer::address;
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer};
-use kubus_proto::internal::ingress_source;
+use kubus_proto::internal::{ingress_pods, ingress_source};
 use kubus_proto::network_policy::{Member, Namespaces, Rules};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-
-/// Its namespace and its label `app.kubernetes.io/name`.
-const OWN: (&str, &str) = ("kube-system", "kubus-ingress");
-/// The same as policies written for ingress-nginx expect them.
-const NGINX: (&str, &str) = ("ingress-nginx", "ingress-nginx");
 
 /// Where a controller's connections come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,16 +35,7 @@ impl Location {
 
 /// [`Rules::new`], with the controllers as peers.
 pub fn resolve(policy: &NetworkPolicy, mut pods: Vec<Member>, mut namespaces: Namespaces, at: &[Location]) -> Rules {
-    let mut identities = vec![OWN];
-    // A policy for a real ingress-nginx must not admit another controller.
-    if !namespaces.contains_key(NGINX.0) {
-        namespaces.insert(NGINX.0.to_owned(), [("kubernetes.io/metadata.name".to_owned(), NGINX.0.to_owned())].into());
-        identities.push(NGINX);
-    }
-    for (namespace, name) in identities {
-        let labels = [("name", name), ("instance", name), ("component", "controller")];
-        let labels = labels.map(|(key, value)| (format!("app.kubernetes.io/{key}"), value.to_owned()));
-        let member = Member { namespace: namespace.to_owned(), labels: labels.into(), ..Member::default() };
+    for member in ingress_pods(&mut namespaces) {
         pods.extend(at.iter().map(|own| Member { address: Some(ingress_source(own.pod_cidr)), ..member.clone() }));
     }
     let mut rules = Rules::new(policy, &pods, &namespaces);

@@ -72,6 +72,7 @@ pub mod internal {
     pub mod json {
         pub use crate::json::*;
     }
+    pub use crate::network_policy::ingress_pods::ingress_pods;
     pub mod policy_snapshot {
         pub use crate::network_policy::snapshot::*;
     }

@@ -3,6 +3,7 @@
 //! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 mod annotation;
+pub(crate) mod ingress_pods;
 pub(crate) mod snapshot;
 
 use crate::selector::Selector;

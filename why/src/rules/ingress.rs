@@ -25,7 +25,10 @@ pub fn diagnose(view: &View, ingress: Ingress) -> Finding {
     let typed_classes: Vec<IngressClass> =
         classes.iter().flatten().copied().filter_map(Object::decoded).cloned().collect();
     let class = class_of(ingress);
-    if is_served(ingress.whole, &typed_classes) || classes.is_none() && class == kubus_proto::ingress::OWN_CLASS {
+    let is_built_in =
+        is_served(ingress.whole, &typed_classes) || classes.is_none() && class == kubus_proto::ingress::OWN_CLASS;
+    let hosts: Vec<&str> = addresses.iter().filter_map(|at| at.ip.as_deref()).filter(|_| is_built_in).collect();
+    if is_built_in {
         for annotation in unsupported(ingress.whole) {
             if annotation.effect == Effect::Ignored {
                 notes.push(annotation.to_string());
@@ -55,7 +58,10 @@ pub fn diagnose(view: &View, ingress: Ingress) -> Finding {
                 .and_then(|port| port.number.map(IntOrString::Int).or(port.name.clone().map(IntOrString::String)));
             let summary = format!("cannot serve {route}");
             let port = port.map(|port| service::port_of_ingress(view, &own.namespace, &service.name, port));
-            problems.extend(service::backend(view, &own.namespace, &service.name, port, &summary));
+            let closed =
+                || service::closed_to_ingress(view, (&own.namespace, &service.name), port.as_ref(), &hosts, &summary);
+            problems
+                .extend(service::backend(view, &own.namespace, &service.name, port.clone(), &summary).or_else(closed));
         }
     }
     for entry in spec.tls.or_empty() {

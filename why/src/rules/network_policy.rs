@@ -13,9 +13,9 @@ use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::internal::pod::{protocol, resolve_port};
-use kubus_proto::internal::policy_snapshot;
+use kubus_proto::internal::{ingress_pods, policy_snapshot};
 use kubus_proto::network_policy::{Member, Namespaces, Rules};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 const INGRESS: &str = "Ingress";
 const EGRESS: &str = "Egress";
@@ -46,6 +46,23 @@ pub fn between(view: &View, client: Pod, server: Pod, port: Target, summary: &st
     let (from, to) = (client.reference(), server.reference());
     let predicate = format!("does not allow {from} to reach port {} of {to}", port.number);
     Some(blocked(policy, &predicate, summary).evidence(rules_text(policy)))
+}
+
+/// The policy that keeps the built-in Ingress controller of another host from reaching a port of `server`. One with an
+/// `ipBlock` may admit the host, and is not blamed.
+pub fn from_ingress(view: &View, server: Pod, port: Target, summary: &str) -> Option<Finding> {
+    let policies = view.optional(|| applying(view, server, INGRESS)).filter(|all| !all.is_empty())?;
+    let mut namespaces = view.optional(|| namespaces(view, Filter::All))?;
+    let clients = ingress_clients(&mut namespaces);
+    let flow = Flow { client: None, server, port };
+    let may_admit = |policy: &Policy| {
+        let rules = Rules::new(policy.whole, &clients, &namespaces).ingress;
+        any_allows(rules.into_iter().map(|rule| (rule.from, rule.ports)).collect(), None, &flow)
+    };
+    let policy = likeliest(policies.clone(), INGRESS).filter(|_| !policies.iter().any(may_admit))?;
+    let predicate = format!("does not allow the Ingress controller to reach port {} from other hosts", port.number);
+    let advice = "add an ingress rule from the namespace kube-system";
+    Some(blocked(policy, &predicate, summary).evidence(rules_text(policy)).evidence([advice]))
 }
 
 /// What each rule of a policy allows.
@@ -144,7 +161,11 @@ fn blocking<'a>(view: &View<'a>, pod: Pod, direction: &str, flow: &Flow) -> Opti
     if policies.iter().any(|policy| allows(view, *policy, direction, flow)) {
         return None;
     }
-    // A policy with rules was meant to allow something, so it is likelier to be wrong than a default deny.
+    likeliest(policies, direction)
+}
+
+/// A policy with rules was meant to allow something, so it is likelier to be wrong than a default deny.
+fn likeliest<'a>(policies: Vec<Policy<'a>>, direction: &str) -> Option<Policy<'a>> {
     policies.into_iter().min_by_key(|policy| !has_rules(*policy, direction))
 }
 
@@ -159,15 +180,28 @@ fn resolve(view: &View, policy: Policy, peer: Option<Pod>) -> Option<Rules> {
         let selected = pods::selected(view, namespace, source.pod_selector.as_ref())?;
         pods.extend(selected.iter().map(|pod| Member::of(pod.whole)));
     }
-    let mut namespaces = Namespaces::new();
+    let mut known = Namespaces::new();
     if sources.chain(destinations).any(|peer| peer.namespace_selector.is_some()) {
-        let filter = peer.map_or(Filter::All, |pod| Filter::Name(pod.namespace().to_owned()));
-        for namespace in view.list(NAMESPACE, "", filter)? {
-            let labels = namespace.decoded::<Namespace>()?.metadata.labels.clone();
-            namespaces.insert(namespace.name().to_owned(), labels.unwrap_or_default());
+        known = namespaces(view, peer.map_or(Filter::All, |pod| Filter::Name(pod.namespace().to_owned())))?;
+        if peer.is_none() {
+            pods.extend(ingress_clients(&mut known));
         }
     }
-    Some(Rules::new(policy.whole, &pods, &namespaces))
+    Some(Rules::new(policy.whole, &pods, &known))
+}
+
+/// The Ingress controller as pods. Their address only makes the rules that select them resolve to something.
+fn ingress_clients(namespaces: &mut Namespaces) -> Vec<Member> {
+    ingress_pods(namespaces).into_iter().map(|pod| Member { address: Some(Ipv4Addr::LOCALHOST), ..pod }).collect()
+}
+
+fn namespaces(view: &View, filter: Filter) -> Option<Namespaces> {
+    let mut namespaces = Namespaces::new();
+    for namespace in view.list(NAMESPACE, "", filter)? {
+        let labels = namespace.decoded::<Namespace>()?.metadata.labels.clone();
+        namespaces.insert(namespace.name().to_owned(), labels.unwrap_or_default());
+    }
+    Some(namespaces)
 }
 
 /// Whether the policy allows the flow, or may: it is not blamed if its peers cannot be read.
@@ -179,6 +213,14 @@ fn allows(view: &View, policy: Policy, direction: &str, flow: &Flow) -> bool {
         _ => egress.into_iter().map(|rule| (rule.to, rule.ports)).collect(),
     };
     let address = peer.and_then(|peer| peer.status.pod_ip.or_empty().parse::<IpAddr>().ok());
+    any_allows(rules, address, flow)
+}
+
+/// The peers and ports of a resolved rule.
+type Rule = (Option<Vec<NetworkPolicyPeer>>, Option<Vec<NetworkPolicyPort>>);
+
+/// Whether a rule allows the flow's port for the peer at `address`, or for any peer.
+fn any_allows(rules: Vec<Rule>, address: Option<IpAddr>, flow: &Flow) -> bool {
     let has_peer = |peer: &NetworkPolicyPeer| {
         let range = peer.ip_block.as_ref().and_then(|block| block.cidr.parse::<IpNet>().ok());
         address.is_none_or(|address| range.is_some_and(|range| range.contains(&address)))

@@ -65,12 +65,7 @@ pub fn backend(view: &View, namespace: &str, name: &str, port: Option<IntOrStrin
         other => return follow(view, other, summary),
     };
     let (own, ports) = (service.reference(), service.spec.ports.or_empty());
-    let is_used = |own: &&ServicePort| match &port {
-        Some(IntOrString::Int(number)) => own.port == *number,
-        Some(IntOrString::String(name)) => own.name.as_ref() == Some(name),
-        None => true,
-    };
-    let used: Vec<&ServicePort> = ports.iter().filter(is_used).collect();
+    let used: Vec<&ServicePort> = ports.iter().filter(|own| is_meant(own, port.as_ref())).collect();
     if used.is_empty() {
         let known: Vec<String> = ports.iter().map(|own| describe(own.port, &own.protocol, &own.name)).collect();
         let predicate = match &port {
@@ -83,6 +78,32 @@ pub fn backend(view: &View, namespace: &str, name: &str, port: Option<IntOrStrin
     // Other ports and the external address do not matter to this client.
     let inner = endpoints(view, service, &used).about(own);
     inner.is_problem().then(|| Finding::through(summary, inner))
+}
+
+fn is_meant(own: &ServicePort, port: Option<&IntOrString>) -> bool {
+    match port {
+        Some(IntOrString::Int(number)) => own.port == *number,
+        Some(IntOrString::String(name)) => own.name.as_ref() == Some(name),
+        None => true,
+    }
+}
+
+/// The policy that keeps the built-in Ingress controllers at `hosts` from a Service's pods. A pod always accepts
+/// connections from its own host.
+pub fn closed_to_ingress(
+    view: &View,
+    (namespace, name): (&str, &str),
+    port: Option<&IntOrString>,
+    hosts: &[&str],
+    summary: &str,
+) -> Option<Finding> {
+    let service: Service = view.get_of(namespace, name).found()?;
+    let selector = Some(service.spec.selector.or_empty()).filter(|selector| !selector.is_empty())?;
+    let is_remote =
+        |pod: &Pod| hosts.iter().any(|host| !host.starts_with("127.") && *host != pod.status.host_ip.or_empty());
+    let pod = pods::labelled(view, namespace, selector)?.into_iter().filter(|pod| pod.is_ready()).find(is_remote)?;
+    let port = service.spec.ports.or_empty().iter().find(|own| is_meant(own, port))?;
+    network_policy::from_ingress(view, pod, target(port, pod)?, summary)
 }
 
 fn is_alias(service: Service) -> bool {

@@ -240,6 +240,29 @@ async fn a_blocking_policy_shows_what_it_allows() {
 }
 
 #[tokio::test]
+async fn a_policy_must_admit_the_ingress_controllers_of_other_hosts() {
+    let nginx = "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress-nginx}}}";
+    for (peer, controller, expected) in [
+        ("{podSelector: {}}", "192.0.2.2", "networkpolicy/n BlockedByNetworkPolicy"),
+        ("{podSelector: {}}", "192.0.2.1", "Healthy"),
+        (nginx, "192.0.2.2", "Healthy"),
+        ("{ipBlock: {cidr: 192.0.2.0/24}}", "192.0.2.2", "Healthy"),
+    ] {
+        let ingress = format!(
+            "spec: {{ingressClassName: kubus, defaultBackend: {{service: {{name: web, port: {{number: 80}}}}}}}},
+             status: {{loadBalancer: {{ingress: [{{ip: {controller}}}]}}}}"
+        );
+        let class = format!("spec: {{controller: {}}}", kubus_proto::ingress::CONTROLLER);
+        let policy = format!("spec: {{podSelector: {{}}, policyTypes: [Ingress], ingress: [{{from: [{peer}]}}]}}");
+        let objects = [("Ingress i", ingress), ("IngressClass kubus", class), ("NetworkPolicy n", policy)]
+            .map(|(head, rest)| object(&format!("networking.k8s.io/v1 {head}"), &rest));
+        let pods = [pod("p", "status: {hostIP: 192.0.2.1}"), node()];
+        let report = Fake::with(objects.into_iter().chain(service(true)).chain(pods)).explain().await;
+        assert_eq!(verdict(&report), expected, "{peer} {controller}: {report:#?}");
+    }
+}
+
+#[tokio::test]
 async fn an_unused_account_is_unhealthy_if_its_binding_misses_it_or_its_role() {
     for (name, namespace, expected) in
         [("r", "a", "Healthy"), ("other", "a", "role/r RoleNotFound"), ("r", "b", "rolebinding/b WrongSubject")]
