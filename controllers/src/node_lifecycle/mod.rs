@@ -91,10 +91,12 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     } else {
         Permission::Wait(RECHECK_INTERVAL)
     };
+    // Every node comes here once per grace period, and reading its pods decodes them.
+    let is_fine = matches!(Health::of(&sign, o.settings.node_grace), Health::Ready | Health::Awaited);
     let observed = Observed {
         sign,
         permission,
-        pods: o.caches.pods.select(&Index::Node(key.name.clone())),
+        pods: if is_fine { Vec::new() } else { o.caches.pods.select(&Index::Node(key.name.clone())) },
         in_flight: o.in_flight,
         settings: o.settings,
     };
