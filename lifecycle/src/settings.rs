@@ -38,7 +38,7 @@ pub struct SettingsArgs {
     history_size: Option<u64>,
     /// Maximum size of all objects, at least 1Mi; auto derives it from the memory and the disk [default: auto]
     #[arg(long, value_name = "SIZE", value_parser = store_quota)]
-    store_quota: Option<u64>,
+    pub(crate) store_quota: Option<u64>,
     /// Lifetime of certificates and NATS tokens; they are renewed halfway through [default: 8760h]
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     credential_lifetime: Option<u64>,

@@ -24,6 +24,8 @@ const NODE_GRACE_MS: u64 = 10_000;
 /// With more nodes than this, a cluster gets slower heartbeats and the longer grace period that they need.
 const LARGE_NODE_COUNT: usize = 1_000;
 const LARGE_NODE_GRACE_MS: u64 = 50_000;
+/// Its store quota. 150,000 pods with token volumes and their Events count as 1.7 GiB.
+const LARGE_QUOTA_BYTES: u64 = 3 << 30;
 /// Default port of the first gateway, as in Kubernetes.
 pub const GATEWAY_PORT: u16 = 6443;
 /// Maximum number of gateways on one machine.
@@ -276,6 +278,9 @@ impl ClusterSpec {
         let becomes_large = self.nodes.len() <= LARGE_NODE_COUNT && usize::from(nodes) > LARGE_NODE_COUNT;
         if becomes_large && args.node_grace_ms.is_none() && self.node_grace_ms == NODE_GRACE_MS {
             self.node_grace_ms = LARGE_NODE_GRACE_MS;
+        }
+        if becomes_large && args.settings.store_quota.is_none() {
+            self.settings.store_quota_bytes.get_or_insert(LARGE_QUOTA_BYTES);
         }
         for name in self.free_node_names().take(usize::from(nodes) - self.nodes.len()) {
             self.add_named_node(&name)?;

@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn large_cluster_gets_slow_heartbeats_unless_its_grace_period_is_short() {
+    fn large_cluster_gets_a_larger_quota_and_slow_heartbeats_unless_its_grace_period_is_short() {
         for (nodes, node_grace_ms, expected) in
             [(1_000, None, (10_000, false)), (1_001, None, (50_000, true)), (1_001, Some(10_000), (10_000, false))]
         {
@@ -413,6 +413,7 @@ mod tests {
             let is_slow =
                 sim_process(&spec, &Home::at("/home".into())).arguments.join(" ").contains("--heartbeat-interval=10s");
             assert_eq!((spec.node_grace_ms, is_slow), expected);
+            assert_eq!(spec.settings.store_quota_bytes, (nodes > 1_000).then_some(3 << 30));
         }
     }
 }
