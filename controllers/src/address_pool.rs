@@ -1,5 +1,6 @@
 //! Chooses the addresses of LoadBalancer Services from the pool.
 
+use crate::load_balancer::ingress_points;
 use crate::object::Key;
 use crate::settings::Settings;
 use ipnet::{IpNet, Ipv6Net};
@@ -19,9 +20,7 @@ pub fn ranges(settings: &Settings) -> Vec<IpNet> {
 
 /// The addresses in a Service's load balancer status.
 pub fn assigned(service: &Service) -> Vec<IpAddr> {
-    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let points = balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten());
-    points.filter_map(|point| point.ip.as_ref()?.parse().ok()).collect()
+    ingress_points(service).filter_map(|point| point.ip.as_ref()?.parse().ok()).collect()
 }
 
 /// One address for each of the Service's IP families that the pool has: the one that it asks for or has, or a free one.

@@ -137,7 +137,7 @@ pub fn given(service: &Service) -> Vec<Ipv4Addr> {
 }
 
 /// The entries of a Service's load balancer status.
-fn ingress_points(service: &Service) -> impl Iterator<Item = &LoadBalancerIngress> {
+pub(crate) fn ingress_points(service: &Service) -> impl Iterator<Item = &LoadBalancerIngress> {
     let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten())
 }
