@@ -50,7 +50,9 @@ pub async fn measure(nodes: u16, pods: usize, control_planes: u8) -> anyhow::Res
         std::thread::scope(|scope| {
             scope.spawn(|| print_value("Peak memory", memory_summary(&peak_memory(&cluster, finished))));
             let _running = running;
-            tokio::runtime::Handle::current().block_on(run(&cluster, pods, control_planes))
+            let result = tokio::runtime::Handle::current().block_on(run(&cluster, pods, control_planes));
+            // Removing the cluster takes minutes.
+            result.inspect_err(|error| eprintln!("Failed: {error:#}. Removing the cluster"))
         })
     })
 }
