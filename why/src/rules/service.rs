@@ -19,6 +19,7 @@ use kubus_proto::internal::pod::{containers, ports, protocol, resolve_port, targ
 use kubus_proto::selector::Selector;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// The reason of a load balancer without an address.
 pub const NO_ADDRESS: &str = "LoadBalancerPending";
@@ -99,11 +100,18 @@ pub fn closed_to_ingress(
 ) -> Option<Finding> {
     let service: Service = view.get_of(namespace, name).found()?;
     let selector = Some(service.spec.selector.or_empty()).filter(|selector| !selector.is_empty())?;
-    let is_remote =
-        |pod: &Pod| hosts.iter().any(|host| !host.starts_with("127.") && *host != pod.status.host_ip.or_empty());
+    let is_remote = |pod: &Pod| hosts.iter().any(|host| is_other_host(*pod, host));
     let pod = pods::labelled(view, namespace, selector)?.into_iter().filter(|pod| pod.is_ready()).find(is_remote)?;
     let port = service.spec.ports.or_empty().iter().find(|own| is_meant(own, port))?;
     network_policy::from_ingress(view, pod, target(port, pod)?, summary)
+}
+
+/// Whether `address` is known to be of another host than that of `pod`, which takes an address of the same family.
+fn is_other_host(pod: Pod, address: &str) -> bool {
+    let Some(address) = address.parse().ok().filter(|address: &IpAddr| !address.is_loopback()) else { return false };
+    let own = pod.status.host_ips.or_empty().iter().map(|host| &host.ip).chain(&pod.status.host_ip);
+    let mut own = own.filter_map(|ip| ip.parse::<IpAddr>().ok());
+    own.find(|own| own.is_ipv4() == address.is_ipv4()).is_some_and(|own| own != address)
 }
 
 fn is_alias(service: Service) -> bool {

@@ -245,6 +245,9 @@ async fn a_policy_must_admit_the_ingress_controllers_of_other_hosts() {
     for (peer, controller, expected) in [
         ("{podSelector: {}}", "192.0.2.2", "networkpolicy/n BlockedByNetworkPolicy"),
         ("{podSelector: {}}", "192.0.2.1", "Healthy"),
+        ("{podSelector: {}}", "'2001:db8::2'", "networkpolicy/n BlockedByNetworkPolicy"),
+        ("{podSelector: {}}", "'2001:db8:0::1'", "Healthy"),
+        ("{podSelector: {}}", "'::1'", "Healthy"),
         (nginx, "192.0.2.2", "Healthy"),
         ("{ipBlock: {cidr: 192.0.2.0/24}}", "192.0.2.2", "Healthy"),
     ] {
@@ -256,7 +259,7 @@ async fn a_policy_must_admit_the_ingress_controllers_of_other_hosts() {
         let policy = format!("spec: {{podSelector: {{}}, policyTypes: [Ingress], ingress: [{{from: [{peer}]}}]}}");
         let objects = [("Ingress i", ingress), ("IngressClass kubus", class), ("NetworkPolicy n", policy)]
             .map(|(head, rest)| object(&format!("networking.k8s.io/v1 {head}"), &rest));
-        let pods = [pod("p", "status: {hostIP: 192.0.2.1}"), node()];
+        let pods = [pod("p", "status: {hostIP: 192.0.2.1, hostIPs: [{ip: 192.0.2.1}, {ip: '2001:db8::1'}]}"), node()];
         let report = Fake::with(objects.into_iter().chain(service(true)).chain(pods)).explain().await;
         assert_eq!(verdict(&report), expected, "{peer} {controller}: {report:#?}");
     }
