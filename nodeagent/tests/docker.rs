@@ -263,7 +263,8 @@ async fn ports_are_reached_from_inside_the_pod() {
 async fn ends_are_told_with_code_reason_and_message() {
     let host = Host::new("ends").await;
     let _agent = host.agent().await;
-    let mut greedy = host.shell("c", "x=x; while :; do x=$x$x; done");
+    // containerd can miss an OOM kill that happens before it has reported the start.
+    let mut greedy = host.shell("c", "until [ -e /go ]; do sleep 1; done; x=x; while :; do x=$x$x; done");
     greedy["resources"] = json!({"limits": {"memory": "16Mi"}, "requests": {"memory": "16Mi"}});
     let mut wrong = host.shell("c", "");
     wrong["command"] = json!(["xxxx"]);
@@ -280,6 +281,8 @@ async fn ends_are_told_with_code_reason_and_message() {
         host.cluster.create_pod(NODE, name, json!({"restartPolicy": "Never", "containers": [container]}));
     }
     host.cluster.create_pod(NODE, "missing", json!({"restartPolicy": "Never", "containers": [missing]}));
+    let id = container_id(first(&host.cluster.running("greedy").await));
+    exec(&host.runtime, &id, &["sh", "-c", ": >/go"], None, false).await;
     for (name, _, reason, code, phase) in &rows {
         let pod = host.cluster.wait_pod(name, phase, |p| (p["status"]["phase"] == *phase).then(|| p.clone())).await;
         let end = &first(&pod)["state"]["terminated"];
