@@ -30,6 +30,7 @@ pub const SIM_PROCESS: &str = "nodeagent-sim";
 pub async fn run(mut args: UpArgs, home: Home) -> anyhow::Result<()> {
     clusters::set_defaults(&mut args, &home)?;
     let mut planned = ClusterSpec::load(&home)?.unwrap_or_else(|| ClusterSpec::new(String::new()));
+    let saved_offsite = planned.offsite.clone();
     if args.settings.must_have_joined && !planned.joined {
         bail!("the configuration file is for a host that joins a cluster; run: kubus join --config FILE");
     }
@@ -43,6 +44,10 @@ pub async fn run(mut args: UpArgs, home: Home) -> anyhow::Result<()> {
     }
     if let Some(offsite) = planned.offsite.as_ref().filter(|_| args.settings.offsite.is_given()) {
         offsite.bucket()?;
+        // A bucket that is down must not keep a host from starting with the settings that it has.
+        if planned.offsite != saved_offsite {
+            offsite.test()?;
+        }
     }
     if args.settings.api_address.is_some() {
         api_address::check(&planned)?;

@@ -22,9 +22,7 @@ pub fn create(file: &Path) -> anyhow::Result<()> {
 }
 
 pub fn read(file: &Path) -> anyhow::Result<Identity> {
-    let bytes = std::fs::read(file).with_context(|| format!("--key: cannot read {}", file.display()))?;
-    // It may have been through a password manager or a Windows editor.
-    let text = String::from_utf8_lossy(&bytes).replace(['\0', '\u{feff}', '\u{fffd}'], "");
+    let text = super::read_small_file(file).context("--key")?;
     let key = text.split_whitespace().find_map(|word| word.parse().ok());
     key.with_context(|| format!("--key: {} has no intact line that starts with AGE-SECRET-KEY-PQ-1", file.display()))
 }

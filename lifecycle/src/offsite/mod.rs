@@ -14,13 +14,16 @@ pub use upload::{follow, problem};
 use crate::Home;
 use crate::progress::print_line;
 use crate::spec::ClusterSpec;
-use anyhow::Context;
-use bucket::Bucket;
-use std::path::PathBuf;
+use anyhow::{Context, ensure};
+use bucket::{Bucket, Location};
+use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The directory in the home for files on their way to or from the bucket.
 pub const DIRECTORY: &str = "offsite";
+/// The largest file of keys, credentials or certificates.
+const FILE_LIMIT_BYTES: u64 = 1 << 20;
 
 /// The subcommands of `kubus backup` for a bucket.
 #[derive(clap::Subcommand, Clone, Debug)]
@@ -35,7 +38,7 @@ pub enum OffsiteCommand {
     /// List the backups in a bucket
     List(BucketArgs),
     /// Start a cluster on this host from a bucket; run it again to restore the volumes of nodes that have joined since
-    Restore(restore::RestoreArgs),
+    Restore(Box<restore::RestoreArgs>),
 }
 
 #[derive(clap::Args, Clone, Debug)]
@@ -49,14 +52,26 @@ pub struct BucketArgs {
     /// File with AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=… for that bucket [default: those variables]
     #[arg(long, value_name = "FILE", requires = "bucket")]
     bucket_credentials: Option<PathBuf>,
+    /// That bucket's URL is https://BUCKET.ENDPOINT[/PREFIX]
+    #[arg(long, requires = "bucket")]
+    bucket_virtual_hosted: bool,
+    /// CA certificates of that bucket's server, in PEM format [default: the system's]
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    bucket_ca_file: Option<PathBuf>,
 }
 
 impl BucketArgs {
     fn open(&self, home: &Home) -> anyhow::Result<Bucket> {
-        match &self.bucket {
-            Some(url) => Bucket::new(url, &self.region, self.bucket_credentials.as_deref()),
-            None => configured(&ClusterSpec::load(home)?.context("there is no cluster here; pass --bucket")?)?.bucket(),
-        }
+        let Some(url) = &self.bucket else {
+            return configured(&ClusterSpec::load(home)?.context("there is no cluster here; pass --bucket")?)?.bucket();
+        };
+        Bucket::new(Location {
+            url,
+            region: &self.region,
+            is_virtual_hosted: self.bucket_virtual_hosted,
+            credentials_file: self.bucket_credentials.as_deref(),
+            ca_file: self.bucket_ca_file.as_deref(),
+        })
     }
 }
 
@@ -64,11 +79,20 @@ fn configured(spec: &ClusterSpec) -> anyhow::Result<&Offsite> {
     spec.offsite.as_ref().context("this host has no bucket; set one with: kubus up --backup-bucket URL")
 }
 
+/// Reads ASCII text, which may have been through a password manager or a Windows editor.
+fn read_small_file(path: &Path) -> anyhow::Result<String> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes));
+    read.with_context(|| format!("cannot read {}", path.display()))?;
+    ensure!(bytes.len() as u64 <= FILE_LIMIT_BYTES, "{} is larger than {} MiB", path.display(), FILE_LIMIT_BYTES >> 20);
+    Ok(String::from_utf8_lossy(&bytes).replace(['\0', '\u{feff}', '\u{fffd}'], ""))
+}
+
 pub async fn run(command: OffsiteCommand, home: &Home) -> anyhow::Result<()> {
     match command {
         OffsiteCommand::Key { file } => key::create(&file),
         OffsiteCommand::Upload => upload::upload(home, Duration::ZERO).await.map(drop),
-        OffsiteCommand::Restore(args) => restore::run(args, home).await,
+        OffsiteCommand::Restore(args) => restore::run(*args, home).await,
         OffsiteCommand::List(bucket) => {
             let all = catalog::backups(&bucket.open(home)?.list()?);
             print_line!("{:<28} {:<11} {:>10}  VOLUMES OF", "NAME", "STATE", "SIZE");

@@ -1,6 +1,7 @@
 //! The flags and saved settings of off-site backups.
 
-use super::bucket::Bucket;
+use super::bucket::{Bucket, Location};
+use crate::progress::step;
 use anyhow::{Context, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,6 +17,12 @@ pub struct OffsiteArgs {
     /// Region of the bucket [default: us-east-1]
     #[arg(long, value_name = "NAME")]
     backup_region: Option<String>,
+    /// Whether the bucket's URL is https://BUCKET.ENDPOINT[/PREFIX] [default: false]
+    #[arg(long, value_name = "BOOL")]
+    backup_virtual_hosted: Option<bool>,
+    /// CA certificates of the bucket's server, in PEM format; empty trusts the system's [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    backup_ca_file: Option<String>,
     /// File with the lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=…; it is read for each upload
     #[arg(long, value_name = "FILE")]
     backup_credentials: Option<PathBuf>,
@@ -35,6 +42,10 @@ pub struct Offsite {
     credentials: PathBuf,
     recipient: String,
     pub has_volumes: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_virtual_hosted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ca_file: Option<PathBuf>,
 }
 
 fn recipient(text: &str) -> anyhow::Result<age::pq::Recipient> {
@@ -44,13 +55,18 @@ fn recipient(text: &str) -> anyhow::Result<age::pq::Recipient> {
 
 impl OffsiteArgs {
     pub fn is_given(&self) -> bool {
-        let texts = [&self.backup_bucket, &self.backup_region, &self.backup_recipient];
-        texts.iter().any(|text| text.is_some()) || self.backup_credentials.is_some() || self.backup_volumes.is_some()
+        let texts = [&self.backup_bucket, &self.backup_region, &self.backup_recipient, &self.backup_ca_file];
+        let has_switch = self.backup_volumes.or(self.backup_virtual_hosted).is_some();
+        texts.iter().any(|text| text.is_some()) || self.backup_credentials.is_some() || has_switch
+    }
+
+    pub fn turns_off(&self) -> bool {
+        self.backup_bucket.as_deref() == Some("")
     }
 
     /// The settings with the flags that were given.
     pub fn apply(&self, saved: Option<Offsite>, is_control_plane: bool) -> anyhow::Result<Option<Offsite>> {
-        if !self.is_given() || self.backup_bucket.as_deref() == Some("") {
+        if !self.is_given() || self.turns_off() {
             return Ok(saved.filter(|_| !self.is_given()));
         }
         ensure!(is_control_plane, "--backup-bucket: this host is a worker; set it on the control planes");
@@ -61,6 +77,12 @@ impl OffsiteArgs {
             credentials: self.backup_credentials.as_ref().map_or(Ok(saved.credentials), std::path::absolute)?,
             recipient: self.backup_recipient.clone().unwrap_or(saved.recipient),
             has_volumes: self.backup_volumes.unwrap_or(saved.has_volumes),
+            is_virtual_hosted: self.backup_virtual_hosted.unwrap_or(saved.is_virtual_hosted),
+            ca_file: match self.backup_ca_file.as_deref() {
+                None => saved.ca_file,
+                Some("") => None,
+                Some(file) => Some(std::path::absolute(file)?),
+            },
         };
         let is_complete = !own.url.is_empty() && !own.recipient.is_empty() && !own.credentials.as_os_str().is_empty();
         ensure!(is_complete, "off-site backups need --backup-bucket, --backup-credentials and --backup-recipient");
@@ -70,7 +92,21 @@ impl OffsiteArgs {
 
 impl Offsite {
     pub fn bucket(&self) -> anyhow::Result<Bucket> {
-        Bucket::new(&self.url, &self.region, Some(&self.credentials))
+        Bucket::new(Location {
+            url: &self.url,
+            region: &self.region,
+            is_virtual_hosted: self.is_virtual_hosted,
+            credentials_file: Some(&self.credentials),
+            ca_file: self.ca_file.as_deref(),
+        })
+    }
+
+    /// Fails with the server's message unless this host can upload.
+    pub fn test(&self) -> anyhow::Result<()> {
+        let progress = step(format!("Testing the bucket {}", self.url));
+        self.bucket()?.test().context("--backup-bucket: the test failed, and nothing was changed")?;
+        progress.done(format!("The bucket {} accepts uploads", self.url));
+        Ok(())
     }
 
     pub fn recipient(&self) -> anyhow::Result<age::pq::Recipient> {
@@ -80,6 +116,7 @@ impl Offsite {
     /// The values by their flags' names.
     pub fn fields(&self) -> Value {
         json!({"backup-bucket": self.url, "backup-region": self.region, "backup-credentials": self.credentials,
-            "backup-recipient": self.recipient, "backup-volumes": self.has_volumes})
+            "backup-recipient": self.recipient, "backup-volumes": self.has_volumes,
+            "backup-virtual-hosted": self.is_virtual_hosted.then_some(true), "backup-ca-file": self.ca_file})
     }
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 pub const OBJECTS_FILE: &str = "objects.backup";
 pub const CONFIG_FILE: &str = "config.yaml";
 const ZSTD_LEVEL: i32 = 3;
+const PART_BYTES: usize = 42 << 20;
 /// How often the schedule looks at the settings.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(60);
@@ -134,14 +135,14 @@ impl Uploader<'_> {
     /// Compresses, encrypts and uploads what `write` writes.
     fn put(&self, name: &str, write: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.abort_last();
-        let (upload, recipient) = (self.bucket.upload(name)?, self.offsite.recipient()?);
+        let (upload, recipient) = (self.bucket.upload(name, PART_BYTES)?, self.offsite.recipient()?);
         let record = run_file(&self.admin.home, "upload");
         home::write_private(&record, format!("{}\n{}", upload.key, upload.id).as_bytes())?;
         let result = (|| {
             let encryptor = age::Encryptor::with_recipients([&recipient as &dyn age::Recipient].into_iter())?;
             let mut output = zstd::Encoder::new(encryptor.wrap_output(upload)?, ZSTD_LEVEL)?;
             write(&mut output)?;
-            output.finish()?.finish()?.finish()
+            output.finish()?.finish()?.complete()
         })();
         result.inspect_err(|_| self.abort_last())?;
         home::remove(&record)

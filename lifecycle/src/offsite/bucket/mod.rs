@@ -1,23 +1,45 @@
 //! A blocking client for the objects below one prefix of an S3 bucket.
 
+mod download;
+mod response;
+mod retry;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use super::read_small_file;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::{Method, Response};
-use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
+use response::{Refusal, with_s3_namespace};
+use retry::{Failure, QUERY_TIMEOUT, retry};
+use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Credentials, S3Action, UrlStyle};
-use std::io::{self, Read, Write};
+use std::io::Read;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+use ureq::tls::{PemItem, RootCerts, TlsConfig};
 
+/// Longer than a request is retried.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// The longest silence of the server.
-const TIMEOUT: Duration = Duration::from_secs(60);
-const ATTEMPTS: u32 = 4;
-const RETRY: Duration = Duration::from_millis(500);
-/// Each thousand parts, they grow by this much. S3 allows 10,000, so an object can have 440 GB.
-const PART_BYTES: usize = 8 << 20;
-const PARTS_LIMIT: u16 = 10_000;
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const OBJECTS_LIMIT: usize = 1_000_000;
 const VARIABLES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+
+/// Where a bucket is, and how to connect to it.
+#[derive(Clone, Copy, Default)]
+pub struct Location<'a> {
+    pub url: &'a str,
+    pub region: &'a str,
+    /// Whether the bucket's name is the first label of the URL's host, and not the first segment of its path.
+    pub is_virtual_hosted: bool,
+    /// `None` takes the credentials from the environment.
+    pub credentials_file: Option<&'a Path>,
+    /// `None` trusts the system's CAs.
+    pub ca_file: Option<&'a Path>,
+}
 
 pub struct Bucket {
     bucket: rusty_s3::Bucket,
@@ -33,10 +55,8 @@ fn credentials(file: Option<&Path>) -> anyhow::Result<Credentials> {
         return Credentials::from_env()
             .context("pass --bucket-credentials, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
     };
-    let bytes =
-        std::fs::read(file).with_context(|| format!("cannot read the bucket's credentials in {}", file.display()))?;
     // AWS's own file, with its lower-case names and spaces, works too.
-    let text = String::from_utf8_lossy(&bytes).replace(['\0', '\u{feff}', '\u{fffd}'], "");
+    let text = read_small_file(file).context("cannot read the bucket's credentials")?;
     let pairs = || text.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
     let values = |name: &str| {
         let own = pairs().filter(|(own, _)| own.trim().eq_ignore_ascii_case(name));
@@ -49,62 +69,109 @@ fn credentials(file: Option<&Path>) -> anyhow::Result<Credentials> {
     }
 }
 
-impl Bucket {
-    pub fn new(url: &str, region: &str, credentials_file: Option<&Path>) -> anyhow::Result<Self> {
-        let wrong = || anyhow!("the bucket's URL must be https://ENDPOINT/BUCKET[/PREFIX], without a user or a query");
-        let (scheme, rest) = url.split_once("://").filter(|_| !url.contains(['@', '?', '#'])).ok_or_else(wrong)?;
-        let mut parts = rest.split('/').filter(|part| !part.is_empty());
-        let (host, name) = parts.next().zip(parts.next()).ok_or_else(wrong)?;
-        let endpoint = format!("{scheme}://{host}").parse().map_err(|_| wrong())?;
-        let bucket = rusty_s3::Bucket::new(endpoint, UrlStyle::Path, name.to_owned(), region.to_owned());
-        let config = ureq::Agent::config_builder().tls_config(kubus_client::internal::system_tls());
-        let config = config.timeout_connect(Some(TIMEOUT / 4)).timeout_per_read(Some(TIMEOUT));
-        Ok(Self {
-            bucket: bucket.map_err(|_| wrong())?,
-            prefix: parts.map(|part| format!("{part}/")).collect(),
-            credentials: credentials(credentials_file)?,
-            agent: config.timeout_per_write(Some(TIMEOUT)).http_status_as_error(false).max_redirects(0).build().into(),
+/// A TLS configuration that trusts only the certificates in a PEM file.
+pub fn trusting(ca_file: &Path) -> anyhow::Result<TlsConfig> {
+    let pem = read_small_file(ca_file)?;
+    let certificates: Vec<_> = ureq::tls::parse_pem(pem.as_bytes())
+        .filter_map(|item| match item {
+            Ok(PemItem::Certificate(certificate)) => Some(certificate),
+            _ => None,
         })
+        .collect();
+    ensure!(!certificates.is_empty(), "{} has no certificate in PEM format", ca_file.display());
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
+    Ok(config.root_certs(RootCerts::new_with_certs(&certificates)).build())
+}
+
+/// The bucket and the prefix that a URL names.
+fn parse_url(location: &Location<'_>) -> Option<(rusty_s3::Bucket, String)> {
+    let (scheme, rest) = location.url.split_once("://").filter(|_| !location.url.contains(['@', '?', '#']))?;
+    let mut segments = rest.split('/').filter(|segment| !segment.is_empty());
+    let host = segments.next()?;
+    let (style, (name, endpoint)) = match location.is_virtual_hosted {
+        true => (UrlStyle::VirtualHost, host.split_once('.')?),
+        false => (UrlStyle::Path, (segments.next()?, host)),
+    };
+    let endpoint = format!("{scheme}://{endpoint}").parse().ok()?;
+    let bucket = rusty_s3::Bucket::new(endpoint, style, name.to_owned(), location.region.to_owned()).ok()?;
+    Some((bucket, segments.map(|segment| format!("{segment}/")).collect()))
+}
+
+impl Bucket {
+    pub fn new(location: Location<'_>) -> anyhow::Result<Self> {
+        let (bucket, prefix) = parse_url(&location).ok_or_else(|| {
+            anyhow!(
+                "the bucket's URL must be https://ENDPOINT/BUCKET[/PREFIX], or https://BUCKET.ENDPOINT[/PREFIX] if it is \
+                 virtual-hosted, without a user or a query"
+            )
+        })?;
+        let tls = match location.ca_file {
+            Some(file) => trusting(file).context("cannot use the bucket's CA file")?,
+            None => kubus_client::internal::system_tls(),
+        };
+        let config = ureq::Agent::config_builder()
+            .tls_config(tls)
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_per_read(Some(SILENCE_TIMEOUT))
+            .timeout_per_write(Some(SILENCE_TIMEOUT))
+            .http_status_as_error(false)
+            .max_redirects(0);
+        Ok(Self { bucket, prefix, credentials: credentials(location.credentials_file)?, agent: config.build().into() })
     }
 
-    fn send(&self, method: Method, url: &str, body: &[u8]) -> anyhow::Result<Response<ureq::Body>> {
-        let mut attempt = 1;
-        loop {
-            let request = http::Request::builder().method(&method).uri(url);
-            let sent = match method {
-                Method::GET | Method::DELETE => self.agent.run(request.body(())?),
-                _ => self.agent.run(request.body(body)?),
-            };
-            let is_temporary = sent.as_ref().map_or(true, |response| response.status().is_server_error());
-            if is_temporary && attempt < ATTEMPTS {
-                std::thread::sleep(RETRY * attempt);
-                attempt += 1;
-                continue;
-            }
-            let mut response = sent.with_context(|| format!("cannot reach {}", self.bucket.base_url()))?;
-            let status = response.status();
-            if status.is_success() || (status == 404 && method == Method::DELETE) {
-                return Ok(response);
-            }
-            let text = response.body_mut().read_to_string().unwrap_or_default();
-            let advice = if status == 403 { "; check the credentials, the region and this host's clock" } else { "" };
-            bail!(
-                "{} responded with {status}: {}{advice}",
-                self.bucket.base_url(),
-                error_code(&text).unwrap_or("no reason")
-            );
+    fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// Sends a request once. The response has a status of success.
+    fn send(
+        &self,
+        method: &Method,
+        url: &str,
+        header: Option<(&str, &str)>,
+        body: &[u8],
+    ) -> Result<Response<ureq::Body>, Failure> {
+        // Offsets into a compressed response could not be resumed.
+        let mut request = http::Request::builder().method(method).uri(url).header("accept-encoding", "identity");
+        if let Some((name, value)) = header {
+            request = request.header(name, value);
         }
+        let sent = match *method {
+            Method::GET | Method::DELETE => self.agent.run(request.body(()).map_err(Failure::permanent)?),
+            _ => self.agent.run(request.body(body).map_err(Failure::permanent)?),
+        };
+        let mut response = sent.map_err(|error| Failure::of_connection(self.bucket.base_url().as_str(), error))?;
+        if response.status().is_success() || (response.status() == 404 && method == Method::DELETE) {
+            return Ok(response);
+        }
+        let text = response.body_mut().read_to_string().unwrap_or_default();
+        Err(Refusal::new(self.bucket.base_url().as_str(), &response, &text).into())
+    }
+
+    /// Sends a request until it succeeds or `timeout` has passed, and returns the XML of its response.
+    fn exchange(&self, method: &Method, url: &str, body: &[u8], timeout: Duration) -> anyhow::Result<String> {
+        let server = self.bucket.base_url().as_str();
+        retry(timeout, || {
+            let mut response = self.send(method, url, None, body)?;
+            let text = response.body_mut().read_to_string().map_err(|error| Failure::of_connection(server, error))?;
+            // S3 sends its status before it has assembled an object, and reports a later failure in the body.
+            if method == Method::POST && text.contains("<Code>") {
+                return Err(Refusal::new(server, &response, &text).into());
+            }
+            Ok(with_s3_namespace(&text))
+        })
     }
 
     /// The name and size of every object.
     pub fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
-        let (mut all, mut next) = (Vec::new(), None::<String>);
+        let mut all = Vec::new();
+        let mut next = None::<String>;
         loop {
             let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
             action.with_prefix(self.prefix.as_str());
             next.iter().for_each(|token| action.with_continuation_token(token.clone()));
-            let text =
-                self.send(Method::GET, action.sign(SIGNATURE_LIFETIME).as_str(), &[])?.body_mut().read_to_string()?;
+            let text = self.exchange(&Method::GET, action.sign(SIGNATURE_LIFETIME).as_str(), &[], QUERY_TIMEOUT)?;
             let page = ListObjectsV2::parse_response(&text).context("the server's response is not an S3 listing")?;
             let own = |key: &str| key.strip_prefix(&self.prefix).map(str::to_owned);
             all.extend(page.contents.iter().filter_map(|object| Some((own(&object.key)?, object.size.unwrap_or(0)))));
@@ -116,80 +183,14 @@ impl Bucket {
         }
     }
 
-    pub fn get(&self, name: &str) -> anyhow::Result<impl Read + use<>> {
-        let key = format!("{}{name}", self.prefix);
-        let url = self.bucket.get_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
-        Ok(self.send(Method::GET, url.as_str(), &[])?.into_body().into_reader())
+    /// Reads an object. The download continues where a connection was cut.
+    pub fn get(&self, name: &str) -> impl Read + use<'_> {
+        download::Download::new(self, self.key(name))
     }
 
     pub fn delete(&self, name: &str) -> anyhow::Result<()> {
-        let key = format!("{}{name}", self.prefix);
+        let key = self.key(name);
         let url = self.bucket.delete_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
-        self.send(Method::DELETE, url.as_str(), &[]).map(drop)
-    }
-
-    /// Starts an upload. The object appears only when it is finished.
-    pub fn upload(&self, name: &str) -> anyhow::Result<Upload<'_>> {
-        let key = format!("{}{name}", self.prefix);
-        let url = self.bucket.create_multipart_upload(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
-        let text = self.send(Method::POST, url.as_str(), &[])?.body_mut().read_to_string()?;
-        let id = CreateMultipartUpload::parse_response(&text)?.upload_id().to_owned();
-        Ok(Upload { bucket: self, key, id, part: Vec::new(), tags: Vec::new() })
-    }
-
-    /// Deletes the parts of an upload.
-    pub fn abort(&self, key: &str, id: &str) -> anyhow::Result<()> {
-        let url = self.bucket.abort_multipart_upload(Some(&self.credentials), key, id).sign(SIGNATURE_LIFETIME);
-        self.send(Method::DELETE, url.as_str(), &[]).map(drop)
-    }
-}
-
-fn error_code(response: &str) -> Option<&str> {
-    Some(response.split_once("<Code>")?.1.split_once("</Code>")?.0)
-}
-
-pub struct Upload<'a> {
-    bucket: &'a Bucket,
-    pub key: String,
-    pub id: String,
-    part: Vec<u8>,
-    tags: Vec<String>,
-}
-
-impl Upload<'_> {
-    fn send_part(&mut self) -> anyhow::Result<()> {
-        let (own, number) = (self.bucket, u16::try_from(self.tags.len() + 1)?);
-        ensure!(number <= PARTS_LIMIT, "{} is too large for one object", self.key);
-        let url = own.bucket.upload_part(Some(&own.credentials), &self.key, number, &self.id).sign(SIGNATURE_LIFETIME);
-        let response = own.send(Method::PUT, url.as_str(), &self.part)?;
-        self.tags.push(response.headers().get("etag").context("the server sent no ETag")?.to_str()?.to_owned());
-        self.part.clear();
-        Ok(())
-    }
-
-    pub fn finish(mut self) -> anyhow::Result<()> {
-        if !self.part.is_empty() {
-            self.send_part()?;
-        }
-        let (own, tags) = (self.bucket, self.tags.iter().map(String::as_str));
-        let action = own.bucket.complete_multipart_upload(Some(&own.credentials), &self.key, &self.id, tags);
-        let url = action.sign(SIGNATURE_LIFETIME);
-        let text = own.send(Method::POST, url.as_str(), action.body().as_bytes())?.body_mut().read_to_string()?;
-        // This request can fail after its status 200.
-        error_code(&text).map_or(Ok(()), |code| Err(anyhow!("the server did not complete the upload: {code}")))
-    }
-}
-
-impl Write for Upload<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.part.extend_from_slice(bytes);
-        if self.part.len() >= PART_BYTES * (1 + self.tags.len() / 1_000) {
-            self.send_part().map_err(|error| io::Error::other(format!("{error:#}")))?;
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        self.exchange(&Method::DELETE, url.as_str(), &[], QUERY_TIMEOUT).map(drop)
     }
 }

@@ -87,9 +87,8 @@ struct Source {
 }
 
 impl Source {
-    fn open(&self, object: &str) -> anyhow::Result<impl Read + use<>> {
-        let decryptor =
-            age::Decryptor::new(self.bucket.get(object)?).with_context(|| format!("{object} is damaged"))?;
+    fn open(&self, object: &str) -> anyhow::Result<impl Read + use<'_>> {
+        let decryptor = age::Decryptor::new(self.bucket.get(object)).with_context(|| format!("{object} is damaged"))?;
         let plain = decryptor.decrypt([&self.key as &dyn age::Identity].into_iter());
         Ok(zstd::Decoder::new(plain.with_context(|| format!("this key does not decrypt {object}"))?)?)
     }
