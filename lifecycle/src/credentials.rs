@@ -27,6 +27,7 @@ pub async fn register(bus: &Bus, registration: &Registration) -> anyhow::Result<
 pub async fn register_host(spec: &ClusterSpec, home: &Home, bus: &Bus, known: &Registry) -> anyhow::Result<()> {
     let owner = Owner::Member(spec.local().next().context("this host is not a control plane")?.id);
     let mut keys = BTreeSet::from([pki::admin_key_id(home)?]);
+    keys.extend(spec.inherited_admin_keys.iter().cloned());
     for identity in pki::stored_identities(home)? {
         keys.extend(bus_token::public_key(&Credentials::load(&home.credentials(&identity))?.token));
     }

@@ -44,7 +44,11 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
         let name = spec.nodes.first().map(|node| node.name.clone());
         let is_same_node = args.node_name.is_none() || args.node_name == name;
         if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
-            bail!("this host already belongs to cluster {:?}; to leave it: kubus leave", spec.id);
+            bail!(
+                "this host already belongs to cluster {:?}. Only a worker can join again, under its name and with a worker's \
+                 token of that cluster or of its replacement, not of a drill. `kubus leave` deletes this host's volumes",
+                spec.id
+            );
         }
         (args.node_name, args.address) = (name, args.address.or(Some(spec.address)));
     }
@@ -83,6 +87,7 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
     planned.change(&own, up::free_port)?;
     manifests::check(&planned)?;
     api_address::check(&planned)?;
+    planned.offsite.iter().try_for_each(|offsite| offsite.test())?;
     preflight::run(&spec, home, args.supervise)?;
     if existing.is_none() {
         spec.adopt_docker_context()?;
@@ -128,7 +133,7 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
     up::start(own, home.clone()).await
 }
 
-fn host_name() -> anyhow::Result<String> {
+pub fn host_name() -> anyhow::Result<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname")
         .context("cannot read the hostname; set the node's name with --node-name")?;
     let name = name.trim().to_lowercase();

@@ -1,5 +1,6 @@
 //! Runs the federation controller on the control planes of a cluster that has members.
 
+use crate::offsite::{Record, takeover};
 use crate::process::{self, Process};
 use crate::spec::ClusterSpec;
 use crate::{Home, up};
@@ -15,14 +16,15 @@ pub fn process(spec: &ClusterSpec, home: &Home) -> Option<Process> {
     spec.is_hub.then(|| Process { name: PROCESS.to_owned(), program: process::binary_path("kubus"), arguments })
 }
 
-/// Whether a member has ever joined the cluster.
+/// Whether a member has ever joined the cluster. The members of a drill are the original's, so it is no hub.
 pub async fn is_hub(bus: &Bus) -> bool {
     let request = ApiRequest { query: "resourceVersion=0".to_owned(), ..ApiRequest::new(Method::Get, MEMBERS_CRD) };
-    bus.request_ok(request).await.is_ok()
+    bus.request_ok(request).await.is_ok() && Record::read(bus).await.is_ok_and(|record| record.drill_of.is_none())
 }
 
 /// Starts this host's controller. The other control planes start theirs when they see the CRD.
 pub fn enable(home: &Home) -> anyhow::Result<()> {
+    anyhow::ensure!(!takeover::is_drill(home), "this cluster is a drill, so it runs no federation controller");
     let _lock = up::lock(home)?;
     let spec = ClusterSpec { is_hub: true, ..ClusterSpec::existing(home)? };
     spec.save(home)?;

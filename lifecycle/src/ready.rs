@@ -1,8 +1,10 @@
 //! Finishes startup once the processes run: promotes new Raft members, waits for the components, and bootstraps a new
 //! cluster.
 
+use super::offsite::{Record, takeover};
 use super::process;
 use super::progress::step;
+use super::remote::Admin;
 use super::spec::ClusterSpec;
 use super::up::{self, SIM_PROCESS, connect};
 use super::{Home, Runtime, UpArgs, api_address, apiserver, credentials, hosts, manifests, members};
@@ -65,9 +67,22 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
     control_plane(args, &spec, home).await?;
     if spec.restore.is_some() {
         credentials::revoke_again(&spec, home).await.context("cannot repeat the revocations of keys")?;
+        let starts_nodes = takeover::settle(&spec, home).await.context("cannot adapt the restored objects")?;
         let is_hub = super::hub::is_hub(&connect(home).await?).await;
-        spec = amend(home, is_locked, |spec| (spec.restore, spec.is_hub) = (None, is_hub)).await?;
+        let finish_restore = |spec: &mut ClusterSpec| {
+            spec.restore = None;
+            spec.is_hub = is_hub;
+            spec.nodes.iter_mut().for_each(|node| node.stopped &= !starts_nodes);
+        };
+        spec = amend(home, is_locked, finish_restore).await?;
+        if starts_nodes {
+            up::start_all(home, &up::processes(&spec, home)?)?;
+            control_plane(&UpArgs::default(), &spec, home).await?;
+        }
         adopt_service_cidr(&spec, home, is_locked).await?;
+    }
+    if args.settings.offsite.turns_off() {
+        Admin::run(home, |admin| Record::forget_uploads(&admin.as_controller()?)).await?;
     }
     api_address::wait(&spec, home).await;
     manifests::apply_at_start(&spec, home).await;

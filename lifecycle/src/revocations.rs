@@ -4,7 +4,7 @@ use super::progress::step;
 use super::spec::ClusterSpec;
 use super::{Home, backup, pki, process};
 use jiff::Timestamp;
-use kubus_client::certificate::REVOKED_FILE;
+use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
 use kubus_proto::credentials::{Owner, Registry};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +66,13 @@ impl Grantor {
 
 fn read(home: &Home, file: &Path) -> anyhow::Result<Access> {
     Ok(serde_json::from_str(&process::output(backup::offline(home, "access", file)?)?)?)
+}
+
+/// The key ids of the admin certificates that are valid in a backup.
+pub fn admin_keys(home: &Home, file: &Path) -> anyhow::Result<Vec<String>> {
+    let valid = read(home, file)?.keys.0.into_iter().filter(|(_, grant)| !grant.revoked);
+    let of_members = valid.filter(|(_, grant)| matches!(grant.owner, Owner::Member(_)));
+    Ok(of_members.map(|(key, _)| key).filter(|key| key.starts_with(KEY_ID_PREFIX)).collect())
 }
 
 /// The newest state that this home can still read: its store, or else its last scheduled backup.

@@ -40,6 +40,7 @@ impl RotateArgs {
         match self.target {
             Target::Admin => {
                 spec.revoked.extend([pki::admin_key_id(&home)?, pki::public_key(&home, "admin")?]);
+                spec.revoked.append(&mut spec.inherited_admin_keys);
                 spec.save(&home)?;
                 pki::remove_admin_credentials(&home)?;
                 up::write_configuration(&spec, &home)?;

@@ -129,6 +129,9 @@ pub struct ClusterSpec {
     /// Revoked public nkeys and key ids of certificates.
     #[serde(default)]
     pub revoked: Vec<String>,
+    /// The key ids of the admin certificates of the control planes that this host has replaced. They stay valid.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inherited_admin_keys: Vec<String>,
     /// CIDRs, backend and listener settings.
     #[serde(default)]
     pub network: NetworkSpec,
@@ -207,6 +210,7 @@ impl ClusterSpec {
             learners: Vec::new(),
             epoch: 0,
             revoked: Vec::new(),
+            inherited_admin_keys: Vec::new(),
             network: NetworkSpec::default(),
             settings: Settings::default(),
             manifests_dir: None,

@@ -25,16 +25,20 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
             let bus = up::connect(home).await?;
             anyhow::Ok((members::print(&bus).await?, bus))
         };
-        match connected.await {
+        let connected = connected.await;
+        match &connected {
             Ok((members, bus)) => {
-                problems.extend(member_problems(&members).chain(quota::status(&bus, &members).await));
-                problems.extend(super::clocks::check(&bus).await);
+                problems.extend(member_problems(members).chain(quota::status(bus, members).await));
+                problems.extend(super::clocks::check(bus).await);
             }
             Err(error) => problems.push(format!("no API server responds: {error:#}")),
         }
+        // Without a leader, each read would wait for its deadline.
+        let has_leader = |members: &[Member]| members.iter().any(|member| member.is_leader);
+        let bus = connected.ok().filter(|(members, _)| has_leader(members)).map(|(_, bus)| bus);
         storage(&spec, home, &mut problems);
         problems.extend(super::manifests::problem(&spec, home));
-        problems.extend(super::offsite::problem(&spec, home));
+        problems.extend(super::offsite::status(&spec, home, bus.as_ref()).await);
     }
     expiries(&spec, home, &mut problems)?;
     anyhow::ensure!(problems.is_empty(), "the cluster is not healthy:\n  {}", problems.join("\n  "));
@@ -87,9 +91,15 @@ fn storage(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) {
     };
     let age = Timestamp::now().duration_since(time).as_secs();
     print_line!("Last backup: {} ({} ago)", file.display(), human(age));
-    if interval > 0 && age.unsigned_abs().saturating_sub(BACKUP_SLACK_S) / 2 > interval {
+    if is_overdue(spec, age) {
         problems.push("the scheduled backup is overdue; see the API server's log".to_owned());
     }
+}
+
+/// Whether a scheduled backup should have followed one of this age.
+pub fn is_overdue(spec: &ClusterSpec, age_s: i64) -> bool {
+    let interval = spec.settings.backup_interval_s;
+    interval > 0 && age_s.unsigned_abs().saturating_sub(BACKUP_SLACK_S) / 2 > interval
 }
 
 fn expiries(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyhow::Result<()> {

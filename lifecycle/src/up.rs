@@ -1,5 +1,6 @@
 //! `kubus up`: turns the spec into configuration files and running processes.
 
+use super::offsite::takeover;
 use super::process::{self, Process, binary_path};
 use super::progress::{print_line, step};
 use super::settings::BuiltIn;
@@ -45,7 +46,7 @@ pub async fn run(mut args: UpArgs, home: Home) -> anyhow::Result<()> {
     if let Some(offsite) = planned.offsite.as_ref().filter(|_| args.settings.offsite.is_given()) {
         offsite.bucket()?;
         // A bucket that is down must not keep a host from starting with the settings that it has.
-        if planned.offsite != saved_offsite {
+        if planned.offsite != saved_offsite && !takeover::is_under_way(&home) {
             offsite.test()?;
         }
     }
@@ -109,6 +110,7 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
         Some(spec) => spec,
         None => {
             home::remove(&home.root().join(purge::MARKER))?;
+            takeover::forget_other(home, args.restore.as_deref())?;
             // The keys may have been copied from another host.
             pki::remove_server_certificate(home)?;
             let id = uuid::Uuid::new_v4().simple().to_string()[..8].to_owned();
@@ -142,6 +144,7 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
             pki::remove_admin_credentials(home)?;
         }
         revocations::keep(&mut spec, home, file, false)?;
+        takeover::prepare(&mut spec, home, file)?;
         recover::begin_epoch(&mut spec, home, file)?;
     }
     let all = processes(&spec, home)?;

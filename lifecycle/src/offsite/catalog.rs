@@ -1,14 +1,15 @@
 //! The names of a bucket's objects, the backups that they make up, and which of those to delete. Pure.
 //!
-//! A backup is the directory `TIME-CLUSTER`. It has one archive for each node's volumes, and one for the cluster, which is
-//! uploaded last and so shows that the backup is finished.
+//! A backup is the directory `TIME-CLUSTER`. It has one archive for each node's volumes, a signed manifest, and an archive
+//! for the cluster, which appears last and so shows that the backup is finished. Release 0.3.0 wrote no manifest.
 
 use jiff::{SignedDuration, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const SUFFIX: &str = ".tar.zst.age";
 const VOLUMES: &str = "volumes-";
+const MANIFEST: &str = "manifest-";
 /// The age from which another host cannot still be writing an unfinished backup.
 const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(24);
 
@@ -28,11 +29,13 @@ pub struct Backup {
     /// The nodes whose volumes it has.
     pub nodes: Vec<String>,
     pub bytes: u64,
+    /// The epoch of the cluster that uploaded it, from the name of its manifest.
+    pub epoch: Option<u64>,
 }
 
 impl Backup {
     pub fn new(time: Timestamp, cluster: &str) -> Self {
-        Self { time, cluster: cluster.to_owned(), state: State::Unfinished, nodes: Vec::new(), bytes: 0 }
+        Self { time, cluster: cluster.to_owned(), state: State::Unfinished, nodes: Vec::new(), bytes: 0, epoch: None }
     }
 
     pub fn name(&self) -> String {
@@ -46,14 +49,26 @@ impl Backup {
     pub fn volumes_object(&self, node: &str) -> String {
         format!("{}/{VOLUMES}{node}{SUFFIX}", self.name())
     }
+
+    pub fn manifest_object(&self) -> Option<String> {
+        self.epoch.map(|epoch| format!("{}/{MANIFEST}{epoch}.json", self.name()))
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.state != State::Unfinished
+    }
 }
 
 /// The backups among `objects`, oldest first. Other objects are ignored.
 pub fn backups(objects: &[(String, u64)]) -> Vec<Backup> {
     let mut found = BTreeMap::new();
     for (name, bytes) in objects {
-        let Some((directory, file)) = name.strip_suffix(SUFFIX).and_then(|name| name.split_once('/')) else { continue };
-        let Some((time, cluster)) = directory.split_once('-') else { continue };
+        let Some((directory, file)) = name.split_once('/') else { continue };
+        let epoch = file.strip_prefix(MANIFEST).and_then(|rest| rest.strip_suffix(".json")?.parse().ok());
+        let Some(file) = file.strip_suffix(SUFFIX).or(epoch.map(|_| MANIFEST)) else { continue };
+        // The name becomes a cluster's ID, and is printed.
+        let is_id = |(_, cluster): &(&str, &str)| cluster.chars().all(|character| character.is_ascii_alphanumeric());
+        let Some((time, cluster)) = directory.split_once('-').filter(is_id) else { continue };
         let Ok(time) = jiff::civil::DateTime::strptime(TIME_FORMAT, time)
             .and_then(|time| jiff::tz::Offset::UTC.to_timestamp(time))
         else {
@@ -64,43 +79,102 @@ pub fn backups(objects: &[(String, u64)]) -> Vec<Backup> {
         match file {
             "cluster" => backup.state = State::Complete,
             "partial" => backup.state = State::Partial,
+            MANIFEST => backup.epoch = epoch,
             _ => backup.nodes.extend(file.strip_prefix(VOLUMES).map(str::to_owned)),
         }
     }
     found.into_values().collect()
 }
 
-/// The backups of `cluster` beyond the newest `retention`. The newest complete one stays, however many partial ones follow.
-pub fn expired<'a>(all: &'a [Backup], cluster: &str, retention: usize, now: Timestamp) -> Vec<&'a Backup> {
-    let own = || all.iter().rev().filter(|backup| backup.cluster == cluster);
-    let last_complete = own().find(|backup| backup.state == State::Complete).map(|backup| backup.time);
-    let old = own().filter(|backup| backup.state != State::Unfinished).skip(retention);
-    let abandoned =
-        own().filter(|own| own.state == State::Unfinished && now.duration_since(own.time) > ABANDONED_AFTER);
-    old.filter(|backup| Some(backup.time) != last_complete).chain(abandoned).collect()
+/// What one cluster keeps.
+pub struct Retention<'a> {
+    pub cluster: &'a str,
+    pub epoch: u64,
+    pub count: usize,
+    /// The names of the backups that have the last copy of some volume.
+    pub needed: &'a BTreeSet<String>,
+}
+
+/// The backups to delete. Partial backups never displace complete ones, and go when a complete one follows them.
+pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp) -> Vec<&'a Backup> {
+    // A later epoch is a cluster that has replaced this one.
+    let is_own = |backup: &&Backup| backup.cluster == retention.cluster && backup.epoch <= Some(retention.epoch);
+    let mut own: Vec<&Backup> = all.iter().rev().filter(is_own).collect();
+    // Those from a clock that was ahead count as the oldest.
+    own.sort_by_key(|backup| backup.time.duration_since(now) > ABANDONED_AFTER);
+    let mut complete = 0;
+    let mut partial = 0;
+    own.retain(|backup| match backup.state {
+        State::Unfinished => now.duration_since(backup.time) > ABANDONED_AFTER,
+        State::Partial => {
+            partial += 1;
+            complete > 0 || partial > retention.count
+        }
+        State::Complete => {
+            complete += 1;
+            complete > retention.count
+        }
+    });
+    own.retain(|backup| !retention.needed.contains(&backup.name()));
+    own
+}
+
+/// The newest backup that another copy of the cluster has uploaded since this copy's previous one.
+pub fn rival<'a>(all: &'a [Backup], cluster: &str, epoch: u64) -> Option<&'a Backup> {
+    let signed = || all.iter().filter(|backup| backup.cluster == cluster && backup.epoch.is_some());
+    let previous = signed().rfind(|backup| backup.epoch == Some(epoch))?;
+    signed().rfind(|backup| backup.time > previous.time)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Each row is a day of January 2030 and a cluster, with its files.
+    fn listed(rows: &[(&str, &str)]) -> Vec<Backup> {
+        let objects = rows.iter().flat_map(|(directory, files)| {
+            let directory = format!("203001{}", directory.replace('-', "T000000Z-"));
+            let suffix = |file: &str| if file.contains('.') { "" } else { SUFFIX };
+            files.split(' ').map(move |file| (format!("{directory}/{file}{}", suffix(file)), 1))
+        });
+        backups(&objects.collect::<Vec<_>>())
+    }
+
+    fn days(backups: &[&Backup]) -> Vec<i8> {
+        backups.iter().map(|backup| backup.time.to_zoned(jiff::tz::TimeZone::UTC).day()).collect()
+    }
+
     #[test]
-    fn retention_spares_other_clusters_running_uploads_and_the_last_complete_backup() {
-        let names = [
-            "01T000000Z-other/cluster",
-            "02T000000Z-own/cluster",
-            "03T000000Z-own/volumes-a",
-            "04T000000Z-own/cluster",
-            "04T000000Z-own/volumes-a",
-            "05T000000Z-own/partial",
-            "06T000000Z-own/partial",
-            "07T000000Z-own/volumes-a",
-        ];
-        let objects = names.iter().map(|name| (format!("203001{name}{SUFFIX}"), 1));
-        let all = backups(&objects.chain([("notes-own/cluster.txt".to_owned(), 1)]).collect::<Vec<_>>());
-        assert_eq!((all.len(), all[3].volumes_object("a")), (7, format!("203001{}{SUFFIX}", names[4])));
-        let expired = expired(&all, "own", 1, "2030-01-07T01:00:00Z".parse().expect("a time"));
-        let days: Vec<String> = expired.iter().map(|backup| backup.time.strftime("%d").to_string()).collect();
-        assert_eq!(days, ["05", "02", "03"]);
+    fn retention_spares_other_clusters_running_uploads_and_the_last_copies() {
+        let all = listed(&[
+            ("01-other", "cluster"),
+            ("01-own", "cluster volumes-a"),
+            ("02-own", "cluster"),
+            ("03-own", "volumes-a"),
+            ("04-own", "partial"),
+            ("05-own", "cluster volumes-a manifest-7.json"),
+            ("06-own", "partial"),
+            ("07-own", "partial"),
+            ("08-own", "cluster manifest-8.json"),
+            ("09-own", "volumes-a"),
+            ("10-own", "notes.txt"),
+            ("20-own", "cluster"),
+        ]);
+        assert_eq!(all.len(), 11);
+        assert_eq!(all[5].manifest_object().as_deref(), Some("20300105T000000Z-own/manifest-7.json"));
+        let retention = Retention { cluster: "own", epoch: 7, count: 1, needed: &[all[1].name()].into() };
+        let now = "2030-01-09T01:00:00Z".parse().expect("a time");
+        assert_eq!(days(&expired(&all, &retention, now)), [6, 4, 3, 2, 20]);
+    }
+
+    #[test]
+    fn a_rival_is_another_epoch_that_uploads_in_between() {
+        let all = listed(&[
+            ("01-own", "cluster manifest-1.json"),
+            ("02-own", "cluster manifest-2.json"),
+            ("03-own", "cluster"),
+        ]);
+        let rivals = [1, 2, 3].map(|epoch| rival(&all, "own", epoch).and_then(|backup| backup.epoch));
+        assert_eq!(rivals, [Some(2), None, None]);
     }
 }

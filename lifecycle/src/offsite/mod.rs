@@ -2,14 +2,22 @@
 
 mod bucket;
 mod catalog;
+mod health;
 mod key;
+mod manifest;
+mod record;
 mod restore;
+mod schedule;
 mod settings;
+mod survey;
 mod upload;
 pub mod volumes;
 
+pub use health::status;
+pub use record::Record;
+pub use restore::takeover;
+pub use schedule::follow;
 pub use settings::{Offsite, OffsiteArgs};
-pub use upload::{follow, problem};
 
 use crate::Home;
 use crate::progress::print_line;
@@ -18,7 +26,6 @@ use anyhow::{Context, ensure};
 use bucket::{Bucket, Location};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// The directory in the home for files on their way to or from the bucket.
 pub const DIRECTORY: &str = "offsite";
@@ -37,7 +44,7 @@ pub enum OffsiteCommand {
     Upload,
     /// List the backups in a bucket
     List(BucketArgs),
-    /// Start a cluster on this host from a bucket; run it again to restore the volumes of nodes that have joined since
+    /// Start a cluster on this host from a bucket, or restore claims into the running cluster
     Restore(Box<restore::RestoreArgs>),
 }
 
@@ -79,6 +86,16 @@ fn configured(spec: &ClusterSpec) -> anyhow::Result<&Offsite> {
     spec.offsite.as_ref().context("this host has no bucket; set one with: kubus up --backup-bucket URL")
 }
 
+fn is_same_url(one: &str, other: &str) -> bool {
+    let segments =
+        |url: &str| url.split('/').filter(|segment| !segment.is_empty()).map(str::to_owned).collect::<Vec<_>>();
+    segments(one) == segments(other)
+}
+
+fn run_file(home: &Home, extension: &str) -> PathBuf {
+    home.run_directory().join(format!("offsite.{extension}"))
+}
+
 /// Reads ASCII text, which may have been through a password manager or a Windows editor.
 fn read_small_file(path: &Path) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
@@ -91,7 +108,7 @@ fn read_small_file(path: &Path) -> anyhow::Result<String> {
 pub async fn run(command: OffsiteCommand, home: &Home) -> anyhow::Result<()> {
     match command {
         OffsiteCommand::Key { file } => key::create(&file),
-        OffsiteCommand::Upload => upload::upload(home, Duration::ZERO).await.map(drop),
+        OffsiteCommand::Upload => schedule::upload_now(home).await,
         OffsiteCommand::Restore(args) => restore::run(*args, home).await,
         OffsiteCommand::List(bucket) => {
             let all = catalog::backups(&bucket.open(home)?.list()?);

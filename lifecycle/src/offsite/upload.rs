@@ -1,169 +1,234 @@
-//! Uploads a backup, on request and on a schedule, and deletes old ones.
+//! Uploads one backup, and deletes old ones.
 
-use super::Offsite;
-use super::bucket::Bucket;
-use super::catalog::{self, Backup, State};
+use super::bucket::{Bucket, Upload};
+use super::catalog::{self, Backup, Retention, State};
+use super::manifest::{self, Hashed, Manifest, fingerprint};
+use super::record::{self, Record};
+use super::survey::{LocalVolume, Presence, Survey, summary};
+use super::{Offsite, run_file};
 use crate::progress::step;
 use crate::remote::{Admin, Request};
 use crate::spec::ClusterSpec;
-use crate::{Home, backup, config_file, home, process};
-use anyhow::{Context, ensure};
+use crate::{backup, config_file, home};
 use jiff::Timestamp;
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::path::PathBuf;
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// The files in a cluster's archive, beside `pki/`.
 pub const OBJECTS_FILE: &str = "objects.backup";
 pub const CONFIG_FILE: &str = "config.yaml";
+pub const HOSTS_FILE: &str = "hosts.json";
 const ZSTD_LEVEL: i32 = 3;
-const PART_BYTES: usize = 42 << 20;
-/// How often the schedule looks at the settings.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const RETRY: Duration = Duration::from_secs(60);
+/// An upload holds one part in memory, and S3 allows 10,000. So a node's volumes can have 440 GB.
+const VOLUMES_PART_BYTES: usize = 42 << 20;
+const PART_BYTES: usize = 8 << 20;
 
-fn run_file(home: &Home, extension: &str) -> PathBuf {
-    home.run_directory().join(format!("offsite.{extension}"))
+/// The addresses of the cluster's hosts. Release 0.3.0 did not save them.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Hosts {
+    pub control_planes: Vec<IpAddr>,
+    pub nodes: BTreeMap<String, IpAddr>,
 }
 
-/// Why the last upload failed, if it did.
-pub fn problem(spec: &ClusterSpec, home: &Home) -> Option<String> {
-    let (offsite, error) = (spec.offsite.as_ref()?, std::fs::read_to_string(run_file(home, "error")).ok()?);
-    Some(format!("the last backup to {} failed: {error}; to try again: kubus backup upload", offsite.url))
-}
-
-/// Uploads a backup unless the bucket has one that is younger than `max_age`, and returns the time of the newest.
-pub async fn upload(home: &Home, max_age: Duration) -> anyhow::Result<Timestamp> {
-    let spec = ClusterSpec::existing(home)?;
-    let offsite = super::configured(&spec)?.clone();
-    let result = Admin::run(home, move |admin| {
-        let _lock = process::lock(&run_file(&admin.home, "lock"))?;
-        let uploader = Uploader { bucket: offsite.bucket()?, admin, spec, offsite };
-        let all = catalog::backups(&uploader.bucket.list()?);
-        let own = all.iter().rfind(|backup| backup.cluster == uploader.spec.id && backup.state != State::Unfinished);
-        let now = Timestamp::now();
-        match own.map(|backup| backup.time).filter(|time| (now - max_age..now).contains(time)) {
-            Some(time) => Ok(time),
-            None => uploader.upload(),
-        }
-    });
-    let result = result.await;
-    _ = match &result {
-        Ok(_) => std::fs::remove_file(run_file(home, "error")),
-        Err(error) => home::write_private(&run_file(home, "error"), format!("{error:#}").as_bytes()),
-    };
-    result
-}
-
-/// Uploads at the backup interval, for as long as the host has a bucket. The control planes take turns through the bucket.
-pub async fn follow(home: Home) {
-    let (mut due, mut seen) = (Timestamp::MIN, None);
-    while let Some(spec) = ClusterSpec::existing(&home).ok().filter(|spec| spec.offsite.is_some()) {
-        let interval = Duration::from_secs(spec.settings.backup_interval_s);
-        // A later control plane waits longer, and then finds the backup of an earlier one.
-        let rank = spec.control_planes.iter().take_while(|one| one.address != spec.address).count();
-        let delay = interval / 10 * u32::try_from(rank).unwrap_or_default();
-        if seen.replace((spec.offsite.clone(), interval)) != Some((spec.offsite.clone(), interval)) {
-            due = Timestamp::now().saturating_add(delay + CHECK_INTERVAL).unwrap_or(Timestamp::MAX);
-        }
-        if !interval.is_zero() && spec.restore.is_none() && due <= Timestamp::now() {
-            let (from, pause) = match upload(&home, interval.min(Duration::from_secs(u32::MAX.into()))).await {
-                Ok(newest) => (newest, interval + delay),
-                Err(error) => {
-                    eprintln!("Cannot upload a backup: {error:#}");
-                    (Timestamp::now(), RETRY.min(interval))
-                }
-            };
-            due = from.saturating_add(pause).unwrap_or(Timestamp::MAX);
-        }
-        tokio::time::sleep(CHECK_INTERVAL).await;
-    }
-}
-
-struct Uploader<'a> {
-    admin: &'a Admin,
-    spec: ClusterSpec,
-    offsite: Offsite,
-    bucket: Bucket,
+pub struct Uploader<'a> {
+    pub admin: &'a Admin,
+    /// For the uploader's own objects and annotations, which are no user's changes.
+    pub controller: &'a Admin,
+    pub spec: &'a ClusterSpec,
+    pub offsite: &'a Offsite,
+    pub bucket: Bucket,
 }
 
 impl Uploader<'_> {
-    fn upload(&self) -> anyhow::Result<Timestamp> {
-        let (home, mut backup) = (&self.admin.home, Backup::new(Timestamp::now(), &self.spec.id));
+    /// Uploads a backup and records what it lacks. `earlier` is what the bucket has.
+    pub fn upload(&self, earlier: &[Backup]) -> anyhow::Result<Timestamp> {
+        let key = record::signing_key(self.controller)?;
+        let mut backup = self.new_backup(earlier);
         let progress = step("Reading the cluster's objects");
-        let directory = home.root().join(super::DIRECTORY);
+        let directory = self.admin.home.root().join(super::DIRECTORY);
         std::fs::create_dir_all(&directory)?;
-        let objects = directory.join(OBJECTS_FILE);
-        self.admin.wait(backup::download(&self.admin.bus, &objects, &progress))?;
+        self.admin.wait(backup::download(&self.admin.bus, &directory.join(OBJECTS_FILE), &progress))?;
         drop(progress);
-        let missing = if self.offsite.has_volumes { self.upload_volumes(&backup)? } else { Vec::new() };
-        backup.state = if missing.is_empty() { State::Complete } else { State::Partial };
+        // After the objects, so that it has every volume that they have.
+        let mut survey =
+            if self.offsite.has_volumes { Survey::take(self.admin)? } else { Survey::of_objects(self.admin)? };
+        let mut manifest = Manifest {
+            format: manifest::FORMAT,
+            backup: backup.name(),
+            epoch: self.spec.epoch,
+            revision: survey.revision,
+            ..Manifest::default()
+        };
+        let gaps = if self.offsite.has_volumes {
+            self.upload_volumes(&backup, &mut survey, &mut manifest)
+        } else {
+            Vec::new()
+        };
+        backup.state = if gaps.is_empty() { State::Complete } else { State::Partial };
         let progress = step("Uploading the objects and keys");
-        self.put(&backup.cluster_object(), |output| {
-            let (mut archive, config) = (tar::Builder::new(output), directory.join(CONFIG_FILE));
-            home::write_private(&config, config_file::effective(&self.spec, home).as_bytes())?;
-            archive.append_path_with_name(&config, CONFIG_FILE)?;
-            archive.append_path_with_name(&objects, OBJECTS_FILE)?;
-            archive.append_dir_all("pki", home.pki(""))?;
-            Ok(archive.finish()?)
-        })?;
-        home::remove(&objects)?;
-        progress.done(format!("Uploaded {} to {}", backup.name(), self.offsite.url));
-        self.delete_expired().context("the backup was uploaded, but old ones cannot be deleted")?;
-        ensure!(missing.is_empty(), "{} lacks the volumes of {}", backup.name(), missing.join("; "));
+        self.upload_cluster(&backup, &survey, &mut manifest, &key)?;
+        let signer = fingerprint(key.public_key());
+        progress.done(format!("Uploaded {} to {}, signed by {signer}", backup.name(), self.offsite.url));
+
+        let is_included = |volume: &&LocalVolume| manifest.volumes.contains_key(&fingerprint(volume.directory()));
+        let (included, others): (Vec<_>, Vec<_>) = survey.volumes.iter().partition(is_included);
+        included.iter().try_for_each(|volume| volume.set_last_backup(self.controller, &backup.name()))?;
+        let needed = others.iter().filter_map(|volume| volume.last_backup().map(str::to_owned));
+        let warning = match catalog::rival(earlier, &self.spec.id, self.spec.epoch) {
+            Some(rival) => Some(format!(
+                "another copy of this cluster uploaded the backup {}, so no old backups are deleted; stop one of the two",
+                rival.name()
+            )),
+            None => self
+                .delete_expired(&needed.chain([backup.name()]).collect())
+                .err()
+                .map(|error| format!("old backups cannot be deleted: {error:#}")),
+        };
+        let mut fields = json!({"last-backup": backup.name(), "with-volumes": self.offsite.has_volumes.to_string(),
+            "lacks": (!gaps.is_empty()).then(|| summary(&gaps)), "error": null, "warning": warning, "signer": signer});
+        if gaps.is_empty() {
+            fields["last-complete"] = json!(backup.time);
+            fields["restored-from"] = json!(null);
+        }
+        Record::update(self.controller, &fields)?;
         Ok(backup.time)
     }
 
-    /// Returns the nodes that failed, with the reasons.
-    fn upload_volumes(&self, backup: &Backup) -> anyhow::Result<Vec<String>> {
-        let mut missing = Vec::new();
-        for host in self.admin.hosts()? {
-            missing.extend(host.description.as_ref().err().map(|error| format!("{}: {error}", host.name)));
-            for node in host.nodes().iter().filter(|_| host.description.as_ref().is_ok_and(|own| own.runs_containers)) {
-                let progress = step(format!("Uploading the volumes of {node}"));
-                let request = Request::ReadVolumes { node: node.clone() };
-                let read = |output: &mut dyn Write| self.admin.stream(&host, request, &mut std::io::empty(), output);
-                match self.put(&backup.volumes_object(node), read) {
-                    Ok(()) => progress.done(format!("Uploaded the volumes of {node}")),
-                    Err(error) => missing.push(format!("{node}: {error:#}")),
+    /// A backup whose name, which has whole seconds, is not taken.
+    fn new_backup(&self, earlier: &[Backup]) -> Backup {
+        loop {
+            let backup = Backup { epoch: Some(self.spec.epoch), ..Backup::new(Timestamp::now(), &self.spec.id) };
+            if earlier.iter().all(|other| other.name() != backup.name()) {
+                return backup;
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// Adds what it has uploaded to `manifest`, and returns what is missing.
+    fn upload_volumes(&self, backup: &Backup, survey: &mut Survey, manifest: &mut Manifest) -> Vec<String> {
+        let mut failures = Vec::new();
+        for host in survey.hosts.clone() {
+            let runs_containers = host.description.as_ref().is_ok_and(|description| description.runs_containers);
+            for node in host.nodes() {
+                if !runs_containers && survey.volumes_of(node).next().is_none() {
+                    continue;
                 }
+                let progress = step(format!("Uploading the volumes of {node}"));
+                let name = backup.volumes_object(node);
+                let read = |output: &mut dyn Write| {
+                    self.admin.stream(&host, Request::ReadVolumes { node: node.clone() }, &mut std::io::empty(), output)
+                };
+                match self.put_archive(&name, VOLUMES_PART_BYTES, read, |_| Ok(())) {
+                    Ok(sha256) => manifest.archives.insert(name, sha256),
+                    Err(error) => {
+                        failures.push(format!("the volumes of {node}: {error:#}"));
+                        continue;
+                    }
+                };
+                // Only a directory that was there before and after is certainly in the archive.
+                survey.drop_vanished(self.admin, node);
+                let is_archived =
+                    |volume: &&LocalVolume| matches!(survey.presence(volume), Presence::Present | Presence::Unknown);
+                let archived = survey.volumes_of(node).filter(is_archived);
+                manifest.volumes.extend(archived.map(|volume| (fingerprint(volume.directory()), node.clone())));
+                progress.done(format!("Uploaded the volumes of {node}"));
             }
         }
-        Ok(missing)
+        [survey.gaps(), failures].concat()
     }
 
-    /// Compresses, encrypts and uploads what `write` writes.
-    fn put(&self, name: &str, write: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        self.abort_last();
-        let (upload, recipient) = (self.bucket.upload(name, PART_BYTES)?, self.offsite.recipient()?);
-        let record = run_file(&self.admin.home, "upload");
-        home::write_private(&record, format!("{}\n{}", upload.key, upload.id).as_bytes())?;
-        let result = (|| {
+    /// The manifest is uploaded before the archive appears, so no finished backup lacks one.
+    fn upload_cluster(
+        &self,
+        backup: &Backup,
+        survey: &Survey,
+        manifest: &mut Manifest,
+        key: &Ed25519KeyPair,
+    ) -> anyhow::Result<()> {
+        let home = &self.admin.home;
+        let directory = home.root().join(super::DIRECTORY);
+        let hosts = Hosts {
+            control_planes: self.spec.control_planes.iter().map(|member| member.address).collect(),
+            nodes: survey.nodes.iter().filter_map(|(name, node)| Some((name.clone(), node.address?))).collect(),
+        };
+        home::write_private(&directory.join(HOSTS_FILE), &serde_json::to_vec(&hosts)?)?;
+        home::write_private(&directory.join(CONFIG_FILE), config_file::effective(self.spec, home).as_bytes())?;
+        let write = |output: &mut dyn Write| {
+            let mut archive = tar::Builder::new(output);
+            for name in [CONFIG_FILE, HOSTS_FILE, OBJECTS_FILE] {
+                archive.append_path_with_name(directory.join(name), name)?;
+            }
+            archive.append_dir_all("pki", home.pki(""))?;
+            Ok(archive.finish()?)
+        };
+        let sign = |sha256: &str| {
+            manifest.archives.insert(backup.cluster_object(), sha256.to_owned());
+            let mut upload = self.start(&backup.manifest_object().unwrap_or_default(), PART_BYTES)?;
+            upload.write_all(&manifest.sign(key)?)?;
+            upload.complete()
+        };
+        self.put_archive(&backup.cluster_object(), PART_BYTES, write, sign)?;
+        home::remove(&directory.join(OBJECTS_FILE))
+    }
+
+    /// Compresses, encrypts and uploads what `write` writes. Passes its SHA-256 to `before_completion`, and returns it.
+    fn put_archive(
+        &self,
+        name: &str,
+        part_bytes: usize,
+        write: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>,
+        before_completion: impl FnOnce(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<String> {
+        self.abort_unfinished();
+        let recipient = self.offsite.recipient()?;
+        let result = self.start(name, part_bytes).and_then(|upload| {
             let encryptor = age::Encryptor::with_recipients([&recipient as &dyn age::Recipient].into_iter())?;
-            let mut output = zstd::Encoder::new(encryptor.wrap_output(upload)?, ZSTD_LEVEL)?;
+            let mut output = zstd::Encoder::new(encryptor.wrap_output(Hashed::new(upload, None))?, ZSTD_LEVEL)?;
             write(&mut output)?;
-            output.finish()?.finish()?.complete()
-        })();
-        result.inspect_err(|_| self.abort_last())?;
-        home::remove(&record)
+            let upload = output.finish()?.finish()?;
+            let sha256 = upload.sha256();
+            before_completion(&sha256)?;
+            upload.inner.complete().map(|()| sha256)
+        });
+        let sha256 = result.inspect_err(|_| self.abort_unfinished())?;
+        home::remove(&run_file(&self.admin.home, "upload"))?;
+        Ok(sha256)
     }
 
-    /// Deletes the parts of an upload that failed or was killed, for which the bucket's owner would keep paying.
-    fn abort_last(&self) {
-        let record = run_file(&self.admin.home, "upload");
-        if let Some((key, id)) = std::fs::read_to_string(&record).unwrap_or_default().split_once('\n')
-            && self.bucket.abort(key, id).is_ok()
-        {
-            _ = std::fs::remove_file(record);
+    /// Starts an upload, and notes its key and ID for [`Self::abort_unfinished`].
+    fn start(&self, name: &str, part_bytes: usize) -> anyhow::Result<Upload<'_>> {
+        let upload = self.bucket.upload(name, part_bytes)?;
+        let file = run_file(&self.admin.home, "upload");
+        let earlier = std::fs::read_to_string(&file).unwrap_or_default();
+        home::write_private(&file, format!("{}\n{}\n{earlier}", upload.key, upload.id).as_bytes())?;
+        Ok(upload)
+    }
+
+    /// Deletes the parts of the uploads that failed or were killed, for which the bucket's owner would keep paying.
+    fn abort_unfinished(&self) {
+        let file = run_file(&self.admin.home, "upload");
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        let lines: Vec<&str> = text.lines().collect();
+        if lines.chunks_exact(2).all(|upload| self.bucket.abort(upload[0], upload[1]).is_ok()) {
+            _ = std::fs::remove_file(file);
         }
     }
 
-    fn delete_expired(&self) -> anyhow::Result<()> {
-        let (all, retention) = (catalog::backups(&self.bucket.list()?), self.spec.settings.backup_retention.into());
-        for backup in catalog::expired(&all, &self.spec.id, retention, Timestamp::now()) {
+    fn delete_expired(&self, needed: &BTreeSet<String>) -> anyhow::Result<()> {
+        let all = catalog::backups(&self.bucket.list()?);
+        let count = self.spec.settings.backup_retention.into();
+        let retention = Retention { cluster: &self.spec.id, epoch: self.spec.epoch, count, needed };
+        for backup in catalog::expired(&all, &retention, Timestamp::now()) {
             // First, so that what an interruption leaves counts as unfinished.
             self.bucket.delete(&backup.cluster_object())?;
-            backup.nodes.iter().try_for_each(|node| self.bucket.delete(&backup.volumes_object(node)))?;
+            let volumes = backup.nodes.iter().map(|node| backup.volumes_object(node));
+            volumes.chain(backup.manifest_object()).try_for_each(|name| self.bucket.delete(&name))?;
         }
         Ok(())
     }

@@ -23,6 +23,8 @@ use std::time::Duration;
 use streams::{Reader, Writer};
 use tokio::runtime::Handle;
 
+/// The error of a supervisor whose release is older than a request.
+pub const UNKNOWN_REQUEST: &str = "this host's release does not know the request";
 const ADMIN: &str = "admin";
 /// The session on whose subject a supervisor learns of new sessions. Those of API servers have random names.
 const LISTENER: &str = "host";
@@ -46,6 +48,10 @@ pub enum Request {
     ReadVolumes { node: String },
     /// Unpacks such an archive.
     WriteVolumes { node: String },
+    /// Returns the names of a node's local volumes.
+    ListVolumes { node: String },
+    /// Unpacks some volumes of an archive, in place of those that the node has.
+    RestoreVolumes { node: String },
 }
 
 /// The state of a host.
@@ -76,6 +82,10 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::LoadImages => image::load_here(&spec, input)?.into(),
         Request::ReadVolumes { node } => return offsite::volumes::read(&spec, home, &node, output),
         Request::WriteVolumes { node } => serde_json::json!(offsite::volumes::write(&spec, home, &node, input)?),
+        Request::ListVolumes { node } => serde_json::json!(offsite::volumes::list(&spec, home, &node)?),
+        Request::RestoreVolumes { node } => {
+            serde_json::json!(offsite::volumes::write_selected(&spec, home, &node, input)?)
+        }
     };
     Ok(output.write_all(response.to_string().as_bytes())?)
 }
@@ -114,6 +124,13 @@ impl Admin {
         anyhow::ensure!(is_control_plane, "this host is a worker; run this on a control plane");
         let admin = Self { home: home.clone(), bus: up::connect(home).await?, runtime: Handle::current() };
         tokio::task::spawn_blocking(move || work(&admin)).await?
+    }
+
+    /// A connection whose writes history and undo do not take for a user's.
+    pub fn as_controller(&self) -> anyhow::Result<Self> {
+        let replica = ClusterSpec::existing(&self.home)?.replica().context("this host is not a control plane")?;
+        let credentials = kubus_client::Credentials::load(&self.home.credentials(&format!("controllers-{replica}")))?;
+        Ok(Self { home: self.home.clone(), bus: self.wait(Bus::connect(&credentials))?, runtime: self.runtime.clone() })
     }
 
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {

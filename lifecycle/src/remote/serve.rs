@@ -80,7 +80,7 @@ async fn serve(bus: Bus, home: Home, ticket: StreamTicket) -> anyhow::Result<()>
         let result = (|| {
             let (mut input, mut line) = (BufReader::new(Reader::until_close(&mut receiver, &runtime)), String::new());
             input.by_ref().take(REQUEST_LIMIT_BYTES).read_line(&mut line)?;
-            let request = serde_json::from_str(&line).context("this host's release does not know the request")?;
+            let request = serde_json::from_str(&line).context(super::UNKNOWN_REQUEST)?;
             let mut output = Writer::new(&mut sender, &runtime);
             execute(&home, request, &mut input, &mut output)?;
             io::copy(&mut input, &mut io::sink())?;

@@ -7,6 +7,8 @@ mod retry;
 mod tests;
 mod upload;
 
+pub use upload::Upload;
+
 use super::read_small_file;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::{Method, Response};

@@ -1,0 +1,119 @@
+//! What the control planes share about off-site backups: the outcome of the last upload in a ConfigMap, from which API
+//! servers also make metrics, and the signing key in a Secret.
+
+use super::manifest::fingerprint;
+use crate::remote::Admin;
+use anyhow::{Context, anyhow};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
+use kubus_client::{Bus, BusError};
+use kubus_proto::internal::json::text;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, Reason, codec};
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+const NAME: &str = "kubus-offsite-backups";
+const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
+const KEY_NAME: &str = "kubus-backup-signing-key";
+
+/// The ConfigMap's data.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Record {
+    /// When the first upload was tried.
+    pub since: Option<Timestamp>,
+    /// The newest finished backup, and whether it was meant to include volumes.
+    pub last_backup: Option<String>,
+    pub with_volumes: Option<String>,
+    /// What that backup lacks.
+    pub lacks: Option<String>,
+    pub last_complete: Option<Timestamp>,
+    /// Why the last attempt did not finish.
+    pub error: Option<String>,
+    /// A problem that uploading again would not solve.
+    pub warning: Option<String>,
+    pub signer: Option<String>,
+    /// The backup that the cluster started from, until it has uploaded a complete one.
+    pub restored_from: Option<String>,
+    /// The bucket of the cluster that this one is a copy of.
+    pub drill_of: Option<String>,
+}
+
+impl Record {
+    pub async fn read(bus: &Bus) -> anyhow::Result<Self> {
+        let object: Value = match bus.request_ok(ApiRequest::new(Method::Get, format!("{CONFIG_MAPS}/{NAME}"))).await {
+            Err(BusError::Api(error)) if error.reason == Reason::NotFound => return Ok(Self::default()),
+            response => codec::decode(&response?)?,
+        };
+        let record = Option::deserialize(&object["data"]);
+        Ok(record
+            .with_context(|| format!("the ConfigMap kube-system/{NAME} is damaged; delete it"))?
+            .unwrap_or_default())
+    }
+
+    /// Sets the given fields, and removes those that are null.
+    pub fn update(admin: &Admin, fields: &Value) -> anyhow::Result<()> {
+        let patch = || admin.api(Method::Patch, &format!("{CONFIG_MAPS}/{NAME}"), &json!({"data": fields}));
+        if unless(Reason::NotFound, patch())?.is_none() {
+            unless(Reason::AlreadyExists, admin.api(Method::Post, CONFIG_MAPS, &json!({"metadata": {"name": NAME}})))?;
+            patch()?;
+        }
+        Ok(())
+    }
+
+    /// Forgets the uploads, which were to another bucket or by another cluster.
+    pub fn forget_uploads(admin: &Admin) -> anyhow::Result<()> {
+        let fields = json!({"since": null, "last-backup": null, "with-volumes": null, "lacks": null,
+            "last-complete": null, "error": null, "warning": null});
+        let patched = admin.api(Method::Patch, &format!("{CONFIG_MAPS}/{NAME}"), &json!({"data": fields}));
+        unless(Reason::NotFound, patched).map(drop)
+    }
+
+    /// What is wrong with the newest backup, or beside it.
+    pub fn shortcomings(&self) -> Vec<String> {
+        let name = self.last_backup.as_deref().unwrap_or_default();
+        let lacks = self.lacks.iter().map(|lacks| format!("the backup {name} is partial; it lacks {lacks}"));
+        lacks.chain(self.warning.clone()).collect()
+    }
+}
+
+/// The result of a request, or `None` if the API server refused it for `reason`.
+pub fn unless<T>(reason: Reason, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.downcast_ref(), Some(BusError::Api(refusal)) if refusal.reason == reason) => {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+fn stored_key(admin: &Admin) -> anyhow::Result<Option<Ed25519KeyPair>> {
+    let secret = unless(Reason::NotFound, admin.api(Method::Get, &format!("{SECRETS}/{KEY_NAME}"), &Value::Null))?;
+    let parse = |secret: Value| {
+        let key = Ed25519KeyPair::from_pkcs8(&STANDARD.decode(text(&secret["data"]["key"])).unwrap_or_default());
+        key.map_err(|_| {
+            anyhow!("the Secret kube-system/{KEY_NAME} is damaged; see: kubus history -n kube-system secrets")
+        })
+    };
+    secret.map(parse).transpose()
+}
+
+/// The fingerprint of the cluster's signing key, if it has one.
+pub fn signer(admin: &Admin) -> anyhow::Result<Option<String>> {
+    Ok(stored_key(admin)?.map(|key| fingerprint(key.public_key())))
+}
+
+/// The cluster's signing key. It is created at first use, and is not in `pki/` so that it outlasts rotations.
+pub fn signing_key(admin: &Admin) -> anyhow::Result<Ed25519KeyPair> {
+    if let Some(key) = stored_key(admin)? {
+        return Ok(key);
+    }
+    let key = Ed25519KeyPair::generate_pkcs8(&ring::rand::SystemRandom::new()).map_err(|_| anyhow!("no randomness"))?;
+    let secret = json!({"metadata": {"name": KEY_NAME}, "immutable": true, "data": {"key": STANDARD.encode(key)}});
+    unless(Reason::AlreadyExists, admin.api(Method::Post, SECRETS, &secret))?;
+    stored_key(admin)?.context("the signing key was deleted")
+}

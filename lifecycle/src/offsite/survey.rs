@@ -1,0 +1,223 @@
+//! Compares the cluster's local PersistentVolumes with the directories that its hosts have.
+
+use super::record::unless;
+use super::volumes::Listing;
+use crate::remote::{Admin, Host, Request, UNKNOWN_REQUEST};
+use kubus_proto::Reason;
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::kinds::node;
+use kubus_proto::request::Method;
+use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+pub const VOLUMES_PATH: &str = "/api/v1/persistentvolumes";
+pub const HOSTNAME_OF_VOLUME: &str = "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0";
+/// The annotation of a volume that names the newest backup with its data. Events and `kubus why` quote it.
+pub const LAST_BACKUP: &str = "kubus.io/last-backup";
+/// How many items a message names.
+const NAMED_LIMIT: usize = 10;
+
+/// A PersistentVolume of the built-in provisioner.
+#[derive(Clone, Debug)]
+pub struct LocalVolume {
+    pub object: Value,
+    pub node: String,
+    pub path: PathBuf,
+}
+
+impl LocalVolume {
+    /// `None` for other volumes, and for those that are being deleted.
+    fn from_object(object: &Value, nodes: &BTreeMap<String, NodeFacts>) -> Option<Self> {
+        let is_local = items(&object["metadata"]["finalizers"]).any(|finalizer| finalizer == LOCAL_FINALIZER);
+        let is_discarded =
+            object["status"]["phase"] == "Released" && object["spec"]["persistentVolumeReclaimPolicy"] == "Delete";
+        if !is_local || is_discarded || !object["metadata"]["deletionTimestamp"].is_null() {
+            return None;
+        }
+        let path = object["spec"]["local"]["path"].as_str().or(object["spec"]["hostPath"]["path"].as_str())?;
+        let hostname = object.pointer(HOSTNAME_OF_VOLUME)?.as_str()?;
+        let node = nodes.iter().find(|(_, node)| node.hostname == hostname).map_or(hostname, |(name, _)| name);
+        Some(Self { object: object.clone(), node: node.to_owned(), path: path.into() })
+    }
+
+    pub fn name(&self) -> &str {
+        text(&self.object["metadata"]["name"])
+    }
+
+    /// The name of its directory.
+    pub fn directory(&self) -> &str {
+        self.path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+    }
+
+    /// `NAMESPACE/NAME` of the claim that it has or had.
+    pub fn claim(&self) -> String {
+        let claim = &self.object["spec"]["claimRef"];
+        format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]))
+    }
+
+    pub fn last_backup(&self) -> Option<&str> {
+        self.object["metadata"]["annotations"][LAST_BACKUP].as_str()
+    }
+
+    /// Whether a pod may have written to it.
+    fn is_used(&self) -> bool {
+        self.object["metadata"]["annotations"][CREATE_DIRECTORY].is_null()
+    }
+
+    pub fn set_last_backup(&self, admin: &Admin, backup: &str) -> anyhow::Result<()> {
+        let patch = json!({"metadata": {"annotations": {LAST_BACKUP: backup}}});
+        unless(Reason::NotFound, admin.api(Method::Patch, &format!("{VOLUMES_PATH}/{}", self.name()), &patch)).map(drop)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct NodeFacts {
+    /// The label that volumes select it by.
+    pub hostname: String,
+    pub is_ready: bool,
+    pub address: Option<std::net::IpAddr>,
+}
+
+/// What is known about a volume's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    Present,
+    /// Its host does not have its directory.
+    Lost,
+    /// Its host does not respond, or is no longer in the cluster.
+    Unreachable,
+    /// Its host runs release 0.3.0, which cannot list directories.
+    Unknown,
+}
+
+#[derive(Default)]
+pub struct Survey {
+    pub hosts: Vec<Host>,
+    pub nodes: BTreeMap<String, NodeFacts>,
+    pub volumes: Vec<LocalVolume>,
+    /// By node, for the hosts that responded; `None` from release 0.3.0.
+    pub listings: BTreeMap<String, Option<Listing>>,
+    /// The store's revision.
+    pub revision: u64,
+}
+
+impl Survey {
+    /// Reads the objects, and asks no host.
+    pub fn of_objects(admin: &Admin) -> anyhow::Result<Self> {
+        let facts = |node: &Value| {
+            let name = text(&node["metadata"]["name"]);
+            let hostname = node["metadata"]["labels"][HOSTNAME].as_str().unwrap_or(name).to_owned();
+            let internal = items(&node["status"]["addresses"]).find(|address| address["type"] == "InternalIP");
+            let address = internal.and_then(|internal| text(&internal["address"]).parse().ok());
+            (name.to_owned(), NodeFacts { hostname, is_ready: node::is_ready(node) == Some(true), address })
+        };
+        let nodes = items(&admin.api(Method::Get, "/api/v1/nodes", &Value::Null)?["items"]).map(facts).collect();
+        let list = admin.api(Method::Get, VOLUMES_PATH, &Value::Null)?;
+        let volumes = items(&list["items"]).filter_map(|object| LocalVolume::from_object(object, &nodes)).collect();
+        let revision = text(&list["metadata"]["resourceVersion"]).parse().unwrap_or_default();
+        Ok(Self { nodes, volumes, revision, ..Self::default() })
+    }
+
+    /// Also asks the hosts for the directories of the nodes that have volumes.
+    pub fn take(admin: &Admin) -> anyhow::Result<Self> {
+        let mut survey = Self { hosts: admin.hosts()?, ..Self::of_objects(admin)? };
+        let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect();
+        survey.listings =
+            nodes.into_iter().filter_map(|node| Some((node.clone(), survey.list(admin, &node)?))).collect();
+        Ok(survey)
+    }
+
+    /// A value of `listings`, if the node's host responds.
+    fn list(&self, admin: &Admin, node: &str) -> Option<Option<Listing>> {
+        match admin.call(self.host_of(node)?, Request::ListVolumes { node: node.to_owned() }, &mut std::io::empty()) {
+            Ok(listing) => Some(Some(listing)),
+            Err(error) => format!("{error:#}").contains(UNKNOWN_REQUEST).then_some(None),
+        }
+    }
+
+    /// Forgets the directories that a node no longer has.
+    pub fn drop_vanished(&mut self, admin: &Admin, node: &str) {
+        if let Some(Some(now)) = self.list(admin, node)
+            && let Some(Some(listing)) = self.listings.get_mut(node)
+        {
+            listing.names.retain(|name| now.names.contains(name));
+        }
+    }
+
+    /// `None` if it does not respond.
+    pub fn host_of(&self, node: &str) -> Option<&Host> {
+        self.hosts.iter().find(|host| host.has_node(node))
+    }
+
+    pub fn volumes_of<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a LocalVolume> {
+        self.volumes.iter().filter(move |volume| volume.node == node)
+    }
+
+    pub fn presence(&self, volume: &LocalVolume) -> Presence {
+        match self.listings.get(&volume.node) {
+            None => Presence::Unreachable,
+            Some(None) => Presence::Unknown,
+            Some(Some(listing)) if listing.names.contains(volume.directory()) => Presence::Present,
+            Some(Some(_)) => Presence::Lost,
+        }
+    }
+
+    /// The volumes that have had data, which cannot be read now.
+    pub fn missing(&self) -> impl Iterator<Item = &LocalVolume> {
+        let is_missing =
+            |volume: &&LocalVolume| matches!(self.presence(volume), Presence::Lost | Presence::Unreachable);
+        self.volumes.iter().filter(|volume| volume.is_used()).filter(is_missing)
+    }
+
+    /// What a backup would lack now. The text changes only with the facts.
+    pub fn gaps(&self) -> Vec<String> {
+        let silent: Vec<&String> =
+            self.hosts.iter().filter(|host| host.description.is_err()).map(|host| &host.name).collect();
+        let of_hosts = silent.iter().map(|name| format!("the volumes of {name}, whose supervisor does not respond"));
+        let of_volumes = self.missing().filter(|volume| !silent.contains(&&volume.node));
+        let of_volumes =
+            of_volumes.map(|volume| format!("the claim {}, which is missing on {}", volume.claim(), volume.node));
+        of_hosts.chain(of_volumes).collect()
+    }
+}
+
+/// The first few items, and the number of the others.
+pub fn summary(items: &[String]) -> String {
+    let named = items[..items.len().min(NAMED_LIMIT)].join("; ");
+    if items.len() > NAMED_LIMIT { format!("{named}; and {} more", items.len() - NAMED_LIMIT) } else { named }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_used_volume_without_a_directory_is_a_gap() {
+        let nodes =
+            [("a".to_owned(), NodeFacts { hostname: "label".to_owned(), is_ready: true, address: None })].into();
+        let volume = |name: &str, hostname: &str, more: Value| {
+            let mut object = json!({"metadata": more, "spec": {"local": {"path": format!("/v/{name}")},
+                "claimRef": {"namespace": "shop", "name": name},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"values": [hostname]}]}]}}}});
+            object["metadata"]["finalizers"] = json!([LOCAL_FINALIZER]);
+            LocalVolume::from_object(&object, &nodes)
+        };
+        let volumes = [
+            volume("present", "label", json!({})),
+            volume("lost", "label", json!({})),
+            volume("unused", "label", json!({"annotations": {CREATE_DIRECTORY: "true"}})),
+            volume("deleted", "label", json!({"deletionTimestamp": "2030-01-01T00:00:00Z"})),
+            volume("of-old-release", "b", json!({})),
+            volume("of-deleted-node", "c", json!({})),
+        ];
+        let listing = Listing { directory: "/v".into(), names: ["present".to_owned()].into() };
+        let listings = [("a".to_owned(), Some(listing)), ("b".to_owned(), None)].into();
+        let survey = Survey { volumes: volumes.into_iter().flatten().collect(), listings, ..Survey::default() };
+        assert_eq!(
+            summary(&survey.gaps()),
+            "the claim shop/lost, which is missing on a; the claim shop/of-deleted-node, which is missing on c"
+        );
+    }
+}
