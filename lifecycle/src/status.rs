@@ -1,12 +1,17 @@
-//! `kubus status`: the condition of this host and of the control plane. It works while the cluster is down.
+//! `kubus status`: the condition of this host, the control plane and the nodes. It works while the cluster is down.
 
 use super::progress::print_line;
 use super::spec::ClusterSpec;
 use super::{Home, members, process, quota, ready, supervise, up};
 use jiff::Timestamp;
-use kubus_client::{Credentials, backups, bus_token, certificate};
+use kubus_client::{Bus, Credentials, backups, bus_token, certificate};
 use kubus_proto::duration::human;
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::kinds::node;
+use kubus_proto::request::Method;
 use kubus_proto::server_status::{Health, Member};
+use kubus_proto::{ApiRequest, codec};
+use serde_json::Value;
 use std::time::Duration;
 
 /// How early the CA's expiry is reported. Nothing renews the CA.
@@ -36,6 +41,9 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
         // Without a leader, each read would wait for its deadline.
         let has_leader = |members: &[Member]| members.iter().any(|member| member.is_leader);
         let bus = connected.ok().filter(|(members, _)| has_leader(members)).map(|(_, bus)| bus);
+        if let Some(bus) = &bus {
+            problems.extend(node_problem(&spec, bus).await);
+        }
         storage(&spec, home, &mut problems);
         problems.extend(super::manifests::problem(&spec, home));
         problems.extend(super::offsite::status(&spec, home, bus.as_ref()).await);
@@ -100,6 +108,25 @@ fn storage(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) {
 pub fn is_overdue(spec: &ClusterSpec, age_s: i64) -> bool {
     let interval = spec.settings.backup_interval_s;
     interval > 0 && age_s.unsigned_abs().saturating_sub(BACKUP_SLACK_S) / 2 > interval
+}
+
+/// Names the nodes that are not Ready, except those that `kubus node stop` has stopped here.
+async fn node_problem(spec: &ClusterSpec, bus: &Bus) -> Option<String> {
+    let list =
+        async { anyhow::Ok(codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?)?) };
+    let list: Value = match list.await {
+        Ok(list) => list,
+        Err(error) => return Some(format!("cannot list the nodes: {error:#}")),
+    };
+    let unready = items(&list["items"]).filter(|object| node::is_ready(object) != Some(true));
+    let is_stopped = |name: &String| spec.nodes.iter().any(|own| own.stopped && own.name == *name);
+    let names = unready.map(|object| text(&object["metadata"]["name"]).to_owned());
+    let names: Vec<String> = names.filter(|name| !is_stopped(name)).collect();
+    let first = names.first()?;
+    Some(format!(
+        "nodes that are not Ready: {}; see `kubus why node/{first}`, and delete a node that is gone for good",
+        super::offsite::summary(&names)
+    ))
 }
 
 fn expiries(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyhow::Result<()> {

@@ -18,6 +18,7 @@ pub use record::Record;
 pub use restore::takeover;
 pub use schedule::follow;
 pub use settings::{Offsite, OffsiteArgs};
+pub use survey::summary;
 
 use crate::Home;
 use crate::progress::print_line;
