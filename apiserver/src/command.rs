@@ -290,6 +290,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
         backups: arguments.backups.backup_dir.clone(),
         certificates: arguments.bus_authority.map(|file| file.with_file_name(".")),
     }));
+    registry.register_collector(Box::new(monitor::OffsiteMetrics(store.clone())));
     tasks.spawn(optional(arguments.backups.run(store.clone())));
     let stop = CancellationToken::new();
     let mut serving = tokio::spawn({

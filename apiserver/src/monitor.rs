@@ -1,7 +1,10 @@
 //! Checks the members periodically, logs divergence, and exports what `kubus status` shows as metrics.
 
 use kubus_client::{backups, certificate};
+use kubus_proto::codec;
+use kubus_proto::kinds::config_map;
 use kubus_proto::server_status::{Health, Member};
+use kubus_storage::state::Key;
 use kubus_storage::store::{Consensus, StoreDirs};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -13,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// The ConfigMap in `kube-system` with the state of the off-site backups.
+const OFFSITE_RECORD: &str = "kubus-offsite-backups";
 /// How often members are compared. Each comparison reads every object.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before the first comparison, for members that start together.
@@ -36,6 +41,42 @@ pub async fn run(
         if let Ok(Err(_)) = tokio::time::timeout(INTERVAL, unready.changed()).await {
             return;
         }
+    }
+}
+
+/// The state of the off-site backups, from the ConfigMap in which the control planes' supervisors keep it.
+pub struct OffsiteMetrics(pub Arc<dyn Consensus>);
+
+impl fmt::Debug for OffsiteMetrics {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("OffsiteMetrics")
+    }
+}
+
+impl Collector for OffsiteMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let key = Key::new(config_map::ROW.resource_key(), "kube-system", OFFSITE_RECORD);
+        let stored = self.0.state().get(&key).and_then(|object| codec::decode::<serde_json::Value>(&object.bytes).ok());
+        let Some(record) = stored.as_ref().map(|stored| &stored["data"]).filter(|record| record["since"].is_string())
+        else {
+            return Ok(());
+        };
+        let last_complete = record["last-complete"].as_str().and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        for (name, help, value) in [
+            (
+                "kubus_offsite_backup_last_complete_timestamp_seconds",
+                "Time of the last complete off-site backup, or 0.",
+                last_complete.map_or(0, |time| time.as_second()),
+            ),
+            (
+                "kubus_offsite_backup_failing",
+                "Whether the last off-site backup failed, is partial or has another problem.",
+                i64::from(["error", "lacks", "warning"].iter().any(|field| record[field].is_string())),
+            ),
+        ] {
+            encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
+        }
+        Ok(())
     }
 }
 
