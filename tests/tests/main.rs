@@ -34,6 +34,7 @@ mod network;
 mod network_policies;
 mod node_agent;
 mod nodes;
+mod offsite;
 mod on_disk;
 mod operator;
 mod overload;

@@ -324,7 +324,7 @@ impl Scenario {
 
         (0..2).for_each(|_| _ = self.kubus("backup upload"));
         // More than one part.
-        let checksum = exec("busybox head -c 9000000 /dev/urandom >/data/file; busybox md5sum /data/file");
+        let checksum = exec("busybox head -c 45000000 /dev/urandom >/data/file; busybox md5sum /data/file");
         let has_parts = || Ok(self.s3(&format!("'{root}?uploads='"))?.contains(&self.host(5).name));
         let mut upload =
             self.host(1).command("kubus").args(["backup", "upload"]).stderr(Stdio::null()).spawn().unwrap();

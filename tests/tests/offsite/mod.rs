@@ -1,0 +1,97 @@
+//! Off-site backups, restores and the operations around them, on hosts with simulated containers. Needs root.
+#![allow(clippy::unwrap_used)]
+
+pub mod bucket;
+mod model;
+mod site;
+
+use bucket::Fault;
+use kubus_tests::testbed::Host;
+use kubus_tests::testbed::command::output;
+use site::Site;
+use std::process::Command;
+
+#[track_caller]
+fn assert_fails(result: anyhow::Result<String>, expected: &str) {
+    let error = format!("{:#}", result.unwrap_err());
+    assert!(error.contains(expected), "{error}");
+}
+
+fn kubectl(kubeconfig: &std::path::Path, arguments: &[&str]) -> anyhow::Result<String> {
+    output(Command::new("kubectl-1.36").args(arguments).env("KUBECONFIG", kubeconfig).env("NO_PROXY", "*"))
+}
+
+fn settings(host: &Host) -> String {
+    host.kubus(&["up", "--print-config"]).unwrap().lines().filter(|line| !line.starts_with('#')).collect()
+}
+
+#[test]
+fn a_drill_takes_nothing_and_a_replacement_keeps_addresses_kubeconfigs_and_workers() {
+    let export = "--node-arguments=--export-metrics=http://127.0.0.1:9/write";
+    let mut site = Site::start(&["--api-address=SUBNET.100", "--load-balancer-pool=SUBNET.200/32", export]).unwrap();
+    let kubeconfig = site.directory.path().join("kubeconfig");
+    std::fs::copy(site.control().home().join("kubeconfig"), &kubeconfig).unwrap();
+    site.kubus("create service loadbalancer web --tcp=80").unwrap();
+    let has_pool_address = |host: &Host| Ok(host.kubus(&["get", "service", "web"])?.contains(".200 "));
+    site.wait("the pool's address", || has_pool_address(site.control())).unwrap();
+    (0..2).for_each(|application| site.write(application, 1).unwrap());
+    site.kubus("backup upload").unwrap();
+    site.write(1, 2).unwrap();
+
+    assert_fails(site.run(site.spare(), &site.restore_line(site.spare(), "--replace")), "the original still responds");
+    site.run(site.spare(), &site.restore_line(site.spare(), "--all-volumes")).unwrap();
+    let of_original = ["api-address", "load-balancer-pool", "backup-bucket", "--export-"];
+    assert!(!of_original.iter().any(|name| settings(site.spare()).contains(name)), "{}", settings(site.spare()));
+    assert!(!has_pool_address(site.spare()).unwrap());
+    assert_eq!(site.read(site.spare(), 1).unwrap(), Some(1));
+    let token = site.run(site.spare(), "token create").unwrap();
+    assert_fails(site.run(site.worker(), token.trim_start_matches("kubus")), "not of a drill");
+    site.spare().lose_disk().unwrap();
+
+    site.lose_control_plane().unwrap();
+    site.run(site.control(), &site.restore_line(site.control(), "")).unwrap();
+    assert!(of_original.iter().all(|name| settings(site.control()).contains(name)), "{}", settings(site.control()));
+    assert_fails(site.kubus("backup upload"), "waits in the bucket: app1/data-db-0");
+    site.join_worker().unwrap();
+    site.kubus("backup upload").unwrap();
+    site.wait("a healthy status", || site.kubus("status").map(|_| true)).unwrap();
+    assert_eq!([0, 1].map(|application| site.read(site.control(), application).unwrap()), [Some(1), Some(2)]);
+    assert!(kubectl(&kubeconfig, &["get", "service", "web"]).unwrap().contains(".200 "));
+    site.kubus("rotate admin").unwrap();
+    site.wait("the revocation", || Ok(kubectl(&kubeconfig, &["get", "nodes"]).is_err())).unwrap();
+}
+
+#[test]
+fn failures_stay_reported_and_forged_backups_are_not_restored() {
+    let mut site = Site::start(&[]).unwrap();
+    let is_failing = |site: &Site| {
+        let metrics =
+            kubectl(&site.control().home().join("kubeconfig"), &["get", "--raw=/metrics/apiserver-1"]).unwrap();
+        assert!(metrics.contains("\nkubus_offsite_backup_last_complete_timestamp_seconds "), "{metrics}");
+        metrics.contains("\nkubus_offsite_backup_failing 1")
+    };
+    site.bucket.contents().fault = Fault::Everything;
+    assert_fails(site.kubus("up --backup-region=other"), "AccessDenied: The bill is unpaid");
+    site.bucket.contents().fault = Fault::Volumes;
+    assert_fails(site.kubus("backup upload"), "is partial");
+    assert_fails(site.kubus("status"), "The bill is unpaid");
+    assert!(is_failing(&site));
+    site.bucket.contents().fault = Fault::None;
+    site.kubus("up --backup-interval=1h").unwrap();
+    site.wait("the retry", || site.kubus("status").map(|_| true)).unwrap();
+    assert!(!is_failing(&site));
+
+    // Anyone with the public key can encrypt an archive; another of the cluster's stands in for that.
+    let genuine = site.bucket.contents().objects.clone();
+    let (name, archive) = genuine.iter().find(|(name, _)| name.contains("/cluster.")).unwrap();
+    let (_, other_archive) = genuine.iter().find(|(name, _)| name.contains("/volumes-")).unwrap();
+    site.lose_control_plane().unwrap();
+    let restore = |site: &Site| site.run(site.control(), &site.restore_line(site.control(), "--dry-run"));
+    site.bucket.contents().objects.insert(format!("2999{}", &name[4..]), other_archive.clone());
+    restore(&site).unwrap();
+    site.bucket.contents().objects.insert(name.clone(), other_archive.clone());
+    assert_fails(restore(&site), "not the archive that the cluster signed");
+    site.bucket.contents().objects.insert(name.replace("Z-", "Z-other"), archive.clone());
+    assert_fails(restore(&site), "several clusters");
+    assert!(!site.control().home().exists());
+}

@@ -1,0 +1,167 @@
+//! A control plane and a worker with one database each, a spare host, and a bucket.
+
+use super::bucket::Bucket;
+use anyhow::Context;
+use kubus_tests::cluster::program;
+use kubus_tests::testbed::{Host, Size, Testbed};
+use serde_json::Value;
+use std::io::Read;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+pub const CLAIM: &str = "data-db-0";
+const DATABASE: &str = "---
+{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}},
+  template: {metadata: {labels: {app: db}}, spec: {terminationGracePeriodSeconds: 0,
+    affinity: {nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100,
+      preference: {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [NODE]}]}}]}},
+    containers: [{name: db, image: db, volumeMounts: [{name: data, mountPath: /d}]}]}},
+  volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]}}";
+const FILE: &str = "version";
+
+pub struct Site {
+    testbed: Testbed,
+    pub bucket: Bucket,
+    /// The recovery key, the bucket's credentials and other files of the operator.
+    pub directory: tempfile::TempDir,
+    /// Which of the hosts 0 and 2 is the control plane. The other is the spare.
+    control: usize,
+}
+
+impl Site {
+    /// `SUBNET` in a flag stands for the first three bytes of the hosts' addresses.
+    pub fn start(flags: &[&str]) -> anyhow::Result<Self> {
+        let size = Size { control_planes: 1, workers: 2, ..Size::default() };
+        let testbed = Testbed::without_cluster(size, &program("kubus").with_file_name(""))?;
+        let [a, b, c, _] = testbed.hosts[0].address.octets();
+        let bucket = Bucket::start(Ipv4Addr::new(a, b, c, 254).into());
+        let site = Self { testbed, bucket, directory: tempfile::tempdir()?, control: 0 };
+        std::fs::write(site.file("s3.env"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n")?;
+        let recipient = site.kubus(&format!("backup key {}", site.file("key")))?;
+        let Host { address, name, .. } = site.control();
+        site.kubus(&format!(
+            "up --runtime=sim --address={address} --node-name={name} --node-grace-ms=4000 --disable=ingress \
+             --backup-bucket={} --backup-credentials={} --backup-volumes=true --backup-interval=0 --backup-retention=2 \
+             --backup-recipient={recipient} {}",
+            site.bucket.url,
+            site.file("s3.env"),
+            flags.join(" ").replace("SUBNET", &format!("{a}.{b}.{c}"))
+        ))?;
+        site.join_worker()?;
+        for (application, host) in site.testbed.hosts[..2].iter().enumerate() {
+            std::fs::write(site.file("db.yaml"), DATABASE.replace("NODE", &host.name))?;
+            site.kubus(&format!("create namespace app{application}"))?;
+            site.kubus(&format!("create -n app{application} -f {}", site.file("db.yaml")))?;
+        }
+        site.wait("the databases", || Ok(site.is_ready(0)? && site.is_ready(1)?))?;
+        Ok(site)
+    }
+
+    pub fn file(&self, name: &str) -> String {
+        self.directory.path().join(name).display().to_string()
+    }
+
+    pub fn control(&self) -> &Host {
+        &self.testbed.hosts[self.control]
+    }
+
+    /// The name of the control plane's node, on whichever host.
+    pub fn control_node(&self) -> &str {
+        &self.testbed.hosts[0].name
+    }
+
+    pub fn worker(&self) -> &Host {
+        &self.testbed.hosts[1]
+    }
+
+    pub fn spare(&self) -> &Host {
+        &self.testbed.hosts[2 - self.control]
+    }
+
+    pub fn run(&self, host: &Host, line: &str) -> anyhow::Result<String> {
+        host.kubus(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// Runs `kubus` on the control plane.
+    pub fn kubus(&self, line: &str) -> anyhow::Result<String> {
+        self.run(self.control(), line)
+    }
+
+    pub fn wait(&self, what: &str, condition: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+        self.testbed.wait(what, condition)
+    }
+
+    /// Joins the worker once the cluster has noticed that it was gone.
+    pub fn join_worker(&self) -> anyhow::Result<()> {
+        let name = &self.worker().name;
+        self.wait("the worker's absence", || {
+            Ok(!self.kubus(&format!("get node {name} --ignore-not-found"))?.contains(" Ready"))
+        })?;
+        let token = self.kubus("token create")?;
+        self.run(self.worker(), &format!("{} --node-name={name}", token.trim_start_matches("kubus"))).map(drop)
+    }
+
+    /// The spare host becomes the control plane, which has no cluster yet.
+    pub fn lose_control_plane(&mut self) -> anyhow::Result<()> {
+        self.control().lose_disk()?;
+        self.control = 2 - self.control;
+        Ok(())
+    }
+
+    pub fn restore_line(&self, host: &Host, flags: &str) -> String {
+        let [credentials, key] = ["s3.env", "key"].map(|name| self.file(name));
+        format!(
+            "backup restore --bucket={} --bucket-credentials={credentials} --key={key} --address={} {flags}",
+            self.bucket.url, host.address
+        )
+    }
+
+    pub fn is_ready(&self, application: usize) -> anyhow::Result<bool> {
+        Ok(self.kubus(&format!("get pod db-0 -n app{application} --ignore-not-found"))?.contains("1/1"))
+    }
+
+    /// The directory of an application's volume in the cluster on `host`.
+    pub fn volume(&self, host: &Host, application: usize) -> anyhow::Result<PathBuf> {
+        let list: Value = self.run(host, "get pv -o json")?.parse()?;
+        let mut volumes = list["items"].as_array().into_iter().flatten();
+        let volume = volumes.find(|volume| volume["spec"]["claimRef"]["namespace"] == format!("app{application}"));
+        Ok(volume.and_then(|volume| volume["spec"]["local"]["path"].as_str()).context("there is no volume")?.into())
+    }
+
+    /// Writes as the application's pod would.
+    pub fn write(&self, application: usize, version: u32) -> anyhow::Result<()> {
+        Ok(std::fs::write(self.volume(self.control(), application)?.join(FILE), version.to_string())?)
+    }
+
+    /// `None` if the volume has no directory. One without the data is an error.
+    pub fn read(&self, host: &Host, application: usize) -> anyhow::Result<Option<u32>> {
+        let directory = self.volume(host, application)?;
+        if !directory.exists() {
+            return Ok(None);
+        }
+        Ok(Some(std::fs::read_to_string(directory.join(FILE)).context("the volume is empty")?.parse()?))
+    }
+
+    /// The versions of an application's data that a backup has, read without Kubus.
+    pub fn read_backup(&self, backup: &str, application: usize) -> anyhow::Result<Vec<u32>> {
+        let key = std::fs::read_to_string(self.file("key"))?;
+        let key: age::pq::Identity = key.lines().find_map(|line| line.parse().ok()).context("no key")?;
+        let is_wanted =
+            |path: &Path| path.ends_with(FILE) && path.to_string_lossy().contains(&format!("app{application}_"));
+        let mut versions = Vec::new();
+        for (_, bytes) in
+            self.bucket.contents().objects.iter().filter(|(name, _)| name.starts_with(&format!("{backup}/volumes-")))
+        {
+            let plain = age::Decryptor::new(&bytes[..])?.decrypt([&key as &dyn age::Identity].into_iter())?;
+            for entry in tar::Archive::new(zstd::Decoder::new(plain)?).entries()? {
+                let mut entry = entry?;
+                if is_wanted(&entry.path()?) {
+                    let mut text = String::new();
+                    entry.read_to_string(&mut text)?;
+                    versions.push(text.parse()?);
+                }
+            }
+        }
+        Ok(versions)
+    }
+}
