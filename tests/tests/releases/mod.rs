@@ -1,17 +1,20 @@
-//! The homes, backups and flags of earlier releases still work, and a build names its version and commit.
+//! The homes, backups, buckets, logs and flags of earlier releases still work, and a build names its version and commit.
 //!
-//! Each directory holds what that release wrote. Its Secrets are encrypted with a key of 32 zero bytes.
+//! Each directory holds what that release wrote. Its Secrets are encrypted with a key of 32 zero bytes, and a
+//! bucket's contents come with their recovery key.
 #![allow(clippy::unwrap_used)]
 
-use kubus_tests::Cluster;
+use crate::offsite::bucket::Bucket;
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::output;
+use kubus_tests::{Cluster, images};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
 
 /// Runs `script` beside the fixtures of a release, with `path` as `$0`.
 fn unpack(release: &str, script: &str, path: &Path) -> String {
@@ -71,6 +74,46 @@ fn a_backup_is_restored_whole() {
             &Cluster::up_prepared(write_key, &["--runtime=sim", "--restore", file.to_str().unwrap()]),
         );
     }
+}
+
+#[test]
+fn a_bucket_is_restored_with_the_released_command_and_stored_logs_are_found() {
+    images::ensure();
+    let files = tempfile::tempdir().unwrap();
+    let bucket = Bucket::start([127, 0, 0, 1].into());
+    for name in
+        unpack("0.3.0", r#"tar -xvf bucket.tar.xz -C "$0""#, files.path()).lines().filter(|name| name.ends_with(".age"))
+    {
+        bucket.contents().objects.insert(name.to_owned(), std::fs::read(files.path().join(name)).unwrap());
+    }
+    std::fs::write(files.path().join("s3.env"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
+    let directory = files.path().display();
+    let restore = format!(
+        "backup restore --bucket {} --bucket-credentials {directory}/s3.env --key {directory}/recovery.key",
+        bucket.url
+    );
+    let prepare = |home: &Path| {
+        unpack("0.3.0", r#"mkdir -p "$0"; tar -xf logs.tar.xz -C "$0""#, home);
+        let mut command = Command::new(program("kubus"));
+        command.args(restore.split(' ')).args(["--", "--disable=none", "--node-arguments=--log-retention=36500d"]);
+        output(command.env("KUBUS_HOME", home)).unwrap();
+    };
+    let cluster = Cluster::up_prepared(prepare, &[]);
+    let has_data =
+        || cluster.wait_for("kubus exec db -- cat /data/orders", Duration::from_secs(90), |out| out == "42\n");
+    has_data();
+    assert_eq!(cluster.run("kubus logs --search ^order.(1|60000)$ --since 36500d").lines().count(), 2);
+
+    // On loopback nothing shows that the original is gone.
+    assert!(cluster.fails("kubus status").contains("as a drill, and uploads no backups"));
+    cluster.run(&format!("kubus {restore} --replace"));
+    has_data();
+    cluster.run("kubus backup upload");
+    let list = cluster.run("kubus backup list");
+    let clusters: Vec<_> =
+        list.lines().filter_map(|line| line.split_once(" Complete")?.0.trim().split('-').next_back()).collect();
+    assert!(matches!(clusters[..], [released, new] if released == new), "{list}");
+    cluster.run("kubus status");
 }
 
 #[test]

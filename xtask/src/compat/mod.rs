@@ -11,8 +11,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The commit of the last release, 0.2.0.
-const LAST_RELEASE: &str = "e413fca";
+/// The commit of the last release, 0.3.0.
+const LAST_RELEASE: &str = "e25edf45";
 
 /// What to check.
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
