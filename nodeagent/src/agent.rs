@@ -149,7 +149,7 @@ impl Agent {
             devices = host.devices.counts();
         }
         tasks.spawn(collector::run(context.clone(), config.images));
-        tasks.spawn(local_volumes::clean_with(api.clone(), runtime.clone(), volumes));
+        tasks.spawn(local_volumes::clean_with(api.clone(), runtime.clone(), volumes, managers.volume_retention));
         let evictor =
             Evictor { context: context.clone(), pods: pods.clone(), settings: config.eviction, images: config.images };
         tasks.spawn(evictor.run(samples, health_sender.clone()));

@@ -264,8 +264,16 @@ async fn start(
     let stores = (arguments.runtime == RuntimeKind::Docker).then_some(data_dir);
     let telemetry = Telemetry::new(&options.telemetry, stores)?;
     let log_store = telemetry.logs();
-    let managers =
-        Managers { policy, host, log_store, heartbeat_interval, usage_interval, registration, ..Managers::default() };
+    let managers = Managers {
+        policy,
+        host,
+        log_store,
+        heartbeat_interval,
+        usage_interval,
+        volume_retention: options.deleted_volume_retention,
+        registration,
+        ..Managers::default()
+    };
     let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;
     if let Some(problem) = problem {
         tracing::warn!("{problem}");

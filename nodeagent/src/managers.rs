@@ -29,6 +29,8 @@ pub struct Managers {
     pub heartbeat_interval: Option<std::time::Duration>,
     /// Time between samples of resource usage; `None` for the default.
     pub usage_interval: Option<std::time::Duration>,
+    /// How long deleted local volumes are kept; `None` for the default.
+    pub volume_retention: Option<std::time::Duration>,
     /// What the Node object says beyond its facts.
     pub registration: Registration,
     /// Counts and times what is done for pods.

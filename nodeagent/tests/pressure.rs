@@ -9,13 +9,14 @@ use kubus_nodeagent::eviction::{Settings, threshold};
 use kubus_nodeagent::runtime::HostCounters;
 use kubus_nodeagent::runtime::sim::{SimConfig, SimRuntime};
 use kubus_nodeagent::shutdown::Periods;
+use kubus_proto::usage::DiskUsage;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
 async fn agent(cluster: &FakeCluster, runtime: &SimRuntime, dir: &std::path::Path) -> Agent {
     let eviction = Settings {
-        thresholds: threshold::parse("memory.available<100Mi", "", "").unwrap(),
+        thresholds: threshold::parse("memory.available<100Mi,nodefs.available<10%", "", "").unwrap(),
         transition: SignedDuration::from_secs(1),
         ..Settings::default()
     };
@@ -63,6 +64,27 @@ async fn a_pod_goes_when_memory_is_short_and_the_node_says_so() {
     cluster.wait("event", |o| told(o).then_some(())).await;
     cluster.wait("no more pressure", pressure("False")).await;
     assert_eq!(condition(&cluster.pod("system").unwrap(), "Ready"), "True");
+}
+
+#[tokio::test]
+async fn deleted_volumes_are_purged_before_a_pod_is_evicted() {
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = SimRuntime::new(SimConfig::default());
+    let kept = dir.path().join("local-volumes/.deleted/uid");
+    std::fs::create_dir_all(kept.join("data")).unwrap();
+    let _agent = agent(&cluster, &runtime, dir.path()).await;
+    cluster.create_pod("n", "web", spec(0));
+    cluster.running("web").await;
+    let is_listed = |o: &crate::support::Objects| {
+        Some(o.nodes.get("n")?["metadata"]["annotations"]["kubus.io/deleted-volumes"].is_string())
+    };
+    cluster.wait("the list", |o| is_listed(o)?.then_some(())).await;
+    let disk = DiskUsage { capacity_bytes: 100, available_bytes: 1, ..DiskUsage::default() };
+    runtime.set_host(HostCounters { disk, ..HostCounters::default() });
+    cluster.wait("the purge", |_| (!kept.exists()).then_some(())).await;
+    runtime.set_host(HostCounters::default());
+    assert_eq!(condition(&cluster.pod("web").unwrap(), "Ready"), "True");
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ pub mod watch;
 
 use crate::image::collection::Policy;
 use crate::image::collector;
+use crate::node::local_volumes;
 use crate::node::object::Health;
 use crate::pod::context::Context;
 use crate::pod::message::Event;
@@ -142,7 +143,8 @@ impl Evictor {
         all
     }
 
-    /// Reclaims a resource by removing images if that helps, else by evicting a pod. Returns that pod's uid.
+    /// Reclaims a resource by removing images or deleted volumes if that helps, else by evicting a pod. Returns that
+    /// pod's uid.
     async fn relieve(
         &self,
         sample: &Sample,
@@ -155,6 +157,10 @@ impl Evictor {
         let on_disk = threshold.signal.pressure() == Pressure::Disk;
         if on_disk && collector::free_all(context, self.images).await.is_ok_and(|freed| freed > 0) {
             // The next measurement tells whether that was enough.
+            return None;
+        }
+        // After the images, which can be pulled again.
+        if on_disk && local_volumes::relieve(context.runtime.as_ref(), &context.node.data_dir, threshold).await {
             return None;
         }
         let used = match threshold.signal.pressure() {

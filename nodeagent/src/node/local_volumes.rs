@@ -1,58 +1,279 @@
-//! Reclaims local PersistentVolumes: once a deleted one is unbound, removes its directory and then its finalizer.
+//! Reclaims local PersistentVolumes. The directory of a deleted one is moved aside before its finalizer goes, moved back if
+//! the deletion is undone, and purged after a while.
+
+mod deleted;
 
 use crate::api::{ApiFailure, Change, NodeApi};
+use crate::eviction::signal::Signal;
+use crate::eviction::threshold::Threshold;
+use crate::pod::volumes::Cause;
 use crate::runtime::Runtime;
 use crate::runtime::sim::{SimConfig, SimRuntime};
+use deleted::Deleted;
 use futures::StreamExt;
-use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::storage::{LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
-use serde_json::json;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
+use serde_json::{Map, Value, json};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 
-/// Delay before a failed removal is retried.
-const RETRY: Duration = Duration::from_secs(5);
+/// The annotation of a volume that an undo has created again. Its node moves the directory back, and then removes this.
+pub(crate) const UNDELETE: &str = "kubus.io/undelete";
+/// How long a deleted volume is kept, unless `--deleted-volume-retention` is set.
+const DEFAULT_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+/// How often failed steps are retried, and kept volumes checked.
+const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The directory that holds the local volumes.
 pub fn directory(data_dir: &Path) -> PathBuf {
     crate::runtime::internal::local_volumes(data_dir)
 }
 
-/// Watches local volumes and removes the directories of deleted ones.
+/// Watches local volumes and reclaims the directories of deleted ones.
 pub async fn clean(api: Arc<dyn NodeApi>, directory: PathBuf) {
-    clean_with(api, Arc::new(SimRuntime::new(SimConfig::default())), directory).await;
+    clean_with(api, Arc::new(SimRuntime::new(SimConfig::default())), directory, None).await;
 }
 
-/// The same with a runtime, whose helper removes the files of other users.
-pub(crate) async fn clean_with(api: Arc<dyn NodeApi>, runtime: Arc<dyn Runtime>, directory: PathBuf) {
-    let mut changes = api.watch_volumes();
-    let mut left: Vec<PersistentVolume> = Vec::new();
+/// The same with a runtime, whose helper moves and removes the files of other users.
+pub(crate) async fn clean_with(
+    api: Arc<dyn NodeApi>,
+    runtime: Arc<dyn Runtime>,
+    directory: PathBuf,
+    retention: Option<Duration>,
+) {
+    let mut volume_changes = api.watch_volumes();
+    let mut node_changes = api.watch_node();
+    let mut reclaimer = Reclaimer {
+        api,
+        runtime,
+        deleted: Deleted::new(&directory),
+        directory,
+        retention: retention.unwrap_or(DEFAULT_RETENTION),
+        pending: None,
+        node: None,
+        sweep: JoinSet::new(),
+    };
+    let mut is_idle = false;
     loop {
         tokio::select! {
-            change = changes.next() => match change {
-                Some(Change::All(all)) => left = all,
-                Some(Change::Applied(volume)) => {
-                    left.retain(|known| known.metadata.name != volume.metadata.name);
-                    left.push(volume);
-                }
-                Some(Change::Deleted(volume)) => left.retain(|known| known.metadata.name != volume.metadata.name),
+            biased;
+            change = node_changes.next() => match change {
+                Some(Change::All(mut own)) => reclaimer.node = own.pop(),
+                Some(Change::Applied(node)) => reclaimer.node = Some(node),
+                Some(Change::Deleted(_)) => reclaimer.node = None,
                 None => return,
             },
-            () = tokio::time::sleep(RETRY), if !left.is_empty() => {}
+            change = volume_changes.next() => match change {
+                Some(change) => reclaimer.note(change),
+                None => return,
+            },
+            Some(_) = reclaimer.sweep.join_next() => {}
+            () = tokio::time::sleep(INTERVAL), if !is_idle => {}
         }
-        // Only failed removals are kept for a retry.
-        left.retain(is_removable);
-        let mut failed = Vec::new();
-        for volume in left {
-            if let Err(error) = remove(api.as_ref(), runtime.as_ref(), &volume, &directory).await {
-                let name = volume.metadata.name.as_deref().unwrap_or_default();
-                tracing::warn!(volume = name, %error, "cannot remove a volume; retrying");
-                failed.push(volume);
+        is_idle = reclaimer.step().await;
+    }
+}
+
+/// The only task that moves directories in and out of [`Deleted`], so a deletion and its undo keep their order.
+struct Reclaimer {
+    api: Arc<dyn NodeApi>,
+    runtime: Arc<dyn Runtime>,
+    directory: PathBuf,
+    deleted: Deleted,
+    retention: Duration,
+    /// The volumes that may need a step; `None` before the first list.
+    pending: Option<Vec<PersistentVolume>>,
+    node: Option<Node>,
+    /// The removal of files, which can take long and must not hold up the deletion of other volumes.
+    sweep: JoinSet<()>,
+}
+
+impl Reclaimer {
+    fn note(&mut self, change: Change<PersistentVolume>) {
+        let pending = self.pending.get_or_insert_default();
+        match change {
+            Change::All(all) => *pending = all,
+            Change::Applied(volume) => {
+                pending.retain(|known| known.metadata.name != volume.metadata.name);
+                pending.push(volume);
+            }
+            Change::Deleted(volume) => pending.retain(|known| known.metadata.name != volume.metadata.name),
+        }
+    }
+
+    /// Does what is due. Returns whether only a change can make more work.
+    async fn step(&mut self) -> bool {
+        for uid in self.node.iter().flat_map(deleted::purge_requests) {
+            self.deleted.discard(uid);
+        }
+        if let Some(pending) = self.pending.take() {
+            let mut left = Vec::new();
+            for volume in pending {
+                let is_done = self.tend(&volume).await.unwrap_or_else(|error| {
+                    let name = volume.metadata.name.as_deref().unwrap_or_default();
+                    tracing::warn!(volume = name, %error, "cannot update a local volume; retrying");
+                    false
+                });
+                left.extend((!is_done).then_some(volume));
+            }
+            // Only now, so that a volume whose deletion was undone while the node was down does not expire.
+            let mut kept = self.deleted.list();
+            kept.retain(|kept| !left.iter().any(|volume| is_undeleted(volume) && kept.belongs_to(volume)));
+            deleted::expired(&kept, self.retention, Timestamp::now()).iter().for_each(|uid| self.deleted.discard(uid));
+            self.pending = Some(left);
+        }
+        self.purge();
+        let published = self.publish().await;
+        if let Err(error) = &published {
+            tracing::warn!(%error, "cannot list the deleted volumes on the Node; retrying");
+        }
+        published.is_ok() && self.pending.as_ref().is_none_or(Vec::is_empty) && self.deleted.list().is_empty()
+    }
+
+    /// Takes the next step for a volume. Returns whether it needs no other.
+    async fn tend(&mut self, volume: &PersistentVolume) -> Result<bool, Cause> {
+        if is_removable(volume) {
+            return self.release(volume).await.map(|()| true);
+        }
+        let is_present = || directory_of(volume).is_some_and(|path| Path::new(path).is_dir());
+        let is_marked_unused = annotation(&volume.metadata, CREATE_DIRECTORY).is_some();
+        if is_undeleted(volume) {
+            // The Node may have a request to purge it.
+            if self.node.is_none() {
+                return Ok(false);
+            }
+            let kept = self.deleted.list().into_iter().rfind(|kept| kept.belongs_to(volume));
+            if let Some(kept) = kept.filter(|_| !is_present()) {
+                self.deleted.put_back(self.runtime.as_ref(), &kept).await?;
+            }
+            // The disk that has it may not be mounted yet.
+            if !is_present() && !is_marked_unused {
+                return Ok(false);
+            }
+            remove_annotation(self.api.as_ref(), volume, UNDELETE).await.map_err(Cause::Api)?;
+        } else if is_marked_unused && is_present() {
+            // Release 0.3 left the annotation on used volumes, and `kubus volume start-empty` may have been a mistake.
+            remove_annotation(self.api.as_ref(), volume, CREATE_DIRECTORY).await.map_err(Cause::Api)?;
+        }
+        Ok(true)
+    }
+
+    /// Moves the directory of a deleted volume aside, and lets the volume go.
+    async fn release(&mut self, volume: &PersistentVolume) -> Result<(), Cause> {
+        if let Some(path) = volume_path(volume, &self.directory) {
+            self.deleted.keep(self.runtime.as_ref(), volume, &path).await?;
+            // First, so that an undo finds either the volume or its entry. A refusal must not keep the volume forever.
+            if let Err(error @ ApiFailure::Unavailable(_)) = self.publish().await {
+                return Err(Cause::Api(error));
             }
         }
-        left = failed;
+        let others = volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != LOCAL_FINALIZER);
+        let patch = json!({"metadata": {"uid": volume.metadata.uid, "resourceVersion": volume.metadata.resource_version,
+            "finalizers": others.collect::<Vec<_>>()}});
+        match self.api.patch_volume(volume.metadata.name.as_deref().unwrap_or_default(), patch).await {
+            // It was deleted or modified meanwhile; the watch reports which.
+            Ok(()) | Err(ApiFailure::Gone) => Ok(()),
+            Err(error) => Err(Cause::Api(error)),
+        }
     }
+
+    /// Starts to remove what was discarded. On a nearly full disk, the oldest volume is next.
+    fn purge(&mut self) {
+        if !self.sweep.is_empty() {
+            return;
+        }
+        self.deleted.discard_leftovers();
+        if !self.deleted.needs_sweep()
+            && let Some(oldest) = self.deleted.list().first()
+            && self.deleted.is_short_of_space()
+        {
+            tracing::warn!(uid = oldest.uid, "purging a deleted volume early, since its disk is nearly full");
+            self.deleted.discard(&oldest.uid);
+        }
+        if self.deleted.needs_sweep() {
+            let deleted = self.deleted.clone();
+            let runtime = self.runtime.clone();
+            self.sweep.spawn(async move {
+                if !deleted.sweep(runtime.as_ref()).await {
+                    tokio::time::sleep(INTERVAL).await;
+                }
+            });
+        }
+    }
+
+    /// Lists the kept volumes on the Node, and removes the purge requests that are done.
+    async fn publish(&mut self) -> Result<(), ApiFailure> {
+        let Some(node) = &mut self.node else { return Ok(()) };
+        let kept = if self.retention.is_zero() { Vec::new() } else { self.deleted.list() };
+        let listing = deleted::listing(&kept, self.retention);
+        let done = deleted::purge_requests(node).into_iter().filter(|uid| !self.deleted.has_files_of(uid));
+        let mut changes: Map<String, Value> =
+            done.map(|uid| (format!("{}{uid}", deleted::PURGE_PREFIX), Value::Null)).collect();
+        if deleted::listed(node) != listing.as_deref() {
+            changes.insert(deleted::LISTING.to_owned(), json!(listing));
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+        self.api.patch_node(json!({"metadata": {"annotations": changes}})).await?;
+        // The watch may take a moment to show it.
+        let annotations = node.metadata.annotations.get_or_insert_default();
+        annotations.retain(|key, _| !changes.contains_key(key));
+        annotations.extend(listing.map(|listing| (deleted::LISTING.to_owned(), listing)));
+        Ok(())
+    }
+}
+
+/// Purges deleted volumes, oldest first, until an eviction threshold of their disk is no longer met. Returns whether it
+/// purged any.
+pub(crate) async fn relieve(runtime: &dyn Runtime, data_dir: &Path, threshold: Threshold) -> bool {
+    let root = directory(data_dir);
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let deleted = Deleted::new(&root);
+    let mut has_purged = deleted.needs_sweep() && deleted.sweep(runtime).await;
+    if device(&root) != device(data_dir) {
+        return has_purged;
+    }
+    for kept in deleted.list() {
+        let Ok(host) = runtime.host().await else { break };
+        let is_their_disk = matches!(threshold.signal, Signal::Disk | Signal::DiskFiles)
+            || host.image_disk.capacity_bytes == host.disk.capacity_bytes;
+        if !is_their_disk || !threshold.is_met(threshold.signal.read(&host)) {
+            break;
+        }
+        tracing::warn!(uid = kept.uid, "purging a deleted volume early, to avoid an eviction");
+        deleted.discard(&kept.uid);
+        has_purged |= deleted.sweep(runtime).await;
+    }
+    has_purged
+}
+
+/// Whether the deleted volumes in `directory` have the data of `volume`.
+pub(crate) fn is_kept(directory: &Path, volume: &PersistentVolume) -> bool {
+    Deleted::new(directory).list().iter().any(|kept| kept.belongs_to(volume))
+}
+
+pub(crate) fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+    metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+/// Removes an annotation from this instance of a volume.
+pub(crate) async fn remove_annotation(
+    api: &dyn NodeApi,
+    volume: &PersistentVolume,
+    key: &str,
+) -> Result<(), ApiFailure> {
+    let patch = json!({"metadata": {"uid": volume.metadata.uid, "annotations": {key: null}}});
+    api.patch_volume(volume.metadata.name.as_deref().unwrap_or_default(), patch).await
+}
+
+fn is_undeleted(volume: &PersistentVolume) -> bool {
+    annotation(&volume.metadata, UNDELETE).is_some()
 }
 
 fn is_removable(volume: &PersistentVolume) -> bool {
@@ -60,31 +281,13 @@ fn is_removable(volume: &PersistentVolume) -> bool {
     volume.metadata.deletion_timestamp.is_some() && has(LOCAL_FINALIZER) && !has(VOLUME_PROTECTION)
 }
 
-/// The directory to remove with a volume: `None` unless Kubus provisioned it and its reclaim policy is `Delete`.
+/// The directory that goes with a volume: `None` unless Kubus provisioned it and its reclaim policy is `Delete`.
 fn volume_path(volume: &PersistentVolume, directory: &Path) -> Option<PathBuf> {
     let spec = volume.spec.as_ref()?;
     let path = PathBuf::from(directory_of(volume)?);
-    let own = path.parent() == Some(directory) && path.file_name().is_some_and(|name| name != "..");
+    let own = path.parent() == Some(directory)
+        && path.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b"."));
     (own && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete")).then_some(path)
-}
-
-async fn remove(
-    api: &dyn NodeApi,
-    runtime: &dyn Runtime,
-    volume: &PersistentVolume,
-    directory: &Path,
-) -> Result<(), String> {
-    if let Some(volume_path) = volume_path(volume, directory) {
-        crate::pod::volumes::helper::remove(runtime, &volume_path).await.map_err(|error| error.to_string())?;
-    }
-    let others = volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != LOCAL_FINALIZER);
-    let patch = json!({"metadata": {"uid": volume.metadata.uid, "resourceVersion": volume.metadata.resource_version,
-        "finalizers": others.collect::<Vec<_>>()}});
-    match api.patch_volume(volume.metadata.name.as_deref().unwrap_or_default(), patch).await {
-        // It was deleted or modified meanwhile; the watch reports which.
-        Ok(()) | Err(ApiFailure::Gone) => Ok(()),
-        Err(error) => Err(error.to_string()),
-    }
 }
 
 #[cfg(test)]
@@ -99,6 +302,7 @@ mod tests {
             ("/data/local-volumes/..", false),
             ("/data/local-volumes/a/../..", false),
             ("/data/local-volumes/a/b", false),
+            ("/data/local-volumes/.deleted", false),
             ("/etc", false),
         ] {
             let goes = |source: &str, policy: &str| {

@@ -3,7 +3,7 @@
 mod options;
 mod usage;
 
-pub use options::Options;
+pub use options::{Options, retention};
 
 use crate::agent::Agent;
 use crate::runtime::Runtime;

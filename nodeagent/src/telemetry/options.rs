@@ -25,7 +25,7 @@ pub struct Options {
     pub export: ExportOptions,
 }
 
-fn retention(text: &str) -> Result<Duration, String> {
+pub fn retention(text: &str) -> Result<Duration, String> {
     let span = if text == "0" { Ok(Span::new()) } else { text.parse::<Span>() };
     let duration =
         span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours())).and_then(Duration::try_from);

@@ -60,7 +60,7 @@ impl Daemon<'_> {
                 return true;
             };
             let Some(bind) = self.string(mount, source, &spec.owner.uid) else {
-                options.create_mountpoint = mount.part.is_empty().then_some(true);
+                options.create_mountpoint = (!self.must_exist(mount)).then_some(true);
                 return true;
             };
             binds.push(bind);
@@ -71,8 +71,7 @@ impl Daemon<'_> {
     /// The `Binds` string, if that is the better form. For a subPath, `source` is where it is staged.
     fn string(&self, mount: &BindMount, source: &str, uid: &str) -> Option<String> {
         let relabels = self.has_se_linux && self.is_relabelled(mount, uid);
-        // A staged subPath that the daemon does not see must be an error, not a new directory.
-        let needs_entry = !mount.part.is_empty() || (mount.read_only && self.has_recursive_read_only);
+        let needs_entry = self.must_exist(mount) || (mount.read_only && self.has_recursive_read_only);
         if source.contains(':') || mount.target.contains(':') || (needs_entry && !relabels) {
             return None;
         }
@@ -82,13 +81,21 @@ impl Daemon<'_> {
         Some(format!("{source}:{}:{}", mount.target, options.join(",")))
     }
 
+    /// A lost claim, or a staged subPath that the daemon does not see, must be an error and not a new directory.
+    fn must_exist(&self, mount: &BindMount) -> bool {
+        !mount.part.is_empty() || self.is_claim(mount)
+    }
+
+    fn is_claim(&self, mount: &BindMount) -> bool {
+        Path::new(&mount.source).parent() == Some(&crate::internal::local_volumes(self.data_dir))
+    }
+
     /// The pod's own directories and the default claims are relabelled, never a hostPath.
     fn is_relabelled(&self, mount: &BindMount, uid: &str) -> bool {
         let source = Path::new(&mount.source);
-        let is_claim = source.parent() == Some(&crate::internal::local_volumes(self.data_dir));
         // Only a source in the kubelet directory proves that the daemon sees this process's mounts.
         let is_visible = mount.part.is_empty() || !source.starts_with(self.data_dir);
-        (is_claim || mount.source.contains(&format!("/pods/{uid}/"))) && is_visible
+        (self.is_claim(mount) || mount.source.contains(&format!("/pods/{uid}/"))) && is_visible
     }
 }
 
@@ -129,6 +136,7 @@ mod tests {
             ("/a", "", "/v", "ro", "create top"),
             ("/a", "", "/v", RECURSIVE_READ_ONLY, "create recursive"),
             ("/a", "x", "/v", "ro", "top"),
+            ("/data/local-volumes/c", "", "/v", "rprivate", ""),
         ] {
             assert_eq!(form(&daemon, source, part, target, mode), expected, "{source} {target} {mode}");
         }

@@ -4,7 +4,7 @@
 use super::Backing;
 use crate::pod::env::Sources;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
-use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
+use kubus_proto::storage::LOCAL_FINALIZER;
 use std::path::PathBuf;
 
 /// A claim and the volume it is bound to, as far as there is one.
@@ -56,17 +56,18 @@ pub fn backing(in_pod: &Volume, claim: &str, sources: &Sources) -> Result<Backin
     let found = sources.claims.get(claim).and_then(Option::as_ref);
     let found = found.ok_or_else(|| ClaimError::NoClaim(claim.to_owned()))?;
     let name = bound(&found.claim).ok_or(ClaimError::Unbound)?;
-    let Some(volume @ PersistentVolume { spec: Some(spec), metadata, .. }) = &found.volume else {
+    let Some(volume @ PersistentVolume { spec: Some(spec), .. }) = &found.volume else {
         return Err(ClaimError::NoVolume(name.to_owned()));
     };
     let (path, kind) = if let Some(host) = &spec.host_path {
         (&host.path, host.type_.as_deref().unwrap_or_default())
     } else if let Some(local) = &spec.local {
-        let creates = metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CREATE_DIRECTORY));
-        (&local.path, if creates { "DirectoryOrCreate" } else { "Directory" })
+        (&local.path, "Directory")
     } else {
         return Err(ClaimError::NoPlugin(name.to_owned()));
     };
+    // Only its first use creates a local volume's directory, whatever the type of an earlier release's hostPath is.
+    let kind = if is_local(volume) { "Directory" } else { kind };
     let given = is_local(volume) && !super::mounts::is_read_only(in_pod);
     Ok(Backing::Host { path: PathBuf::from(path), kind: kind.to_owned(), open: true, given })
 }

@@ -37,8 +37,9 @@ pub async fn fill(context: &Context, volume: &PersistentVolume) -> Result<(), Ca
     }
     // A task of its own keeps the lock until the copy is over, even if the pod is deleted meanwhile.
     let runtime = Arc::clone(&context.runtime);
+    // The dot keeps it out of backups.
+    let partial = own.join(format!(".cloning-{}", volume.metadata.uid.as_deref().unwrap_or_default()));
     let copying = tokio::spawn(async move {
-        let partial = target.with_extension("partial");
         helper::remove(runtime.as_ref(), &partial).await?;
         fs::create_dir(&partial)?;
         let pair = [source, partial.clone()];

@@ -64,8 +64,16 @@ pub enum Cause {
     FsGroup { path: PathBuf, error: io::Error },
     #[error("the clone source {} is not a volume of this node", .0.display())]
     ForeignCloneSource(PathBuf),
-    #[error("the clone source {} was deleted, or no pod has used it yet", .0.display())]
+    #[error("the clone source {} was deleted or lost, or no pod has used it yet", .0.display())]
     NoCloneSource(PathBuf),
+    #[error("{0}")]
+    Lost(String),
+    #[error("the deletion of the volume was undone, and the node is moving its directory back")]
+    Undeleting,
+    #[error("cannot record the volume's first use: {0}")]
+    FirstUse(ApiFailure),
+    #[error(transparent)]
+    Api(ApiFailure),
     #[error("cannot copy the clone source: {0}")]
     Copy(Box<Cause>),
     #[error("{reason}: {message}")]

@@ -24,6 +24,8 @@ pub enum Operation {
     Empty { directory: PathBuf },
     /// Copy the contents of a directory into another
     Copy { source: PathBuf, target: PathBuf },
+    /// Rename a path within a directory
+    Rename { from: PathBuf, to: PathBuf, directory: PathBuf },
     /// Make new files in these directories belong to a group
     Inherit { group: u32, directories: Vec<PathBuf> },
     /// Apply an fsGroup to these volumes
@@ -45,6 +47,7 @@ impl Operation {
             }
             Self::Empty { directory } => empty(&directory)?,
             Self::Copy { source, target } => super::clone::copy(&source, &target)?,
+            Self::Rename { from, to, directory } => fs::rename(directory.join(from), directory.join(to))?,
             Self::Inherit { group, directories } => {
                 directories.iter().try_for_each(|path| write::inherit_group(path, group))?
             }
@@ -95,6 +98,22 @@ pub async fn remove(runtime: &dyn Runtime, directory: &Path) -> Result<(), Cause
         Err(error) if error.kind() != ErrorKind::NotFound => Err(Cause::Remove { path: directory.to_owned(), error }),
         _ => Ok(()),
     }
+}
+
+/// Renames a path within `root` durably. Moving a directory to another parent needs the permission to write to it, which a
+/// container may have taken away.
+pub async fn rename(runtime: &dyn Runtime, root: &Path, from: &Path, to: &Path) -> Result<(), Cause> {
+    match tokio::fs::rename(from, to).await {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && is_needed() => {
+            let relative =
+                |path: &Path| Path::new(".").join(path.strip_prefix(root).unwrap_or(path)).display().to_string();
+            let arguments = vec![COMMAND.to_owned(), "rename".to_owned(), relative(from), relative(to)];
+            runtime.run_helper(arguments, &[root.to_owned()]).await?;
+        }
+        other => other?,
+    }
+    let root = root.to_owned();
+    blocking(move || fs::File::open(root)?.sync_all()).await
 }
 
 /// Does the part of `plan` that needs root because of an fsGroup, and takes it out of `plan`.

@@ -1,7 +1,7 @@
 //! Sets up and tears down all volumes of a pod. Those that are mounted elsewhere are linked from the pod's directory.
 
 use super::error::{Cause, SetupError, blocking};
-use super::{Backing, Claimed, Layout, claim, clone, has_files, helper, host_path, volume_directory, write};
+use super::{Backing, Claimed, Layout, claim, has_files, helper, host_path, presence, volume_directory, write};
 use crate::csi;
 use crate::managers::{HostManagers, Managers};
 use crate::mounts::{self, Kind};
@@ -61,7 +61,8 @@ pub async fn set_up(context: &Context, managers: &Managers, pod: &Pod) -> Result
     Ok(())
 }
 
-/// Sets up the volumes of an ephemeral container that no other container mounts.
+/// Runs before each start of a container. Sets up the volumes that only an ephemeral container mounts, and those whose
+/// directory was lost or restored since the pod's start.
 pub async fn set_up_late(
     context: &Context,
     managers: &Managers,
@@ -69,7 +70,9 @@ pub async fn set_up_late(
     container: &Container,
 ) -> Result<(), SetupError> {
     let volumes = spec(pod).volumes.iter().flatten();
-    let late: Vec<&Volume> = volumes.filter(|one| is_mounted_by(container, one) && !is_needed(pod, one)).collect();
+    let directory = pod_directory(context, pod);
+    let is_due = |volume: &Volume| !is_needed(pod, volume) || presence::is_stale(&directory, &volume.name);
+    let late: Vec<&Volume> = volumes.filter(|volume| is_mounted_by(container, volume) && is_due(volume)).collect();
     if late.is_empty() { Ok(()) } else { set_up_volumes(context, managers, pod, &late).await }
 }
 
@@ -171,7 +174,9 @@ impl Setup<'_> {
             return self.unpack(image, &link).await;
         }
         let target = match backing {
-            Some(Backing::Host { path, kind, open, .. }) => return self.prepare_directory(path, kind, *open).await,
+            Some(Backing::Host { path, kind, open, .. }) => {
+                return self.prepare_directory(pod_dir, path, kind, *open).await;
+            }
             Some(Backing::Scratch) if self.has_kubelet_path() => {
                 // The data stays on the disk that the node reports and eviction watches.
                 let target = self.mount_point(Kind::EmptyDir)?;
@@ -197,10 +202,15 @@ impl Setup<'_> {
         Ok(write::link(&link, &target)?)
     }
 
-    /// Fills a claim's directory if it is a clone, and mounts it where backup tools look or to apply its options.
-    async fn prepare_directory(&self, path: &mut PathBuf, kind: &str, open: bool) -> Result<(), Cause> {
-        let Some(volume) = self.persistent_volume() else { return Ok(()) };
-        clone::fill(self.context, volume).await?;
+    /// Creates or checks a claim's directory, and mounts it where backup tools look or to apply its options.
+    async fn prepare_directory(&self, pod_dir: &Path, path: &mut PathBuf, kind: &str, open: bool) -> Result<(), Cause> {
+        let Some(claimed @ Claimed { volume: Some(volume), .. }) = self.claimed else { return Ok(()) };
+        if claim::is_local(volume) {
+            presence::establish(self.context, self.pod, claimed, path).await?;
+        }
+        if kind == "Directory" {
+            presence::record_source(pod_dir, &self.volume.name, path)?;
+        }
         let options = self.mount_options();
         if !options.is_empty() || (self.has_kubelet_path() && claim::is_local(volume)) {
             host_path::check(path, kind, open)?;
