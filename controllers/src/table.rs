@@ -19,6 +19,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &volumes::claims::CONTROLLER,
     &volumes::expansion::CONTROLLER,
     &volumes::ephemeral::CONTROLLER,
+    &volumes::local_data::CONTROLLER,
     &volumes::phases::CONTROLLER,
     &volumes::protection::CLAIMS,
     &volumes::protection::VOLUMES,

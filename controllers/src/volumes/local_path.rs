@@ -11,6 +11,9 @@ use kubus_proto::storage::{
 };
 use serde_json::json;
 
+/// The value of [`CREATE_DIRECTORY`] on a new volume. Its node removes the annotation before a pod can write.
+pub(super) const UNUSED: &str = "unused";
+
 /// Why a directory cannot satisfy the claim, if so. A volume provisioned anyway would never be bound to it.
 pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
     if spec.volume_mode.as_deref() == Some("Block") {
@@ -51,7 +54,7 @@ pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &No
     // File backup tools skip hostPath volumes, but an older node agent creates the directory of no other.
     if super::annotation(&node.metadata, LOCAL_SOURCE) == Some("local") {
         object["spec"]["local"] = json!({"path": path});
-        object["metadata"]["annotations"][CREATE_DIRECTORY] = json!("true");
+        object["metadata"]["annotations"][CREATE_DIRECTORY] = json!(UNUSED);
     } else {
         object["spec"]["hostPath"] = json!({"path": path, "type": "DirectoryOrCreate"});
     }

@@ -6,6 +6,7 @@ pub mod claims;
 mod clones;
 pub mod ephemeral;
 pub(crate) mod expansion;
+pub(crate) mod local_data;
 pub mod local_path;
 pub mod matching;
 pub mod phases;

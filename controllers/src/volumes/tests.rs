@@ -223,7 +223,73 @@ fn a_node_that_supports_it_gets_a_local_volume() {
     let action = super::local_path::volume_for(&claim.expect("a claim"), &Default::default(), &node);
     let Some(crate::plan::Action::Create { object, .. }) = action else { panic!("no volume") };
     assert_eq!((&object["spec"]["local"]["path"], object["spec"].get("hostPath")), (&json!("/var/v/ns_c_u"), None));
-    assert_eq!(object["metadata"]["annotations"]["kubus.io/create-directory"], "true");
+    assert_eq!(object["metadata"]["annotations"]["kubus.io/create-directory"], "unused");
+}
+
+/// A claim on the node n1, whose volume has this `create-directory` annotation and a backup. A pod is waiting for it.
+fn with_local_volume(annotation: &str) -> Simulation {
+    let mut cluster = Simulation::new(&["localvolume"]);
+    let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    cluster.create(
+        &node::ROW,
+        json!({"metadata": {"name": "n1", "labels": {"kubernetes.io/hostname": "n1"}}, "status": ready}),
+    );
+    cluster.create(&pod::ROW, mounting("first"));
+    let claim = cluster.create(&persistent_volume_claim::ROW, claim("c", json!({"spec": {"volumeName": "v"}})));
+    let annotations = json!({"kubus.io/create-directory": annotation, "kubus.io/last-backup": "b1"});
+    let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["n1"]});
+    let spec = json!({"claimRef": {"namespace": "ns", "name": "c", "uid": claim["metadata"]["uid"]},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}});
+    let local = json!({"metadata": {"annotations": annotations, "finalizers": [LOCAL_FINALIZER]}, "spec": spec});
+    cluster.create(&persistent_volume::ROW, volume("v", local));
+    cluster.settle();
+    cluster
+}
+
+fn mounting(name: &str) -> Value {
+    json!({"metadata": {"namespace": "ns", "name": name}, "spec": {
+        "containers": [{"name": "c", "volumeMounts": [{"name": "d", "mountPath": "/d"}]}],
+        "volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": "c"}}]}})
+}
+
+#[test]
+fn a_volume_that_an_earlier_agent_may_have_used_is_no_longer_marked_unused() {
+    let is_marked = |cluster: &mut Simulation| {
+        cluster.settle();
+        let volume = cluster.get(&persistent_volume::ROW, "", "v").expect("volume");
+        volume["metadata"]["annotations"]["kubus.io/create-directory"].is_string()
+    };
+    for (annotation, after_start, after_replacement) in
+        [("true", false, false), ("unused", false, true), ("empty", true, true)]
+    {
+        let mut cluster = with_local_volume(annotation);
+        assert!(is_marked(&mut cluster), "{annotation}");
+        cluster.patch(&pod::ROW, "ns", "first", json!({"status": {"phase": "Running"}}));
+        assert_eq!(is_marked(&mut cluster), after_start, "{annotation}");
+
+        let mut cluster = with_local_volume(annotation);
+        cluster.pass(60);
+        cluster.delete(&pod::ROW, "ns", "first", None);
+        cluster.create(&pod::ROW, mounting("second"));
+        assert_eq!(is_marked(&mut cluster), after_replacement, "{annotation}");
+    }
+}
+
+#[test]
+fn pods_of_a_volume_on_a_failed_node_get_an_event_with_its_backup() {
+    let mut cluster = with_local_volume("unused");
+    assert_eq!(cluster.take_events(), [""; 0]);
+    let check = |cluster: &mut Simulation, state: &str| {
+        cluster.settle();
+        let expected = format!("/data on node n1, which {state}; the newest backup with it is b1;");
+        let events = cluster.take_events();
+        let is_right = |event: &String| event.contains(&expected) && event.ends_with("--claim ns/c --to-node NODE");
+        assert!(events.len() == 2 && events.iter().all(is_right), "{events:?}");
+    };
+    cluster.patch(&node::ROW, "", "n1", json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}));
+    check(&mut cluster, "is not ready");
+    cluster.delete(&node::ROW, "", "n1", None);
+    check(&mut cluster, "no longer exists");
 }
 
 /// A directory is no disk, and has no labels.

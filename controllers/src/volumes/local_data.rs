@@ -1,0 +1,183 @@
+//! Guards the data of local volumes where their nodes cannot: records a use that an earlier release's agent did not, and
+//! tells the pods of a volume whose node is down where its data can be had.
+
+use super::ephemeral::claim_name;
+use super::matching::reaches;
+use super::protection::claims_of;
+use super::{COMPONENT, annotation, is_kept_for, local_path::UNUSED};
+use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
+use crate::informer::{Caches, Change, Object};
+use crate::object::{self, Key};
+use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Severity, Target};
+use crate::pods;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use kubus_proto::internal::json::items;
+use kubus_proto::internal::pod::{containers, statuses};
+use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, pod};
+use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER, directory_of};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The value of [`CREATE_DIRECTORY`] that release 0.3 set, and never removed.
+const LEGACY: &str = "true";
+/// The annotation of a volume with the newest off-site backup that has its data.
+const LAST_BACKUP: &str = "kubus.io/last-backup";
+/// How often the events are repeated, so that they do not expire.
+const REMINDER: Duration = Duration::from_secs(600);
+
+/// Row of the controllers table.
+pub static CONTROLLER: Controller = Controller {
+    name: "localvolume",
+    watches: &[
+        Watch { row: Some(&persistent_volume::ROW), keys: own_key },
+        Watch { row: Some(&persistent_volume_claim::ROW), keys: keys_of_claim },
+        Watch { row: Some(&pod::ROW), keys: keys_of_pod },
+        Watch { row: Some(&node::ROW), keys: keys_of_node },
+    ],
+    plan: reconcile,
+    workers: 1,
+    first_keys: no_first_keys,
+};
+
+fn volume_key(claim: &PersistentVolumeClaim) -> Option<Key> {
+    Some(Key::new("", claim.spec.as_ref()?.volume_name.as_deref()?))
+}
+
+fn keys_of_claim(_: &Caches, change: &Change) -> Vec<Key> {
+    let Some(Object::PersistentVolumeClaim(claim)) = change.newest() else { return Vec::new() };
+    volume_key(claim).into_iter().collect()
+}
+
+fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
+    let Some(Object::Pod(pod)) = change.newest() else { return Vec::new() };
+    let claim = |name: String| caches.persistent_volume_claims.get(&Key::new(object::namespace(&pod.metadata), name));
+    claims_of(pod).filter_map(claim).filter_map(|claim| volume_key(&claim)).collect()
+}
+
+/// The volumes of a node that has failed or was deleted.
+fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
+    let readiness = |state: &Option<Object>| match state {
+        Some(Object::Node(node)) => Some(is_ready(node)),
+        _ => None,
+    };
+    let after = readiness(&change.after);
+    let Some(Object::Node(node)) = change.newest() else { return Vec::new() };
+    if after == Some(true) || after == readiness(&change.before) {
+        return Vec::new();
+    }
+    let volumes = caches.persistent_volumes.all();
+    volumes.iter().filter(|v| is_local(v) && reaches(v, node)).map(|v| Key::of(&v.metadata)).collect()
+}
+
+fn is_ready(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+fn is_provisioned(volume: &PersistentVolume) -> bool {
+    volume.metadata.finalizers.iter().flatten().any(|name| name == LOCAL_FINALIZER)
+}
+
+fn is_local(volume: &PersistentVolume) -> bool {
+    is_provisioned(volume) || volume.spec.as_ref().is_some_and(|spec| spec.local.is_some())
+}
+
+fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
+    let mut plan = Plan::nothing();
+    let volume = o.caches.persistent_volumes.get(key).filter(|volume| is_local(volume) && o.in_flight.is_empty());
+    let Some(volume) = volume else { return plan };
+    let Some(reference) = volume.spec.as_ref().and_then(|spec| spec.claim_ref.clone()) else {
+        record_use(&volume, None, &[], o.live, &mut plan);
+        return plan;
+    };
+    let claim_key = Key::new(reference.namespace.unwrap_or_default(), reference.name.unwrap_or_default());
+    let claim = o.caches.persistent_volume_claims.get(&claim_key).filter(|claim| is_kept_for(&volume, claim));
+    let is_marked = annotation(&volume.metadata, CREATE_DIRECTORY).is_some();
+    let outage = claim.as_ref().and_then(|claim| outage(&volume, claim, &o.caches.nodes.all()));
+    if !is_marked && outage.is_none() {
+        return plan;
+    }
+    let mut users = o.caches.pods.with_claims(&claim_key.namespace);
+    users.retain(|pod| claim.is_some() && mounts(pod, &claim_key.name));
+    record_use(&volume, Some(&claim_key), &users, o.live, &mut plan);
+    if let Some((claim, message)) = claim.zip(outage) {
+        let waiting = users.iter().filter(|pod| !pods::is_finished(pod)).map(|pod| (&pod::ROW, &pod.metadata));
+        let event = |about| EventDraft::new(COMPONENT, about, Severity::Warning, "VolumeUnavailable", message.clone());
+        plan.events.extend(waiting.chain([(&persistent_volume_claim::ROW, &claim.metadata)]).map(event));
+        plan.again_after(REMINDER);
+    }
+    plan
+}
+
+/// Whether a container of the pod mounts the claim.
+fn mounts(pod: &Pod, claim: &str) -> bool {
+    let Some(spec) = &pod.spec else { return false };
+    let is_claim = |volume: &&Volume| match &volume.persistent_volume_claim {
+        Some(source) => source.claim_name == claim,
+        None => volume.ephemeral.is_some() && claim_name(pod, volume) == claim,
+    };
+    let mounted = || containers(spec).flat_map(|container| container.volume_mounts.iter().flatten());
+    spec.volumes.iter().flatten().filter(is_claim).any(|volume| mounted().any(|mount| mount.name == volume.name))
+}
+
+fn has_started(pod: &Pod) -> bool {
+    matches!(pods::phase(pod), "Running" | "Succeeded")
+        || statuses(pod).any(|status| status.container_id.as_ref().is_some_and(|id| !id.is_empty()))
+}
+
+/// Removes [`CREATE_DIRECTORY`] from a volume that may have been written to. A current agent has done so before that.
+fn record_use(volume: &PersistentVolume, claim: Option<&Key>, users: &[Arc<Pod>], live: &Live, plan: &mut Plan) {
+    let is_started = users.iter().any(|pod| has_started(pod));
+    let is_used = match annotation(&volume.metadata, CREATE_DIRECTORY).filter(|_| is_provisioned(volume)) {
+        Some(UNUSED) => is_started,
+        Some(LEGACY) => is_started || claim.is_none_or(|claim| lacks_first_pod(volume, claim, live, plan)),
+        _ => false,
+    };
+    if is_used {
+        let patch = json!({"metadata": {"annotations": {CREATE_DIRECTORY: null}}});
+        let target = Target::exact(&persistent_volume::ROW, &volume.metadata);
+        plan.act(Action::Patch { target, subresource: "", patch });
+    }
+}
+
+/// Whether the API confirms that no pod has been waiting for the volume since it was provisioned.
+fn lacks_first_pod(volume: &PersistentVolume, claim: &Key, live: &Live, plan: &mut Plan) -> bool {
+    let is_first = |pod: Pod| {
+        mounts(&pod, &claim.name)
+            && !has_started(&pod)
+            && object::created(&pod.metadata) <= object::created(&volume.metadata)
+    };
+    let lookup = Lookup::Object { row: &pod::ROW, namespace: claim.namespace.clone(), name: String::new() };
+    match live.get(&lookup) {
+        Some(Found::Object(list)) => {
+            !items(&list["items"]).filter_map(|pod| kubus_client::stored::from_value::<Pod>(pod).ok()).any(is_first)
+        }
+        Some(_) => false,
+        None => {
+            plan.lookups.push(lookup);
+            false
+        }
+    }
+}
+
+/// The message for a volume whose node is not ready or gone. `kubus why` takes the next step from its end.
+fn outage(volume: &PersistentVolume, claim: &PersistentVolumeClaim, nodes: &[Arc<Node>]) -> Option<String> {
+    let terms = &volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms;
+    let mut expressions = terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
+    let host = expressions.find(|found| found.key == HOSTNAME && found.operator == "In")?.values.as_ref()?.first()?;
+    if nodes.iter().any(|node| is_ready(node) && reaches(volume, node)) {
+        return None;
+    }
+    let state = if nodes.iter().any(|node| reaches(volume, node)) { "is not ready" } else { "no longer exists" };
+    let claim = format!("{}/{}", object::namespace(&claim.metadata), object::name(&claim.metadata));
+    let path = directory_of(volume)?;
+    let advice = match annotation(&volume.metadata, LAST_BACKUP) {
+        Some(backup) => format!(
+            "the newest backup with it is {backup}; bring the host back, or restore it on another; \
+             next: kubus backup restore --key FILE --claim {claim} --to-node NODE"
+        ),
+        None => "no backup of it is known; bring the host back, or delete the claim to give the data up".to_owned(),
+    };
+    Some(format!("the data of claim {claim} is out of reach: it is in {path} on node {host}, which {state}; {advice}"))
+}
