@@ -10,6 +10,7 @@ mod deletion;
 mod disruption;
 mod gateway;
 mod ingress;
+mod local_data;
 mod network_policy;
 mod node;
 mod placement;

@@ -1,6 +1,6 @@
 //! Diagnoses PersistentVolumeClaims and PersistentVolumes.
 
-use super::CONTROLLER_TIMEOUT_S;
+use super::{CONTROLLER_TIMEOUT_S, local_data};
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
@@ -32,7 +32,7 @@ pub fn consumers<'a>(view: &View<'a>, claim: Claim) -> Option<Vec<Pod<'a>>> {
 pub fn claim(view: &View, claim: Claim) -> Finding {
     let volume = claim.spec.volume_name.or_empty();
     match claim.status.phase.or_empty() {
-        "Bound" => return bound(view, claim, volume),
+        "Bound" => return local_data::of_claim(view, claim).unwrap_or_else(|| bound(view, claim, volume)),
         "Lost" => return Finding::missing("has lost its volume", ObjectRef::new(VOLUME, "", volume)),
         _ => {}
     }

@@ -28,6 +28,46 @@ async fn node_conditions_are_causes() {
 }
 
 #[tokio::test]
+async fn lost_local_data_is_named_with_its_node_and_backup() {
+    let mounts = "spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: d}}]}";
+    let waiting = patched(pod("p", mounts), &waiting("ContainerCreating", ""));
+    let pending = patched(waiting.clone(), "spec: {nodeName: null}");
+    let claim = object("v1 PersistentVolumeClaim d", "spec: {volumeName: v}, status: {phase: Bound}");
+    let volume = object(
+        "v1 PersistentVolume v",
+        "metadata: {annotations: {kubus.io/last-backup: b1}}, spec: {local: {path: /v/d},
+          claimRef: {uid: PersistentVolumeClaim-d}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [
+            {key: kubernetes.io/hostname, operator: In, values: [n1]}]}]}}}",
+    );
+    let event = |reason: &str, state: &str| {
+        let message = format!("the data of claim a/d {state} /v/d on node n1; backup b1; next: kubus backup restore");
+        let about = "involvedObject: {kind: Pod, name: p, uid: Pod-p}, lastTimestamp: AGO:5";
+        object("v1 Event e", &format!("{about}, reason: {reason}, message: {}", json!(message)))
+    };
+    let failed = patched(node(), "status: {conditions: [{type: Ready, status: Unknown}]}");
+    let outage = event("VolumeUnavailable", "is out of reach:");
+    for (pod, more, forbidden, reason) in [
+        (&waiting, vec![failed], vec![], "VolumeUnavailable"),
+        (&pending, vec![], vec![], "VolumeUnavailable"),
+        (&pending, vec![outage.clone()], vec!["/nodes", "/persistentvolumes"], "VolumeUnavailable"),
+        (&waiting, vec![node(), event("FailedMount", "is missing:")], vec![], "VolumeLost"),
+    ] {
+        let objects = [pod.clone(), claim.clone(), volume.clone()].into_iter().chain(more);
+        let mut fake = Fake { forbidden, ..Fake::with(objects) };
+        for _ in ["pod", "claim"] {
+            let report = fake.explain().await;
+            assert_eq!(verdict(&report), format!("persistentvolumeclaim/d {reason}"), "{report:#?}");
+            let message = report.cause.map(|cause| cause.message).unwrap_or_default();
+            assert!(message.contains("/v/d on node n1") && message.contains(" b1"), "{message}");
+            assert!(report.next.is_some_and(|next| next.starts_with("kubus backup restore")));
+            fake.objects.swap(0, 1);
+        }
+    }
+    // The node is back, although the event is recent.
+    assert_eq!(verdict(&Fake::with([claim, volume, waiting, node(), outage]).explain().await), "Healthy");
+}
+
+#[tokio::test]
 async fn a_ready_pod_is_unhealthy_until_it_has_outlasted_its_crashes() {
     let objects = [deployment(1, 1), pod("p", ""), node()];
     for (count, reason, uptime, expected) in [

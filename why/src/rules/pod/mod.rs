@@ -10,12 +10,12 @@ mod stale;
 mod status;
 mod usage;
 
-pub use config::references as configuration;
+pub use config::{claims, references as configuration};
 pub use container::probe_port;
 pub use denied::service_account;
 pub use status::Status;
 
-use super::{deletion, network_policy, node};
+use super::{deletion, local_data, network_policy, node};
 use crate::finding::Finding;
 use crate::text::{enumerate, message};
 use crate::typed::{Event, OrEmpty, Pod, time};
@@ -57,6 +57,12 @@ fn examine(view: &View, pod: Pod) -> Finding {
     let node = pod.node();
     if is_settled(view, pod) {
         return running(view, pod);
+    }
+    if !pod.is_finished()
+        && !pod.is_ready()
+        && let Some(finding) = local_data::under(view, pod)
+    {
+        return finding;
     }
     if !pod.is_finished()
         && !pod.is_ready()
