@@ -74,7 +74,8 @@ pub fn replaced_warning(object: &Value) -> Option<String> {
 /// Whether a controller creates the object from others, and does so again when those are restored.
 pub fn is_derived(object: &Value) -> bool {
     let metadata = &object["metadata"];
-    controller(object).is_some()
+    // A claim that its controller creates again is empty. Only a pod's claim is meant to be.
+    controller(object).is_some_and(|owner| object["kind"] != "PersistentVolumeClaim" || owner["kind"] == "Pod")
         || object["kind"] == "Endpoints" && metadata["labels"]["endpoints.kubernetes.io/managed-by"].is_string()
         || object["kind"] == "ConfigMap" && metadata["name"] == "kube-root-ca.crt"
 }

@@ -6,6 +6,7 @@ pub(crate) mod managers;
 pub(crate) mod past;
 pub(crate) mod restore;
 pub(crate) mod set;
+pub(crate) mod volumes;
 
 use crate::error::internal;
 use kubus_proto::quantity::Quantity;

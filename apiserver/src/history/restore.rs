@@ -1,10 +1,12 @@
 //! Turns an earlier version of an object into one that can be written now.
 
 use super::diff::remove;
+use super::volumes;
 use crate::crd::registry;
 use crate::objects::{key_of, namespace_of};
 use bytes::Bytes;
 use kubus_proto::internal::json::items;
+use kubus_proto::storage::CREATE_DIRECTORY;
 use kubus_proto::{KindRow, kinds};
 use kubus_storage::state::{Key, State, claims};
 use serde_json::Value;
@@ -45,7 +47,7 @@ fn assigned(row: &KindRow) -> &'static [Path] {
     match (row.group, row.plural) {
         ("", "pods") => &[&["spec", "nodeName"], &["spec", "ephemeralContainers"]],
         ("", "nodes") => &[&["spec", "podCIDR"], &["spec", "podCIDRs"]],
-        ("", "persistentvolumes") => &[&["spec", "claimRef"]],
+        ("", "persistentvolumes") => &[&["spec", "claimRef"], &["metadata", "annotations", CREATE_DIRECTORY]],
         ("", "persistentvolumeclaims") => &[
             &["spec", "volumeName"],
             &["metadata", "annotations", BOUND_BY_CONTROLLER],
@@ -80,7 +82,6 @@ pub fn keep_assigned(row: &KindRow, wanted: &mut Value, current: &Value) {
 
 /// Makes the last version of a deleted object fit for a create. Returns warnings.
 pub fn forget_assigned(row: &KindRow, wanted: &mut Value) -> Vec<String> {
-    let is_claim = is(row, &kinds::persistent_volume_claim::ROW);
     let is_pinned = |path: &[&str]| match path {
         // The scheduler's binding has no field manager.
         ["spec", "nodeName"] => items(&wanted["metadata"]["managedFields"])
@@ -102,11 +103,10 @@ pub fn forget_assigned(row: &KindRow, wanted: &mut Value) -> Vec<String> {
     if let Some(Value::Array(finalizers)) = wanted.pointer_mut("/metadata/finalizers") {
         finalizers.retain(|name| !DELETE_FINALIZERS.iter().any(|own| name == own));
     }
-    let note = if is_claim {
-        Some("only the claim is restored, not the data of its volume")
-    } else {
-        is(row, &kinds::job::ROW).then_some("a restored Job runs again")
-    };
+    if is(row, &kinds::persistent_volume::ROW) {
+        volumes::undelete(wanted);
+    }
+    let note = is(row, &kinds::job::ROW).then_some("a restored Job runs again");
     note.into_iter().map(str::to_owned).collect()
 }
 
@@ -128,6 +128,9 @@ pub fn refresh(row: &KindRow, wanted: &mut Value, current: &Value, state: &State
     }
     if is(row, &kinds::service::ROW) {
         warnings.extend(release_taken(row, wanted, state));
+    }
+    if is(row, &kinds::stateful_set::ROW) && current.is_null() {
+        warnings.extend(volumes::stateful_set_warning(wanted, state));
     }
     warnings
 }

@@ -17,6 +17,9 @@ use serde_json::{Value, json};
 /// How many names `generateName` tries, as in Kubernetes.
 const NAME_ATTEMPTS: usize = 8;
 
+/// Returns the writes that go with the creation of an object in a state.
+type SideEffects<'a> = dyn Fn(&Value, &State) -> Result<Vec<Op>, ApiError> + Sync + 'a;
+
 impl Api {
     /// Serves a POST to a collection.
     pub(super) async fn create(&self, call: &Call) -> Result<ApiResponse, ApiError> {
@@ -25,11 +28,22 @@ impl Api {
     }
 
     /// Stores a new object, from a POST, a PUT or a server-side apply, and responds with it.
-    pub(super) async fn create_object(
+    pub(super) fn create_object<'a>(
+        &'a self,
+        call: &'a Call,
+        new: New,
+        ownership: &'a Ownership,
+    ) -> impl Future<Output = Result<ApiResponse, ApiError>> + 'a {
+        self.create_with(call, new, ownership, &|_, _| Ok(Vec::new()))
+    }
+
+    /// The same with writes to other objects in the same commit.
+    pub(super) async fn create_with(
         &self,
         call: &Call,
         New { object: mut sent, owners }: New,
         ownership: &Ownership,
+        side_effects: &SideEffects<'_>,
     ) -> Result<ApiResponse, ApiError> {
         let (row, strategy, storage) = (call.row(), call.strategy(), StorageStrategy::of(call.row()));
         let dry_run = call.query.dry_run(call.options_kind())?;
@@ -94,6 +108,7 @@ impl Api {
             if dry_run {
                 return Ok(Decision::DryRun(encode_for_response(object)?));
             }
+            ops.extend(side_effects(object, state)?);
             ops.push(Op { key, require: Require::absent(), action: Action::Put(draft) });
             Ok(Decision::Write(ops))
         });

@@ -136,7 +136,7 @@ impl Api {
 
     /// A pipeline in front of a staging store that forks `base`.
     pub(super) fn fork(&self, base: Arc<State>) -> (Self, Arc<Staging>) {
-        let staging = Arc::new(Staging::new(base));
+        let staging = Arc::new(Staging::new(base, self.store.clone()));
         let api = Self {
             store: staging.clone(),
             access: Arc::new(self.access.fork()),
@@ -194,5 +194,7 @@ pub(super) fn lock_order(ops: &[Op]) -> Vec<Key> {
     let quotas = resource_quota::ROW.resource_key();
     let mut keys: Vec<Key> = ops.iter().map(|op| op.key.clone()).collect();
     keys.sort_by_cached_key(|key| (key.resource == quotas, key.clone()));
+    // An object that is replaced has two operations, and its lock is not reentrant.
+    keys.dedup();
     keys
 }

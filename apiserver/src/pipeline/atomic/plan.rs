@@ -18,6 +18,7 @@ const STAGED_FIRST: &[&str] = &[
     "scheduling.k8s.io/priorityclasses",
     "node.k8s.io/runtimeclasses",
     "storage.k8s.io/storageclasses",
+    "/persistentvolumes",
     "networking.k8s.io/ingressclasses",
     "/resourcequotas",
     "/limitranges",

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use kubus_proto::server_status::ServerStatus;
+use kubus_storage::history::Reader;
 use kubus_storage::state::{Action, Key, Op, Outcome, Require, State, Transaction};
 use kubus_storage::store::{Consensus, Local, MemberChange, StoreError};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,15 +21,17 @@ static NEXT_FORK: AtomicU64 = AtomicU64::new(1 << 62);
 pub struct Staging {
     base: Arc<State>,
     fork: Local,
+    /// The real store, which has the history.
+    origin: Arc<dyn Consensus>,
     /// Every operation that succeeded, in order.
     ops: Mutex<Vec<Op>>,
 }
 
 impl Staging {
     /// Forks `base`.
-    pub fn new(base: Arc<State>) -> Self {
+    pub fn new(base: Arc<State>, origin: Arc<dyn Consensus>) -> Self {
         let fork = Local::new(base.fork(NEXT_FORK.fetch_add(FORK_REVISIONS, Ordering::Relaxed)));
-        Self { base, fork, ops: Mutex::default() }
+        Self { base, fork, origin, ops: Mutex::default() }
     }
 
     /// The operations that take the real store to the staged state. They fail if an object that was written or checked,
@@ -75,6 +78,10 @@ impl Consensus for Staging {
             Ok(outcomes)
         }
         .boxed()
+    }
+
+    fn history(&self) -> Reader {
+        self.origin.history()
     }
 
     fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<(), StoreError>> {

@@ -2,6 +2,7 @@
 //! that it names, not as one for its URL.
 
 mod author;
+mod claims;
 mod clocks;
 mod list;
 mod object;

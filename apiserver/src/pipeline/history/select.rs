@@ -133,6 +133,7 @@ impl Selector {
         let start = Point::Revision(records.last().map_or(revision, |oldest| oldest.revision) - 1);
         let mut changes = Changes::new();
         records.into_iter().for_each(|record| changes.entry(key_of(&record)).or_default().push(record));
+        crate::history::volumes::drop_rebound(&mut changes);
         changes.iter().try_for_each(|(key, records)| self.require_visible(key, records))?;
         let namespaces = changes.keys().map(|key| if key.resource == NAMESPACES { &key.name } else { &key.namespace });
         for namespace in namespaces.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>() {

@@ -6,6 +6,7 @@ use crate::history::managers::{self, Tool};
 use crate::history::past::Point;
 use crate::history::restore::{Source, is_terminating};
 use crate::history::set::NAMESPACES;
+use crate::history::volumes::Rebinding;
 use crate::history::{decode, diff, restore, time};
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::{Call, PathCall};
@@ -37,6 +38,7 @@ pub(super) struct Wanted {
     /// The version that it replaces; null if there is none.
     current: Value,
     warnings: Vec<String>,
+    rebinding: Rebinding,
 }
 
 /// The `fieldManager` parameter for the writes of an undo.
@@ -118,7 +120,9 @@ impl Api {
         }
         warnings.extend(restore::refresh(row, &mut object, &current, state));
         warnings.extend(managers::replaced_warning(&object).filter(|_| current.is_null()));
-        Ok(Wanted { object, earlier: Arc::new(earlier), current, warnings })
+        let rebinding = self.rebinding(row, &mut object, &earlier, &current).await?;
+        warnings.extend(rebinding.warning.clone());
+        Ok(Wanted { object, earlier: Arc::new(earlier), current, warnings, rebinding })
     }
 
     /// Returns `None` if the object has changed since `wanted` was worked out.
@@ -126,11 +130,12 @@ impl Api {
         &self,
         read: &Call,
         write: &Call,
-        Wanted { object, earlier, current, warnings }: &Wanted,
+        Wanted { object, earlier, current, warnings, rebinding }: &Wanted,
     ) -> Result<Option<ApiResponse>, ApiError> {
         let new = || New::restored(object.clone(), earlier);
         let mut response = if current.is_null() {
-            self.create_object(write, new(), &write.ownership(Part::Whole, false)?).await?
+            let ownership = write.ownership(Part::Whole, false)?;
+            self.create_with(write, new(), &ownership, &|claim, state| rebinding.ops(claim, state)).await?
         } else {
             let (options, mut is_stale) = (UpdateOptions::parse(write, Part::Whole, false)?, false);
             // This runs on the version that the commit replaces. Only a newer status is no conflict.
