@@ -31,7 +31,7 @@ const LIFECYCLE: [&str; 17] = [
 ];
 const ALL_CLUSTERS: &str = "all-clusters";
 
-/// Commands that work on this host's home directory.
+/// The commands that [`Command`] lacks.
 #[derive(Subcommand, Debug)]
 pub(crate) enum AddedCommand {
     #[command(flatten)]
@@ -39,11 +39,14 @@ pub(crate) enum AddedCommand {
     /// Place this cluster's workloads in other clusters
     #[command(subcommand)]
     Federation(kubus_federation::internal::Command),
+    /// List and purge deleted local volumes, or start a lost one empty
+    #[command(subcommand)]
+    Volume(crate::commands::volume::Command),
 }
 
 /// A parsed command line.
 pub(crate) struct Invocation {
-    /// With an added command, it has [`Command::Status`], which selects the home in the same way.
+    /// With an added command, it has one that selects the home or the cluster in the same way.
     pub cli: Cli,
     pub added: Option<AddedCommand>,
     pub flags: ConnectionFlags,
@@ -84,6 +87,9 @@ impl Invocation {
             _ => None,
         };
         let mut cli = match added {
+            Some(AddedCommand::Volume(_)) => {
+                Cli { global: GlobalArgs::from_arg_matches(matches)?, command: Command::ApiVersions }
+            }
             Some(_) => Cli { global: GlobalArgs::from_arg_matches(matches)?, command: Command::Status },
             None => Cli::from_arg_matches(matches)?,
         };

@@ -77,6 +77,7 @@ Node management:
   drain          Cordon nodes and evict their pods
   taint          Add, change or remove taints on nodes
   top            Show the CPU and memory usage of nodes or pods
+  volume         List and purge deleted local volumes, or start a lost one empty
 
 Other commands:
   cluster-info   Show the control plane's addresses and its current leader

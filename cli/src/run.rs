@@ -140,10 +140,11 @@ async fn run(invocation: Invocation, words: &[OsString], mut context: Context) -
 }
 
 async fn dispatch_added(command: AddedCommand, cli: &Cli, context: &Context) -> Result<()> {
-    let home = cli.global.home()?;
+    let home = || cli.global.home();
     process(match command {
-        AddedCommand::Host(command) => command.run(home).await,
-        AddedCommand::Federation(command) => command.run(home, |line| context.console.line(line)).await,
+        AddedCommand::Host(command) => command.run(home()?).await,
+        AddedCommand::Federation(command) => command.run(home()?, |line| context.console.line(line)).await,
+        AddedCommand::Volume(command) => return commands::volume::run(command, context).await,
     })
 }
 

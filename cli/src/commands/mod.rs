@@ -55,6 +55,7 @@ pub mod taint;
 pub mod top;
 pub mod undo;
 pub mod version;
+pub(crate) mod volume;
 pub mod wait;
 pub mod why;
 
