@@ -55,5 +55,6 @@ mod traces;
 mod tutorials;
 mod unprivileged;
 mod upgrade;
+mod volume_data;
 mod watch_over_bad_bus;
 mod why;

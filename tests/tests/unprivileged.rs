@@ -76,6 +76,7 @@ impl Session {
 fn volumes_get_their_fs_group_and_are_removed() {
     let user = Session::new();
     user.run("kubus up; kubus create secret generic key --from-literal=key=first");
+    let volumes = user.0.join(".kubus/data/nodeagent-kubus/local-volumes");
     let start_writer = || {
         user.run(&format!(
             "echo '{MANIFEST}' | kubus apply -f -; kubus wait pod/writer --for=condition=Ready --timeout=60s"
@@ -87,8 +88,11 @@ fn volumes_get_their_fs_group_and_are_removed() {
     assert_eq!(user.run("kubus exec writer -- cat /secret/key"), "first");
     user.run(r#"kubus patch secret key -p '{"stringData":{"key":"second"}}'"#);
     user.wait("kubus exec writer -- cat /secret/key", "second");
+    // As a database does, which keeps the agent from moving the directory itself.
+    user.run_as(0, &format!("chown 1000 {0}/*; chmod 700 {0}/*", volumes.display()));
     user.run("kubus delete pod writer; kubus delete pvc data");
     user.wait("kubus get pv 2>&1", "No resources");
+    assert!(user.run("kubus volume purge data").contains("purged"));
     start_writer();
     user.run("kubus down --purge");
     assert!(!user.0.join(".kubus").exists());

@@ -78,6 +78,30 @@ fn nested_mounts_survive_updates_and_volumes_are_at_the_kubelet_paths() {
 }
 
 #[test]
+fn a_container_does_not_restart_on_a_lost_volume() {
+    let cluster = cluster(&[]);
+    create(&cluster, &claim("data", json!({})));
+    let script = "cat /v/file; until [ -e /v/stop ]; do sleep 1; done";
+    let mut pod = pod_with_volume("p", script, claimed("data"), json!({"restartPolicy": "Always"}));
+    pod["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = json!("part");
+    create(&cluster, &pod);
+    reaches(&cluster, "p", "Running");
+    let directory =
+        std::path::PathBuf::from(cluster.run("kubus get pv -o 'jsonpath={.items[0].spec.local.path}'").trim());
+    let lost = directory.with_file_name(".lost");
+    std::fs::rename(&directory, &lost).unwrap();
+    std::fs::write(lost.join("part/stop"), "").unwrap();
+    shows(&cluster, "pod/p", ".status.containerStatuses[0].state.waiting.message", directory.to_str().unwrap());
+    assert!(!directory.exists());
+
+    let restored = directory.with_file_name(".restoring");
+    std::fs::create_dir_all(restored.join("part")).unwrap();
+    std::fs::write(restored.join("part/file"), "restored\n").unwrap();
+    std::fs::rename(restored, directory).unwrap();
+    cluster.wait_for("kubus logs p", LIMIT, |log| log == "restored\n");
+}
+
+#[test]
 fn an_image_volume_has_the_files_of_its_image_and_is_read_only() {
     let cluster = cluster(&[]);
     let script = "cat /v/www/index.html; touch /v/new 2>/dev/null || echo read-only";
