@@ -7,6 +7,7 @@ use base64::Engine;
 use bollard::query_parameters::{RemoveImageOptions, TagImageOptions};
 use kubus_nodeagent::image::collection::Policy;
 use kubus_nodeagent::image::collector;
+use kubus_nodeagent::image::login::Logins;
 use kubus_nodeagent::runtime::Runtime;
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
@@ -104,7 +105,28 @@ async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
     assert_eq!(host.cluster.events("known", "Pulling"), [format!("Pulling image {image:?}")]);
     assert_eq!(host.cluster.events("known", "FailedToRetrieveImagePullSecret").len(), 1);
 
-    // The image is on the node now, but only for pods with its credentials.
+    // The image is on the node now, but only for pods with its credentials. Docker would serve a digest from its cache.
+    let digest = id.split_once('@').unwrap().1;
+    let logins = |password: &str| {
+        let entry = json!({"username": "user", "password": password});
+        let config = json!({"auths": {format!("localhost:{}", registry.port): entry}});
+        let secret = json!({"data": {".dockerconfigjson": auth.encode(config.to_string())}});
+        let mut logins = Logins::default();
+        assert!(logins.add(&serde_json::from_value(secret).unwrap()));
+        logins
+    };
+    let images = &agent.context().images;
+    let by_digest = format!("{repository}@{digest}");
+    let image_id = host.runtime.image(&image).await.unwrap().unwrap().id;
+    for policy in ["IfNotPresent", "Always", "Never"] {
+        for name in [&by_digest, &format!("{image}@{digest}"), &image] {
+            for refused in [Logins::default(), logins("wrong")] {
+                assert!(images.fetch(name, policy, &refused, || ()).await.is_err(), "{name} {policy} {refused:?}");
+            }
+            images.fetch(name, policy, &logins(PASSWORD), || ()).await.unwrap();
+        }
+    }
+    assert!(images.fetch(&image_id, "Never", &Logins::default(), || ()).await.is_err());
     let typo = format!("{repository}:typo");
     for (name, image, secrets, message) in [
         ("other", &image, json!([]), "no basic auth credentials"),

@@ -598,6 +598,15 @@ pub trait Runtime: Send + Sync + 'static {
     fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<ImageInfo>, RuntimeError>>;
     /// Pulls the image, with credentials if given.
     fn pull<'a>(&'a self, reference: &'a str, login: Option<&'a Login>) -> BoxFuture<'a, Result<ImageInfo, PullError>>;
+    /// Asks the registry whether `login` may read the image. Needed by a runtime whose pull can succeed from its cache.
+    #[doc(hidden)]
+    fn confirm_access<'a>(
+        &'a self,
+        _reference: &'a str,
+        _login: Option<&'a Login>,
+    ) -> BoxFuture<'a, Result<(), PullError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// Every named image on this host. Empty for a runtime that stores none.
     fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>> {
         Box::pin(std::future::ready(Ok(Vec::new())))

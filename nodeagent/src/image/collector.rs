@@ -123,7 +123,7 @@ async fn free(context: &Context, policy: Policy, in_use: &BTreeSet<String>, want
                 continue;
             }
         }
-        context.images.forget(&id);
+        context.images.forget(&id).await;
     }
     match failure {
         Some(error) if freed < wanted => Err(CollectError::Removal { wanted, freed, error }),

@@ -4,11 +4,11 @@
 //! reached at all (no name, no connection). Kubernetes would not start the container; a cluster that was running when
 //! its registry or its way there failed should go on running. The event says that the registry was not asked.
 
-use super::access::{Access, fingerprint};
+use super::access::{Access, Intent, fingerprint};
 use super::host_logins;
 use super::login::{Login, Logins};
 use super::pulled::PulledImages;
-use super::reference;
+use super::reference::{self, Reference};
 use crate::pod::message::{Fetched, ImageFailure};
 use crate::runtime::{ImageInfo, PullError, Runtime, RuntimeError};
 use crate::weak_map::WeakMap;
@@ -36,6 +36,15 @@ pub struct ImageFetcher {
     pulled: PulledImages,
 }
 
+/// What the host has under the name that a pod asks for.
+struct Local {
+    is_present: bool,
+    /// The image, if this pod may use it.
+    usable: Option<ImageInfo>,
+    /// Whether every pod may.
+    is_public: bool,
+}
+
 impl ImageFetcher {
     /// For the images of `runtime`; `pulled` remembers which of them were pulled here.
     pub fn new(runtime: Arc<dyn Runtime>, pulled: PulledImages) -> Self {
@@ -58,10 +67,27 @@ impl ImageFetcher {
         self.node_dir.as_deref().map(Access::new)
     }
 
-    /// Forgets an image that was removed.
-    pub(super) fn forget(&self, id: &str) {
+    /// Stops collecting an image. Its access records stay while the daemon still has it under another name.
+    pub(super) async fn forget(&self, id: &str) {
         self.pulled.forget(id);
-        self.access().inspect(|access| access.forget(id));
+        if let (Some(access), Ok(None)) = (self.access(), self.runtime.image(id).await) {
+            access.forget(id);
+        }
+    }
+
+    /// Whether only some pods may use the image `id`, whatever name they give it.
+    async fn is_restricted(&self, id: &str, reference: &Reference) -> Result<bool, RuntimeError> {
+        let Some(access) = self.access() else { return Ok(false) };
+        let mut is_being_pulled = false;
+        for intent in access.intents(None) {
+            let pulled = self.runtime.image(&intent.reference).await?.map(|image| image.id);
+            let private = pulled.filter(|pulled| intent.public_id.as_ref() != Some(pulled));
+            is_being_pulled |= private.as_deref() == Some(id);
+            if intent.is_abandoned() && private.is_none_or(|private| access.restrict(&private).is_ok()) {
+                intent.finish();
+            }
+        }
+        Ok(is_being_pulled || access.is_restricted(id, reference))
     }
 
     /// The images that were pulled here.
@@ -92,10 +118,14 @@ impl ImageFetcher {
         let local = self.runtime.image(&reference.text).await.map_err(|e| inspect_failed(name, &e))?;
         // Whatever becomes of it now, it is not to go before the container is there.
         self.pulled.used(local.iter().map(|image| image.id.as_str()), Timestamp::now());
-        let allows = |image: &ImageInfo| {
-            self.access().is_none_or(|access| access.allows(&image.id, &reference, &logins.of(&reference)))
-        };
-        match (local.filter(allows), policy) {
+        let logins = logins.of(&reference);
+        let mut found = Local { is_present: local.is_some(), usable: None, is_public: false };
+        if let Some(image) = local {
+            found.is_public = !self.is_restricted(&image.id, &reference).await.map_err(|e| inspect_failed(name, &e))?;
+            let is_granted = |access: Access| access.is_granted(&image.id, &reference, &logins);
+            found.usable = (found.is_public || self.access().is_some_and(is_granted)).then_some(image);
+        }
+        match (found.usable.clone(), policy) {
             (Some(image), "IfNotPresent" | "Never") => Ok(present(name, image)),
             (None, "Never") => {
                 let message = format!("Container image {name:?} is not present with pull policy of Never");
@@ -103,23 +133,22 @@ impl ImageFetcher {
             }
             (Some(image), _) => match self.known_unreachable(&reference.registry) {
                 Some(why) => Ok(unreachable(name, image, &why)),
-                None => self.pull(name, &reference, Some(image), logins, pulling).await,
+                None => self.pull(name, &reference, found, &logins, pulling).await,
             },
-            (None, _) => self.pull(name, &reference, None, logins, pulling).await,
+            (None, _) => self.pull(name, &reference, found, &logins, pulling).await,
         }
     }
 
     async fn pull(
         &self,
         name: &str,
-        reference: &reference::Reference,
-        local: Option<ImageInfo>,
-        logins: &Logins,
+        reference: &Reference,
+        local: Local,
+        logins: &[&Login],
         pulling: impl FnOnce(),
     ) -> Result<Fetched, ImageFailure> {
         let asked = Instant::now();
         pulling();
-        let logins = logins.of(reference);
         let key: String = [reference.text.clone()]
             .into_iter()
             .chain(logins.iter().map(|login| fingerprint(reference, login)))
@@ -129,10 +158,10 @@ impl ImageFetcher {
             let permits = self.permits.get(&reference.registry, || Semaphore::new(PULLS_IN_FLIGHT));
             let _permit = permits.acquire().await;
             let began = Instant::now();
-            (self.ask(reference, &logins, local.as_ref()).await, began.elapsed())
+            (self.pull_and_record(reference, logins, &local).await, began.elapsed())
         };
         let (result, elapsed) = shared.get_or_init(|| pull).await.clone();
-        match (result, local) {
+        match (result, local.usable) {
             (Ok(image), local) => {
                 self.pulled.pulled(&image, &reference.text, local.as_ref(), Timestamp::now());
                 let message = format!(
@@ -153,22 +182,18 @@ impl ImageFetcher {
     }
 
     /// Tries the pod's credentials, then the host's, until the registry accepts one; without any, tries anonymously.
-    async fn ask(
+    /// Records which pods may use the image.
+    async fn pull_and_record(
         &self,
-        reference: &reference::Reference,
+        reference: &Reference,
         own: &[&Login],
-        local: Option<&ImageInfo>,
+        local: &Local,
     ) -> Result<ImageInfo, PullError> {
         let unrecorded = |error| PullError::Refused(format!("cannot record which pods may use the image: {error}"));
         let access = self.access();
-        let public =
-            local.filter(|image| access.as_ref().is_none_or(|access| !access.is_restricted(&image.id, reference)));
-        let _intent = access
-            .as_ref()
-            .filter(|_| !own.is_empty())
-            .map(|access| access.intend(reference))
-            .transpose()
-            .map_err(unrecorded)?;
+        let public_id = local.usable.as_ref().filter(|_| local.is_public).map(|image| image.id.as_str());
+        let intent = access.as_ref().filter(|_| !own.is_empty()).map(|access| access.intend(reference, public_id));
+        let intent = intent.transpose().map_err(unrecorded)?;
         let host = match &self.node_dir {
             Some(directory) => host_logins::of(directory, reference).await,
             None => Vec::new(),
@@ -176,17 +201,49 @@ impl ImageFetcher {
         let mut logins =
             own.iter().map(|login| (Some(*login), true)).chain(host.iter().map(|login| (Some(login), false)));
         let (mut login, mut is_own) = logins.next().unwrap_or((None, false));
-        let image = loop {
-            match (self.runtime.pull(&reference.text, login).await, logins.next()) {
+        let result = loop {
+            match (self.pull_confirmed(reference, login, local, intent.as_ref()).await, logins.next()) {
                 (Err(PullError::Refused(_)), Some(next)) => (login, is_own) = next,
-                (result, _) => break result?,
+                (result, _) => break result,
             }
         };
-        let is_private = is_own && public.is_none_or(|public| public.id != image.id);
-        access
-            .map(|access| access.grant(&image.id, reference, login.filter(|_| is_private)))
-            .transpose()
-            .map_err(unrecorded)?;
+        let Some(access) = access else { return result };
+        match &result {
+            Ok(image) if public_id == Some(&image.id) => {}
+            Ok(image) if is_own => access.grant(&image.id, reference, login).map_err(unrecorded)?,
+            Ok(image) if access.is_restricted(&image.id, reference) || local.is_present && !local.is_public => {
+                access.grant(&image.id, reference, None).map_err(unrecorded)?;
+            }
+            Ok(_) => {}
+            // The daemon may have the image although the pull ended in an error.
+            Err(_) if intent.is_some() => match self.runtime.image(&reference.text).await {
+                Ok(Some(image)) if public_id != Some(&image.id) => access.restrict(&image.id).map_err(unrecorded)?,
+                Ok(_) => {}
+                Err(_) => return result,
+            },
+            Err(_) => {}
+        }
+        if let Some(intent) = intent {
+            intent.finish();
+        }
+        result
+    }
+
+    /// Pulls the image, and succeeds only if the registry accepted `login`.
+    async fn pull_confirmed(
+        &self,
+        reference: &Reference,
+        login: Option<&Login>,
+        local: &Local,
+        intent: Option<&Intent>,
+    ) -> Result<ImageInfo, PullError> {
+        let image = self.runtime.pull(&reference.text, login).await?;
+        // Only the registry can resolve a tag, but Docker serves a digest from what it has or is downloading.
+        let may_be_private =
+            |access: Access| !access.intents(intent).is_empty() || access.is_restricted(&image.id, reference);
+        if reference.text.contains('@') && (local.is_present || self.access().is_some_and(may_be_private)) {
+            self.runtime.confirm_access(&reference.text, login).await?;
+        }
         Ok(image)
     }
 
@@ -244,6 +301,27 @@ mod tests {
         assert!(first.await.is_ok());
         permits.forget_permits(1);
         assert!(second.now_or_never().is_some_and(|result| result.is_ok()), "it needs no permit of its own");
+    }
+
+    #[tokio::test]
+    async fn image_stays_private_after_an_interrupted_pull_and_a_partial_removal() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let fetcher = ImageFetcher::new(Arc::new(SimRuntime::new(SimConfig::default())), PulledImages::default())
+            .with_node_dir(directory.path());
+        let access = Access::new(directory.path());
+        let logins = Logins::default();
+        let fetch = async || fetcher.fetch("app:1", "Never", &logins, || ()).await;
+        let id = fetch().await.expect("it is public").image.id;
+        let reference = reference::parse("app:1").expect("a name");
+        access.intend(&reference, Some(&id)).expect("recorded");
+        assert!(fetch().await.is_ok(), "a pull with a Secret does not take a public image away");
+        let intent = access.intend(&reference, None).expect("recorded");
+        let by_id = reference::parse(&id).expect("a name");
+        assert_eq!(fetcher.is_restricted(&id, &by_id).await, Ok(true));
+        access.restrict(&id).expect("recorded");
+        intent.finish();
+        fetcher.forget(&id).await;
+        assert!(fetch().await.is_err());
     }
 
     #[test]

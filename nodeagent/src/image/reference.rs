@@ -49,6 +49,19 @@ pub fn parse(name: &str) -> Option<Reference> {
     Some(Reference { text, registry: registry.to_owned() })
 }
 
+/// The registry and path of an image, the same for every spelling of its name.
+pub(super) fn repository(image: &Reference) -> String {
+    let name = image.text.split('@').next().unwrap_or_default();
+    let path = name.strip_prefix(&format!("{}/", image.registry)).unwrap_or(name);
+    let path = path.split(':').next().unwrap_or_default();
+    match image.registry.as_str() {
+        DEFAULT_REGISTRY | "index.docker.io" => {
+            format!("{DEFAULT_REGISTRY}/{}", path.strip_prefix("library/").unwrap_or(path))
+        }
+        registry => format!("{registry}/{path}"),
+    }
+}
+
 fn valid_tag(tag: &str) -> bool {
     let first = tag.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric() || b == b'_');
     let all = tag.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'));

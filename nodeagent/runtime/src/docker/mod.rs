@@ -186,6 +186,14 @@ impl Runtime for DockerRuntime {
         pull::pull(self, reference, login).boxed()
     }
 
+    fn confirm_access<'a>(
+        &'a self,
+        reference: &'a str,
+        login: Option<&'a Login>,
+    ) -> BoxFuture<'a, Result<(), PullError>> {
+        pull::confirm_access(self, reference, login).boxed()
+    }
+
     fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>> {
         images::all(&self.docker).boxed()
     }

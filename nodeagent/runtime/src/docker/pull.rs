@@ -1,4 +1,4 @@
-//! Pulls an image, and gives up when the daemon reports no progress.
+//! Pulls an image, and gives up when the daemon reports no progress. Also checks credentials with the registry.
 
 use super::pull_progress::PullProgress;
 use super::{DockerRuntime, hijack, images};
@@ -33,6 +33,8 @@ const UNREACHABLE: [&str; 8] = [
     "server misbehaving",
     "request canceled while waiting for connection",
 ];
+/// A registry's error code for a rate limit.
+const RATE_LIMITED: &str = "toomanyrequests";
 
 type Messages<'a> = BoxStream<'a, Result<CreateImageInfo, RuntimeError>>;
 
@@ -41,12 +43,7 @@ pub(super) async fn pull(
     reference: &str,
     login: Option<&Login>,
 ) -> Result<ImageInfo, PullError> {
-    let credentials = login.map(|login| DockerCredentials {
-        username: Some(login.username.clone()),
-        password: Some(login.password.clone()),
-        identitytoken: login.identity_token.clone(),
-        ..DockerCredentials::default()
-    });
+    let credentials = login.map(credentials);
     let messages = match &runtime.socket {
         Some(socket) => stream::once(over_socket(runtime, socket, reference, credentials)).try_flatten().boxed(),
         None => over_tcp(runtime, reference, credentials),
@@ -57,6 +54,60 @@ pub(super) async fn pull(
         Ok(None) => Err(PullError::Refused(format!("the Docker daemon has no image {reference} after pulling it"))),
         Err(error) => Err(PullError::Refused(error.to_string())),
     }
+}
+
+/// Has the daemon fetch the image's manifest from the registry. Unlike a pull, this never uses the daemon's cache.
+pub(super) async fn confirm_access(
+    runtime: &DockerRuntime,
+    reference: &str,
+    login: Option<&Login>,
+) -> Result<(), PullError> {
+    let credentials = login.map(credentials);
+    let request = async {
+        let Some(socket) = &runtime.socket else {
+            let response = runtime.docker.inspect_registry_image(reference, credentials).await;
+            return response.map(drop).map_err(|error| error.to_string());
+        };
+        let path = format!("/v{}/distribution/{}/json", runtime.docker.client_version(), escape(reference));
+        let request = format!("GET {path} HTTP/1.0\r\nHost: docker\r\n{}\r\n", authorization(credentials));
+        hijack::exchange(socket, reference, &request).await.map(drop).map_err(|error| error.to_string())
+    };
+    let deadline = runtime.settings.pull_progress_deadline;
+    match tokio::time::timeout(deadline, request).await {
+        Ok(Ok(())) => Ok(()),
+        // A rate limit is no verdict on the credentials.
+        Ok(Err(text)) if is_unreachable(&text) || text.contains(RATE_LIMITED) => {
+            Err(PullError::RegistryUnreachable(text))
+        }
+        Ok(Err(text)) => Err(PullError::Refused(format!("the registry did not confirm access to the image: {text}"))),
+        Err(_) => Err(PullError::RegistryUnreachable(format!(
+            "the registry did not respond for {} s (--image-pull-progress-deadline)",
+            deadline.as_secs()
+        ))),
+    }
+}
+
+fn credentials(login: &Login) -> DockerCredentials {
+    DockerCredentials {
+        username: Some(login.username.clone()),
+        password: Some(login.password.clone()),
+        identitytoken: login.identity_token.clone(),
+        ..DockerCredentials::default()
+    }
+}
+
+/// The client library encodes credentials in standard base64, and the daemon drops any that are not URL-safe.
+fn authorization(credentials: Option<DockerCredentials>) -> String {
+    let json = credentials.and_then(|credentials| serde_json::to_vec(&credentials).ok());
+    json.map(|json| format!("X-Registry-Auth: {}\r\n", URL_SAFE.encode(json))).unwrap_or_default()
+}
+
+fn escape(reference: &str) -> String {
+    reference.bytes().map(|byte| format!("%{byte:02X}")).collect()
+}
+
+fn is_unreachable(error: &str) -> bool {
+    UNREACHABLE.iter().any(|sign| error.contains(sign))
 }
 
 /// Reads the daemon's messages until the pull ends, fails or stalls.
@@ -81,7 +132,7 @@ async fn follow(mut messages: Messages<'_>, deadline: Duration) -> Result<(), Pu
                     advanced_at = Instant::now();
                 }
             }
-            Err(text) if UNREACHABLE.iter().any(|sign| text.contains(sign)) => {
+            Err(text) if is_unreachable(&text) => {
                 return Err(PullError::RegistryUnreachable(text));
             }
             Err(text) => return Err(PullError::Refused(text)),
@@ -89,18 +140,14 @@ async fn follow(mut messages: Messages<'_>, deadline: Duration) -> Result<(), Pu
     }
 }
 
-/// The client library encodes credentials in standard base64, and the daemon drops any that are not URL-safe.
 async fn over_socket(
     runtime: &DockerRuntime,
     socket: &Path,
     reference: &str,
     credentials: Option<DockerCredentials>,
 ) -> Result<Messages<'static>, RuntimeError> {
-    let encoded =
-        credentials.and_then(|credentials| serde_json::to_vec(&credentials).ok()).map(|json| URL_SAFE.encode(json));
-    let header = encoded.map(|encoded| format!("X-Registry-Auth: {encoded}\r\n")).unwrap_or_default();
-    let escaped: String = reference.bytes().map(|byte| format!("%{byte:02X}")).collect();
-    let path = format!("/v{}/images/create?fromImage={escaped}", runtime.docker.client_version());
+    let header = authorization(credentials);
+    let path = format!("/v{}/images/create?fromImage={}", runtime.docker.client_version(), escape(reference));
     let request = format!("POST {path} HTTP/1.0\r\nHost: docker\r\nContent-Length: 0\r\n{header}\r\n");
     let (connection, start) = hijack::exchange(socket, reference, &request).await?;
     let lines = FramedRead::new(
