@@ -122,3 +122,33 @@ async fn an_atomic_apply_logs_each_write_by_its_own_rule() {
     assert_eq!(events[1]["annotations"]["kubus.io/atomic-apply"], events[3]["auditID"]);
     assert!(!std::fs::read_to_string(&log).expect("a log").contains("hidden"));
 }
+
+#[tokio::test]
+async fn requests_are_refused_before_their_input_is_read_and_only_refused_preflights_are_audited() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let log = directory.path().join("audit.log");
+    let (cluster, auditor) = cluster(&log).await;
+    let unreadable = || vec![0xc1];
+    cluster.ask(Method::Post, SECRETS).raw(unreadable()).send().await.fails(400);
+    cluster.ask(Method::Post, SECRETS).raw(unreadable()).user("joe", &[]).send().await.fails(403);
+    auditor.flush().await;
+    let found: Vec<String> = events(&log).iter().map(brief).collect();
+    assert_eq!(found, ["Metadata ResponseComplete joe create secrets/- 403"]);
+
+    let named = format!("{CONFIG_MAPS}/c");
+    for (method, path) in [
+        (Method::Post, CONFIG_MAPS),
+        (Method::Put, &named),
+        (Method::Patch, &named),
+        (Method::Delete, &named),
+        (Method::Delete, CONFIG_MAPS),
+        (Method::Post, "/apis/authentication.k8s.io/v1/tokenreviews"),
+        (Method::Post, kubus_proto::atomic::ATOMIC_APPLY_PATH),
+        (Method::Get, "/api/v1/pods?labelSelector=(("),
+        (Method::Get, "/kubus/v1/logs?search=("),
+    ] {
+        let request = cluster.ask(method, path).on_behalf(Default::default()).raw(unreadable());
+        assert_eq!(request.send().await.code, 403, "{method:?} {path}");
+    }
+    assert!(cluster.get("/kubus/v1/logs?search=(").await.fails(400).contains("regex parse error"));
+}

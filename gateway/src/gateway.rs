@@ -8,7 +8,7 @@ use crate::response::{self, Encoding, Format};
 use crate::route::{self, Route};
 use crate::tls::serving::ServingCertificate;
 use crate::unsent::Unsent;
-use crate::{body, health, upgrade, watch};
+use crate::{body, health, preflight, upgrade, watch};
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
 use kubus_client::internal::{request_in_parts, request_within};
@@ -211,9 +211,13 @@ impl Gateway {
         let content = body::read(content).await?;
         // Acquired after the body has arrived, so that slow uploads do not use up the limit.
         let _permit = self.inner.in_flight.try_acquire().map_err(|_| busy())?;
-        if !content.bytes.is_empty() {
+        if !content.bytes.is_empty() && api.method != Method::Get {
             let bytes = content.bytes.clone();
-            api = response::run_encoder(bytes.len(), move || {
+            if let Some(response) = Box::pin(preflight::early_response(self.bus()?, &api, &bytes)).await? {
+                return Box::pin(response::convert(response, encoding, &parts.headers, false)).await;
+            }
+            let cost = if preflight::may_expand(&api.content_type, &bytes) { usize::MAX } else { bytes.len() };
+            api = response::run_encoder(cost, move || {
                 (api.body, api.duplicate_fields) = body::decode(api.method, &api.content_type, bytes.clone())?;
                 body::check_applied(&api, &bytes)?;
                 Ok(api)

@@ -19,6 +19,7 @@ mod list_cache;
 pub mod listen;
 pub mod metrics;
 mod parts;
+mod preflight;
 pub mod protobuf;
 pub mod representation;
 pub mod response;

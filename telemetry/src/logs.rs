@@ -69,7 +69,7 @@ impl NodeQuery for LogQuery {
 }
 
 impl LogQuery {
-    /// Reads and checks the query string of a request.
+    /// Reads and checks the query string of a request. The pattern is left to [`Self::regex`], which is expensive.
     pub fn from_url(query: &str) -> Result<Self, InvalidParameter> {
         let mut parameters = Parameters::of(query);
         let (since, until) = parameters.range()?;
@@ -96,7 +96,6 @@ impl LogQuery {
         if query.follow && query.is_newest_first {
             return Err(invalid("follow", "it needs the oldest lines first"));
         }
-        query.regex()?;
         Ok(query)
     }
 
@@ -365,7 +364,7 @@ mod tests {
             ("continue=x", "continue: invalid token"),
             ("pod=p", "namespace: it is required"),
         ] {
-            let error = LogQuery::from_url(url).expect_err(url).to_string();
+            let error = LogQuery::from_url(url).and_then(|query| query.regex()).expect_err(url).to_string();
             assert!(error.starts_with(expected), "{url}: {error}");
         }
     }

@@ -382,6 +382,13 @@ async fn bodies(https: &Https) {
         assert!(codes.contains(&answer.code), "{what}: {} {:.300}", answer.code, answer.text());
         assert!(answer.body.len() < 64 * 1024, "{what}: the refusal has {} bytes", answer.body.len());
     }
+    // The gateway does not parse an expensive body of a client that is refused anyway, so its errors stay unseen.
+    for body in [aliases(), format!("a: [{}", "1,".repeat(1 << 20))] {
+        for (token, code) in [(None, 403), (Some("authorization: Bearer wrong"), 401)] {
+            let headers: Vec<&str> = ["content-type: application/yaml"].into_iter().chain(token).collect();
+            assert_eq!(nobody.ask("POST", &maps, &headers, body.clone()).await.code, code);
+        }
+    }
     // Without end.
     let mut stream = https.tls().await.unwrap();
     let head = format!("POST {maps} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");

@@ -34,6 +34,7 @@ mod options;
 mod parts;
 mod patch;
 mod paths;
+mod preflight;
 mod response;
 mod reviews;
 mod scale;
@@ -236,6 +237,9 @@ impl Api {
         if let Some(response) = self.aggregated_watch(&mut request).boxed().await {
             return response;
         }
+        if let Some(response) = self.preflight(identity, &request).boxed().await {
+            return response;
+        }
 
         // 1. Audit. The trail follows the request and logs its outcome, even if the request is cancelled.
         let mut trail = Trail::begin(self.auditor.as_ref(), &mut request);
@@ -274,12 +278,17 @@ impl Api {
 
         // 4. Flow control. The seats are held until the response is ready. Each part of a large one takes its own.
         let flow = self.flow_control.classify(&call.flow(), &state);
-        let bytes =
-            if flow.is_some() && call.verb == Verb::List { list::estimate(&call, &state) } else { call.body.len() };
+        let may_proceed = preflight::may_proceed(&call, &state);
+        let is_estimated = may_proceed && flow.is_some() && call.verb == Verb::List;
+        let bytes = if is_estimated { list::estimate(&call, &state) } else { call.body.len() };
         let _seat = self.flow_control.admit(flow.as_ref(), bytes).await?;
         drop(state);
 
-        // 5. Dispatch. Each handler authorizes the request itself, on the state that it works with.
+        // 5. Authorize and dispatch. Each handler authorizes the request again, on the state that it works with.
+        if !may_proceed && let Err(error) = self.refuse_forbidden(&call).boxed().await {
+            self.note_denial(&call, &error);
+            return convert::answer(&call.path, call.verb, Err(error));
+        }
         let is_read = matches!(call.verb, Verb::Get | Verb::List | Verb::Watch);
         let writer = (!is_read).then(|| self.acting_for(&call.caller, &call.path.subresource));
         let result = writer.as_ref().unwrap_or(self).serve_call(&call).await;

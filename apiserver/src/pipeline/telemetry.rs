@@ -1,6 +1,7 @@
 //! Serves logs and usage that the nodes have stored, and pods' sockets and denials. A request is authorized, limited and
 //! audited as one for pods, `pods/log` or the metrics API, not as one for its URL.
 
+use super::blocking::run_blocking;
 use super::call::{Call, PathCall, not_allowed};
 use super::history::Visible;
 use super::options::Freshness;
@@ -100,6 +101,9 @@ impl Api {
         let mut query = LogQuery::from_url(&path.query).map_err(bad)?;
         let resource = resource_path(&pod::ROW, &query.scope.namespace, &query.scope.pod, "log");
         let _seat = self.admit_as(path, Verb::Get, &resource, trail).await?;
+        // Compiling a pattern can take seconds.
+        let checked = query.clone();
+        run_blocking("the pattern cannot be compiled", move || checked.regex().map(drop)).await?.map_err(bad)?;
         query.scope.namespace_start = self.namespace_start(path, Verb::Get, &resource)?;
         let mut merged = NodeLogs::default();
         let merge = |part| {

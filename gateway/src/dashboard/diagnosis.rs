@@ -34,6 +34,8 @@ pub(super) async fn why(user: &User, path: &str) -> Result<Value, ApiError> {
     if route != Some(crate::route::Route::Request) {
         return Err(not_an_object());
     }
+    // Anonymous requests must not take the turns of users.
+    user.require_authenticated().await?;
     limited(async {
         let object = user.get(path).await?;
         if !object["metadata"]["name"].is_string() {

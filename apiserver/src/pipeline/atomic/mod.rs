@@ -15,6 +15,7 @@ pub(super) use plan::rank;
 use super::call::{PathCall, decode, duplicate_warnings, not_allowed};
 use super::options::Query;
 use super::{Api, RETRY_AFTER_SECONDS, response, store_error};
+use crate::authenticate::UNAUTHENTICATED;
 use item::Target;
 use kubus_proto::atomic::{Committed, Effect, WriteResult};
 use kubus_proto::kinds::resource_quota;
@@ -44,10 +45,14 @@ struct Staged {
 type Applied = (Vec<WriteResult>, Vec<String>);
 
 impl Api {
-    /// Serves an atomic apply. It needs no permission beyond those of its writes.
+    /// Serves an atomic apply. An authenticated user needs no permission beyond those of its writes.
     pub(super) async fn atomic_apply(&self, call: &PathCall) -> Result<ApiResponse, ApiError> {
         if call.method != Method::Post {
             return Err(not_allowed());
+        }
+        // The writes are authorized only after the whole body is decoded, and each is audited.
+        if call.caller.in_group(UNAUTHENTICATED) {
+            self.authorize(|state| call.authorize(state)).await?;
         }
         plan::check_size(call.body.len())?;
         let query = Query::parse(&call.query);
@@ -194,5 +199,7 @@ pub(super) fn lock_order(ops: &[Op]) -> Vec<Key> {
     let quotas = resource_quota::ROW.resource_key();
     let mut keys: Vec<Key> = ops.iter().map(|op| op.key.clone()).collect();
     keys.sort_by_cached_key(|key| (key.resource == quotas, key.clone()));
+    // An object that is replaced has two operations, and its lock is not reentrant.
+    keys.dedup();
     keys
 }
