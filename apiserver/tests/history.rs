@@ -1,5 +1,6 @@
 //! History, earlier versions and undo, through the whole pipeline.
 
+mod data;
 mod sets;
 
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, Reply, deployment};

@@ -74,7 +74,9 @@ pub fn replaced_warning(object: &Value) -> Option<String> {
 /// Whether a controller creates the object from others, and does so again when those are restored.
 pub fn is_derived(object: &Value) -> bool {
     let metadata = &object["metadata"];
-    controller(object).is_some()
+    // A controller would create the claim again, but not its data. Only a pod's claims are meant to go with it.
+    let has_data = |owner: &Value| object["kind"] == "PersistentVolumeClaim" && owner["kind"] != "Pod";
+    controller(object).is_some_and(|owner| !has_data(owner))
         || object["kind"] == "Endpoints" && metadata["labels"]["endpoints.kubernetes.io/managed-by"].is_string()
         || object["kind"] == "ConfigMap" && metadata["name"] == "kube-root-ca.crt"
 }

@@ -1,9 +1,11 @@
 //! The rules of object history: what a change shows, which version was current at a moment, and what an undo writes.
 //! `pipeline/history/` serves the requests, and `kubus-storage` keeps the records.
 
+pub(crate) mod data_loss;
 pub(crate) mod diff;
 pub(crate) mod managers;
 pub(crate) mod past;
+pub(crate) mod references;
 pub(crate) mod restore;
 pub(crate) mod set;
 

@@ -1,12 +1,11 @@
 //! Turns an earlier version of an object into one that can be written now.
 
 use super::diff::remove;
-use crate::crd::registry;
 use crate::objects::{key_of, namespace_of};
 use bytes::Bytes;
 use kubus_proto::internal::json::items;
 use kubus_proto::{KindRow, kinds};
-use kubus_storage::state::{Key, State, claims};
+use kubus_storage::state::{State, claims};
 use serde_json::Value;
 
 /// The metadata that the server sets.
@@ -23,7 +22,7 @@ const SERVER_METADATA: [&str; 7] = [
 const DELETE_FINALIZERS: [&str; 2] = ["orphan", "foregroundDeletion"];
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// The labels that tie a Job's pods to its uid.
-const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
+pub const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
 
 type Path = &'static [&'static str];
 
@@ -137,16 +136,8 @@ fn is(row: &KindRow, other: &KindRow) -> bool {
 }
 
 fn exists(owner: &Value, namespace: &str, state: &State) -> bool {
-    let [api_version, kind, name] = ["apiVersion", "kind", "name"].map(|key| owner[key].as_str().unwrap_or_default());
-    let group = api_version.split_once('/').map_or("", |(group, _)| group);
-    let custom = || {
-        let mut rows = registry::all(state).into_iter().filter_map(|crd| Some(crd.versions.first()?.row));
-        rows.find(|row| row.group == group && row.kind == kind)
-    };
-    kinds::by_kind(api_version, kind).or_else(custom).is_some_and(|row| {
-        let key = Key::new(row.resource_key(), if row.namespaced { namespace } else { "" }, name);
-        state.get(&key).is_some_and(|found| owner["uid"] == found.uid.as_str())
-    })
+    let key = super::references::owner_key(owner, namespace, state);
+    key.and_then(|key| state.get(&key)).is_some_and(|found| owner["uid"] == found.uid.as_str())
 }
 
 fn release_addresses(service: &mut Value) {

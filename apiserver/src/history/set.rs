@@ -1,7 +1,7 @@
 //! The rules of a change set: what takes back the changes to each of its objects, and in which order.
 
 use super::restore::{Source, is_terminating};
-use super::{decode, diff, managers};
+use super::{decode, diff, managers, references};
 use kubus_proto::ApiError;
 use kubus_storage::history::{Filter, Record};
 use kubus_storage::state::{Key, Object};
@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 /// The resource of Namespaces.
 pub const NAMESPACES: &str = "/namespaces";
-const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions";
+/// The resource of CRDs.
+pub const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 /// The other steps need these objects, or the permissions that they grant. They are deleted in this order.
 const DELETED_LAST: [&str; 6] = [
     CRDS,
@@ -31,6 +32,19 @@ pub enum Step {
     Restore(Source),
     /// Update it.
     Revert(Source),
+}
+
+impl Step {
+    /// The version that it goes back to; null for a deletion.
+    pub fn earlier(&self) -> Result<Value, ApiError> {
+        match self {
+            Self::Delete => Ok(Value::Null),
+            Self::Restore(source) | Self::Revert(source) => match source {
+                Source::Version(bytes, _) => decode(bytes),
+                Source::Changes(changes) => changes.last().map_or(Ok(Value::Null), |(before, _)| decode(before)),
+            },
+        }
+    }
 }
 
 /// The decision on one object.
@@ -99,11 +113,15 @@ pub fn contents(key: &Key) -> Option<Filter> {
     }
 }
 
-/// Sorts the steps. Deletions come first, since they free quota, addresses and ports. `rank` orders the writes.
-pub fn order(steps: &mut [(Key, Step)], rank: impl Fn(&str) -> usize) {
+/// Sorts the steps. Deletions come first, since they free quota, addresses and ports. `rank` orders the writes,
+/// except that an owner precedes its dependents, which need its new uid.
+pub fn order(mut steps: Vec<(Key, Step)>, rank: impl Fn(&str) -> usize) -> Result<Vec<(Key, Step)>, ApiError> {
     steps.sort_by_cached_key(|(key, step)| match step {
         Step::Delete => DELETED_LAST.iter().position(|last| *last == key.resource).map_or((0, 0), |place| (3, place)),
         Step::Restore(_) if RESTORED_LAST.contains(&key.resource.as_str()) => (2, 0),
         Step::Restore(_) | Step::Revert(_) => (1, rank(&key.resource)),
     });
+    let versions = steps.iter().map(|(_, step)| step.earlier()).collect::<Result<Vec<_>, _>>()?;
+    let mut steps: Vec<_> = steps.into_iter().map(Some).collect();
+    Ok(references::owners_first(&versions).into_iter().filter_map(|index| steps[index].take()).collect())
 }

@@ -11,7 +11,7 @@ fn map(name: &str, value: &str) -> Value {
 }
 
 /// Each change of a set as `operation name`.
-fn effects(response: &Value) -> Vec<String> {
+pub(super) fn effects(response: &Value) -> Vec<String> {
     lines(response).iter().map(|line| line.split(' ').skip(1).take(2).collect::<Vec<_>>().join(" ")).collect()
 }
 
@@ -23,12 +23,12 @@ fn values(list: &Value) -> String {
 }
 
 impl Cluster {
-    async fn undo_set(&self, query: &str) -> Reply {
+    pub(super) async fn undo_set(&self, query: &str) -> Reply {
         self.post(&format!("{SET}?{query}"), Value::Null).await
     }
 
     /// Applies `items` atomically, and returns the resourceVersion of the first.
-    async fn release(&self, namespace: &str, items: Vec<Value>) -> String {
+    pub(super) async fn release(&self, namespace: &str, items: Vec<Value>) -> String {
         // Without the change log, only the time tells two commits apart.
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         let path = format!("{ATOMIC_APPLY_PATH}?fieldManager=ci&namespace={namespace}");
@@ -42,7 +42,7 @@ impl Cluster {
     }
 
     /// A resourceVersion that is after every change so far.
-    async fn mark(&self) -> String {
+    pub(super) async fn mark(&self) -> String {
         let marker = json!({"metadata": {"generateName": "mark-"}});
         version(&self.post("/api/v1/namespaces", marker).await.ok(201)).to_owned()
     }

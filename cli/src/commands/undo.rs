@@ -38,6 +38,9 @@ pub struct UndoArgs {
     /// Fail if a user changed the objects of the set after this resourceVersion, which --dry-run prints
     #[arg(long, value_name = "RESOURCEVERSION", conflicts_with = "to")]
     unchanged_since: Option<u64>,
+    /// Proceed even if this deletes claims, volumes or snapshots, or sets a policy that deletes them
+    #[arg(long)]
+    delete_data: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -47,6 +50,7 @@ impl UndoArgs {
     fn write_query(&self, query: Query) -> String {
         query
             .with("dryRun", if self.change.dry_run.is_dry() { "All" } else { "" })
+            .with("deleteData", if self.delete_data { "true" } else { "" })
             .with("fieldManager", self.change.field_manager.as_deref().unwrap_or_default())
             .into_string()
     }

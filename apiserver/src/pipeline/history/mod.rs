@@ -3,11 +3,13 @@
 
 mod author;
 mod clocks;
+mod data_loss;
 mod list;
 mod object;
 mod objects;
 mod select;
 mod set;
+mod stage;
 mod undo;
 mod visible;
 

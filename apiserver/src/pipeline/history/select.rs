@@ -7,8 +7,9 @@ use crate::authorize::Access;
 use crate::history::past::Point;
 use crate::history::restore::is_terminating;
 use crate::history::set::{self, NAMESPACES, Step, Verdict};
-use crate::history::{decode, managers, time};
+use crate::history::{decode, managers, references, time};
 use kubus_proto::atomic::{ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT};
+use kubus_proto::internal::json::text;
 use kubus_proto::status::qualified;
 use kubus_proto::{ApiError, Reason};
 use kubus_storage::history::{Class, Filter, Reader, Record};
@@ -20,6 +21,8 @@ use std::sync::Arc;
 const RECORDS_LIMIT_BYTES: u64 = 64 << 20;
 /// No commit has more revisions: its objects, their replacements, and the quotas that they charge.
 const COMMIT_REVISIONS: u64 = 4 * ATOMIC_OBJECTS_LIMIT as u64;
+/// How many deleted objects are searched for dependents, for each object that a set may have.
+const CANDIDATES_PER_OBJECT: usize = 20;
 
 /// The changes to each object, newest first.
 type Changes = BTreeMap<Key, Vec<Arc<Record>>>;
@@ -55,11 +58,19 @@ pub(super) struct Selector {
 impl Selector {
     /// The steps for `scope`, in no particular order.
     pub fn plan(mut self, scope: &Scope) -> Result<Plan, ApiError> {
-        let changes = match scope {
-            Scope::Commit { revision, force } => self.commit(*revision, *force)?,
-            Scope::After(namespace, point) => self.namespace(namespace, *point)?,
-            Scope::Deleted(namespace) => self.namespace(namespace, self.before_deletion(namespace)?)?,
+        let (mut changes, point) = match scope {
+            Scope::Commit { revision, force } => {
+                let changes = self.commit(*revision, *force)?;
+                let first = changes.values().flatten().map(|record| record.revision).min().unwrap_or(*revision);
+                (changes, Point::Revision(first - 1))
+            }
+            Scope::After(namespace, point) => (self.namespace(namespace, *point)?, *point),
+            Scope::Deleted(namespace) => {
+                let point = self.before_deletion(namespace)?;
+                (self.namespace(namespace, point)?, point)
+            }
         };
+        self.add_dependents(&mut changes, point)?;
         let (mut steps, mut derived, mut bytes) = (Vec::new(), 0, 0);
         for (key, records) in changes {
             match set::plan(&records, self.reader.state().get(&key).map(|object| &**object))? {
@@ -81,6 +92,56 @@ impl Selector {
         let note =
             (derived > 0).then(|| format!("the changes to {derived} of the objects are left to their controllers"));
         Ok(Plan { steps, warnings: Vec::from_iter(note) })
+    }
+
+    /// Adds the objects that controllers deleted after `point` because an object of the set was deleted, such as the
+    /// claims of a StatefulSet and the token Secrets of a ServiceAccount.
+    fn add_dependents(&mut self, changes: &mut Changes, point: Point) -> Result<(), ApiError> {
+        let state = self.reader.state().clone();
+        let mut deleted = BTreeSet::new();
+        let mut namespaces = BTreeSet::new();
+        for (key, records) in changes.iter().filter(|(key, _)| !key.namespace.is_empty()) {
+            let Some((_, earlier)) = records.last().and_then(|oldest| oldest.before.as_ref()) else { continue };
+            let uid = text(&decode(earlier)?["metadata"]["uid"]).to_owned();
+            // The set has all objects of a namespace that is gone.
+            let has_namespace = state.get(&Key::new(NAMESPACES, "", key.namespace.as_str())).is_some();
+            if has_namespace && state.get(key).is_none_or(|current| current.uid != uid) {
+                deleted.insert(uid);
+                namespaces.insert(key.namespace.clone());
+            }
+        }
+        // The uid of each object that a controller deleted, and those that it refers to.
+        let mut candidates = BTreeMap::new();
+        for namespace in namespaces {
+            let filter = Filter { namespace, ..Filter::default() };
+            for found in self.reader.scan(&filter, u64::MAX, i64::MIN) {
+                let (class, record) = found.map_err(unreadable)?;
+                if point.includes(record.revision, record.at_ms) {
+                    break;
+                }
+                let Some((_, before)) = record.before.as_ref().filter(|_| class == Class::Component) else { continue };
+                let before = decode(before)?;
+                let needed: Vec<String> = references::uids(&before).map(str::to_owned).collect();
+                if needed.is_empty() || managers::is_derived(&before) {
+                    continue;
+                }
+                if record.after.as_ref().map(decode).transpose()?.as_ref().is_none_or(is_terminating) {
+                    candidates.insert(key_of(&record), (text(&before["metadata"]["uid"]).to_owned(), needed));
+                    check_size(candidates.len() / CANDIDATES_PER_OBJECT, 0)?;
+                }
+            }
+        }
+        loop {
+            let found = candidates.iter().find(|(_, (_, needed))| needed.iter().any(|uid| deleted.contains(uid)));
+            let key = found.map(|(key, _)| key.clone());
+            let Some((key, (uid, _))) = key.and_then(|key| candidates.remove_entry(&key)) else { return Ok(()) };
+            deleted.insert(uid);
+            // An object that a controller has created in its place is not part of the set.
+            let current = state.get(&key).map(|current| decode(&current.bytes)).transpose()?;
+            if current.as_ref().is_none_or(is_terminating) || changes.contains_key(&key) {
+                changes.extend(self.after(&Filter::from(&key), point, &Class::ALL, false)?);
+            }
+        }
     }
 
     /// The changes in a namespace after `point`; with its own deletion, if it is gone.

@@ -2,28 +2,24 @@
 //! admitted and audited as the caller's.
 
 use super::list::change;
-use super::select::{self, Plan, Scope, Selector};
+use super::select::{Plan, Scope, Selector};
+use super::stage::{Progress, contended};
 use super::visible::Visible;
-use super::{UNREADABLE, bad, read_of, undo};
-use crate::history::managers::Tool;
+use super::{UNREADABLE, bad, data_loss, read_of};
+use crate::history::data_loss::Change as ObjectChange;
 use crate::history::past::Point;
 use crate::history::restore::is_terminating;
-use crate::history::set::{self, NAMESPACES, Step};
+use crate::history::set::{self, NAMESPACES};
 use crate::history::{decode, diff};
-use crate::pipeline::atomic::{self, Item};
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::PathCall;
 use crate::pipeline::options::Query;
-use crate::pipeline::{Api, commit, response};
-use kubus_proto::atomic::Write;
+use crate::pipeline::{Api, atomic, commit, response};
 use kubus_proto::history::{Change, Operation};
-use kubus_proto::path::ResourcePath;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiResponse, Reason, codec};
+use kubus_proto::{ApiError, ApiResponse};
 use kubus_storage::history::Record;
 use kubus_storage::state::{Key, Name, Object, Outcome, RequestId, State, Transaction};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// `POST`: takes back a change set. `docs/history.md` lists the parameters.
@@ -38,14 +34,25 @@ struct Effect {
     after: Option<Arc<Object>>,
 }
 
-/// What staging has produced so far.
-#[derive(Default)]
-struct Progress {
-    /// Each write with its response, for the audit log.
-    items: Vec<(Item, ApiResponse)>,
-    warnings: Vec<String>,
-    /// How many of the objects each tool manages.
-    tools: BTreeMap<Tool, usize>,
+impl Effect {
+    fn change(&self) -> Result<(Key, ObjectChange), ApiError> {
+        let read =
+            |object: &Option<Arc<Object>>| object.as_ref().map_or(Ok(Value::Null), |object| decode(&object.bytes));
+        Ok((self.key.clone(), ObjectChange { before: read(&self.before)?, after: read(&self.after)? }))
+    }
+
+    /// A replacement as a deletion and a creation, as history shows it.
+    fn split(self) -> Vec<Self> {
+        match (&self.before, &self.after) {
+            (Some(before), Some(after)) if before.uid != after.uid => {
+                vec![
+                    Self { key: self.key.clone(), before: self.before.clone(), after: None },
+                    Self { before: None, ..self },
+                ]
+            }
+            _ => vec![self],
+        }
+    }
 }
 
 impl Api {
@@ -69,8 +76,8 @@ impl Api {
             let unchanged_since = *unchanged_since.get_or_insert(base.revision());
             let (caller, access, planned) = (path.caller.clone(), path.access.clone(), scope.clone());
             let selector = Selector { reader, caller, access, unchanged_since, bytes: 0 };
-            let Plan { mut steps, warnings } = run_blocking(UNREADABLE, move || selector.plan(&planned)).await??;
-            set::order(&mut steps, atomic::rank);
+            let Plan { steps, warnings } = run_blocking(UNREADABLE, move || selector.plan(&planned)).await??;
+            let steps = set::order(steps, atomic::rank)?;
             let keys: Vec<Key> = steps.iter().map(|(key, _)| key.clone()).collect();
 
             let (api, staging) = self.fork(base.clone());
@@ -83,7 +90,15 @@ impl Api {
             let revision = |object: &Option<Arc<Object>>| object.as_ref().map(|object| object.revision);
             let mut effects: Vec<Effect> = keys.into_iter().map(effect).collect();
             effects.retain(|effect| revision(&effect.before) != revision(&effect.after));
-            let is_done = match staged {
+            let mut losses = Vec::new();
+            let checked = async {
+                staged?;
+                let changes = effects.iter().map(Effect::change).collect::<Result<_, _>>()?;
+                losses = self.data_losses(&path.caller, &path.access, changes, base.clone()).await?;
+                data_loss::require_consent(&losses, query)
+            };
+            let checked = checked.await;
+            let is_done = match checked {
                 Ok(()) if dry_run || effects.is_empty() => Ok(true),
                 Ok(()) => self
                     .propose(vec![Transaction { id, ops }])
@@ -99,8 +114,9 @@ impl Api {
                 let state = self.current();
                 let committed = state.committed_changes(&id).unwrap_or_default();
                 let tools = progress.tools.iter().map(|(tool, count)| tool.warning(&format!("{count} of the objects")));
-                let warnings = progress.warnings.into_iter().chain(tools).chain(self.quota_warning()).collect();
-                return Ok(ApiResponse { warnings, ..self.report(&scope, effects, &committed, &base)? });
+                let warnings = data_loss::warning(&losses).into_iter().chain(progress.warnings).chain(tools);
+                let warnings = warnings.chain(self.quota_warning()).collect();
+                return Ok(ApiResponse { warnings, ..self.report(&scope, effects, &losses, &committed, &base)? });
             }
             // As in an atomic apply, the locks keep frequent status updates from starving a large set.
             guards.clear();
@@ -109,65 +125,6 @@ impl Api {
             }
         }
         Err(contended())
-    }
-
-    /// Executes the steps on this pipeline's staging store. The first failure fails the set.
-    async fn stage_undo(
-        &self,
-        path: &PathCall,
-        query: &Query,
-        steps: Vec<(Key, Step)>,
-        dry_run: bool,
-        progress: &mut Progress,
-    ) -> Result<(), ApiError> {
-        let mut bytes = 0;
-        for (index, (key, step)) in steps.into_iter().enumerate() {
-            // The CRD of a custom resource may be restored by an earlier step.
-            let state = self.current();
-            let read = read_of(path, &key, &state).map_err(|error| {
-                let why = format!("{} is no longer served; restore its CRD first", select::subject(&key));
-                ApiError { message: format!("nothing was undone because {why}"), ..error }
-            })?;
-            let (method, wanted) = match step {
-                Step::Delete => (Method::Delete, None),
-                Step::Restore(source) => (Method::Post, Some(self.wanted(&read, source, &state).await?)),
-                Step::Revert(source) => (Method::Put, Some(self.wanted(&read, source, &state).await?)),
-            };
-            let name = if method == Method::Post { "" } else { &key.name };
-            let write = Write {
-                method,
-                path: ResourcePath::of(read.row(), &key.namespace, name, ""),
-                query: undo::manager_parameter(query),
-                content_type: codec::JSON.to_owned(),
-                body: wanted.as_ref().map_or_else(|| json!({"propagationPolicy": "Background"}), |w| w.object.clone()),
-            };
-            let mut item = Item::new(self, path, index, &write)?;
-            let mut call = item.parse(self).map_err(|error| item.blame(error))?.call;
-            call.is_staged_dry_run = dry_run;
-            let written = match &wanted {
-                Some(wanted) => self.write_wanted(&read, &call, wanted).await.and_then(|r| r.ok_or_else(contended)),
-                None => self.serve_call(&call).await,
-            };
-            let written = written.map_err(|error| item.blame(error));
-            progress.items.push((item, written.clone().unwrap_or_else(|error| response::error(&error))));
-            let mut warnings = written?.warnings;
-            if wanted.is_none() && key.resource == "/persistentvolumeclaims" {
-                warnings.push("deleting the claim can delete the data of its volume".to_owned());
-            }
-            let (before, after) = (state.get(&key).cloned(), self.current().get(&key).cloned());
-            if before.as_ref().map(|object| object.revision) != after.as_ref().map(|object| object.revision) {
-                progress.warnings.extend(warnings.iter().map(|text| format!("{}: {text}", select::subject(&key))));
-                let object = before.as_ref().or(after.as_ref()).map(|object| decode(&object.bytes)).transpose()?;
-                if let Some(tool) = object.as_ref().and_then(Tool::of) {
-                    *progress.tools.entry(tool).or_default() += 1;
-                }
-            }
-            bytes += after.map_or(0, |object| object.bytes.len());
-            select::check_size(index + 1, bytes)?;
-            // Staging never waits unless it calls a webhook, and a large set must not hold up other requests.
-            tokio::task::yield_now().await;
-        }
-        Ok(())
     }
 
     /// Responds to the retry of an undo that has committed. The request id proves nothing, so the response has only
@@ -196,7 +153,7 @@ impl Api {
             }
             Ok::<_, ApiError>(effects)
         });
-        self.report(scope, effects.await??, committed, &state)
+        self.report(scope, effects.await??, &[], committed, &state)
     }
 
     /// The response. `committed` is empty for a preview, whose changes have no resourceVersion or time.
@@ -204,13 +161,15 @@ impl Api {
         &self,
         scope: &Scope,
         effects: Vec<Effect>,
+        losses: &[String],
         committed: &[(Key, u64)],
         base: &State,
     ) -> Result<ApiResponse, ApiError> {
         let revision = committed.last().map_or(base.revision(), |(_, revision)| *revision);
         let (mut body, mut items) = (json!({"resourceVersion": revision.to_string()}), Vec::new());
-        for effect in effects {
-            let revision = committed.iter().rfind(|(key, _)| *key == effect.key).map(|(_, revision)| *revision);
+        for effect in effects.into_iter().flat_map(Effect::split) {
+            let mut revisions = committed.iter().filter(|(key, _)| *key == effect.key).map(|(_, revision)| *revision);
+            let revision = if effect.after.is_none() { revisions.next() } else { revisions.next_back() };
             let resource_version = revision.map(|revision| revision.to_string());
             let mut after = effect.after.as_ref().map_or(Ok(Value::Null), |object| decode(&object.bytes))?;
             let mut item = Change {
@@ -232,6 +191,9 @@ impl Api {
             }
         }
         body["items"] = json!(items);
+        if !losses.is_empty() {
+            body["dataLoss"] = json!(losses);
+        }
         response::value(200, &body)
     }
 }
@@ -274,8 +236,4 @@ fn record(Effect { key, before, after }: &Effect, revision: u64, at_ms: i64, use
         before: before.as_ref().map(|object| (object.revision, object.bytes.clone())),
         after: after.as_ref().map(|object| object.bytes.clone()),
     }
-}
-
-fn contended() -> ApiError {
-    ApiError::new(Reason::Conflict, "nothing was undone because the objects were changed meanwhile; try again")
 }

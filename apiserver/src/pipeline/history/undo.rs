@@ -1,12 +1,13 @@
 //! Undo: works out the object to write from history, and hands it to the ordinary update or create.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, call_of, is_by_controller, object, unreadable};
+use super::{UNREADABLE, bad, call_of, data_loss, is_by_controller, object, unreadable};
+use crate::history::data_loss::Change;
 use crate::history::managers::{self, Tool};
 use crate::history::past::Point;
 use crate::history::restore::{Source, is_terminating};
 use crate::history::set::NAMESPACES;
-use crate::history::{decode, diff, restore, time};
+use crate::history::{decode, diff, references, restore, time};
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::{Call, PathCall};
 use crate::pipeline::field_manager::New;
@@ -78,7 +79,13 @@ impl Api {
                 break;
             }
             let wanted = self.wanted(read, source, &state).await?;
+            let mut after = wanted.object.clone();
+            after["metadata"]["uid"] = wanted.current["metadata"]["uid"].clone();
+            let changes = [(read.key(), Change { before: wanted.current.clone(), after })].into();
+            let losses = self.data_losses(&read.caller, &read.access, changes, state).await?;
+            data_loss::require_consent(&losses, query)?;
             if let Some(mut response) = self.write_wanted(read, write, &wanted).await? {
+                response.warnings.extend(data_loss::warning(&losses));
                 let tool = Tool::of(&wanted.current).or_else(|| Tool::of(&wanted.object));
                 response.warnings.extend(tool.map(|tool| tool.warning(&subject(read))));
                 if !is_update && read.key().resource == NAMESPACES {
@@ -116,6 +123,7 @@ impl Api {
                 }
             }
         }
+        warnings.extend(references::mend(&mut object, &current, state));
         warnings.extend(restore::refresh(row, &mut object, &current, state));
         warnings.extend(managers::replaced_warning(&object).filter(|_| current.is_null()));
         Ok(Wanted { object, earlier: Arc::new(earlier), current, warnings })

@@ -31,6 +31,8 @@ struct Undone {
     resource_version: String,
     /// The Namespace, if its deletion was undone.
     namespace: Value,
+    /// The claims, volumes and snapshots whose data goes.
+    data_loss: Vec<String>,
 }
 
 /// Takes back the set, or previews that.
@@ -59,7 +61,7 @@ pub(super) async fn run(scope: Scope<'_>, args: &UndoArgs, context: &Context) ->
         }
         response => response?,
     };
-    let Undone { items, resource_version, namespace } = codec::decode(&response.body)
+    let Undone { items, resource_version, namespace, data_loss } = codec::decode(&response.body)
         .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))?;
     let (output, dry_run) = (args.change.output.parse()?, &args.change.dry_run);
     match output {
@@ -75,13 +77,22 @@ pub(super) async fn run(scope: Scope<'_>, args: &UndoArgs, context: &Context) ->
             }
             if items.is_empty() {
                 context.console.error_line("Nothing to undo.");
+            } else if dry_run.is_dry() && !data_loss.is_empty() {
+                let command = format!("kubus undo {arguments} --unchanged-since {resource_version} --delete-data");
+                context.console.error_line(&format!("To make these changes and delete that data, run: {command}"));
             } else if dry_run.is_dry() {
                 let command = format!("kubus undo {arguments} --unchanged-since {resource_version}");
                 context.console.error_line(&format!("To make these changes, run: {command}"));
             }
         }
         _ if matches!(scope, Scope::Deleted(_)) => args.change.print(namespace, context)?,
-        _ => context.console.print(&output.render(&json!({"items": items, "resourceVersion": resource_version}))?),
+        _ => {
+            let mut set = json!({"items": items, "resourceVersion": resource_version});
+            if !data_loss.is_empty() {
+                set["dataLoss"] = json!(data_loss);
+            }
+            context.console.print(&output.render(&set)?);
+        }
     }
     Ok(())
 }
