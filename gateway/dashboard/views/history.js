@@ -1,21 +1,19 @@
 // Who changed what, and undo.
 
-import { kindById, pathOf } from "../client/discovery.js";
-import { loadChanges } from "../client/history.js";
-import { ApiError, poll, request } from "../client/http.js";
-import { WRITE } from "../client/manifests.js";
+import { kindById } from "../client/discovery.js";
+import { isByController, loadChanges } from "../client/history.js";
+import { ApiError, poll } from "../client/http.js";
 import { can } from "../client/user.js";
 import { count } from "../model/format.js";
-import { editable, toYaml } from "../model/yaml.js";
+import { toYaml } from "../model/yaml.js";
 import { namespace, objectLink, route, withParameters } from "../shell/router.js";
-import { confirm, toast } from "../ui/dialog.js";
+import { toast } from "../ui/dialog.js";
 import { h, update } from "../ui/dom.js";
-import { diffView } from "../ui/editor.js";
 import { icon } from "../ui/icons.js";
 import { button, checkbox, heading, requiring, select, since } from "../ui/parts.js";
-import { failure, loading, notice, state } from "../ui/states.js";
+import { failure, loading, state } from "../ui/states.js";
+import { previewSet, previewUndo } from "./undo.js";
 
-const UNDO_PATH = "/kubus/v1/undo";
 const REFRESH_MS = 3000;
 const PAGE_SIZE = 50;
 /** The most changes on one page. `kubus history` has the rest. */
@@ -176,11 +174,33 @@ export function historyView(signal) {
     parameters: { namespace: namespace(), since: period },
     withControllers,
   };
+  return h("div", { class: "page" }, title, timeline(query, signal, setActions));
+}
+
+/** @param {unknown} error */
+const showFailure = (error) => toast(ApiError.from(error).sentence, "bad");
+
+/**
+ * The buttons that take back the change's commit, and everything in its namespace from it on.
+ * @param {Change} change
+ * @param {number} _index
+ * @param {() => void} reload
+ */
+function setActions(change, _index, reload) {
+  if (isByController(change)) return null;
+  const { namespace, resourceVersion } = change;
+  /** @type {(label: string, title: string, scope: import("./undo.js").Parameters) => Child} */
+  const offer = (label, title, scope) =>
+    button(label, () => previewSet(title, scope, fieldChanges, reload).catch(showFailure), { style: "quiet" });
   return h(
-    "div",
-    { class: "page" },
-    title,
-    timeline(query, signal, () => null),
+    "span",
+    { class: "actions" },
+    offer("Undo commit", `Undo the commit of version ${resourceVersion}?`, { commit: resourceVersion }),
+    namespace &&
+      offer("Undo from here", `Undo all changes in ${namespace} from version ${resourceVersion} on?`, {
+        namespace,
+        since: resourceVersion,
+      }),
   );
 }
 
@@ -200,8 +220,14 @@ export function objectHistory(kind, { namespace, name }, signal) {
       index === 0
         ? [isDeletion ? "Undo deletion" : "Undo last change", ""]
         : ["Restore this version", change.resourceVersion];
-    const start = () =>
-      previewUndo(kind, query, to, reload).catch((error) => toast(ApiError.from(error).sentence, "bad"));
+    const start = () => previewUndo(kind, query, to, reload).catch(showFailure);
+    if (isDeletion && kind.id === "namespaces") {
+      const scope = { namespace: name, deleted: true };
+      const restore = () =>
+        previewSet(`Restore ${name} with its objects?`, scope, fieldChanges, reload).catch(showFailure);
+      const buttons = [button(label, restore, { icon: "undo" }), button("Restore empty", start, { style: "quiet" })];
+      return h("span", { class: "actions" }, ...buttons.map((element) => requiring(element, mayCreate)));
+    }
     return requiring(
       button(label, start, {
         icon: "undo",
@@ -209,60 +235,5 @@ export function objectHistory(kind, { namespace, name }, signal) {
       }),
       isDeletion ? mayCreate : mayUpdate,
     );
-  });
-}
-
-/**
- * Shows the result of a dry run, and undoes the change once the user confirms it.
- * @param {Kind} kind
- * @param {{ namespace?: string, name: string }} target The parameters that name the object.
- * @param {string} to A resourceVersion, or empty for the state before the last change.
- * @param {() => void} onDone
- */
-async function previewUndo(kind, target, to, onDone) {
-  /** @type {Set<string>} */
-  const warnings = new Set();
-  const undo = (/** @type {string} */ dryRun) =>
-    request(UNDO_PATH, {
-      method: "POST",
-      query: { ...target, to, dryRun, fieldManager: WRITE.fieldManager },
-      onWarnings: (texts) => texts.map((text) => warnings.add(text)),
-    });
-  const absent = (/** @type {unknown} */ error) => (ApiError.from(error).code === 404 ? null : Promise.reject(error));
-  const [current, result] = await Promise.all([
-    request(pathOf(kind, target.namespace, target.name)).catch(absent),
-    undo("All"),
-  ]);
-  const text = (/** @type {KubeObject | null} */ object) => (object ? toYaml(editable(object)) : "");
-  const notices = [...warnings].map((text) => notice("busy", text));
-  const isSecret = kind.id === "secrets";
-  const run = async () => {
-    if (text(await undo("All")) !== text(result) && current)
-      throw new ApiError(409, "the object has changed again; close this and review its history");
-    await undo("");
-    for (const text of [...warnings].slice(notices.length)) toast(text, "busy");
-    onDone();
-    return `${kind.kind} ${target.name} restored`;
-  };
-  const preview = isSecret
-    ? notice("neutral", "The values of a Secret are not shown.")
-    : diffView(text(current), text(result));
-  const content = [
-    ...notices,
-    h(
-      "p",
-      {},
-      current
-        ? "The dry run succeeded. This will change:"
-        : "The dry run succeeded. This will create the object again:",
-    ),
-    preview,
-  ];
-  confirm({
-    title: `Restore ${target.name}${to && ` to version ${to}`}?`,
-    action: "Restore",
-    wide: true,
-    content,
-    run,
   });
 }

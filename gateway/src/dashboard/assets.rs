@@ -98,6 +98,7 @@ const FILES: &[(&str, &[u8])] = embed! {
     "views/search/link.js"
     "views/search/page.js"
     "views/sign-in.js"
+    "views/undo.js"
     "views/usage.js"
 };
 

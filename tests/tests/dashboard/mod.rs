@@ -39,6 +39,7 @@ fn users_operate_a_cluster_from_the_browser() {
     logs_and_the_terminal_reach_containers(&browser);
     stored_logs_and_usage_are_shown(&browser);
     edits_are_reviewed_and_can_be_undone(&cluster, &browser);
+    change_sets_are_previewed_and_undone(&cluster, &browser);
     custom_resources_are_created_from_yaml(&cluster, &browser);
     a_cron_job_runs_as_with_kubectl_and_its_jobs_are_deleted_together(&cluster, &browser);
     summaries_show_variables_and_links(&browser);
@@ -199,6 +200,32 @@ fn edits_are_reviewed_and_can_be_undone(cluster: &Cluster, browser: &Browser) {
     browser.click(CONFIRM, "Restore");
     browser.sees(".tabs", "Summary");
     assert_eq!(data(), original);
+}
+
+fn change_sets_are_previewed_and_undone(cluster: &Cluster, browser: &Browser) {
+    cluster.run("create namespace spare");
+    cluster.run("create configmap kept -n spare");
+    cluster.run("delete namespace spare");
+    browser.go("namespaces/spare");
+    browser.click(".change button", "Undo deletion");
+    browser.sees("dialog li", "Restore ConfigMap kept");
+    browser.click(CONFIRM, "Undo");
+    browser.sees_no("dialog", "");
+    cluster.run("get configmap kept -n spare");
+
+    let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: orders}, \
+                 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
+    cluster.run(&format!("create -n spare -f {}", cluster.manifest("claim.yaml", claim)));
+    browser.go("history");
+    browser.sees(".change:first-child", "orders");
+    browser.click(".change:first-child button", "Undo from here");
+    browser.sees("dialog .notice.bad", "deletes the data of persistentvolumeclaims \"orders\"");
+    browser.click(CONFIRM, "Undo");
+    browser.sees("dialog .notice.bad", "othing was undone");
+    browser.click("dialog label", "Delete this data");
+    browser.click(CONFIRM, "Undo");
+    browser.sees_no("dialog", "");
+    cluster.run("wait --for=delete pvc/orders -n spare");
 }
 
 fn custom_resources_are_created_from_yaml(cluster: &Cluster, browser: &Browser) {
