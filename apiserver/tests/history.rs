@@ -1,6 +1,7 @@
 //! History, earlier versions and undo, through the whole pipeline.
 
 mod claims;
+mod data;
 mod sets;
 
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, Reply, deployment};
