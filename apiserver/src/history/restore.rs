@@ -1,12 +1,13 @@
 //! Turns an earlier version of an object into one that can be written now.
 
 use super::diff::remove;
-use crate::crd::registry;
+use super::volumes;
 use crate::objects::{key_of, namespace_of};
 use bytes::Bytes;
 use kubus_proto::internal::json::items;
+use kubus_proto::storage::CREATE_DIRECTORY;
 use kubus_proto::{KindRow, kinds};
-use kubus_storage::state::{Key, State, claims};
+use kubus_storage::state::{State, claims};
 use serde_json::Value;
 
 /// The metadata that the server sets.
@@ -23,7 +24,7 @@ const SERVER_METADATA: [&str; 7] = [
 const DELETE_FINALIZERS: [&str; 2] = ["orphan", "foregroundDeletion"];
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// The labels that tie a Job's pods to its uid.
-const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
+pub const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
 
 type Path = &'static [&'static str];
 
@@ -45,7 +46,7 @@ fn assigned(row: &KindRow) -> &'static [Path] {
     match (row.group, row.plural) {
         ("", "pods") => &[&["spec", "nodeName"], &["spec", "ephemeralContainers"]],
         ("", "nodes") => &[&["spec", "podCIDR"], &["spec", "podCIDRs"]],
-        ("", "persistentvolumes") => &[&["spec", "claimRef"]],
+        ("", "persistentvolumes") => &[&["spec", "claimRef"], &["metadata", "annotations", CREATE_DIRECTORY]],
         ("", "persistentvolumeclaims") => &[
             &["spec", "volumeName"],
             &["metadata", "annotations", BOUND_BY_CONTROLLER],
@@ -80,7 +81,6 @@ pub fn keep_assigned(row: &KindRow, wanted: &mut Value, current: &Value) {
 
 /// Makes the last version of a deleted object fit for a create. Returns warnings.
 pub fn forget_assigned(row: &KindRow, wanted: &mut Value) -> Vec<String> {
-    let is_claim = is(row, &kinds::persistent_volume_claim::ROW);
     let is_pinned = |path: &[&str]| match path {
         // The scheduler's binding has no field manager.
         ["spec", "nodeName"] => items(&wanted["metadata"]["managedFields"])
@@ -102,11 +102,10 @@ pub fn forget_assigned(row: &KindRow, wanted: &mut Value) -> Vec<String> {
     if let Some(Value::Array(finalizers)) = wanted.pointer_mut("/metadata/finalizers") {
         finalizers.retain(|name| !DELETE_FINALIZERS.iter().any(|own| name == own));
     }
-    let note = if is_claim {
-        Some("only the claim is restored, not the data of its volume")
-    } else {
-        is(row, &kinds::job::ROW).then_some("a restored Job runs again")
-    };
+    if is(row, &kinds::persistent_volume::ROW) {
+        volumes::undelete(wanted);
+    }
+    let note = is(row, &kinds::job::ROW).then_some("a restored Job runs again");
     note.into_iter().map(str::to_owned).collect()
 }
 
@@ -129,6 +128,9 @@ pub fn refresh(row: &KindRow, wanted: &mut Value, current: &Value, state: &State
     if is(row, &kinds::service::ROW) {
         warnings.extend(release_taken(row, wanted, state));
     }
+    if is(row, &kinds::stateful_set::ROW) && current.is_null() {
+        warnings.extend(volumes::stateful_set_warning(wanted, state));
+    }
     warnings
 }
 
@@ -137,16 +139,8 @@ fn is(row: &KindRow, other: &KindRow) -> bool {
 }
 
 fn exists(owner: &Value, namespace: &str, state: &State) -> bool {
-    let [api_version, kind, name] = ["apiVersion", "kind", "name"].map(|key| owner[key].as_str().unwrap_or_default());
-    let group = api_version.split_once('/').map_or("", |(group, _)| group);
-    let custom = || {
-        let mut rows = registry::all(state).into_iter().filter_map(|crd| Some(crd.versions.first()?.row));
-        rows.find(|row| row.group == group && row.kind == kind)
-    };
-    kinds::by_kind(api_version, kind).or_else(custom).is_some_and(|row| {
-        let key = Key::new(row.resource_key(), if row.namespaced { namespace } else { "" }, name);
-        state.get(&key).is_some_and(|found| owner["uid"] == found.uid.as_str())
-    })
+    let key = super::references::owner_key(owner, namespace, state);
+    key.and_then(|key| state.get(&key)).is_some_and(|found| owner["uid"] == found.uid.as_str())
 }
 
 fn release_addresses(service: &mut Value) {

@@ -2,12 +2,15 @@
 //! that it names, not as one for its URL.
 
 mod author;
+mod claims;
 mod clocks;
+mod data_loss;
 mod list;
 mod object;
 mod objects;
 mod select;
 mod set;
+mod stage;
 mod undo;
 mod visible;
 

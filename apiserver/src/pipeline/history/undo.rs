@@ -1,12 +1,14 @@
 //! Undo: works out the object to write from history, and hands it to the ordinary update or create.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, call_of, is_by_controller, object, unreadable};
+use super::{UNREADABLE, bad, call_of, data_loss, is_by_controller, object, unreadable};
+use crate::history::data_loss::Change;
 use crate::history::managers::{self, Tool};
 use crate::history::past::Point;
 use crate::history::restore::{Source, is_terminating};
 use crate::history::set::NAMESPACES;
-use crate::history::{decode, diff, restore, time};
+use crate::history::volumes::Rebinding;
+use crate::history::{decode, diff, references, restore, time};
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::{Call, PathCall};
 use crate::pipeline::field_manager::New;
@@ -37,6 +39,7 @@ pub(super) struct Wanted {
     /// The version that it replaces; null if there is none.
     current: Value,
     warnings: Vec<String>,
+    rebinding: Rebinding,
 }
 
 /// The `fieldManager` parameter for the writes of an undo.
@@ -78,7 +81,13 @@ impl Api {
                 break;
             }
             let wanted = self.wanted(read, source, &state).await?;
+            let mut after = wanted.object.clone();
+            after["metadata"]["uid"] = wanted.current["metadata"]["uid"].clone();
+            let changes = [(read.key(), Change { before: wanted.current.clone(), after })].into();
+            let losses = self.data_losses(&read.caller, &read.access, changes, state).await?;
+            data_loss::require_consent(&losses, query)?;
             if let Some(mut response) = self.write_wanted(read, write, &wanted).await? {
+                response.warnings.extend(data_loss::warning(&losses));
                 let tool = Tool::of(&wanted.current).or_else(|| Tool::of(&wanted.object));
                 response.warnings.extend(tool.map(|tool| tool.warning(&subject(read))));
                 if !is_update && read.key().resource == NAMESPACES {
@@ -116,9 +125,12 @@ impl Api {
                 }
             }
         }
+        warnings.extend(references::mend(&mut object, &current, state));
         warnings.extend(restore::refresh(row, &mut object, &current, state));
         warnings.extend(managers::replaced_warning(&object).filter(|_| current.is_null()));
-        Ok(Wanted { object, earlier: Arc::new(earlier), current, warnings })
+        let rebinding = self.rebinding(row, &mut object, &earlier, &current).await?;
+        warnings.extend(rebinding.warning.clone());
+        Ok(Wanted { object, earlier: Arc::new(earlier), current, warnings, rebinding })
     }
 
     /// Returns `None` if the object has changed since `wanted` was worked out.
@@ -126,11 +138,12 @@ impl Api {
         &self,
         read: &Call,
         write: &Call,
-        Wanted { object, earlier, current, warnings }: &Wanted,
+        Wanted { object, earlier, current, warnings, rebinding }: &Wanted,
     ) -> Result<Option<ApiResponse>, ApiError> {
         let new = || New::restored(object.clone(), earlier);
         let mut response = if current.is_null() {
-            self.create_object(write, new(), &write.ownership(Part::Whole, false)?).await?
+            let ownership = write.ownership(Part::Whole, false)?;
+            self.create_with(write, new(), &ownership, &|claim, state| rebinding.ops(claim, state)).await?
         } else {
             let (options, mut is_stale) = (UpdateOptions::parse(write, Part::Whole, false)?, false);
             // This runs on the version that the commit replaces. Only a newer status is no conflict.
