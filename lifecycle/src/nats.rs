@@ -1,7 +1,7 @@
 //! The NATS server: renders its configuration and finds its binary.
 
+use super::Home;
 use super::spec::{ClusterSpec, ControlPlane};
-use super::{Home, Runtime};
 use anyhow::{Context, bail};
 use kubus_client::bus_token::Trust;
 use kubus_client::internal::subprocess::{self, QUERY_TIMEOUT};
@@ -15,10 +15,9 @@ const MIN_VERSION: [u32; 3] = [2, 10, 10];
 /// User name that NATS servers authenticate their routes with.
 const ROUTE_USER: &str = "kubus";
 
-/// Unanswered pings after which a route is dropped. With one every 250 ms, a dead host is noticed within a second.
-const PING_MAX: u8 = 2;
-/// The limit on one machine or with simulated nodes, where missed pings mean overload and reconnecting adds to it.
-const BUSY_PING_MAX: u8 = 20;
+/// Unanswered pings after which a route is dropped: 5 s, with one every 250 ms. An overloaded host misses some, and a
+/// dropped route loses messages and adds to the load. Failover does not wait for this, since Raft has its own timeouts.
+const PING_MAX: u8 = 20;
 
 /// The variables that a NATS server gets unless the user has set them. Its heap is mostly the long-lived state of
 /// connections, which Go would let double between collections.
@@ -61,12 +60,11 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
         let route = |one: &ControlPlane| {
             format!("\"nats-route://{ROUTE_USER}:{password}@{}\"", SocketAddr::new(one.address, one.route))
         };
-        let ping_max = if spec.runtime == Runtime::Sim || spec.is_on_one_machine() { BUSY_PING_MAX } else { PING_MAX };
         let routes: Vec<String> = spec.control_planes.iter().map(route).collect();
         let _ = write!(
             text,
             "cluster {{\n  name: \"{}\"\n  listen: \"{}\"\n  routes: [{}]\n  \
-             ping_interval: \"250ms\"\n  ping_max: {ping_max}\n  \
+             ping_interval: \"250ms\"\n  ping_max: {PING_MAX}\n  \
              # Users have certificates too. Routes to discovered servers use these credentials as well.\n  \
              authorization {{ user: \"{ROUTE_USER}\", password: \"{password}\" }}\n  \
              tls {{\n  {tls}\n  verify: true\n  }}\n}}\n\n",
