@@ -6,7 +6,10 @@ use kubus_tests::testbed::{Host, Link, Size, Testbed, command};
 use kubus_tests::tools;
 use nix::sys::signal::Signal;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Longer than the Lease, than an election timeout, and than release 0.3.0 kept a route or the address.
+const STALL: Duration = Duration::from_millis(1_800);
 
 #[test]
 fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
@@ -40,7 +43,29 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
             .unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
         holders[0]
     };
-    let (first, began) = (holder(""), Instant::now());
+    let first = holder("");
+    // Without the other two, the holder cannot renew its Lease, as when they are overloaded.
+    let count =
+        |log: std::path::PathBuf, text: &str| std::fs::read_to_string(log).unwrap_or_default().matches(text).count();
+    let losses = || {
+        let of_host = |(index, host): (usize, &Host)| {
+            let supervisors = [host.folder.join("kubus.log"), host.home().join("logs/supervisor.log")];
+            let addresses: usize = supervisors.map(|log| count(log, "the API address")).iter().sum();
+            (
+                addresses,
+                count(host.home().join(format!("logs/nats-{}.log", index + 1)), "Router connection closed: Stale"),
+            )
+        };
+        testbed.hosts.iter().enumerate().map(of_host).collect::<Vec<_>>()
+    };
+    let before = losses();
+    testbed.hosts.iter().filter(|host| host.name != first.name).for_each(|host| host.freeze(true).unwrap());
+    std::thread::sleep(STALL);
+    testbed.heal().unwrap();
+    assert_eq!(holder("").name, first.name);
+    assert_eq!(losses(), before, "{}", testbed.logs());
+
+    let began = Instant::now();
     first.set_link(&Link { is_cut: true, ..Link::default() }).unwrap();
     let second = holder(&first.name);
     println!("kubectl worked again after {:.1?}", began.elapsed());

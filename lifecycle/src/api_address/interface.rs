@@ -8,9 +8,7 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-/// The kernel removes the address after this many seconds, so a holder that crashes or freezes does not keep it.
-const LIFETIME_S: &str = "3";
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interface that has the host's address.
 pub fn of(address: IpAddr) -> anyhow::Result<Interface> {
@@ -19,8 +17,8 @@ pub fn of(address: IpAddr) -> anyhow::Result<Interface> {
 }
 
 /// Adds the address or extends its lifetime. As a deprecated /32, it is never the source of the host's connections.
-pub async fn hold(interface: &Interface, address: Ipv4Addr) -> anyhow::Result<()> {
-    ip(interface, "replace", address, &["valid_lft", LIFETIME_S, "preferred_lft", "0"]).await
+pub async fn hold(interface: &Interface, address: Ipv4Addr, lifetime: Duration) -> anyhow::Result<()> {
+    ip(interface, "replace", address, &["valid_lft", &lifetime.as_secs().to_string(), "preferred_lft", "0"]).await
 }
 
 pub async fn release(interface: &Interface, address: Ipv4Addr) -> anyhow::Result<()> {
