@@ -2,7 +2,7 @@
 //! host's manifests, holding the API's virtual IP, uploading backups, and serving the administrator's requests.
 
 use super::spec::ClusterSpec;
-use super::{Home, api_address, credentials, hosts, hub, logs, manifests, offsite, process, remote, up};
+use super::{Home, api_address, credentials, hosts, hub, logs, manifests, offsite, process, remote, up, upgrade};
 use jiff::Timestamp;
 use kubus_client::internal::panics;
 use kubus_client::{Bus, Credentials};
@@ -22,6 +22,9 @@ const HUB_CHECK_ROUNDS: u64 = 5;
 
 /// Runs until it is dropped. It starts again after a panic, since nothing restarts a background supervisor.
 pub async fn run(home: Home) {
+    if let Err(error) = upgrade::host::watch(&home) {
+        eprintln!("Cannot watch the unfinished upgrade; if it does not end, run: kubus-host rollback: {error:#}");
+    }
     while panics::contain(repeat(&home)).await.is_none() {
         eprintln!("The supervisor's periodic work panicked; restarting it");
     }

@@ -315,7 +315,8 @@ fn start_time(id: i32) -> Option<String> {
     fields.nth(18).map(str::to_owned)
 }
 
-fn log_tail(home: &Home, name: &str) -> String {
+/// The last lines of a process's log, indented.
+pub fn log_tail(home: &Home, name: &str) -> String {
     let text = std::fs::read_to_string(home.log(name)).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].iter().map(|line| format!("  {line}\n")).collect()

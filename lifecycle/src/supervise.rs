@@ -15,7 +15,7 @@ use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::panic::AssertUnwindSafe;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -116,7 +116,8 @@ pub fn upgrade(home: &Home) -> anyhow::Result<bool> {
     let written = || std::fs::metadata(lock_file(home)).and_then(|file| file.modified()).ok();
     let before = written();
     process::send(id, Signal::SIGUSR1).with_context(|| format!("cannot signal the supervisor (process {id})"))?;
-    let (signalled, mut is_begun) = (Instant::now(), false);
+    let signalled = Instant::now();
+    let mut successor: Option<Child> = None;
     // The old supervisor holds the lock for a moment longer. Once the new one has rewritten the file, it needs no lock
     // that the caller may take.
     while written() == before || !is_running(home) || !pid(home).is_ok_and(is_current) {
@@ -125,9 +126,11 @@ pub fn upgrade(home: &Home) -> anyhow::Result<bool> {
         }
         // Earlier releases do not handle the signal and die from it; their processes keep running.
         let is_gone = || std::fs::read_link(format!("/proc/{id}/exe")).is_err() && !is_running(home);
-        if !is_begun && signalled.elapsed() > SUCCESSOR_PAUSE && is_gone() {
-            spawn_detached(home).context("the supervisor exited and cannot be restarted")?;
-            is_begun = true;
+        if successor.is_none() && signalled.elapsed() > SUCCESSOR_PAUSE && is_gone() {
+            successor = Some(spawn_detached(home).context("the supervisor exited and cannot be restarted")?);
+        }
+        if successor.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(Some(_)))) && !is_running(home) {
+            bail!("the supervisor exits with the new binary; see {}.log", home.root().display());
         }
         std::thread::sleep(POLL);
     }
@@ -135,14 +138,13 @@ pub fn upgrade(home: &Home) -> anyhow::Result<bool> {
 }
 
 /// Starts a detached supervisor, as `host.sh` does without systemd, with the same log file.
-fn spawn_detached(home: &Home) -> anyhow::Result<()> {
+fn spawn_detached(home: &Home) -> anyhow::Result<Child> {
     let mut log = home.root().as_os_str().to_owned();
     log.push(".log");
     let log = File::options().create(true).append(true).open(log)?;
     let mut command = Command::new(process::binary_path("kubus"));
     command.args(["up", "--supervise"]).env("KUBUS_HOME", home.root()).process_group(0);
-    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-    Ok(())
+    Ok(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
 }
 
 /// Whether a process is running and its binary has not been replaced.

@@ -18,6 +18,11 @@ const PROGRAMS: [&str; 7] = [
     "kubus-nodeagent",
     "kubus-scheduler",
 ];
+/// Starts the unit `upgrade`, which installs a release whose restart hangs.
+const BROKEN_UPGRADE: &str = r#"
+    mkdir /var/bad; cd /var/bad; cp /release/host.sh .
+    printf '#!/bin/sh\n[ "$1" != restart ] || { cd /usr/local/bin; : >new; mv new kubus-host; sleep 100; }\necho bad\n' >kubus
+    chmod +x kubus; systemd-run --unit upgrade /var/bad/host.sh upgrade"#;
 
 /// A container that boots as a machine does. Its programs and libraries are this machine's, which it cannot change.
 struct Machine {
@@ -137,6 +142,14 @@ fn systemd_keeps_a_host_running() {
     let watching = ["sh", "-c", "readlink /proc/$(systemctl show --property MainPID --value kubus)/exe"];
     let program = machine.run(&watching).expect("somebody watches over the processes");
     assert_eq!(program.trim(), "/usr/local/bin/kubus", "the old program would start processes in its old way");
+
+    // An upgrade is killed with the whole service, after it has broken both the binary and the script that starts it.
+    machine.run(&["sh", "-ec", BROKEN_UPGRADE]).expect("the upgrade starts");
+    machine.wait(&["cat", "/usr/local/bin/kubus-host"], str::is_empty);
+    machine.run(&["systemctl", "kill", "--signal", "KILL", "upgrade", "kubus"]).expect("both are killed");
+    machine.wait(&["cat", "/var/lib/kubus/upgrade/log"], |log| log.contains("went back to kubus"));
+    machine.wait(&nodes, are_ready);
+    assert!(machine.run(&["ls", "/etc/systemd/system/kubus.service.d"]).is_err(), "the drop-in is removed");
 
     ok(Command::new("docker").args(["restart", "--time", "20", NAME]));
     machine.wait(&nodes, are_ready);

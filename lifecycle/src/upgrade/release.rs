@@ -2,6 +2,7 @@
 
 use crate::pipe;
 use anyhow::{Context, ensure};
+use kubus_client::internal::subprocess::QUERY_TIMEOUT;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -29,9 +30,10 @@ impl Release {
     }
 
     pub(crate) fn of(binary: &Path) -> anyhow::Result<Self> {
-        let (mut command, mut output) = (Command::new(binary), Vec::new());
-        command.arg(FLAG);
-        pipe::drain(command, &mut output, &[0])?;
+        let mut command = Command::new("timeout");
+        command.args(["-s", "KILL", &QUERY_TIMEOUT.as_secs().to_string()]).arg(binary).arg(FLAG);
+        let mut output = Vec::new();
+        pipe::drain(command, &mut output, &[0]).with_context(|| format!("{} does not run", binary.display()))?;
         Ok(serde_json::from_slice(&output)?)
     }
 

@@ -31,7 +31,7 @@ pub fn build(contents: &Path, tree: &Path, directory: &Path) -> anyhow::Result<P
     let architecture = architecture.trim();
     BINARIES.iter().try_for_each(|name| copy(&contents.join(name), &tree.join("usr/bin").join(name)))?;
     LAYOUT.iter().try_for_each(|(from, to)| copy(&contents.join(from), &tree.join(to)))?;
-    for name in ["control", "postinst", "prerm"] {
+    for name in ["control", "preinst", "postinst", "prerm"] {
         copy(&root().join("deploy/deb").join(name), &tree.join("DEBIAN").join(name))?;
     }
     fill(&tree.join(UNIT), &[("@PROGRAMS@", "/usr/bin"), ("@HOME@", "/var/lib/kubus")])?;
