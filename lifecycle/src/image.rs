@@ -30,8 +30,13 @@ pub async fn run(ImageCommand::Load { images }: ImageCommand, home: &Home) -> an
             let mut archive = open(image, &admin.home)?;
             for host in &hosts {
                 let progress = step(format!("Loading {image} on {}", host.name));
-                archive.rewind()?;
-                match admin.call::<String>(host, Request::LoadImages, &mut archive) {
+                let send = || {
+                    archive.rewind()?;
+                    admin.call::<String>(host, Request::LoadImages, &mut archive)
+                };
+                // A host that is down would be tried for minutes.
+                let reachable = host.description.as_ref().map_err(|error| anyhow::anyhow!("{error}"));
+                match reachable.and_then(|_| admin.retrying(send)) {
                     Ok(loaded) => progress.done(format!("{}: {}", host.name, loaded.replace('\n', "; "))),
                     Err(error) => failures.push(format!("{}: {image}: {error:#}", host.name)),
                 }

@@ -42,6 +42,7 @@ mod pod_network;
 mod recovery;
 mod released_paths;
 mod releases;
+mod rollback;
 mod routing;
 mod scheduling;
 mod service_changes;

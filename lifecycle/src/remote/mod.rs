@@ -1,32 +1,41 @@
 //! Requests of the administrator to the supervisors of the cluster's hosts. They are NATS streams on subjects that only
 //! the identity `admin` may publish on, so no RBAC permission can send one. Calls block.
 
+mod names;
+mod replay;
 mod serve;
 mod streams;
+mod transfer;
 
 pub use serve::follow;
 
 use crate::spec::ClusterSpec;
 use crate::{Home, hosts, image, offsite, up, upgrade};
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use futures::StreamExt;
-use kubus_client::{Bus, stream};
+use kubus_client::Bus;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;
-use kubus_proto::stream::StreamTicket;
-use kubus_proto::{ApiRequest, codec, subject};
+use kubus_proto::{ApiRequest, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::cell::RefCell;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 use streams::{Reader, Writer};
 use tokio::runtime::Handle;
+use transfer::{Dialer, Failure, Transfer};
 
 const ADMIN: &str = "admin";
 /// The session on whose subject a supervisor learns of new sessions. Those of API servers have random names.
 const LISTENER: &str = "host";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeouts of the attempts to describe a host when all are listed. The first may fall into a reconnect of NATS.
+const LISTING_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), CONNECT_TIMEOUT];
+/// How often [`Admin::retrying`] starts a transfer.
+const TRANSFER_ATTEMPTS: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest response other than the contents of volumes.
 const RESPONSE_LIMIT_BYTES: u64 = 4 << 20;
 const HOSTS_IN_FLIGHT: usize = 16;
@@ -57,6 +66,8 @@ pub struct Description {
     /// The PID of each process that should run, if it does.
     pub processes: Vec<(String, Option<i32>)>,
     pub upgrade: upgrade::host::State,
+    /// Whether it resumes a transfer whose stream broke. Release 0.3.0 does not.
+    pub resumes_transfers: bool,
 }
 
 fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn Write) -> anyhow::Result<()> {
@@ -69,6 +80,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
                 runs_containers: spec.runs_containers(),
                 processes: up::processes(&spec, home)?.into_iter().map(|process| running(process.name)).collect(),
                 upgrade: upgrade::host::state(&spec, home)?,
+                resumes_transfers: true,
             })
         }
         Request::Stage { sha256 } => serde_json::json!(upgrade::host::stage(&spec, home, &sha256, input)?),
@@ -93,6 +105,8 @@ pub struct Host {
     pub member: Option<u64>,
     /// Its response when the hosts were listed, or the error.
     pub description: Result<Description, String>,
+    /// A control plane's address, and its nodes if it does not respond.
+    other_names: Vec<String>,
     /// `None` for the only host of a loopback cluster.
     listener: Option<String>,
 }
@@ -135,26 +149,29 @@ impl Admin {
     /// All hosts, the control planes first.
     pub fn hosts(&self) -> anyhow::Result<Vec<Host>> {
         let mut spec = ClusterSpec::existing(&self.home)?;
-        let host = |name, member, listener| Host { name, member, listener, description: Err(String::new()) };
         if spec.is_on_one_machine() {
-            return Ok(self.described(vec![host(spec.name.clone(), spec.replica(), None)]));
+            return Ok(self.described(vec![Host::new(spec.name.clone(), spec.replica(), None)]));
         }
         self.wait(hosts::refresh_control_planes_from(&mut spec, &self.bus))?;
         let members = spec.control_planes.iter();
-        let members = members.map(|one| host(one.address.to_string(), Some(one.id), Some(member_listener(one.id))));
+        let members =
+            members.map(|one| Host::new(one.address.to_string(), Some(one.id), Some(member_listener(one.id))));
         let members = self.described(members.collect());
         let nodes = self.api(Method::Get, "/api/v1/nodes", &Value::Null)?;
         let is_worker = |name: &&str| !members.iter().any(|member| member.has_node(name));
         let workers = items(&nodes["items"]).map(|node| text(&node["metadata"]["name"])).filter(is_worker);
-        let workers = self.described(workers.map(|name| host(name.to_owned(), None, Some(name.to_owned()))).collect());
-        Ok([members, workers].concat())
+        let workers =
+            self.described(workers.map(|name| Host::new(name.to_owned(), None, Some(name.to_owned()))).collect());
+        Ok(names::merge(members, workers, &nodes))
     }
 
     fn described(&self, hosts: Vec<Host>) -> Vec<Host> {
         let describe = |mut host: Host| {
             let admin = Self { home: self.home.clone(), bus: self.bus.clone(), runtime: self.runtime.clone() };
             self.runtime.spawn_blocking(move || {
-                host.description = admin.describe(&host).map_err(|error| format!("{error:#}"));
+                let [first, second] = LISTING_TIMEOUTS;
+                let description = admin.describe_within(&host, first).or_else(|_| admin.describe_within(&host, second));
+                host.description = description.map_err(|error| format!("{error:#}"));
                 if let Some(description) = host.description.as_mut().ok().filter(|_| host.member.is_none()) {
                     // A worker must not stand in for other nodes.
                     description.nodes.retain(|node| *node == host.name);
@@ -168,14 +185,30 @@ impl Admin {
     }
 
     pub fn describe(&self, host: &Host) -> anyhow::Result<Description> {
-        self.call(host, Request::Describe, &mut io::empty())
+        self.describe_within(host, CONNECT_TIMEOUT)
+    }
+
+    fn describe_within(&self, host: &Host, timeout: Duration) -> anyhow::Result<Description> {
+        // It is polled while the host changes its release, so it relies on nothing that the host has said.
+        decoded(|output| self.exchange(host, Some(timeout), Request::Describe, &mut io::empty(), output))
+    }
+
+    /// Repeats `work` while one of its transfers breaks, a few times. An error that a host reported ends it. A transfer
+    /// resumes by itself, unless the host's supervisor restarts or is of release 0.3.0.
+    pub fn retrying<T>(&self, mut work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        for _ in 1..TRANSFER_ATTEMPTS {
+            match work() {
+                Err(error) if Failure::is_break(&error) => eprintln!("Starting the transfer again: {error:#}"),
+                result => return result,
+            }
+            std::thread::sleep(RETRY_DELAY);
+        }
+        work()
     }
 
     /// Sends a request with its `input`, and decodes the response.
     pub fn call<T: DeserializeOwned>(&self, host: &Host, request: Request, input: &mut dyn Read) -> anyhow::Result<T> {
-        let mut response = Vec::new();
-        self.stream(host, request, input, &mut Limited(&mut response))?;
-        serde_json::from_slice(&response).context("the host's response cannot be decoded")
+        decoded(|output| self.stream(host, request, input, output))
     }
 
     /// The same with a response of any size.
@@ -186,25 +219,55 @@ impl Admin {
         input: &mut dyn Read,
         output: &mut dyn Write,
     ) -> anyhow::Result<()> {
+        let resumes = host.description.as_ref().is_ok_and(|description| description.resumes_transfers);
+        self.exchange(host, (!resumes).then_some(CONNECT_TIMEOUT), request, input, output)
+    }
+
+    /// With `single_stream`, the timeout for opening it, the transfer does not resume.
+    fn exchange(
+        &self,
+        host: &Host,
+        single_stream: Option<Duration>,
+        request: Request,
+        input: &mut dyn Read,
+        output: &mut dyn Write,
+    ) -> anyhow::Result<()> {
         let Some(node) = host.listener.clone() else { return execute(&self.home, request, input, output) };
-        let ticket = StreamTicket { node, identity: ADMIN.to_owned(), session: uuid::Uuid::new_v4().to_string() };
-        let (mut sender, mut receiver) = self.wait(async {
-            let listener = subject::stream_up(&ticket.node, ADMIN, LISTENER);
-            self.bus.nats().context("not connected to NATS")?.publish(listener, ticket.session.clone().into()).await?;
-            let silent = |_| anyhow!("its supervisor does not respond; it may be down, or of release 0.2.0 or earlier");
-            anyhow::Ok(
-                tokio::time::timeout(CONNECT_TIMEOUT, stream::connect(&self.bus, &ticket)).await.map_err(silent)??,
-            )
-        })?;
+        let dialer = Dialer::new(self.bus.clone(), node);
+        let transfer = RefCell::new(match single_stream {
+            Some(timeout) => Transfer::single(self.wait(dialer.open_single(timeout))?),
+            None => self.wait(Transfer::dial(dialer))?,
+        });
         let line = format!("{}\n", serde_json::json!(request));
-        let mut writer = Writer::new(&mut sender, &self.runtime);
-        io::copy(&mut line.as_bytes().chain(input), &mut writer)?;
-        writer.close()?;
-        Ok(io::copy(&mut Reader::until_end(&mut receiver, &self.runtime), output).map(drop)?)
+        let result = (|| {
+            let mut writer = Writer::new(&transfer, &self.runtime);
+            io::copy(&mut line.as_bytes().chain(input), &mut writer)?;
+            writer.close()?;
+            io::copy(&mut Reader::until_end(&transfer, &self.runtime), output).map(drop)
+        })();
+        if result.is_err() {
+            self.wait(transfer.into_inner().abort());
+        }
+        Ok(result?)
     }
 }
 
+fn decoded<T: DeserializeOwned>(request: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>) -> anyhow::Result<T> {
+    let mut response = Vec::new();
+    request(&mut Limited(&mut response))?;
+    serde_json::from_slice(&response).context("the host's response cannot be decoded")
+}
+
 impl Host {
+    fn new(name: String, member: Option<u64>, listener: Option<String>) -> Self {
+        Self { other_names: vec![name.clone()], name, member, listener, description: Err(String::new()) }
+    }
+
+    /// Whether a user may mean it by this name: that of any of its nodes, or a control plane's address.
+    pub fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.has_node(name) || self.other_names.iter().any(|other| other == name)
+    }
+
     pub fn nodes(&self) -> &[String] {
         self.description.as_ref().map_or(&[], |description| &description.nodes)
     }

@@ -1,13 +1,15 @@
-//! The halves of a NATS stream as a blocking reader and writer.
+//! A transfer as a blocking reader and writer.
 
+use super::transfer::{Failure, Transfer};
 use bytes::{Buf, Bytes};
-use kubus_client::stream::{Received, StreamReceiver, StreamSender};
-use kubus_proto::stream::{FRAME_BYTES, channel};
+use kubus_client::stream::Received;
+use kubus_proto::stream::FRAME_BYTES;
+use std::cell::RefCell;
 use std::io::{self, BufWriter, Read, Write};
 use tokio::runtime::Handle;
 
 pub struct Reader<'a> {
-    receiver: &'a mut StreamReceiver,
+    transfer: &'a RefCell<Transfer>,
     runtime: &'a Handle,
     rest: Bytes,
     /// Whether the end of the stream, and not a close, is the end of the data.
@@ -17,24 +19,26 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Reads a response, which is complete if the stream ends without an error.
-    pub fn until_end(receiver: &'a mut StreamReceiver, runtime: &'a Handle) -> Self {
-        Self { receiver, runtime, rest: Bytes::new(), expects_end: true, is_done: false }
+    pub fn until_end(transfer: &'a RefCell<Transfer>, runtime: &'a Handle) -> Self {
+        Self { transfer, runtime, rest: Bytes::new(), expects_end: true, is_done: false }
     }
 
     /// Reads a request, which is complete only if its sender closed it.
-    pub fn until_close(receiver: &'a mut StreamReceiver, runtime: &'a Handle) -> Self {
-        Self { expects_end: false, ..Self::until_end(receiver, runtime) }
+    pub fn until_close(transfer: &'a RefCell<Transfer>, runtime: &'a Handle) -> Self {
+        Self { expects_end: false, ..Self::until_end(transfer, runtime) }
     }
 }
 
 impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() && !self.is_done {
-            match self.runtime.block_on(self.receiver.next()).map_err(io::Error::other)? {
+            match self.runtime.block_on(self.transfer.borrow_mut().receive()).map_err(io::Error::other)? {
                 Received::Data { data, .. } => self.rest = data,
                 Received::Close { .. } => self.is_done = !self.expects_end,
                 Received::End { exit_code: Some(0) } if self.expects_end => self.is_done = true,
-                Received::End { .. } => return Err(io::Error::other("the transfer was interrupted")),
+                Received::End { .. } => {
+                    return Err(io::Error::other(Failure::Broken("the transfer was interrupted".to_owned())));
+                }
             }
         }
         (&mut self.rest).reader().read(buffer)
@@ -44,18 +48,18 @@ impl Read for Reader<'_> {
 /// It sends full frames.
 pub struct Writer<'a>(BufWriter<Frames<'a>>);
 
-struct Frames<'a>(&'a mut StreamSender, &'a Handle);
+struct Frames<'a>(&'a RefCell<Transfer>, &'a Handle);
 
 impl<'a> Writer<'a> {
-    pub fn new(sender: &'a mut StreamSender, runtime: &'a Handle) -> Self {
-        Self(BufWriter::with_capacity(FRAME_BYTES, Frames(sender, runtime)))
+    pub fn new(transfer: &'a RefCell<Transfer>, runtime: &'a Handle) -> Self {
+        Self(BufWriter::with_capacity(FRAME_BYTES, Frames(transfer, runtime)))
     }
 
-    /// Ends a request. The peer may have responded already, which the reader then reports.
+    /// Ends a request.
     pub fn close(mut self) -> io::Result<()> {
         self.flush()?;
-        let Frames(sender, runtime) = self.0.get_mut();
-        _ = runtime.block_on(sender.close(channel::STDIN));
+        let Frames(transfer, runtime) = self.0.get_ref();
+        runtime.block_on(transfer.borrow_mut().close());
         Ok(())
     }
 }
@@ -72,8 +76,9 @@ impl Write for Writer<'_> {
 
 impl Write for Frames<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.1.block_on(self.0.send(channel::STDIN, Bytes::copy_from_slice(bytes))).map_err(io::Error::other)?;
-        Ok(bytes.len())
+        let frame = &bytes[..bytes.len().min(FRAME_BYTES)];
+        self.1.block_on(self.0.borrow_mut().send(Bytes::copy_from_slice(frame))).map_err(io::Error::other)?;
+        Ok(frame.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

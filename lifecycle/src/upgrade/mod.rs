@@ -3,22 +3,29 @@
 
 pub mod host;
 pub mod release;
+#[cfg(test)]
+mod script_tests;
 
 use crate::progress::step;
-use crate::remote::{Admin, Description, Host, Request};
+use crate::remote::{Admin, Host, Request};
 use crate::{Home, backup, members, ready};
 use anyhow::{Context, anyhow, bail, ensure};
 use kubus_proto::server_status::Health;
 use release::Release;
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long a host may take to install and restart. An API server loads its whole store.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a host may take to install and restart, and to go back. The host's own limits are shorter.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// How long it may not respond meanwhile. It needs neither its store nor a quorum to respond.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(240);
+/// Interval between the reports of such a wait.
+const REPORT_INTERVAL: Duration = Duration::from_secs(20);
+/// How long a host of release 0.3.0 may stay busy with a transfer that broke.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKUP_ATTEMPTS: usize = 3;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a host's processes must keep running before the next host starts.
-const SETTLE_TIME: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(500);
 
 /// Upgrade every host of the cluster from a release archive, one at a time; run it again to resume
@@ -29,7 +36,7 @@ pub struct UpgradeArgs {
     /// Checksum of the archive [default: from SHA256SUMS beside it]
     #[arg(long, value_name = "HEX")]
     sha256: Option<String>,
-    /// Leave out this host, such as one that is down; may be repeated
+    /// Leave out this host, such as one that is down, by a node name or a control plane's address; may be repeated
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     skip: Vec<String>,
 }
@@ -47,73 +54,99 @@ struct Upgrade<'a> {
     sha256: String,
 }
 
+/// The hosts of a cluster, by their part in an upgrade.
+#[derive(Default)]
+struct Hosts {
+    /// Those that take part, in order.
+    included: Vec<Host>,
+    /// The members of the hosts in `--skip`, which need not be healthy.
+    skipped_members: Vec<u64>,
+    /// Why the other hosts do not take part.
+    reasons: Vec<String>,
+}
+
 impl Upgrade<'_> {
     fn run(&self) -> anyhow::Result<()> {
-        let (all, skipped) = self.hosts()?;
+        let hosts = self.hosts()?;
+        let all = &hosts.included;
         let is_pending = |host: &&Host| !host.description.as_ref().is_ok_and(|own| own.upgrade.has(&self.sha256));
         let pending: Vec<&Host> = all.iter().filter(is_pending).collect();
-        let mut installed = all.iter().filter_map(|host| Some(&host.description.as_ref().ok()?.upgrade.installed));
+        let installed = all.iter().filter_map(|host| Some(&host.description.as_ref().ok()?.upgrade.installed));
         if let Some(first) = pending.first() {
             // The host that failed last time need not be healthy, or it could never be repaired.
-            self.check_health(&all, has_failed(first).then_some(first)).context("nothing was changed")?;
+            self.check_health(&hosts, has_failed(first).then_some(first)).context("nothing was changed")?;
             let release = self.stage(first).context("nothing was changed")?;
             if let Some(newer) = installed.clone().find(|installed| !release.can_follow(installed)) {
                 bail!("{} cannot open the files of {}; restore a backup to go back", release.version, newer.version);
             }
-            let backup = self.back_up()?;
             pending[1..].iter().try_for_each(|host| self.stage(host).map(drop)).context("nothing was changed")?;
-            let way_back = match installed.all(|installed| installed.can_follow(&release)) {
-                true => "Going back is possible: run kubus upgrade with the previous archive".to_owned(),
-                false => format!("The storage format changes, so going back needs the backup {}", backup.display()),
-            };
+            let backup = self.back_up().context("nothing was changed")?;
+            let way_back = way_back(&installed.collect::<Vec<_>>(), &release, &backup);
             eprintln!("{way_back}");
+            self.warn_of_outage(&hosts)?;
             for (index, host) in pending.iter().enumerate() {
                 let progress = step(format!("Upgrading {}, {} of {}", host.name, index + 1, pending.len()));
-                self.install(host).and_then(|()| self.check_health(&all, None)).map_err(|error| {
+                self.install(host).and_then(|()| self.check_health(&hosts, None)).map_err(|error| {
                     let (name, left) = (&host.name, pending.len() - index - 1);
                     anyhow!("stopped at {name}, before {left} more: {error:#}\nFix that and run this again. {way_back}")
                 })?;
                 progress.done(format!("{} runs {} ({} of {})", host.name, release.version, index + 1, pending.len()));
             }
         } else {
-            self.check_health(&all, None)?;
+            self.check_health(&hosts, None)?;
         }
         eprintln!("{} host(s) run this archive", all.len());
-        skipped.iter().for_each(|line| eprintln!("Not upgraded: {line}"));
+        hosts.reasons.iter().for_each(|line| eprintln!("Not upgraded: {line}"));
         Ok(())
     }
 
-    /// The hosts that take part, in order, and why the others do not.
-    fn hosts(&self) -> anyhow::Result<(Vec<Host>, Vec<String>)> {
-        let (found, mut hosts, mut skipped) = (self.admin.hosts()?, Vec::new(), Vec::new());
-        if let Some(unknown) = self.args.skip.iter().find(|name| found.iter().all(|host| host.name != **name)) {
+    fn hosts(&self) -> anyhow::Result<Hosts> {
+        let found = self.admin.hosts()?;
+        if let Some(unknown) = self.args.skip.iter().find(|name| !found.iter().any(|host| host.has_name(name))) {
             let names: Vec<&str> = found.iter().map(|host| host.name.as_str()).collect();
             bail!("--skip: there is no host {unknown}; the hosts are: {}", names.join(", "));
         }
+        let mut hosts = Hosts::default();
+        let mut silent = Vec::new();
         for host in found {
             let name = &host.name;
             match host.description.as_ref().map(|description| &description.upgrade.opt_out) {
-                _ if self.args.skip.contains(name) => skipped.push(format!("{name}, because of --skip")),
-                Err(error) => bail!("{name}: {error}; start it, or pass --skip {name}"),
-                Ok(Some(reason)) => skipped.push(format!("{name}, because {reason}; see docs/upgrades.md")),
-                Ok(None) => hosts.push(host),
+                _ if self.args.skip.iter().any(|skipped| host.has_name(skipped)) => {
+                    hosts.reasons.push(format!("{name}, because of --skip"));
+                    hosts.skipped_members.extend(host.member);
+                }
+                Err(error) => silent.push(format!("{name}: {error}; start it, or pass --skip {name}")),
+                Ok(Some(reason)) => hosts.reasons.push(format!("{name}, because {reason}; see docs/upgrades.md")),
+                Ok(None) => hosts.included.push(host),
             }
         }
-        ensure!(!hosts.is_empty(), "no host takes part: {}", skipped.join("; "));
-        let leader = self.admin.wait(ready::status(&self.admin.bus))?.leader;
+        ensure!(silent.is_empty(), "{}", silent.join("\n"));
+        ensure!(!hosts.included.is_empty(), "no host takes part: {}", hosts.reasons.join("; "));
+        let leader = retry(HEALTH_TIMEOUT, || self.admin.wait(ready::status(&self.admin.bus)))?.leader;
         // The leader last among the control planes, so that there is one election.
-        hosts.sort_by_key(|host| (!has_failed(host), host.member.is_none(), host.member == leader));
-        Ok((hosts, skipped))
+        hosts.included.sort_by_key(|host| (!has_failed(host), host.member.is_none(), host.member == leader));
+        Ok(hosts)
     }
 
-    fn back_up(&self) -> anyhow::Result<PathBuf> {
-        let file = self.admin.home.backups().join(format!("before-upgrade-{}.backup", &self.sha256[..12]));
-        // When resuming, the first backup is the one in the old format.
-        if !file.exists() {
-            let progress = step("Backing up");
-            self.admin.wait(backup::download(&self.admin.bus, &file, &progress))?;
-            progress.done(format!("Backed up to {}", file.display()));
+    fn warn_of_outage(&self, hosts: &Hosts) -> anyhow::Result<()> {
+        if !hosts.skipped_members.is_empty() {
+            let members = retry(HEALTH_TIMEOUT, || self.admin.wait(members::list(&self.admin.bus)))?;
+            let healthy = members.iter().filter(|member| member.health == Health::Healthy).count();
+            if healthy < members.len() && healthy <= members.len() / 2 + 1 {
+                eprintln!("Warning: a member is down, so the API is unavailable while another control plane restarts");
+            }
         }
+        Ok(())
+    }
+
+    /// Writes a new file at every attempt. An earlier one may be the last in the old format, and stays.
+    fn back_up(&self) -> anyhow::Result<PathBuf> {
+        let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%3fZ");
+        let file = self.admin.home.backups().join(format!("before-upgrade-{}-{time}.backup", &self.sha256[..12]));
+        let progress = step("Backing up");
+        let download = || self.admin.wait(backup::download(&self.admin.bus, &file, &progress));
+        (1..BACKUP_ATTEMPTS).fold(download(), |result, _| result.or_else(|_| download()))?;
+        progress.done(format!("Backed up to {}", file.display()));
         Ok(file)
     }
 
@@ -123,55 +156,89 @@ impl Upgrade<'_> {
             return Ok(release);
         }
         let progress = step(format!("Sending the archive to {}", host.name));
-        let (request, mut archive) = (Request::Stage { sha256: self.sha256.clone() }, File::open(&self.args.archive)?);
-        let release = self.admin.call(host, request, &mut archive).with_context(|| host.name.clone())?;
+        let send = || {
+            let request = Request::Stage { sha256: self.sha256.clone() };
+            self.admin.call(host, request, &mut File::open(&self.args.archive)?)
+        };
+        let release = self.admin.retrying(|| until_idle(send)).with_context(|| host.name.clone())?;
         progress.done(format!("Sent the archive to {}", host.name));
         Ok(release)
     }
 
+    /// Returns once the host has confirmed that its processes stay up, or has gone back.
     fn install(&self, host: &Host) -> anyhow::Result<()> {
-        if !self.admin.describe(host)?.upgrade.is_installing {
-            let request = Request::Install { sha256: self.sha256.clone() };
-            self.admin.call::<bool>(host, request, &mut std::io::empty())?;
+        // If only the response was lost, the host is installing at the next attempt.
+        self.admin.retrying(|| {
+            if !self.admin.describe(host)?.upgrade.is_installing {
+                let request = Request::Install { sha256: self.sha256.clone() };
+                self.admin.call::<bool>(host, request, &mut std::io::empty())?;
+            }
+            Ok(())
+        })?;
+        let started = Instant::now();
+        let mut responded = started;
+        let mut reported = started;
+        loop {
+            let state = match self.admin.describe(host) {
+                Ok(description) if !description.upgrade.is_installing => {
+                    let result = description.upgrade.result.context("the installation was interrupted")?;
+                    return result.map_err(|failure| anyhow!(failure));
+                }
+                Ok(_) => {
+                    responded = Instant::now();
+                    "it is installing, or going back".to_owned()
+                }
+                Err(error) => format!("{error:#}"),
+            };
+            if started.elapsed() > INSTALL_TIMEOUT || responded.elapsed() > SILENCE_TIMEOUT {
+                bail!("{state}; on that host, see upgrade/log in its home, or run: host.sh rollback");
+            }
+            if reported.elapsed() > REPORT_INTERVAL {
+                eprintln!("Waiting for {} since {} s: {state}", host.name, started.elapsed().as_secs());
+                reported = Instant::now();
+            }
+            std::thread::sleep(POLL);
         }
-        let finished = || {
-            let state = self.admin.describe(host)?.upgrade;
-            ensure!(!state.is_installing, "it is still installing");
-            Ok(state.result.unwrap_or(Err("the installation was interrupted".to_owned())))
-        };
-        retry(INSTALL_TIMEOUT, finished)?.map_err(|failure| anyhow!(failure))?;
-        retry(HEALTH_TIMEOUT, || {
-            let before = self.running(host)?;
-            std::thread::sleep(SETTLE_TIME);
-            let after = self.running(host)?;
-            let restarted = after.processes.iter().find(|process| !before.processes.contains(process));
-            restarted.map_or(Ok(()), |(name, _)| Err(anyhow!("{name} keeps restarting; see its log")))
-        })
     }
 
-    fn running(&self, host: &Host) -> anyhow::Result<Description> {
-        let description = self.admin.describe(host)?;
-        match description.processes.iter().find(|(_, id)| id.is_none()) {
-            Some((name, _)) => bail!("{name} is not running; see its log"),
-            None => Ok(description),
-        }
-    }
-
-    /// Waits until every member is healthy and the nodes of `hosts` are Ready, but for those of one host.
-    fn check_health(&self, hosts: &[Host], except: Option<&&Host>) -> anyhow::Result<()> {
+    /// Waits until the members and nodes are healthy, but for those in `--skip` and those of one more host.
+    fn check_health(&self, hosts: &Hosts, except: Option<&&Host>) -> anyhow::Result<()> {
+        let is_exempt =
+            |id: u64| hosts.skipped_members.contains(&id) || except.is_some_and(|host| host.member == Some(id));
         retry(HEALTH_TIMEOUT, || {
             let members = self.admin.wait(members::list(&self.admin.bus))?;
             ensure!(members.iter().any(|member| member.is_leader), "there is no leader");
-            for member in members.iter().filter(|member| except.is_none_or(|host| host.member != Some(member.id))) {
+            for member in members.iter().filter(|member| !is_exempt(member.id)) {
                 ensure!(member.health == Health::Healthy, "member {} is {:?}", member.id, member.health);
             }
             let ready = self.admin.wait(ready::ready_nodes(&self.admin.bus))?;
-            let mut nodes =
-                hosts.iter().filter(|host| except.is_none_or(|own| own.name != host.name)).flat_map(Host::nodes);
-            nodes.find(|node| !ready.contains(node)).map_or(Ok(()), |node| Err(anyhow!("node {node} is not Ready")))
+            let checked = hosts.included.iter().filter(|host| except.is_none_or(|other| other.name != host.name));
+            let unready = checked.flat_map(Host::nodes).find(|node| !ready.contains(node));
+            unready.map_or(Ok(()), |node| Err(anyhow!("node {node} is not Ready")))
         })
         .context("the cluster is not healthy; see: kubus status")
     }
+}
+
+/// Says how to undo the whole upgrade from the `installed` releases to `release`.
+fn way_back(installed: &[&Release], release: &Release, backup: &Path) -> String {
+    let same_formats = installed.iter().filter(|installed| installed.can_follow(release)).count();
+    if same_formats == installed.len() {
+        "Going back is possible: run kubus upgrade with the previous archive".to_owned()
+    } else if same_formats == 0 {
+        format!("The storage format changes, so going back needs the backup {}", backup.display())
+    } else {
+        let directory = backup.with_file_name("");
+        format!("The storage format changes, so going back needs the first attempt's backup in {}", directory.display())
+    }
+}
+
+/// Repeats a request while the host is busy with an earlier one.
+fn until_idle<T>(request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    retry(BUSY_TIMEOUT, || match request() {
+        Err(error) if format!("{error:#}").contains(host::BUSY) => Err(error),
+        result => Ok(result),
+    })?
 }
 
 /// Whether an earlier upgrade left the host unfinished or broken.
