@@ -56,7 +56,9 @@ pub fn is_store_file(name: &str) -> bool {
 pub fn confirm(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let directories =
         spec.nodes.iter().map(|node| home.data(&format!("nodeagent-{}", node.name)).join("local-volumes"));
-    let volumes: Vec<String> = directories.flat_map(|directory| home::names(&directory).unwrap_or_default()).collect();
+    let names = directories.flat_map(|directory| home::names(&directory).unwrap_or_default());
+    // The others hold deleted and replaced volumes.
+    let volumes: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
     if volumes.is_empty() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(());
     }

@@ -124,7 +124,7 @@ impl Uploader<'_> {
                 let read = |output: &mut dyn Write| {
                     self.admin.stream(&host, Request::ReadVolumes { node: node.clone() }, &mut std::io::empty(), output)
                 };
-                match self.put_archive(&name, VOLUMES_PART_BYTES, read, |_| Ok(())) {
+                match self.admin.retrying(|| self.put_archive(&name, VOLUMES_PART_BYTES, read, |_| Ok(()))) {
                     Ok(sha256) => manifest.archives.insert(name, sha256),
                     Err(error) => {
                         failures.push(format!("the volumes of {node}: {error:#}"));

@@ -185,9 +185,10 @@ pub fn transfer(admin: &Admin, source: &Source, survey: &Survey, transfer: &Tran
     let names = volumes.iter().map(|volume| volume.directory().to_owned()).collect();
     let selection = Selection { names, is_listed: from.manifest().is_some() };
     let line = format!("{}\n", json!(selection));
-    let archive = source.archive(from, &from.backup.volumes_object(holder), &progress)?;
-    let request = Request::RestoreVolumes { node: (*target).to_owned() };
-    let written: anyhow::Result<Written> = admin.call(host, request, &mut line.as_bytes().chain(archive));
+    let written: anyhow::Result<Written> = admin.retrying(|| {
+        let archive = source.archive(from, &from.backup.volumes_object(holder), &progress)?;
+        admin.call(host, Request::RestoreVolumes { node: (*target).to_owned() }, &mut line.as_bytes().chain(archive))
+    });
     let written = written.with_context(|| format!("cannot restore the volumes of {holder} on {target}"))?;
     adopt(admin, survey, volumes, target, &written)?;
     progress.done(format!("Restored {} volume(s) of {holder} on {target}", written.restored.len()));

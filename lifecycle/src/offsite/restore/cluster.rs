@@ -262,9 +262,10 @@ fn deliver(
             }
             (Some(host), _) => {
                 let restoring = step(format!("Restoring the volumes of {node}"));
-                let mut archive = source.archive(chosen, &chosen.backup.volumes_object(node), &restoring)?;
-                let written: Written = admin.call(host, Request::WriteVolumes { node: node.clone() }, &mut archive)?;
-                drop(archive);
+                let written: Written = admin.retrying(|| {
+                    let mut archive = source.archive(chosen, &chosen.backup.volumes_object(node), &restoring)?;
+                    admin.call(host, Request::WriteVolumes { node: node.clone() }, &mut archive)
+                })?;
                 claims::adopt(admin, &survey, &volumes, node, &written)?;
                 restoring.done(format!("Restored {} volume(s) of {node}", written.restored.len()));
                 written.kept.iter().for_each(|name| eprintln!("{node} already has {name}, which was not changed"));
