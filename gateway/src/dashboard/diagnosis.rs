@@ -34,8 +34,10 @@ pub(super) async fn why(user: &User, path: &str) -> Result<Value, ApiError> {
     if route != Some(crate::route::Route::Request) {
         return Err(not_an_object());
     }
-    // Anonymous requests must not take the turns of users.
-    user.require_authenticated().await?;
+    // A stranger is refused without taking the turn of a user.
+    if user.require_authenticated().await.is_err() {
+        user.get(path).await?;
+    }
     limited(async {
         let object = user.get(path).await?;
         if !object["metadata"]["name"].is_string() {
