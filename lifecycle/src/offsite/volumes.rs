@@ -50,8 +50,11 @@ pub struct Selection {
 
 fn directory(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<PathBuf> {
     ensure!(spec.nodes.iter().any(|own| own.name == node), "this host has no node {node:?}");
-    let agent = if spec.runtime == Runtime::Sim { SIM_PROCESS.to_owned() } else { format!("nodeagent-{node}") };
-    let directory = home.data(&agent).join("local-volumes");
+    let data = match spec.runtime {
+        Runtime::Docker => home.data(&format!("nodeagent-{node}")),
+        Runtime::Sim => home.data(SIM_PROCESS).join(node),
+    };
+    let directory = data.join("local-volumes");
     std::fs::create_dir_all(&directory)?;
     Ok(directory.canonicalize()?)
 }

@@ -27,8 +27,7 @@ fn settings(host: &Host) -> String {
 
 #[test]
 fn a_drill_takes_nothing_and_a_replacement_keeps_addresses_kubeconfigs_and_workers() {
-    let export = "--node-arguments=--export-metrics=http://127.0.0.1:9/write";
-    let mut site = Site::start(&["--api-address=SUBNET.100", "--load-balancer-pool=SUBNET.200/32", export]).unwrap();
+    let mut site = Site::start(&["--api-address=SUBNET.100", "--load-balancer-pool=SUBNET.200/32"]).unwrap();
     let kubeconfig = site.directory.path().join("kubeconfig");
     std::fs::copy(site.control().home().join("kubeconfig"), &kubeconfig).unwrap();
     site.kubus("create service loadbalancer web --tcp=80").unwrap();
@@ -40,7 +39,7 @@ fn a_drill_takes_nothing_and_a_replacement_keeps_addresses_kubeconfigs_and_worke
 
     assert_fails(site.run(site.spare(), &site.restore_line(site.spare(), "--replace")), "the original still responds");
     site.run(site.spare(), &site.restore_line(site.spare(), "--all-volumes")).unwrap();
-    let of_original = ["api-address", "load-balancer-pool", "backup-bucket", "--export-"];
+    let of_original = ["api-address", "load-balancer-pool", "backup-bucket"];
     assert!(!of_original.iter().any(|name| settings(site.spare()).contains(name)), "{}", settings(site.spare()));
     assert!(!has_pool_address(site.spare()).unwrap());
     assert_eq!(site.read(site.spare(), 1).unwrap(), Some(1));

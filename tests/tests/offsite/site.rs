@@ -1,7 +1,7 @@
 //! A control plane and a worker with one database each, a spare host, and a bucket.
 
 use super::bucket::Bucket;
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::{Host, Size, Testbed};
 use serde_json::Value;
@@ -79,7 +79,10 @@ impl Site {
     }
 
     pub fn run(&self, host: &Host, line: &str) -> anyhow::Result<String> {
-        host.kubus(&line.split_whitespace().collect::<Vec<_>>())
+        let words: Vec<&str> = line.split_whitespace().collect();
+        // The error's first line is the command with all of its environment.
+        host.kubus(&words)
+            .map_err(|error| anyhow!("kubus {line}: {}", error.to_string().split_once('\n').unwrap_or_default().1))
     }
 
     /// Runs `kubus` on the control plane.
