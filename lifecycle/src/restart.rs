@@ -1,5 +1,6 @@
 //! `kubus restart`: restarts this machine's processes one at a time with the installed binaries. The cluster stays
-//! available if it has other API servers. It fails unless the processes stay up, which makes `host.sh` go back.
+//! available if it has other API servers. During an upgrade it fails unless the processes stay up, which makes
+//! `host.sh` go back.
 
 use super::process::{self, Process};
 use super::progress::step;
@@ -31,8 +32,9 @@ const POLL: Duration = Duration::from_millis(20);
 pub async fn run(home: &Home) -> anyhow::Result<()> {
     // Checked first, because a missing home cannot be locked.
     let before = ClusterSpec::existing(home)?;
+    let is_upgrade = upgrade::host::is_unconfirmed(home);
     // A node that is not Ready now, because its Docker daemon is down, says nothing about the binaries.
-    let ready_before = ready_nodes(&before, home).await.unwrap_or_default();
+    let ready_before = if is_upgrade { ready_nodes(&before, home).await.unwrap_or_default() } else { Vec::new() };
     // This comes first, because the supervisor writes the NATS routes when it re-executes.
     refresh_control_planes(home).await?;
     // No lock may be held here, because the new supervisor starts by running `kubus up`.
@@ -60,10 +62,12 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
             restarted.during(serves).await?;
         }
     }
-    progress.update("checking that they stay up");
-    restarted.settle().await?;
-    restarted.during(wait_for_nodes(&spec, home, &ready_before)).await?;
-    upgrade::host::confirm_package(home)?;
+    if is_upgrade {
+        progress.update("checking that they stay up");
+        restarted.settle().await?;
+        restarted.during(wait_for_nodes(&spec, home, &ready_before)).await?;
+        upgrade::host::confirm_package(home)?;
+    }
     progress.done(format!("Restarted {} processes", all.len()));
     Ok(())
 }

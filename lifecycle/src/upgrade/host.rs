@@ -153,10 +153,15 @@ pub fn watch(home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether the installed binaries have yet to show that they work.
+pub fn is_unconfirmed(home: &Home) -> bool {
+    path(home, FALLBACK).exists()
+}
+
 /// Confirms a package whose processes came up without a guard, so that no later failure returns to the one before it.
 pub fn confirm_package(home: &Home) -> anyhow::Result<()> {
-    if path(home, FALLBACK).exists()
-        && let Some(_lock) = process::try_lock(&path(home, GUARD_LOCK))
+    if let Some(_lock) = process::try_lock(&path(home, GUARD_LOCK))
+        && is_unconfirmed(home)
         && !path(home, STARTED).exists()
     {
         home::remove(&path(home, "previous"))?;
