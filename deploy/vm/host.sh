@@ -396,8 +396,9 @@ guard() {
         return
     fi
     [ $code != 137 ] || echo "the restart was killed, or took more than $limit s" >>"$state/output"
-    [ -s "$state/output" ] || echo "the installation failed with exit status $code" >"$state/output"
-    tail -n 8 "$state/output" >"$fallback/.cause"
+    grep -q '^[^ *]' "$state/output" || echo "the installation failed with exit status $code" >>"$state/output"
+    # The error, and the end of the log that it quotes. Release 0.3.0 shows only five lines.
+    { grep '^[^ *]' "$state/output" | tail -n 2; grep '^ ' "$state/output" | tail -n 2; } >"$fallback/.cause"
     take_back >&2 || :
     exit 1
 }

@@ -194,7 +194,7 @@ impl Upgrade<'_> {
                 bail!("{state}; on that host, see upgrade/log in its home, or run: host.sh rollback");
             }
             if reported.elapsed() > REPORT_INTERVAL {
-                eprintln!("Waiting for {} since {} s: {state}", host.name, started.elapsed().as_secs());
+                eprintln!("Still waiting for {} after {} s: {state}", host.name, started.elapsed().as_secs());
                 reported = Instant::now();
             }
             std::thread::sleep(POLL);
