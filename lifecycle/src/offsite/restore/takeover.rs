@@ -74,7 +74,7 @@ pub async fn settle(spec: &ClusterSpec, home: &Home) -> anyhow::Result<bool> {
         if is_drill {
             isolate(&controller, &spec)?;
         }
-        Ok(is_drill && spec.runtime == Runtime::Docker)
+        Ok(spec.nodes.iter().any(|node| node.stopped))
     })
     .await
 }
