@@ -459,7 +459,7 @@ restore)
     shift
     install_binaries "$here"
     kubus backup restore "$@"
-    start
+    case " $* " in *" --dry-run "*) ;; *) is_supervised || start ;; esac
     ;;
 run)
     if [ -f "$KUBUS_HOME/cluster.json" ]; then
