@@ -46,6 +46,13 @@ enum Step {
     Upgrade(Release),
 }
 
+impl Step {
+    fn can_be_killed(self) -> bool {
+        use Step::{BackUp, Drill, ReplaceControlPlane, RestoreClaim, Undo, Upgrade};
+        matches!(self, BackUp | RestoreClaim { .. } | Undo(_) | Drill | ReplaceControlPlane | Upgrade(_))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Application {
     /// The version on its host's disk; `None` once that is lost.
@@ -108,7 +115,7 @@ impl Model {
             steps.extend([Step::ReplaceWorker { deletes_node: random.random() }; 4]);
             return steps;
         }
-        steps.push(Step::LoseWorker);
+        steps.extend([Step::LoseWorker; 2]);
         steps.push(Step::Upgrade(*[Release::Good, Release::Unusable, Release::Crashing].choose(random).unwrap()));
         if let Some(complete) = self.complete.filter(|_| is_readable) {
             steps.push(Step::Drill);
@@ -346,7 +353,8 @@ fn run_sequence(seed: u64) -> anyhow::Result<()> {
         let steps = sequence.model.steps(&mut random);
         let step =
             if number == 0 && random.random_bool(0.8) { Step::BackUp } else { *steps.choose(&mut random).unwrap() };
-        sequence.kill_after = random.random_bool(0.3).then(|| Duration::from_millis(random.random_range(20..1_000)));
+        sequence.kill_after = (step.can_be_killed() && random.random_bool(0.4))
+            .then(|| Duration::from_millis(random.random_range(20..1_000)));
         history.push(format!(
             "{step:?}{}",
             sequence.kill_after.map(|delay| format!(" (killed after {delay:?})")).unwrap_or_default()

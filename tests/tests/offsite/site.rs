@@ -120,7 +120,8 @@ impl Site {
     }
 
     pub fn is_ready(&self, application: usize) -> anyhow::Result<bool> {
-        Ok(self.kubus(&format!("get pod db-0 -n app{application} --ignore-not-found"))?.contains("1/1"))
+        let ready = r#"jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
+        Ok(self.kubus(&format!("get pod db-0 -n app{application} --ignore-not-found -o {ready}"))? == "True")
     }
 
     /// The directory of an application's volume in the cluster on `host`.
