@@ -44,6 +44,9 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
     let gets_bucket = progress.lacks_bucket && args.bucket.bucket_credentials.is_some();
     if !progress.is_started || (progress.is_drill() && args.replace) || gets_bucket {
         start(&args, &source, &chosen, is_newest, &mut progress, home)?;
+    } else if !args.dry_run && up::connect(home).await.is_err() {
+        // The host was restarted half-way.
+        run_up(&mut up_command(home))?;
     }
     if args.dry_run {
         eprintln!("Nothing was changed (dry run)");
@@ -180,8 +183,8 @@ fn start(
         return Ok(());
     }
 
-    let mut up = Command::new(process::binary_path("kubus"));
-    up.arg("up").arg("--home").arg(home.root()).arg("--config").arg(directory.join(CONFIG_FILE));
+    let mut up = up_command(home);
+    up.arg("--config").arg(directory.join(CONFIG_FILE));
     progress.lacks_bucket = purpose == Purpose::Replacement && !fields.contains_key("backup-bucket");
     match existing {
         None => {
@@ -214,10 +217,21 @@ fn start(
     progress.is_running = true;
     progress.save(home)?;
     up.args(args.address.map(|address| format!("--address={address}"))).args(&args.up);
-    ensure!(up.status()?.success(), "kubus up failed; fix the cause and run this again");
+    run_up(&mut up)?;
     progress.is_started = true;
     progress.save(home)?;
     home::remove(&directory.join(OBJECTS_FILE))
+}
+
+fn up_command(home: &Home) -> Command {
+    let mut up = Command::new(process::binary_path("kubus"));
+    up.arg("up").arg("--home").arg(home.root());
+    up
+}
+
+fn run_up(up: &mut Command) -> anyhow::Result<()> {
+    ensure!(up.status()?.success(), "kubus up failed; fix the cause and run this again");
+    Ok(())
 }
 
 /// Gives a drill the original's ID, by which workers and backups know it. Containers carry the ID, so the pods restart.
