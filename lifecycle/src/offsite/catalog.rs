@@ -95,7 +95,8 @@ pub struct Retention<'a> {
     pub needed: &'a BTreeSet<String>,
 }
 
-/// The backups to delete. Partial backups never displace complete ones, and go when a complete one follows them.
+/// The backups to delete. Partial backups never displace complete ones. They outlast the next complete one, which after a
+/// restore may have older data.
 pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp) -> Vec<&'a Backup> {
     // A later epoch is a cluster that has replaced this one.
     let is_own = |backup: &&Backup| backup.cluster == retention.cluster && backup.epoch <= Some(retention.epoch);
@@ -108,7 +109,7 @@ pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp)
         State::Unfinished => now.duration_since(backup.time) > ABANDONED_AFTER,
         State::Partial => {
             partial += 1;
-            complete > 0 || partial > retention.count
+            complete >= retention.count || partial > retention.count
         }
         State::Complete => {
             complete += 1;
@@ -165,6 +166,7 @@ mod tests {
         let retention = Retention { cluster: "own", epoch: 7, count: 1, needed: &[all[1].name()].into() };
         let now = "2030-01-09T01:00:00Z".parse().expect("a time");
         assert_eq!(days(&expired(&all, &retention, now)), [6, 4, 3, 2, 20]);
+        assert_eq!(days(&expired(&all, &Retention { count: 3, ..retention }, now)), [3, 20]);
     }
 
     #[test]

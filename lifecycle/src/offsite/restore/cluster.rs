@@ -77,6 +77,9 @@ fn choose(args: &RestoreArgs, all: &[Candidate], progress: &Progress) -> anyhow:
         all.iter().rfind(|other| other.backup.cluster == *cluster && other.backup.time > chosen.backup.time)
     {
         eprintln!("Newer:   {}", newer.describe(Timestamp::now()));
+        if newer.manifest().is_some_and(|manifest| !manifest.volumes.is_empty()) {
+            eprintln!("         To give a claim its data afterwards: --claim NAMESPACE/NAME --overwrite --backup NAME");
+        }
     }
     let default = choice::newest(all, Some(cluster), signer);
     Ok((chosen.clone(), default.is_ok_and(|default| default.backup.time == chosen.backup.time)))
