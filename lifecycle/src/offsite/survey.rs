@@ -11,6 +11,7 @@ use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 pub const VOLUMES_PATH: &str = "/api/v1/persistentvolumes";
 pub const HOSTNAME_OF_VOLUME: &str = "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0";
@@ -18,6 +19,9 @@ pub const HOSTNAME_OF_VOLUME: &str = "/spec/nodeAffinity/required/nodeSelectorTe
 pub const LAST_BACKUP: &str = "kubus.io/last-backup";
 /// How many items a message names.
 const NAMED_LIMIT: usize = 10;
+/// How long a node agent may take to move a deleted volume back.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_secs(1);
 
 /// A PersistentVolume of the built-in provisioner.
 #[derive(Clone, Debug)]
@@ -129,6 +133,26 @@ impl Survey {
         Ok(survey)
     }
 
+    /// Like [`Self::take`], once the node agents have moved back the deleted volumes whose objects a restore has returned.
+    /// A backup's older data must not take their place.
+    pub fn take_settled(admin: &Admin) -> anyhow::Result<Self> {
+        let deadline = Instant::now() + RETURN_TIMEOUT;
+        loop {
+            let survey = Self::take(admin)?;
+            let is_returning = |volume: &&LocalVolume| {
+                let listing = survey.listings.get(&volume.node).and_then(Option::as_ref);
+                listing.is_some_and(|listing| listing.deleted.contains(volume.directory()))
+            };
+            let returning = survey.missing().find(is_returning).map(|volume| (volume.claim(), volume.node.clone()));
+            let Some((claim, node)) = returning else { return Ok(survey) };
+            anyhow::ensure!(
+                Instant::now() < deadline,
+                "{node} keeps the data of {claim} as a deleted volume, and has not moved it back; see: kubus why node/{node}"
+            );
+            std::thread::sleep(POLL);
+        }
+    }
+
     /// A value of `listings`, if the node's host responds.
     fn list(&self, admin: &Admin, node: &str) -> Option<Option<Listing>> {
         match admin.call(self.host_of(node)?, Request::ListVolumes { node: node.to_owned() }, &mut std::io::empty()) {
@@ -212,7 +236,7 @@ mod tests {
             volume("of-old-release", "b", json!({})),
             volume("of-deleted-node", "c", json!({})),
         ];
-        let listing = Listing { directory: "/v".into(), names: ["present".to_owned()].into() };
+        let listing = Listing { directory: "/v".into(), names: ["present".to_owned()].into(), deleted: [].into() };
         let listings = [("a".to_owned(), Some(listing)), ("b".to_owned(), None)].into();
         let survey = Survey { volumes: volumes.into_iter().flatten().collect(), listings, ..Survey::default() };
         assert_eq!(

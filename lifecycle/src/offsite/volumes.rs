@@ -19,6 +19,8 @@ const CHANGED: i32 = 1;
 const RESTORING: &str = ".restoring";
 /// Where the directories that a restore has replaced are kept.
 const REPLACED: &str = ".replaced";
+/// Where the node agent keeps deleted volumes.
+const DELETED: &str = ".deleted";
 const SELECTION_LIMIT_BYTES: u64 = 4 << 20;
 
 /// The result of [`list`].
@@ -26,6 +28,8 @@ const SELECTION_LIMIT_BYTES: u64 = 4 << 20;
 pub struct Listing {
     pub directory: PathBuf,
     pub names: BTreeSet<String>,
+    /// The names of deleted volumes that the node agent keeps, and moves back if their objects exist.
+    pub deleted: BTreeSet<String>,
 }
 
 /// The result of [`write`].
@@ -75,7 +79,15 @@ fn volume_names(directory: &Path) -> anyhow::Result<BTreeSet<String>> {
 
 pub fn list(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<Listing> {
     let directory = directory(spec, home, node)?;
-    Ok(Listing { names: volume_names(&directory)?, directory })
+    let deleted_name = |entry: &String| {
+        let entry = directory.join(DELETED).join(entry);
+        let record: serde_json::Value = serde_json::from_slice(&std::fs::read(entry.join("volume.json")).ok()?).ok()?;
+        let name = Path::new(record["path"].as_str()?).file_name()?.to_str()?;
+        (entry.extension().is_none() && entry.join("data").exists()).then(|| name.to_owned())
+    };
+    // First, so that a directory that moves back meanwhile is in one of the two.
+    let deleted = home::names(&directory.join(DELETED))?.iter().filter_map(deleted_name).collect();
+    Ok(Listing { names: volume_names(&directory)?, deleted, directory })
 }
 
 pub fn read(spec: &ClusterSpec, home: &Home, node: &str, output: &mut dyn Write) -> anyhow::Result<()> {

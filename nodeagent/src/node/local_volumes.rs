@@ -123,7 +123,7 @@ impl Reclaimer {
             }
             // Only now, so that a volume whose deletion was undone while the node was down does not expire.
             let mut kept = self.deleted.list();
-            kept.retain(|kept| !left.iter().any(|volume| is_undeleted(volume) && kept.belongs_to(volume)));
+            kept.retain(|kept| !left.iter().any(|volume| !is_removable(volume) && kept.belongs_to(volume)));
             deleted::expired(&kept, self.retention, Timestamp::now()).iter().for_each(|uid| self.deleted.discard(uid));
             self.pending = Some(left);
         }
@@ -159,8 +159,24 @@ impl Reclaimer {
         } else if is_marked_unused && is_present() {
             // Release 0.3 left the annotation on used volumes, and `kubus volume start-empty` may have been a mistake.
             remove_annotation(self.api.as_ref(), volume, CREATE_DIRECTORY).await.map_err(Cause::Api)?;
+        } else if let Some(kept) = self.kept_for_restored(volume) {
+            if self.node.is_none() {
+                return Ok(false);
+            }
+            self.deleted.put_back(self.runtime.as_ref(), &kept).await?;
         }
         Ok(true)
+    }
+
+    /// The kept data of a volume that a restore has brought back from before its deletion. It is newer than any backup.
+    fn kept_for_restored(&self, volume: &PersistentVolume) -> Option<deleted::Kept> {
+        let path = Path::new(directory_of(volume)?);
+        let is_live =
+            volume.metadata.deletion_timestamp.is_none() && annotation(&volume.metadata, CREATE_DIRECTORY).is_none();
+        if !is_live || path.parent() != Some(&self.directory) || path.is_dir() {
+            return None;
+        }
+        self.deleted.list().into_iter().rfind(|kept| kept.belongs_to(volume))
     }
 
     /// Moves the directory of a deleted volume aside, and lets the volume go.

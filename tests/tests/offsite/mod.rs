@@ -47,11 +47,15 @@ fn a_drill_takes_nothing_and_a_replacement_keeps_addresses_kubeconfigs_and_worke
     assert_fails(site.run(site.worker(), token.trim_start_matches("kubus")), "not of a drill");
     site.spare().lose_disk().unwrap();
 
+    // The worker still has the newer data of a claim that was deleted after the backup.
+    site.kubus("delete namespace app1").unwrap();
+    site.wait("the deletion", || Ok(!site.kubus("get pv")?.contains("app1/"))).unwrap();
     site.lose_control_plane().unwrap();
     site.run(site.control(), &site.restore_line(site.control(), "")).unwrap();
     assert!(of_original.iter().all(|name| settings(site.control()).contains(name)), "{}", settings(site.control()));
     assert_fails(site.kubus("backup upload"), "waits in the bucket: app1/data-db-0");
     site.join_worker().unwrap();
+    site.kubus(&site.restore_line(site.control(), "")).unwrap();
     site.kubus("backup upload").unwrap();
     site.wait("a healthy status", || site.kubus("status").map(|_| true)).unwrap();
     assert_eq!([0, 1].map(|application| site.read(site.control(), application).unwrap()), [Some(1), Some(2)]);

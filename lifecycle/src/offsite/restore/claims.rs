@@ -31,7 +31,7 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<()> {
     if !args.dry_run {
         relocate::resume(admin)?;
     }
-    let survey = Survey::take(admin)?;
+    let survey = Survey::take_settled(admin)?;
     let signer = args.signer.clone().or(record::signer(admin)?);
     let named = args.backup.as_deref().map(|name| choice::named(&source.candidates, name)).transpose()?;
     if let Some(named) = named {

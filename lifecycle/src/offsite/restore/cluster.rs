@@ -267,7 +267,7 @@ fn deliver(
             volume.set_last_backup(&controller, &name)?;
         }
     }
-    let survey = Survey::take(admin)?;
+    let survey = Survey::take_settled(admin)?;
     let own_node = ClusterSpec::existing(&admin.home)?.nodes.first().map(|node| node.name.clone());
     for node in pending {
         let volumes: Vec<&LocalVolume> = survey.volumes_of(node).filter(is_archived).collect();
