@@ -109,13 +109,24 @@ pub fn write_selected(spec: &ClusterSpec, home: &Home, node: &str, input: &mut d
     unpack(directory(spec, home, node)?, Some(&selection), &mut input)
 }
 
+/// A new directory to unpack in, locked while it is used. Those of killed restores are removed. One whose sender is gone
+/// keeps its lock until the transfer times out, and must not hold up the next.
+fn staging_directory(parent: &Path) -> anyhow::Result<(tempfile::TempDir, Flock<File>)> {
+    let lock = |path: &Path, how| anyhow::Ok(Flock::lock(File::open(path)?, how).map_err(|(_, error)| error)?);
+    let _creation = lock(parent, FlockArg::LockExclusive)?;
+    for name in home::names(parent)?.iter().filter(|name| name.starts_with(RESTORING)) {
+        if lock(&parent.join(name), FlockArg::LockExclusiveNonblock).is_ok() {
+            home::remove(&parent.join(name))?;
+        }
+    }
+    let staging = tempfile::Builder::new().prefix(RESTORING).tempdir_in(parent)?;
+    let in_use = lock(staging.path(), FlockArg::LockExclusive)?;
+    Ok((staging, in_use))
+}
+
 /// A volume appears only when all of it is there, since its pod starts as soon as it does.
 fn unpack(directory: PathBuf, selection: Option<&Selection>, input: &mut dyn Read) -> anyhow::Result<Written> {
-    let _lock = Flock::lock(File::open(&directory)?, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
-    for interrupted in home::names(&directory)?.iter().filter(|name| name.starts_with(RESTORING)) {
-        home::remove(&directory.join(interrupted))?;
-    }
-    let unpacked = tempfile::Builder::new().prefix(RESTORING).tempdir_in(&directory)?;
+    let (unpacked, _lock) = staging_directory(&directory)?;
     let mut extract = tar(unpacked.path(), &["--extract", "--preserve-permissions"]);
     let mut members = tempfile::NamedTempFile::new()?;
     if let Some(selection) = selection.filter(|selection| selection.is_listed) {
@@ -170,6 +181,7 @@ mod tests {
         read(&spec, &home, "n", &mut archive).expect("archives");
         assert!(!String::from_utf8_lossy(&archive).contains(".deleted"));
 
+        let (abandoned, _lock) = staging_directory(&volumes).expect("creates");
         for is_listed in [true, false] {
             ["a", ".restoring-interrupted"].iter().for_each(|name| set(name, "new"));
             ["b", "c"].iter().for_each(|name| home::remove(&volumes.join(name)).expect("removes"));
@@ -181,6 +193,7 @@ mod tests {
             assert_eq!(found, ["old", "old", "", ""]);
             assert_eq!(written.replaced.into_iter().map(content).collect::<String>(), "new");
         }
+        assert!(abandoned.path().exists());
         set("a", "new");
         assert_eq!(write(&spec, &home, "n", &mut &archive[..]).expect("restores").restored, ["c"]);
         assert_eq!(content(volumes.join("a")), "new");
