@@ -112,10 +112,13 @@ pub async fn run(command: OffsiteCommand, home: &Home) -> anyhow::Result<()> {
         OffsiteCommand::Upload => schedule::upload_now(home).await,
         OffsiteCommand::Restore(args) => restore::run(*args, home).await,
         OffsiteCommand::List(bucket) => {
-            let all = catalog::backups(&bucket.open(home)?.list()?);
+            let bucket = bucket.open(home)?;
+            let all = catalog::backups(&bucket.list()?);
             print_line!("{:<28} {:<11} {:>10}  VOLUMES OF", "NAME", "STATE", "SIZE");
             for backup in all {
-                let (state, size) = (format!("{:?}", backup.state), format!("{:.1} MB", backup.bytes as f64 / 1e6));
+                let is_damaged = restore::is_damaged(&bucket, &backup);
+                let state = if is_damaged { "Damaged".to_owned() } else { format!("{:?}", backup.state) };
+                let size = format!("{:.1} MB", backup.bytes as f64 / 1e6);
                 print_line!("{:<28} {state:<11} {size:>10}  {}", backup.name(), backup.nodes.join(","));
             }
             Ok(())

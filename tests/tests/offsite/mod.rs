@@ -96,5 +96,8 @@ fn failures_stay_reported_and_forged_backups_are_not_restored() {
     assert_fails(restore(&site), "not the archive that the cluster signed");
     site.bucket.contents().objects.insert(name.replace("Z-", "Z-other"), archive.clone());
     assert_fails(restore(&site), "several clusters");
+    site.bucket.contents().objects.retain(|name, _| !name.contains("/volumes-"));
+    let list = format!("backup list --bucket={} --bucket-credentials={}", site.bucket.url, site.file("s3.env"));
+    assert!(site.kubus(&list).unwrap().contains("Damaged"));
     assert!(!site.control().home().exists());
 }

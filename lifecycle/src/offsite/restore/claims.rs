@@ -39,6 +39,10 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<()> {
         let is_exempt = matches!(named.proof, Proof::Unsigned) && args.signer.is_none();
         named.check(signer.as_deref().filter(|_| !is_exempt))?;
     }
+    let is_damaged = |candidate: &&Candidate| matches!(candidate.proof, Proof::Invalid(_));
+    for damaged in source.candidates.iter().filter(is_damaged) {
+        eprintln!("Warning: skipping {}", damaged.describe(Timestamp::now()));
+    }
     let mut transfers: Vec<Transfer<'_>> = Vec::new();
     let mut intact = Vec::new();
     let mut failures = Vec::new();

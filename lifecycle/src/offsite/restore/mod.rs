@@ -10,6 +10,7 @@ mod source;
 pub mod takeover;
 
 pub use progress::Progress;
+pub use source::is_damaged;
 
 use super::BucketArgs;
 use crate::Home;

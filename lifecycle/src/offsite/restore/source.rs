@@ -45,6 +45,12 @@ impl Source {
     }
 }
 
+/// Whether a backup differs from its manifest. Credentials that cannot read it show no damage.
+pub fn is_damaged(bucket: &Bucket, backup: &Backup) -> bool {
+    backup.is_finished()
+        && authenticate(bucket, backup.clone()).is_ok_and(|found| matches!(found.proof, Proof::Invalid(_)))
+}
+
 fn authenticate(bucket: &Bucket, mut backup: Backup) -> anyhow::Result<Candidate> {
     let Some(object) = backup.manifest_object() else { return Ok(Candidate { backup, proof: Proof::Unsigned }) };
     let mut bytes = Vec::new();
