@@ -46,7 +46,7 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
         if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
             bail!(
                 "this host already belongs to cluster {:?}. Only a worker can join again, under its name and with a worker's \
-                 token of that cluster or of its replacement, not of a drill. `kubus leave` deletes this host's volumes",
+                 token of that cluster or of its replacement, not of a drill. To give up the host's cluster and delete its volumes: kubus leave",
                 spec.id
             );
         }

@@ -170,6 +170,17 @@ impl Survey {
         }
     }
 
+    /// The directories that no volume of their node has, as `NODE:PATH`.
+    pub fn unclaimed(&self, admin: &Admin) -> Vec<String> {
+        let mut found = Vec::new();
+        for node in self.hosts.iter().flat_map(Host::nodes) {
+            let Some(Some(Listing { directory, mut names, .. })) = self.list(admin, node) else { continue };
+            self.volumes_of(node).for_each(|volume| _ = names.remove(volume.directory()));
+            found.extend(names.iter().map(|name| format!("{node}:{}", directory.join(name).display())));
+        }
+        found
+    }
+
     /// `None` if it does not respond.
     pub fn host_of(&self, node: &str) -> Option<&Host> {
         self.hosts.iter().find(|host| host.has_node(node))

@@ -17,6 +17,10 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Read;
 
+/// A backup knows a volume by the uid of its first claim.
+const IF_RECREATED: &str = ". If the claim was deleted and created again, delete it, bring the earlier one back with \
+    `kubus undo pvc/NAME --to TIME`, and restore that";
+
 /// The volumes that one archive returns to one node.
 pub struct Transfer<'a> {
     pub from: &'a Candidate,
@@ -125,7 +129,7 @@ fn backup_of<'a>(
         |candidate: &'a Candidate| Some((candidate, candidate.holder(volume.directory(), &volume.node)?.as_str()));
     if let Some(named) = named {
         return with_holder(named)
-            .with_context(|| format!("the backup {} does not have its data", named.backup.name()));
+            .with_context(|| format!("the backup {} does not have its data{IF_RECREATED}", named.backup.name()));
     }
     let is_trusted = |candidate: &&Candidate| match &candidate.proof {
         Proof::Signed { .. } => candidate.signer() == signer,
@@ -140,7 +144,7 @@ fn backup_of<'a>(
         (None, Some((unsigned, _))) => {
             bail!("no signed backup has its data; to try an unsigned one, pass --backup {}", unsigned.backup.name())
         }
-        (None, None) => bail!("no backup of this cluster has its data; see: kubus backup list"),
+        (None, None) => bail!("no backup of this cluster has its data{IF_RECREATED}"),
     }
 }
 
@@ -181,6 +185,15 @@ fn pods_of(admin: &Admin, volume: &LocalVolume) -> anyhow::Result<Vec<Value>> {
     Ok(items(&pods["items"]).filter(is_user).cloned().collect())
 }
 
+/// The error of a transfer of the archive of `node`.
+pub fn unusable(node: &str, from: &Candidate, error: &anyhow::Error) -> anyhow::Error {
+    anyhow::anyhow!(
+        "cannot restore the volumes of {node} from {}: {error:#}. If this repeats, the archive is damaged; take an earlier \
+         one with --volumes-of {node} --backup NAME",
+        from.backup.name()
+    )
+}
+
 /// Unpacks the volumes on the target, and only then points their objects at it.
 pub fn transfer(admin: &Admin, source: &Source, survey: &Survey, transfer: &Transfer<'_>) -> anyhow::Result<()> {
     let Transfer { from, holder, target, volumes } = transfer;
@@ -193,7 +206,7 @@ pub fn transfer(admin: &Admin, source: &Source, survey: &Survey, transfer: &Tran
         let archive = source.archive(from, &from.backup.volumes_object(holder), &progress)?;
         admin.call(host, Request::RestoreVolumes { node: (*target).to_owned() }, &mut line.as_bytes().chain(archive))
     });
-    let written = written.with_context(|| format!("cannot restore the volumes of {holder} on {target}"))?;
+    let written = written.map_err(|error| unusable(holder, from, &error))?;
     adopt(admin, survey, volumes, target, &written)?;
     progress.done(format!("Restored {} volume(s) of {holder} on {target}", written.restored.len()));
     for path in &written.replaced {
@@ -225,6 +238,14 @@ pub fn adopt(
         if volume.node != target {
             release_pods(admin, volume, target)?;
             left.insert(&volume.node);
+            if survey.presence(volume) != Presence::Lost {
+                eprintln!(
+                    "The earlier contents of {} stay in {} on {}",
+                    volume.claim(),
+                    volume.path.display(),
+                    volume.node
+                );
+            }
         }
     }
     for node in left.into_iter().filter(|node| survey.nodes.contains_key(*node) && survey.host_of(node).is_none()) {

@@ -1,17 +1,18 @@
 //! Starts a cluster from a backup, and returns the volumes to their nodes.
 
 use super::choice::{self, Candidate};
+use super::claims::{self, Transfer};
 use super::original::{self, Evidence, Fields, NewHost, Original, Purpose};
 use super::progress::Progress;
 use super::source::Source;
-use super::{RestoreArgs, claims, relocate};
+use super::{RestoreArgs, relocate};
 use crate::offsite::record::Record;
 use crate::offsite::survey::{LocalVolume, Presence, Survey, summary};
 use crate::offsite::upload::{CONFIG_FILE, HOSTS_FILE, Hosts, OBJECTS_FILE};
 use crate::offsite::volumes::Written;
 use crate::offsite::{DIRECTORY, bucket};
 use crate::progress::step;
-use crate::remote::{Admin, Request};
+use crate::remote::{Admin, Host, Request};
 use crate::spec::ClusterSpec;
 use crate::{Home, down, home, hosts, hub, process, up};
 use anyhow::{Context, ensure};
@@ -269,37 +270,44 @@ fn deliver(
     }
     let survey = Survey::take_settled(admin)?;
     let own_node = ClusterSpec::existing(&admin.home)?.nodes.first().map(|node| node.name.clone());
+    let mut failures = Vec::new();
     for node in pending {
         let volumes: Vec<&LocalVolume> = survey.volumes_of(node).filter(is_archived).collect();
-        let is_present = |volume: &&LocalVolume| survey.presence(volume) == Presence::Present;
-        match (survey.host_of(node), &own_node) {
-            (Some(_), _) if !volumes.is_empty() && volumes.iter().all(is_present) => {
-                claims::correct_paths(admin, &survey, &volumes)?;
-                eprintln!("{node} has its {} volume(s), which were not changed", volumes.len());
-            }
+        let result = match (survey.host_of(node), &own_node) {
             (Some(host), _) => {
-                let restoring = step(format!("Restoring the volumes of {node}"));
-                let written: Written = admin.retrying(|| {
-                    let mut archive = source.archive(chosen, &chosen.backup.volumes_object(node), &restoring)?;
-                    admin.call(host, Request::WriteVolumes { node: node.clone() }, &mut archive)
-                })?;
-                claims::adopt(admin, &survey, &volumes, node, &written)?;
-                restoring.done(format!("Restored {} volume(s) of {node}", written.restored.len()));
-                written.kept.iter().for_each(|name| eprintln!("{node} already has {name}, which was not changed"));
+                refill(admin, source, &survey, host, &Transfer { from: chosen, holder: node, target: node, volumes })
             }
             (None, Some(target)) if is_moving && !volumes.is_empty() => {
-                claims::transfer(
-                    admin,
-                    source,
-                    &survey,
-                    &claims::Transfer { from: chosen, holder: node, target, volumes },
-                )?;
+                claims::transfer(admin, source, &survey, &Transfer { from: chosen, holder: node, target, volumes })
             }
             (None, _) => continue,
+        };
+        match result {
+            Ok(()) => progress.nodes.push(node.clone()),
+            Err(error) => failures.push(format!("{error:#}")),
         }
-        progress.nodes.push(node.clone());
         progress.save(&admin.home)?;
     }
+    ensure!(failures.is_empty(), "{}\nThe cluster runs; afterwards run this command again", failures.join("\n"));
+    Ok(())
+}
+
+/// Gives a node those of its own volumes that it does not have.
+fn refill(admin: &Admin, source: &Source, survey: &Survey, host: &Host, transfer: &Transfer<'_>) -> anyhow::Result<()> {
+    let Transfer { from, holder: node, volumes, .. } = transfer;
+    if !volumes.is_empty() && volumes.iter().all(|volume| survey.presence(volume) == Presence::Present) {
+        eprintln!("{node} has its {} volume(s), which were not changed", volumes.len());
+        return claims::correct_paths(admin, survey, volumes);
+    }
+    let progress = step(format!("Restoring the volumes of {node}"));
+    let written: anyhow::Result<Written> = admin.retrying(|| {
+        let mut archive = source.archive(from, &from.backup.volumes_object(node), &progress)?;
+        admin.call(host, Request::WriteVolumes { node: (*node).to_owned() }, &mut archive)
+    });
+    let written = written.map_err(|error| claims::unusable(node, from, &error))?;
+    claims::adopt(admin, survey, volumes, node, &written)?;
+    progress.done(format!("Restored {} volume(s) of {node}", written.restored.len()));
+    written.kept.iter().for_each(|name| eprintln!("{node} already has {name}, which was not changed"));
     Ok(())
 }
 
@@ -326,9 +334,11 @@ fn finish(admin: &Admin, progress: &mut Progress) -> anyhow::Result<()> {
             summary(&absent.into_iter().map(describe).collect::<Vec<_>>())
         );
         eprintln!(
-            "Next:  on a host that survived, run `kubus join TOKEN`, and it keeps its volumes; for a lost one, join a"
+            "Next:  join a new host under a node's name and run this again, or add --all-volumes to move them here"
         );
-        eprintln!("       host under its name and run this again, or add --all-volumes to move its volumes here");
+        if !progress.is_drill() {
+            eprintln!("       On a worker that has survived, run `kubus join TOKEN` first; it keeps its newer data");
+        }
     }
     if !lost.is_empty() {
         eprintln!(
@@ -336,6 +346,10 @@ fn finish(admin: &Admin, progress: &mut Progress) -> anyhow::Result<()> {
             summary(&lost.into_iter().map(describe).collect::<Vec<_>>())
         );
         eprintln!("Next:  run this with --claim NAMESPACE/NAME, which also looks in the other backups");
+    }
+    let unclaimed = survey.unclaimed(admin);
+    if !unclaimed.is_empty() {
+        eprintln!("These directories belong to no volume of the backup, and were not changed: {}", summary(&unclaimed));
     }
     if let Some(problem) = Progress::problem(&ClusterSpec::existing(&admin.home)?, &admin.home) {
         eprintln!("Warning: {problem}");
