@@ -117,6 +117,7 @@ impl Scenario {
 
     fn install(&self) {
         let (subnet, first) = (&self.subnet, self.host(1));
+        self.wait("the bucket", || self.s3(&format!("-X PUT {}", self.bucket().replace("/prod", ""))).map(|_| true));
         let recipient = self.kubus(&format!("backup key {}", std::env::temp_dir().join("recovery.key").display()));
         file("s3.env", "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n");
         let own = format!(
@@ -314,7 +315,6 @@ impl Scenario {
         let (root, exec) = (self.bucket().replace("/prod", ""), |script| {
             self.testbed.kubus(&["exec", "web", "--", "sh", "-c", script]).unwrap()
         });
-        self.wait("the bucket", || self.s3(&format!("-X PUT {root}")).map(|_| true));
         let right = std::fs::read_to_string(std::env::temp_dir().join("s3.env")).unwrap();
         file("s3.env", &right.replace("=secret", "=wrong"));
         let error = self.host(1).kubus(&["backup", "upload"]).unwrap_err().to_string();
@@ -355,7 +355,7 @@ impl Scenario {
                 .unwrap();
         let (host, directory) = (&new.hosts[0], std::env::temp_dir().display().to_string());
         let restore = format!(
-            "restore --bucket {} --bucket-credentials {directory}/s3.env --key {directory}/recovery.key --address {} --all-volumes",
+            "restore --bucket {} --bucket-credentials {directory}/s3.env --key {directory}/recovery.key --address {} --replace --all-volumes",
             self.bucket(),
             host.address
         );
