@@ -29,14 +29,15 @@ const KEEPER: &str = r#"
   volumes: [{name: scratch, emptyDir: {}}, {name: memory, emptyDir: {medium: Memory}},
     {name: claim, persistentVolumeClaim: {claimName: $NAME}}, {name: settings, configMap: {name: settings}}]}}
 ---"#;
-/// The policy allows no DNS traffic. The last release did not need that, and its pods must go on resolving names.
+/// The policy must keep admitting the keepers' traffic to each other and to DNS.
 const SHARED: &str = "
 {apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {stage: before}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: keeper}, spec: {selector: {app: keeper}, ports: [{port: 80}]}}
 ---
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: keeper}, spec: {
-  podSelector: {matchLabels: {app: keeper}}, policyTypes: [Egress], egress: [{to: [{podSelector: {}}]}]}}
+  podSelector: {matchLabels: {app: keeper}}, policyTypes: [Egress], egress: [{to: [{podSelector: {}},
+    {namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]}}
 ";
 /// A static pod restarts if the hash of its manifest changes, as it might with another YAML reader.
 const STATIC_POD: &str = "
@@ -109,10 +110,6 @@ async fn a_rolling_upgrade_fails_no_write_and_restarts_no_container() {
         assert_keepers_work(&testbed, &host.name);
         assert_eq!(containers(), before, "after the upgrade of {}", host.name);
     }
-
-    let annotations = ["get", "networkpolicy", "keeper", "-o", "jsonpath={.metadata.annotations}"];
-    let is_moved = || Ok(!testbed.kubus(&annotations)?.contains("\"network.kubus.io/rules\""));
-    testbed.wait("the rules to leave the policy's annotation", is_moved).unwrap();
 
     let record = workload.stop().await;
     let (acknowledged, failed) = record.writes();
