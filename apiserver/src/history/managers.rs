@@ -64,6 +64,10 @@ pub fn controller(object: &Value) -> Option<&Value> {
 /// The warning for restoring an object whose controller still exists.
 pub fn replaced_warning(object: &Value) -> Option<String> {
     let [kind, name] = controller(object).map(|owner| ["kind", "name"].map(|key| owner[key].as_str()))?;
+    // A StatefulSet finds its claims by name, and so takes a restored one back.
+    if kind == Some("StatefulSet") && object["kind"] == "PersistentVolumeClaim" {
+        return None;
+    }
     Some(format!(
         "{} {:?} controls this object and deletes it again if it has a replacement or no longer needs it; \
          to keep it, change the owner",

@@ -8,6 +8,7 @@ use crate::history::decode;
 use crate::history::managers::Tool;
 use crate::history::restore::Source;
 use crate::history::set::Step;
+use crate::history::volumes::stateful_set_warning;
 use crate::pipeline::atomic::Item;
 use crate::pipeline::call::{Call, PathCall};
 use crate::pipeline::options::Query;
@@ -52,6 +53,8 @@ impl Api {
         progress: &mut Progress,
     ) -> Result<(), ApiError> {
         let mut bytes = 0;
+        // The claims that a StatefulSet owns are restored after it, so its warning waits for the last step.
+        let mut lacking_claims = Vec::new();
         for (index, (key, step)) in steps.into_iter().enumerate() {
             // The CRD of a custom resource may be restored by an earlier step.
             let state = self.current();
@@ -60,15 +63,21 @@ impl Api {
                 ApiError { message: format!("nothing was undone because {why}"), ..error }
             })?;
             let mut writer = Writer { api: self, path, query, read, dry_run, items: &mut progress.items };
-            let warnings = match step {
+            let mut warnings = match step {
                 Step::Delete => writer.write(Method::Delete, None).await?,
                 Step::Restore(source) => writer.put_back(Method::Post, source).await?,
                 Step::Revert(source) => writer.revert(source).await?,
             };
             let (before, after) = (state.get(&key).cloned(), self.current().get(&key).cloned());
             if before.as_ref().map(|object| object.revision) != after.as_ref().map(|object| object.revision) {
-                progress.warnings.extend(warnings.iter().map(|text| format!("{}: {text}", subject(&key))));
                 let object = before.as_ref().or(after.as_ref()).map(|object| decode(&object.bytes)).transpose()?;
+                if let Some(set) = &object
+                    && let Some(early) = stateful_set_warning(set, &state).filter(|early| warnings.contains(early))
+                {
+                    warnings.retain(|warning| *warning != early);
+                    lacking_claims.push((subject(&key), set.clone()));
+                }
+                progress.warnings.extend(warnings.iter().map(|text| format!("{}: {text}", subject(&key))));
                 if let Some(tool) = object.as_ref().and_then(Tool::of) {
                     *progress.tools.entry(tool).or_default() += 1;
                 }
@@ -77,6 +86,11 @@ impl Api {
             check_size(index + 1, bytes)?;
             // Staging never waits unless it calls a webhook, and a large set must not hold up other requests.
             tokio::task::yield_now().await;
+        }
+        for (subject, set) in lacking_claims {
+            progress
+                .warnings
+                .extend(stateful_set_warning(&set, &self.current()).map(|text| format!("{subject}: {text}")));
         }
         Ok(())
     }
