@@ -272,7 +272,8 @@ impl Sequence {
 
     fn replace_control_plane(&mut self) -> anyhow::Result<()> {
         self.site.lose_control_plane()?;
-        let line = self.site.restore_line(self.site.control(), "");
+        // Until a replacement has uploaded a backup, nothing says where to look for it.
+        let line = self.site.restore_line(self.site.control(), if self.model.is_restored { "--replace" } else { "" });
         self.operate(self.site.control(), &line, true)?;
         self.site.join_worker()?;
         self.site.kubus(&line)?;

@@ -37,7 +37,8 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
         home.root().display()
     );
     let source = Source::open(&args, home)?;
-    let (chosen, is_newest) = choose(&args, &source.candidates, &progress)?;
+    let (chosen, is_default) = choose(&args, &source.candidates, &progress)?;
+    let is_newest = is_default && !source.has_successor(&chosen.backup);
     ensure!(
         !args.drill || existing.is_none() || progress.is_drill(),
         "--drill: this cluster has replaced the original; restore a drill into an empty home"
@@ -57,6 +58,12 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
         progress.purpose = Some(Purpose::Drill);
     }
     Admin::run(home, move |admin| {
+        let spec = ClusterSpec::existing(&admin.home)?;
+        if progress.purpose == Some(Purpose::Replacement)
+            && let Err(error) = source.announce(&spec.id, spec.epoch)
+        {
+            eprintln!("Warning: cannot write to the bucket: {error:#}");
+        }
         deliver(admin, &source, &chosen, &mut progress, args.all_volumes)?;
         finish(admin, &mut progress)
     })

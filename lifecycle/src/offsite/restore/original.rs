@@ -48,7 +48,7 @@ pub struct Evidence {
     pub responder: Option<SocketAddr>,
     /// Whether this host is in its subnet, where its silence means that it is down.
     pub is_in_subnet: bool,
-    /// Whether the backup is the default choice.
+    /// Whether the backup is the default choice, and no other cluster has replaced the original since.
     pub is_newest: bool,
 }
 
@@ -65,7 +65,7 @@ pub fn purpose(requested: Option<Purpose>, evidence: Evidence) -> anyhow::Result
     let (purpose, reason) = match requested {
         Some(purpose) => (purpose, "as requested"),
         None if !is_in_subnet => (Purpose::Undecided, "this host cannot tell whether the original still runs"),
-        None if !is_newest => (Purpose::Undecided, "this is not the newest backup"),
+        None if !is_newest => (Purpose::Undecided, "the bucket has a newer backup, or shows an earlier replacement"),
         None => (Purpose::Replacement, "the original does not respond in its own subnet"),
     };
     Ok((purpose, reason.to_owned()))

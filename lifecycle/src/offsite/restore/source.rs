@@ -9,13 +9,18 @@ use crate::offsite::key;
 use crate::offsite::manifest::{self, Hashed, Manifest};
 use crate::progress::{Step, step};
 use anyhow::Context;
-use std::io::{self, Read};
+use jiff::Timestamp;
+use std::io::{self, Read, Write};
+
+const MARKER: &[u8] = b"{}";
 
 pub struct Source {
     bucket: Bucket,
     key: age::pq::Identity,
     /// The finished backups, oldest first.
     pub candidates: Vec<Candidate>,
+    /// Those and the unfinished ones.
+    listed: Vec<Backup>,
 }
 
 impl Source {
@@ -23,9 +28,29 @@ impl Source {
         let bucket = args.bucket.open(home)?;
         let key = key::read(&args.key)?;
         let _progress = step("Reading the backups' manifests");
-        let finished = catalog::backups(&bucket.list()?).into_iter().filter(Backup::is_finished);
+        let listed = catalog::backups(&bucket.list()?);
+        let finished = listed.iter().filter(|backup| backup.is_finished()).cloned();
         let candidates = finished.map(|backup| authenticate(&bucket, backup)).collect::<anyhow::Result<_>>()?;
-        Ok(Self { bucket, key, candidates })
+        Ok(Self { bucket, key, candidates, listed })
+    }
+
+    /// Whether the cluster has begun a later epoch than that of `backup`, perhaps at addresses that the backup lacks.
+    pub fn has_successor(&self, backup: &Backup) -> bool {
+        self.listed.iter().any(|other| other.cluster == backup.cluster && other.epoch > backup.epoch)
+    }
+
+    /// Shows later restores that a replacement exists, before its first backup does: with an unfinished one of its epoch.
+    pub fn announce(&self, cluster: &str, epoch: u64) -> anyhow::Result<()> {
+        if self.listed.iter().any(|other| other.cluster == cluster && other.epoch == Some(epoch)) {
+            return Ok(());
+        }
+        // A name has whole seconds, and must not be that of a backup.
+        let mut seconds = (Timestamp::now().as_second()..).filter_map(|second| Timestamp::from_second(second).ok());
+        let time = seconds.find(|time| self.listed.iter().all(|other| other.time != *time)).unwrap_or_default();
+        let marker = Backup { epoch: Some(epoch), ..Backup::new(time, cluster) };
+        let mut upload = self.bucket.upload(&marker.manifest_object().unwrap_or_default(), MARKER.len())?;
+        upload.write_all(MARKER)?;
+        upload.complete()
     }
 
     /// The tar archive in an object of a backup. Nothing of it may be used before it has been read to its end.
