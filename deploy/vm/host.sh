@@ -183,6 +183,8 @@ try_binaries() {
 
 # Replaces a file with another. A hard link needs no space.
 put() {
+    # mv refuses to rename one link of a file onto another.
+    ! is_same_file "$1" "$2" || return 0
     rm -f "$2.new"
     { ln -L "$1" "$2.new" 2>/dev/null || cp -Lp "$1" "$2.new"; } && sync "$2.new" && mv -f "$2.new" "$2"
 }
@@ -211,7 +213,7 @@ keep_fallback() {
 restore() {
     for file in "$1"/*; do
         target=$(installed "${file##*/}")
-        [ ! -f "$file" ] || is_same_file "$file" "$target" || put "$file" "$target" || return
+        [ ! -f "$file" ] || put "$file" "$target" || return
     done
     sync "$programs"
     if is_service; then systemctl daemon-reload; fi

@@ -115,6 +115,27 @@ fn failed_upgrade_returns_to_the_last_good_release_and_rollback_to_the_one_befor
 }
 
 #[test]
+fn upgrade_keeps_a_running_binary_that_was_installed_again_as_a_hard_link() {
+    let host = Host::new();
+    let installed = host.path("bin/nats-server");
+    let spare = host.path("spare");
+    // A binary that also prints a version. As in `write`, another process writes it.
+    assert!(Command::new("cp").arg("/bin/bash").arg(&installed).status().expect("cp").success());
+    let mut server = Command::new(&installed).stdin(Stdio::piped()).spawn().expect("a process");
+    std::fs::create_dir(host.path("home/run")).expect("a directory");
+    write(&host.path("home/run/nats-1.pid"), &format!("{}\n", server.id()));
+    // The kernel now reports the process's binary as deleted, although it is the installed file.
+    std::fs::hard_link(&installed, &spare).expect("linked");
+    std::fs::remove_file(&installed).expect("removed");
+    std::fs::rename(&spare, &installed).expect("renamed");
+    host.release("good", ":", 3);
+    let upgraded = host.run("good", &["upgrade"]);
+    server.wait().expect("it ends with its input");
+    upgraded.expect("upgraded");
+    host.assert_runs("good");
+}
+
+#[test]
 fn guard_takes_back_what_a_broken_script_has_installed() {
     let host = Host::new();
     write(
