@@ -1,4 +1,4 @@
-//! Paths of release 0.1.0 that were moved or renamed.
+//! Released paths that were moved or renamed.
 #![allow(missing_docs)]
 
 use crate::identity::Role;
@@ -9,6 +9,12 @@ use std::time::Duration;
 pub mod root {
     pub mod anyone {
         pub use crate::insecure_tls::{InsecureVerifier as Anyone, connect};
+    }
+
+    pub mod host {
+        pub use kubus_host::internal::facts::{
+            BRIDGE_NETFILTER, can_manage_network, docker_socket, find_tool, has_capability,
+        };
     }
 
     pub mod page {

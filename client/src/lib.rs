@@ -6,7 +6,6 @@
 // These macros panic when the log's disk is full or has failed.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-mod arp;
 pub mod backoff;
 pub mod backups;
 pub mod bus;
@@ -14,13 +13,11 @@ pub mod bus_token;
 pub mod certificate;
 mod compat;
 pub mod credentials;
-mod docker_context;
 pub mod download;
 pub mod election;
 pub mod etag;
 pub mod events;
 pub mod heartbeat;
-pub mod host;
 pub mod identity;
 pub mod insecure_tls;
 pub mod invalidation;
@@ -34,7 +31,6 @@ mod rereads;
 pub mod secondary_connection;
 pub mod stored;
 pub mod stream;
-mod subprocess;
 mod system_tls;
 mod tls;
 pub mod transcode;
@@ -53,12 +49,6 @@ pub mod internal {
 
     pub use crate::rereads::rereads;
     pub use crate::system_tls::system_tls;
-    pub mod arp {
-        pub use crate::arp::{Interface, Mac, Packet};
-    }
-    pub mod docker {
-        pub use crate::docker_context::{ContextError, context_socket, default_socket};
-    }
 
     pub mod election {
         pub use crate::election::role::{Role, elected, standing_by};
@@ -66,10 +56,6 @@ pub mod internal {
 
     pub mod panics {
         pub use crate::panics::{contain, fatal, fatal_in_threads};
-    }
-
-    pub mod subprocess {
-        pub use crate::subprocess::{Group, QUERY_TIMEOUT, output, run, run_with_input, wait};
     }
 
     pub mod tls {

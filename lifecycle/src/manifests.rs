@@ -5,7 +5,7 @@ use super::progress::step;
 use super::spec::ClusterSpec;
 use super::{Home, home};
 use anyhow::{Context, bail, ensure};
-use kubus_client::internal::subprocess;
+use kubus_host::internal::subprocess;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@ use super::Home;
 use super::spec::{ClusterSpec, ControlPlane};
 use anyhow::{Context, bail};
 use kubus_client::bus_token::Trust;
-use kubus_client::internal::subprocess::{self, QUERY_TIMEOUT};
+use kubus_host::internal::subprocess::{self, QUERY_TIMEOUT};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -94,7 +94,7 @@ pub fn find_server() -> anyhow::Result<PathBuf> {
         BUNDLED.iter().map(|path| own.with_file_name(path)).find(|path| path.is_file())
     };
     let named = std::env::var_os("KUBUS_NATS_SERVER").filter(|path| !path.is_empty()).map(PathBuf::from);
-    let Some(program) = named.or_else(bundled).or_else(|| kubus_client::host::find_tool("nats-server")) else {
+    let Some(program) = named.or_else(bundled).or_else(|| kubus_host::internal::facts::find_tool("nats-server")) else {
         bail!("nats-server is not installed; {INSTALL}");
     };
     let mut command = std::process::Command::new(&program);

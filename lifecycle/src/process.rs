@@ -2,7 +2,7 @@
 
 use super::Home;
 use anyhow::{Context, anyhow, bail};
-use kubus_client::internal::subprocess;
+use kubus_host::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -5,7 +5,7 @@ use super::network::{NetworkSpec, PodBackend};
 use super::settings::Settings;
 use super::{Home, Runtime, UpArgs};
 use anyhow::{Context, bail};
-use kubus_client::internal::docker::{ContextError, context_socket};
+use kubus_host::internal::docker::{ContextError, context_socket};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

@@ -5,7 +5,7 @@ use super::process::{self, Process};
 use super::spec::ClusterSpec;
 use super::{Home, down, exits, maintenance, up};
 use anyhow::{Context, bail};
-use kubus_client::internal::subprocess;
+use kubus_host::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};

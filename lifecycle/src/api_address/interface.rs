@@ -2,8 +2,8 @@
 
 use crate::pipe;
 use anyhow::Context;
-use kubus_client::internal::arp::{Interface, Packet};
-use kubus_client::internal::subprocess;
+use kubus_host::internal::arp::{Interface, Packet};
+use kubus_host::internal::subprocess;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -175,7 +175,7 @@ fn kernel(facts: &Facts) -> [Check; 3] {
 mod tests {
     use super::*;
     use crate::UpArgs;
-    use kubus_client::internal::docker::ContextError;
+    use kubus_host::internal::docker::ContextError;
 
     fn healthy() -> Facts {
         Facts {

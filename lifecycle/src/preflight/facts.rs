@@ -3,9 +3,9 @@
 use crate::spec::ClusterSpec;
 use crate::{Home, nats};
 use ipnet::Ipv4Net;
-use kubus_client::host::{self, find_tool};
-use kubus_client::internal::docker::{ContextError, context_socket, default_socket};
-use kubus_client::internal::subprocess::{self, QUERY_TIMEOUT};
+use kubus_host::internal::docker::{ContextError, context_socket, default_socket};
+use kubus_host::internal::facts::{BRIDGE_NETFILTER, can_manage_network, find_tool};
+use kubus_host::internal::subprocess::{self, QUERY_TIMEOUT};
 use std::fs::read_to_string;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -71,14 +71,14 @@ impl Facts {
             docker: spec.runs_containers().then(|| docker_version(&docker_socket)),
             docker_socket,
             context_error,
-            is_privileged: host::can_manage_network(),
+            is_privileged: can_manage_network(),
             root_command: format!("sudo {variable}{binary} restart --home {}", quoted(home.root())),
             missing_packages: TOOLS
                 .iter()
                 .filter(|(tool, _)| find_tool(tool).is_none())
                 .map(|(_, package)| *package)
                 .collect(),
-            has_bridge_netfilter: Path::new(host::BRIDGE_NETFILTER).exists() || can_load("br_netfilter"),
+            has_bridge_netfilter: Path::new(BRIDGE_NETFILTER).exists() || can_load("br_netfilter"),
             has_memory_cgroup: Path::new("/sys/fs/cgroup/memory").exists()
                 || read_to_string("/sys/fs/cgroup/cgroup.controllers").is_ok_and(|all| all.contains("memory")),
             foreign_addresses: addresses

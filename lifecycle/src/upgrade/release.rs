@@ -2,7 +2,7 @@
 
 use crate::pipe;
 use anyhow::{Context, ensure};
-use kubus_client::internal::subprocess::QUERY_TIMEOUT;
+use kubus_host::internal::subprocess::QUERY_TIMEOUT;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::Read;

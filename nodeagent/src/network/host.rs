@@ -6,7 +6,7 @@ use super::protocol::Protocol;
 use super::ruleset::{self, Ruleset};
 use super::status::{Fault, Status};
 use super::{rules, subnet, tunnel};
-use kubus_client::host::BRIDGE_NETFILTER;
+use kubus_host::internal::facts::BRIDGE_NETFILTER;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;

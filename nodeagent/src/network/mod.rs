@@ -157,7 +157,7 @@ impl Network {
         api: Arc<dyn NodeApi>,
     ) -> Self {
         let status = Status::start(&api, &config.node);
-        if !kubus_client::host::can_manage_network() {
+        if !kubus_host::internal::facts::can_manage_network() {
             status.set(Fault::NotPrivileged, "the node agent needs root (CAP_NET_ADMIN); see kubus doctor");
             let unenforced = Some(Unenforced::start(api, status.recorder.clone()));
             return Self { status: Some(status), unenforced, ..Self::default() };

@@ -17,7 +17,7 @@ use crate::spec::ClusterSpec;
 use crate::{Home, down, home, hosts, hub, process, up};
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
-use kubus_client::internal::arp::Interface;
+use kubus_host::internal::arp::Interface;
 use serde_json::json;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Elects the node that holds one load balancer address. The holder's announcements are the only messages, so this
 //! works without the control plane, and fails over when outside clients lose the holder. Pure.
 
-use kubus_client::internal::arp::Mac;
+use kubus_host::internal::arp::Mac;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! The frames of ARP and of IPv6 neighbor discovery (NDP). Pure. <https://www.rfc-editor.org/rfc/rfc4861>
 
 use super::election::Standing;
-use kubus_client::internal::arp::{Mac, Packet};
+use kubus_host::internal::arp::{Mac, Packet};
 use std::net::{IpAddr, Ipv6Addr};
 
 pub const ETHERTYPE_ARP: u16 = 0x0806;

@@ -2,7 +2,7 @@
 
 use super::election::{Candidate, Standing};
 use super::frames::{self, Message};
-use kubus_client::internal::arp::Interface;
+use kubus_host::internal::arp::Interface;
 use nix::libc::{BPF_ABS, BPF_B, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET};
 use nix::sys::socket::{LinkAddr, recvfrom};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};

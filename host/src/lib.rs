@@ -1,0 +1,26 @@
+//! The machine that Kubus runs on: its commands, its network interfaces and its Docker daemon.
+
+mod arp;
+mod docker_context;
+mod facts;
+mod subprocess;
+
+/// For Kubus' other crates; not API.
+#[doc(hidden)]
+pub mod internal {
+    pub mod arp {
+        pub use crate::arp::{Interface, Mac, Packet};
+    }
+
+    pub mod docker {
+        pub use crate::docker_context::{ContextError, context_socket, default_socket};
+    }
+
+    pub mod facts {
+        pub use crate::facts::{BRIDGE_NETFILTER, can_manage_network, docker_socket, find_tool, has_capability};
+    }
+
+    pub mod subprocess {
+        pub use crate::subprocess::{Group, QUERY_TIMEOUT, output, run, run_with_input, wait};
+    }
+}
