@@ -2,6 +2,7 @@
 
 use kubus_client::{backups, certificate};
 use kubus_proto::codec;
+use kubus_proto::internal::local_data::OFFSITE_RECORD;
 use kubus_proto::kinds::config_map;
 use kubus_proto::server_status::{Health, Member};
 use kubus_storage::state::Key;
@@ -16,8 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The ConfigMap in `kube-system` with the state of the off-site backups.
-const OFFSITE_RECORD: &str = "kubus-offsite-backups";
 /// How often members are compared. Each comparison reads every object.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before the first comparison, for members that start together.

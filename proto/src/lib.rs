@@ -28,6 +28,7 @@ mod json;
 pub mod jsonpath;
 pub mod kinds;
 pub mod list_cache;
+mod local_data;
 pub mod merge_keys;
 pub mod msgpack;
 pub mod names;
@@ -66,6 +67,10 @@ pub use status::{ApiError, Reason};
 /// For Kubus' own crates; not part of the API.
 #[doc(hidden)]
 pub mod internal {
+    pub mod credentials {
+        /// The ConfigMap in `kube-system` that holds the registry of keys.
+        pub const REGISTRY: &str = "kubus-credentials";
+    }
     pub mod cron {
         pub use crate::cron::*;
     }
@@ -80,6 +85,9 @@ pub mod internal {
         pub use crate::pod::*;
     }
     pub use crate::typed::decoder::{Error as DecodeError, Source, Token, Wanted, decode_from};
+    pub mod local_data {
+        pub use crate::local_data::*;
+    }
     pub mod parts {
         pub use crate::parts::*;
     }

@@ -7,6 +7,7 @@ use super::{UNREADABLE, decode};
 use crate::error::internal;
 use crate::objects::{encode_for_store, name_of, namespace_of};
 use kubus_proto::internal::json::{items, text};
+use kubus_proto::internal::local_data::{DELETED_VOLUMES, LAST_BACKUP, PURGE_PREFIX, UNDELETE};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::storage::{
     CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, VOLUME_PROTECTION,
@@ -18,18 +19,11 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The annotation of a volume whose node is to move its directory back from the deleted ones.
-const UNDELETE: &str = "kubus.io/undelete";
 /// The annotation of a volume with the uids that its claim has had through undos, the current one last.
 const CLAIM_UIDS: &str = "kubus.io/claim-uids";
 const CLAIM_UIDS_LIMIT: usize = 16;
-/// The annotation of a volume with the newest off-site backup that has its data.
-const LAST_BACKUP: &str = "kubus.io/last-backup";
 /// The value of [`CREATE_DIRECTORY`] that shows that no pod has used a volume.
 const UNUSED: &str = "unused";
-/// The annotations of a Node that list the deleted volumes that it keeps, and that request the purge of one.
-const DELETED_VOLUMES: &str = "kubus.io/deleted-volumes";
-const PURGE_PREFIX: &str = "purge.kubus.io/";
 
 /// What becomes of the volume of a claim that is restored.
 #[derive(Default)]

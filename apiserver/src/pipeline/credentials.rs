@@ -7,6 +7,7 @@ use kubus_client::bus_token;
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{Owner, RENEWER, Registration, Registry, Renewed};
 use kubus_proto::internal::INGRESS_ROLE;
+use kubus_proto::internal::credentials::REGISTRY;
 use kubus_proto::kinds::{config_map, node};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -16,8 +17,6 @@ use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The ConfigMap in `kube-system`. Its size limit allows about 6,000 keys.
-const NAME: &str = "kubus-credentials";
 /// How often the leader checks for removed nodes and members.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long an expired token stays listed, for NATS servers whose clocks are behind.
@@ -28,7 +27,7 @@ const INGRESS_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// The registry and its revision.
 pub(crate) fn stored(state: &State) -> Result<(Registry, Option<u64>), ApiError> {
-    let Some(object) = state.get(&Key::new(config_map::ROW.resource_key(), "kube-system", NAME)) else {
+    let Some(object) = state.get(&Key::new(config_map::ROW.resource_key(), "kube-system", REGISTRY)) else {
         return Ok(Default::default());
     };
     let map: Value = call::decode(&object.bytes)?;
@@ -170,10 +169,10 @@ impl Api {
             if registry == before {
                 return Ok(());
             }
-            let metadata = json!({"name": NAME, "resourceVersion": revision.map(|revision| revision.to_string())});
+            let metadata = json!({"name": REGISTRY, "resourceVersion": revision.map(|revision| revision.to_string())});
             let body = codec::encode(&json!({"metadata": metadata, "data": {"keys": json!(registry).to_string()}}));
             let body = body.map_err(|error| internal("the registry cannot be encoded", &error))?.into();
-            let (method, name) = if revision.is_some() { (Method::Put, NAME) } else { (Method::Post, "") };
+            let (method, name) = if revision.is_some() { (Method::Put, REGISTRY) } else { (Method::Post, "") };
             let path = ResourcePath::of(&config_map::ROW, "kube-system", name, "");
             let response = self.self_request(ApiRequest { body, ..ApiRequest::new(method, path) }).await;
             if response.code != 409 {

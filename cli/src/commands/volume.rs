@@ -8,6 +8,7 @@ use crate::printer::tabwriter::TabWriter;
 use crate::selection::{CHUNK_SIZE, list_all};
 use clap::Subcommand;
 use kubus_proto::internal::json::{items, text};
+use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
 use kubus_proto::{KindRow, Reason};
@@ -16,10 +17,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The annotation in which a node agent lists the deleted volumes that it keeps.
-const LISTING: &str = "kubus.io/deleted-volumes";
-/// With a uid from that list, the annotation that requests a purge. The agent removes it once the files are gone.
-const PURGE_PREFIX: &str = "purge.kubus.io/";
 /// How long a purge waits for deletions that are under way, and then for the nodes.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -111,7 +108,7 @@ async fn find(row: &KindRow, namespace: &str, name: &str, context: &Context) -> 
 async fn kept(selection: &Selection<'_>, context: &Context) -> Result<Vec<Kept>> {
     let mut all = Vec::new();
     for node in list(&node::ROW, context).await? {
-        let listing = text(&node["metadata"]["annotations"][LISTING]);
+        let listing = text(&node["metadata"]["annotations"][DELETED_VOLUMES]);
         for (uid, entry) in serde_json::from_str::<BTreeMap<String, Value>>(listing).unwrap_or_default() {
             let [namespace, claim, volume, until] =
                 ["namespace", "claim", "volume", "until"].map(|key| text(&entry[key]).to_owned());

@@ -7,11 +7,13 @@ use super::protection::claims_of;
 use super::{COMPONENT, annotation, is_kept_for, local_path::UNUSED};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
+use crate::node_lifecycle::is_ready;
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Severity, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kubus_proto::internal::json::items;
+use kubus_proto::internal::local_data::LAST_BACKUP;
 use kubus_proto::internal::pod::{containers, statuses};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, pod};
 use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER, directory_of};
@@ -21,8 +23,6 @@ use std::time::Duration;
 
 /// The value of [`CREATE_DIRECTORY`] that release 0.3 set, and never removed.
 const LEGACY: &str = "true";
-/// The annotation of a volume with the newest off-site backup that has its data.
-const LAST_BACKUP: &str = "kubus.io/last-backup";
 /// How often the events are repeated, so that they do not expire.
 const REMINDER: Duration = Duration::from_secs(600);
 
@@ -68,11 +68,6 @@ fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     }
     let volumes = caches.persistent_volumes.all();
     volumes.iter().filter(|v| is_local(v) && reaches(v, node)).map(|v| Key::of(&v.metadata)).collect()
-}
-
-fn is_ready(node: &Node) -> bool {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
 fn is_provisioned(volume: &PersistentVolume) -> bool {

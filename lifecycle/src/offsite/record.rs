@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use kubus_client::{Bus, BusError};
 use kubus_proto::internal::json::text;
+use kubus_proto::internal::local_data::OFFSITE_RECORD;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -16,7 +17,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
-const NAME: &str = "kubus-offsite-backups";
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 const KEY_NAME: &str = "kubus-backup-signing-key";
 
@@ -45,21 +45,25 @@ pub struct Record {
 
 impl Record {
     pub async fn read(bus: &Bus) -> anyhow::Result<Self> {
-        let object: Value = match bus.request_ok(ApiRequest::new(Method::Get, format!("{CONFIG_MAPS}/{NAME}"))).await {
-            Err(BusError::Api(error)) if error.reason == Reason::NotFound => return Ok(Self::default()),
-            response => codec::decode(&response?)?,
-        };
+        let object: Value =
+            match bus.request_ok(ApiRequest::new(Method::Get, format!("{CONFIG_MAPS}/{OFFSITE_RECORD}"))).await {
+                Err(BusError::Api(error)) if error.reason == Reason::NotFound => return Ok(Self::default()),
+                response => codec::decode(&response?)?,
+            };
         let record = Option::deserialize(&object["data"]);
         Ok(record
-            .with_context(|| format!("the ConfigMap kube-system/{NAME} is damaged; delete it"))?
+            .with_context(|| format!("the ConfigMap kube-system/{OFFSITE_RECORD} is damaged; delete it"))?
             .unwrap_or_default())
     }
 
     /// Sets the given fields, and removes those that are null.
     pub fn update(admin: &Admin, fields: &Value) -> anyhow::Result<()> {
-        let patch = || admin.api(Method::Patch, &format!("{CONFIG_MAPS}/{NAME}"), &json!({"data": fields}));
+        let patch = || admin.api(Method::Patch, &format!("{CONFIG_MAPS}/{OFFSITE_RECORD}"), &json!({"data": fields}));
         if unless(Reason::NotFound, patch())?.is_none() {
-            unless(Reason::AlreadyExists, admin.api(Method::Post, CONFIG_MAPS, &json!({"metadata": {"name": NAME}})))?;
+            unless(
+                Reason::AlreadyExists,
+                admin.api(Method::Post, CONFIG_MAPS, &json!({"metadata": {"name": OFFSITE_RECORD}})),
+            )?;
             patch()?;
         }
         Ok(())
@@ -69,7 +73,7 @@ impl Record {
     pub fn forget_uploads(admin: &Admin) -> anyhow::Result<()> {
         let fields = json!({"since": null, "last-backup": null, "with-volumes": null, "lacks": null,
             "last-complete": null, "error": null, "warning": null});
-        let patched = admin.api(Method::Patch, &format!("{CONFIG_MAPS}/{NAME}"), &json!({"data": fields}));
+        let patched = admin.api(Method::Patch, &format!("{CONFIG_MAPS}/{OFFSITE_RECORD}"), &json!({"data": fields}));
         unless(Reason::NotFound, patched).map(drop)
     }
 

@@ -5,6 +5,7 @@ use super::volumes::Listing;
 use crate::remote::{Admin, Host, Request, UNKNOWN_REQUEST};
 use kubus_proto::Reason;
 use kubus_proto::internal::json::{items, text};
+use kubus_proto::internal::local_data::LAST_BACKUP;
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER};
@@ -15,8 +16,6 @@ use std::time::{Duration, Instant};
 
 pub const VOLUMES_PATH: &str = "/api/v1/persistentvolumes";
 pub const HOSTNAME_OF_VOLUME: &str = "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0";
-/// The annotation of a volume that names the newest backup with its data. Events and `kubus why` quote it.
-pub const LAST_BACKUP: &str = "kubus.io/last-backup";
 /// How many items a message names.
 const NAMED_LIMIT: usize = 10;
 /// How long a node agent may take to move a deleted volume back.

@@ -14,6 +14,7 @@ use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX, UNDELETE};
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
 use serde_json::{Map, Value, json};
 use std::os::unix::fs::MetadataExt;
@@ -22,8 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// The annotation of a volume that an undo has created again. Its node moves the directory back, and then removes this.
-pub(crate) const UNDELETE: &str = "kubus.io/undelete";
 /// How long a deleted volume is kept, unless `--deleted-volume-retention` is set.
 const DEFAULT_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often failed steps are retried, and kept volumes checked.
@@ -228,10 +227,9 @@ impl Reclaimer {
         let kept = if self.retention.is_zero() { Vec::new() } else { self.deleted.list() };
         let listing = deleted::listing(&kept, self.retention);
         let done = deleted::purge_requests(node).into_iter().filter(|uid| !self.deleted.has_files_of(uid));
-        let mut changes: Map<String, Value> =
-            done.map(|uid| (format!("{}{uid}", deleted::PURGE_PREFIX), Value::Null)).collect();
+        let mut changes: Map<String, Value> = done.map(|uid| (format!("{PURGE_PREFIX}{uid}"), Value::Null)).collect();
         if deleted::listed(node) != listing.as_deref() {
-            changes.insert(deleted::LISTING.to_owned(), json!(listing));
+            changes.insert(DELETED_VOLUMES.to_owned(), json!(listing));
         }
         if changes.is_empty() {
             return Ok(());
@@ -240,7 +238,7 @@ impl Reclaimer {
         // The watch may take a moment to show it.
         let annotations = node.metadata.annotations.get_or_insert_default();
         annotations.retain(|key, _| !changes.contains_key(key));
-        annotations.extend(listing.map(|listing| (deleted::LISTING.to_owned(), listing)));
+        annotations.extend(listing.map(|listing| (DELETED_VOLUMES.to_owned(), listing)));
         Ok(())
     }
 }

@@ -7,10 +7,9 @@ use crate::report::ObjectRef;
 use crate::typed::{Claim, Event, OrEmpty, Pod};
 use crate::view::{CLAIM, Lookup, View};
 use k8s_openapi::api::core::v1;
+use kubus_proto::internal::local_data::LAST_BACKUP;
 use kubus_proto::storage::{HOSTNAME, LOCAL_FINALIZER, directory_of};
 
-/// The annotation of a volume with the newest off-site backup that has its data.
-const LAST_BACKUP: &str = "kubus.io/last-backup";
 /// The longest time between two events about the same problem, in seconds: of a node agent, and of the controller.
 const AGENT_REPEAT_S: i64 = 120;
 const CONTROLLER_REPEAT_S: i64 = 660;

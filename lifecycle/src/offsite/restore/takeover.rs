@@ -11,12 +11,12 @@ use crate::spec::ClusterSpec;
 use crate::{Home, Runtime, revocations};
 use kubus_proto::credentials::Registry;
 use kubus_proto::internal::POOL_CONDITION;
+use kubus_proto::internal::credentials::REGISTRY;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::path::Path;
 
-const REGISTRY_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubus-credentials";
 /// How often the registry is edited if the API server changes it meanwhile.
 const ATTEMPTS: usize = 5;
 
@@ -82,13 +82,14 @@ pub async fn settle(spec: &ClusterSpec, home: &Home) -> anyhow::Result<bool> {
 /// Takes the keys of the old control planes' kubeconfigs out of the registry, which revokes them with those members. This
 /// host then registers them as its own.
 fn release_admin_keys(admin: &Admin, keys: &[String]) -> anyhow::Result<()> {
+    let path = format!("/api/v1/namespaces/kube-system/configmaps/{REGISTRY}");
     for _ in (0..ATTEMPTS).filter(|_| !keys.is_empty()) {
-        let stored = admin.api(Method::Get, REGISTRY_PATH, &Value::Null)?;
+        let stored = admin.api(Method::Get, &path, &Value::Null)?;
         let mut registry: Registry = serde_json::from_str(text(&stored["data"]["keys"]))?;
         registry.0.retain(|key, _| !keys.contains(key));
         let patch = json!({"metadata": {"resourceVersion": stored["metadata"]["resourceVersion"]},
             "data": {"keys": json!(registry).to_string()}});
-        let patched = admin.api(Method::Patch, REGISTRY_PATH, &patch);
+        let patched = admin.api(Method::Patch, &path, &patch);
         if crate::offsite::record::unless(kubus_proto::Reason::Conflict, patched)?.is_some() {
             return Ok(());
         }

@@ -8,6 +8,7 @@ use crate::runtime::Runtime;
 use crate::weak_map::WeakMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
 use kubus_proto::storage::directory_of;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -19,10 +20,6 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// The annotation of a Node that lists them, for the API server and the CLI.
-pub const LISTING: &str = "kubus.io/deleted-volumes";
-/// With a uid from that list, the annotation of a Node that requests a purge. The agent removes it when it is done.
-pub const PURGE_PREFIX: &str = "purge.kubus.io/";
 /// The most volumes that a node keeps. Their list must fit into an annotation.
 const KEPT_LIMIT: usize = 256;
 /// A disk is nearly full if less than a tenth of it is free, and also less than this many bytes or inodes.
@@ -85,7 +82,7 @@ pub fn expired(kept: &[Kept], retention: Duration, now: Timestamp) -> Vec<String
     due.into_iter().map(|kept| kept.uid.clone()).collect()
 }
 
-/// The value of [`LISTING`]; `None` if nothing is kept.
+/// The value of [`DELETED_VOLUMES`]; `None` if nothing is kept.
 pub fn listing(kept: &[Kept], retention: Duration) -> Option<String> {
     let entry = |kept: &Kept| {
         let Record { volume, namespace, claim, claim_uid, .. } = &kept.record;
@@ -105,7 +102,7 @@ pub fn purge_requests(node: &Node) -> Vec<&str> {
 
 /// What `node` lists now.
 pub fn listed(node: &Node) -> Option<&str> {
-    annotation(&node.metadata, LISTING)
+    annotation(&node.metadata, DELETED_VOLUMES)
 }
 
 /// The deleted volumes on a node's disk.

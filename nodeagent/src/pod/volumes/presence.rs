@@ -3,9 +3,10 @@
 
 use super::error::{Cause, blocking};
 use super::{Claimed, clone, host_path, volume_directory, write};
-use crate::node::local_volumes::{self, UNDELETE, annotation};
+use crate::node::local_volumes::{self, annotation};
 use crate::pod::context::Context;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolume, PersistentVolumeClaim, Pod};
+use kubus_proto::internal::local_data::{LAST_BACKUP, UNDELETE};
 use kubus_proto::internal::pod as rules;
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
 use std::io;
@@ -15,8 +16,6 @@ use std::path::{Path, PathBuf};
 const UNUSED: &str = "unused";
 /// Its value after `kubus volume start-empty`.
 const EMPTY: &str = "empty";
-/// The annotation of a volume with the newest off-site backup that has its data.
-const LAST_BACKUP: &str = "kubus.io/last-backup";
 
 /// What takes the place of a missing directory.
 #[derive(Debug, PartialEq, Eq)]
