@@ -1,6 +1,7 @@
 //! Types and rules shared by all Kubus components: kinds, wire messages, NATS subjects, selectors, quantities and
 //! errors. No I/O.
 
+mod address_range;
 pub mod atomic;
 pub mod binding;
 pub mod chunk;
@@ -67,6 +68,9 @@ pub use status::{ApiError, Reason};
 /// For Kubus' own crates; not part of the API.
 #[doc(hidden)]
 pub mod internal {
+    pub mod address_range {
+        pub use crate::address_range::{AddressRange, RangeError};
+    }
     pub mod credentials {
         /// The ConfigMap in `kube-system` that holds the registry of keys.
         pub const REGISTRY: &str = "kubus-credentials";
