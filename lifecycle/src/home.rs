@@ -64,18 +64,18 @@ impl Home {
     }
 
     /// The watermark of API server `id`. It is outside `data/`, so that it outlasts the loss of that directory.
-    pub(super) fn watermark(&self, id: u64) -> PathBuf {
+    pub(crate) fn watermark(&self, id: u64) -> PathBuf {
         self.root.join(format!("apiserver-{id}.watermark"))
     }
 
     /// Size of the store of API server `id`, if it has one. It alternates between two directories.
-    pub(super) fn store_bytes(&self, id: u64) -> Option<u64> {
+    pub(crate) fn store_bytes(&self, id: u64) -> Option<u64> {
         let data = self.data(&format!("apiserver-{id}"));
         ["store/db", "store.2/db"].iter().filter_map(|file| Some(data.join(file).metadata().ok()?.len())).max()
     }
 
     /// Scheduled backups.
-    pub(super) fn backups(&self) -> PathBuf {
+    pub(crate) fn backups(&self) -> PathBuf {
         self.root.join("backups")
     }
 
@@ -115,7 +115,7 @@ impl Home {
 }
 
 /// The names in a directory; none if it does not exist.
-pub(super) fn names(directory: &Path) -> anyhow::Result<Vec<String>> {
+pub(crate) fn names(directory: &Path) -> anyhow::Result<Vec<String>> {
     let names = std::fs::read_dir(directory)
         .and_then(|all| all.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect());
     match names {
@@ -125,7 +125,7 @@ pub(super) fn names(directory: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 /// Removes a file or a whole directory, if it exists.
-pub(super) fn remove(path: &Path) -> anyhow::Result<()> {
+pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
     match if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) } {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("cannot remove {}", path.display())),

@@ -1,9 +1,10 @@
 //! `kubus image load`: puts images into the Docker daemon of every host.
 
+use crate::Home;
+use crate::config::spec::ClusterSpec;
+use crate::processes::pipe;
 use crate::progress::step;
 use crate::remote::{Admin, Request};
-use crate::spec::ClusterSpec;
-use crate::{Home, pipe};
 use anyhow::{Context, ensure};
 use std::fs::File;
 use std::io::{Read, Seek};

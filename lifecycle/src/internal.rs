@@ -1,16 +1,19 @@
 //! For the CLI; not part of the API.
 
-use crate::{
-    Home, JoinArgs, RecoverArgs, RotateArgs, clusters, hosts, image, offsite, preflight, status, supervise, upgrade,
-};
+use crate::backup::offsite;
+use crate::config::clusters;
+use crate::health::{preflight, status};
+use crate::membership::hosts;
+use crate::processes::supervise;
+use crate::{Home, JoinArgs, RecoverArgs, RotateArgs, image, upgrade};
 use std::path::PathBuf;
 
-pub use crate::clusters::{home_of as named_home, home_of_context};
-pub use crate::config_file::{arguments as config_arguments, flag as config_flag};
-pub use crate::hub::enable as enable_hub;
-pub use crate::join_flags::JoinFlags;
-pub use crate::kubeconfig::ApiAddresses;
-pub use crate::offsite::OffsiteCommand;
+pub use crate::backup::offsite::OffsiteCommand;
+pub use crate::config::clusters::{home_of as named_home, home_of_context};
+pub use crate::config::config_file::{arguments as config_arguments, flag as config_flag};
+pub use crate::config::join_flags::JoinFlags;
+pub use crate::config::kubeconfig::ApiAddresses;
+pub use crate::processes::hub::enable as enable_hub;
 pub use crate::upgrade::release::{FLAG as RELEASE_FLAG, Release};
 
 /// Runs `kubus doctor`, which passes each check's lines to `print`.

@@ -17,64 +17,26 @@ macro_rules! eprintln {
     }};
 }
 
-mod api_address;
-mod apiserver;
 mod backup;
-mod clocks;
-mod clusters;
 mod compat;
-mod config_file;
-mod credentials;
-mod down;
-mod encryption;
-mod exits;
-mod gateway;
+mod config;
+mod health;
 mod home;
-mod hosts;
-mod hub;
-mod identity;
 mod image;
-mod ingress;
 #[doc(hidden)]
 pub mod internal;
-mod join_flags;
-mod kubeconfig;
-mod logs;
-mod maintenance;
-mod manifests;
-mod members;
-mod nats;
-mod network;
-mod node;
-mod offsite;
-mod oidc;
-mod pipe;
-mod pki;
-mod preflight;
-mod process;
+mod membership;
+mod processes;
 mod progress;
-mod purge;
-mod quota;
-mod ready;
-mod recover;
 mod remote;
-mod restart;
-mod revocations;
-mod rotate;
-mod settings;
-mod spec;
-mod status;
-mod supervise;
-mod tokens;
-mod up;
+mod security;
 mod upgrade;
-mod variables;
 
+pub use backup::recover::RecoverArgs;
+pub use config::network::{Backend, NetworkArgs};
+pub use config::settings::SettingsArgs;
 pub use home::Home;
-pub use network::{Backend, NetworkArgs};
-pub use recover::RecoverArgs;
-pub use rotate::RotateArgs;
-pub use settings::SettingsArgs;
+pub use security::rotate::RotateArgs;
 
 /// The container runtime of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
@@ -305,45 +267,45 @@ pub enum MemberCommand {
 
 /// Runs `kubus token …`.
 pub async fn run_token(args: &TokenArgs, home: PathBuf) -> anyhow::Result<()> {
-    tokens::run(args, &Home::at(home)).await
+    membership::tokens::run(args, &Home::at(home)).await
 }
 
 /// Runs `kubus join`.
 pub async fn run_join(args: JoinArgs, home: PathBuf) -> anyhow::Result<()> {
-    hosts::join(args, internal::JoinFlags::default(), &Home::at(home)).await
+    membership::hosts::join(args, internal::JoinFlags::default(), &Home::at(home)).await
 }
 
 /// Runs `kubus leave`.
 pub async fn run_leave(args: &LeaveArgs, home: PathBuf) -> anyhow::Result<()> {
-    hosts::leave(args, &Home::at(home)).await
+    membership::hosts::leave(args, &Home::at(home)).await
 }
 
 /// Runs `kubus backup …`.
 pub async fn run_backup(args: &BackupArgs, home: PathBuf) -> anyhow::Result<()> {
-    backup::run(args, &Home::at(home)).await
+    backup::local::run(args, &Home::at(home)).await
 }
 
 /// Runs `kubus restart`.
 pub async fn run_restart(home: PathBuf) -> anyhow::Result<()> {
-    restart::run(&Home::at(home)).await
+    processes::restart::run(&Home::at(home)).await
 }
 
 /// Runs `kubus member …`.
 pub async fn run_member(args: &MemberArgs, home: PathBuf) -> anyhow::Result<()> {
-    members::run(args, &Home::at(home)).await
+    membership::members::run(args, &Home::at(home)).await
 }
 
 /// Runs `kubus up`.
 pub async fn run_up(args: UpArgs, home: PathBuf) -> anyhow::Result<()> {
-    up::run(args, Home::at(home)).await
+    processes::up::run(args, Home::at(home)).await
 }
 
 /// Runs `kubus down`.
 pub async fn run_down(args: DownArgs, home: PathBuf) -> anyhow::Result<()> {
-    down::run(args, Home::at(home)).await
+    processes::down::run(args, Home::at(home)).await
 }
 
 /// Runs `kubus node …`.
 pub async fn run_node(args: NodeArgs, home: PathBuf) -> anyhow::Result<()> {
-    node::run(args, Home::at(home)).await
+    processes::node::run(args, Home::at(home)).await
 }

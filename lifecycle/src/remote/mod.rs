@@ -9,8 +9,11 @@ mod transfer;
 
 pub use serve::follow;
 
-use crate::spec::ClusterSpec;
-use crate::{Home, hosts, image, offsite, up, upgrade};
+use crate::backup::offsite;
+use crate::config::spec::ClusterSpec;
+use crate::membership::hosts;
+use crate::processes::up;
+use crate::{Home, image, upgrade};
 use anyhow::Context;
 use futures::StreamExt;
 use kubus_client::Bus;
@@ -80,7 +83,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
     let spec = ClusterSpec::existing(home)?;
     let response = match request {
         Request::Describe => {
-            let running = |name: String| (name.clone(), crate::process::running(home, &name));
+            let running = |name: String| (name.clone(), crate::processes::process::running(home, &name));
             serde_json::json!(Description {
                 nodes: spec.nodes.iter().map(|node| node.name.clone()).collect(),
                 runs_containers: spec.runs_containers(),

@@ -3,8 +3,10 @@
 use super::streams::{Reader, Writer};
 use super::transfer::{Halves, Invitation, Transfer};
 use super::{ADMIN, LISTENER, execute, member_listener};
-use crate::spec::ClusterSpec;
-use crate::{Home, ingress, pki, ready};
+use crate::Home;
+use crate::config::spec::ClusterSpec;
+use crate::processes::{ingress, ready};
+use crate::security::pki;
 use anyhow::Context;
 use futures::StreamExt;
 use kubus_client::identity::Role;

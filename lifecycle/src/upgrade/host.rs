@@ -2,8 +2,9 @@
 //! release's script, which takes a failed upgrade back.
 
 use super::release::{self, Release};
-use crate::spec::ClusterSpec;
-use crate::{Home, home, pipe, process};
+use crate::config::spec::ClusterSpec;
+use crate::processes::{pipe, process};
+use crate::{Home, home};
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Seek};

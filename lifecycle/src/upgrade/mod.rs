@@ -6,9 +6,12 @@ pub mod release;
 #[cfg(test)]
 mod script_tests;
 
+use crate::Home;
+use crate::backup::local;
+use crate::membership::members;
+use crate::processes::ready;
 use crate::progress::step;
 use crate::remote::{Admin, Host, Request};
-use crate::{Home, backup, members, ready};
 use anyhow::{Context, anyhow, bail, ensure};
 use kubus_proto::server_status::Health;
 use release::Release;
@@ -144,7 +147,7 @@ impl Upgrade<'_> {
         let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%3fZ");
         let file = self.admin.home.backups().join(format!("before-upgrade-{}-{time}.backup", &self.sha256[..12]));
         let progress = step("Backing up");
-        let download = || self.admin.wait(backup::download(&self.admin.bus, &file, &progress));
+        let download = || self.admin.wait(local::download(&self.admin.bus, &file, &progress));
         (1..BACKUP_ATTEMPTS).fold(download(), |result, _| result.or_else(|_| download()))?;
         progress.done(format!("Backed up to {}", file.display()));
         Ok(file)

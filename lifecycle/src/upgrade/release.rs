@@ -1,6 +1,6 @@
 //! What identifies a release: its archive's checksum, and the version and storage formats of its binary.
 
-use crate::pipe;
+use crate::processes::pipe;
 use anyhow::{Context, ensure};
 use kubus_host::internal::subprocess::QUERY_TIMEOUT;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub struct Release {
 impl Release {
     /// This build as JSON, given what other crates know about it.
     pub fn describe(version: &str, store_format: u32) -> String {
-        let formats = [("home".to_owned(), crate::spec::FORMAT), ("store".to_owned(), store_format)].into();
+        let formats = [("home".to_owned(), crate::config::spec::FORMAT), ("store".to_owned(), store_format)].into();
         serde_json::json!(Self { version: version.to_owned(), formats }).to_string()
     }
 

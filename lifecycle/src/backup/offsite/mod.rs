@@ -1,0 +1,127 @@
+//! Off-site backups: the cluster's objects, keys, settings and volumes, encrypted, in an S3-compatible bucket.
+
+mod bucket;
+mod catalog;
+mod health;
+mod key;
+mod manifest;
+mod record;
+mod restore;
+mod schedule;
+mod settings;
+mod survey;
+mod upload;
+pub mod volumes;
+
+pub use health::status;
+pub use record::Record;
+pub use restore::takeover;
+pub use schedule::follow;
+pub use settings::{Offsite, OffsiteArgs};
+pub use survey::summary;
+
+use crate::Home;
+use crate::config::spec::ClusterSpec;
+use crate::progress::print_line;
+use anyhow::{Context, ensure};
+use bucket::{Bucket, Location};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// The directory in the home for files on their way to or from the bucket.
+pub const DIRECTORY: &str = "offsite";
+/// The largest file of keys, credentials or certificates.
+const FILE_LIMIT_BYTES: u64 = 1 << 20;
+
+/// The subcommands of `kubus backup` for a bucket.
+#[derive(clap::Subcommand, Clone, Debug)]
+pub enum OffsiteCommand {
+    /// Create a recovery key for off-site backups, and print its public key
+    Key {
+        /// Path of the key file to write
+        file: PathBuf,
+    },
+    /// Upload a backup to this host's bucket now
+    Upload,
+    /// List the backups in a bucket
+    List(BucketArgs),
+    /// Start a cluster on this host from a bucket, or restore claims into the running cluster
+    Restore(Box<restore::RestoreArgs>),
+}
+
+#[derive(clap::Args, Clone, Debug)]
+pub struct BucketArgs {
+    /// https://ENDPOINT/BUCKET[/PREFIX] [default: this host's --backup-bucket]
+    #[arg(long, value_name = "URL")]
+    bucket: Option<String>,
+    /// Region of that bucket
+    #[arg(long, value_name = "NAME", requires = "bucket", default_value = settings::DEFAULT_REGION)]
+    region: String,
+    /// File with AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=… for that bucket [default: those variables]
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    bucket_credentials: Option<PathBuf>,
+    /// That bucket's URL is https://BUCKET.ENDPOINT[/PREFIX]
+    #[arg(long, requires = "bucket")]
+    bucket_virtual_hosted: bool,
+    /// CA certificates of that bucket's server, in PEM format [default: the system's]
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    bucket_ca_file: Option<PathBuf>,
+}
+
+impl BucketArgs {
+    fn open(&self, home: &Home) -> anyhow::Result<Bucket> {
+        let Some(url) = &self.bucket else {
+            return configured(&ClusterSpec::load(home)?.context("there is no cluster here; pass --bucket")?)?.bucket();
+        };
+        Bucket::new(Location {
+            url,
+            region: &self.region,
+            is_virtual_hosted: self.bucket_virtual_hosted,
+            credentials_file: self.bucket_credentials.as_deref(),
+            ca_file: self.bucket_ca_file.as_deref(),
+        })
+    }
+}
+
+fn configured(spec: &ClusterSpec) -> anyhow::Result<&Offsite> {
+    spec.offsite.as_ref().context("this host has no bucket; set one with: kubus up --backup-bucket URL")
+}
+
+fn is_same_url(one: &str, other: &str) -> bool {
+    let segments =
+        |url: &str| url.split('/').filter(|segment| !segment.is_empty()).map(str::to_owned).collect::<Vec<_>>();
+    segments(one) == segments(other)
+}
+
+fn run_file(home: &Home, extension: &str) -> PathBuf {
+    home.run_directory().join(format!("offsite.{extension}"))
+}
+
+/// Reads ASCII text, which may have been through a password manager or a Windows editor.
+fn read_small_file(path: &Path) -> anyhow::Result<String> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes));
+    read.with_context(|| format!("cannot read {}", path.display()))?;
+    ensure!(bytes.len() as u64 <= FILE_LIMIT_BYTES, "{} is larger than {} MiB", path.display(), FILE_LIMIT_BYTES >> 20);
+    Ok(String::from_utf8_lossy(&bytes).replace(['\0', '\u{feff}', '\u{fffd}'], ""))
+}
+
+pub async fn run(command: OffsiteCommand, home: &Home) -> anyhow::Result<()> {
+    match command {
+        OffsiteCommand::Key { file } => key::create(&file),
+        OffsiteCommand::Upload => schedule::upload_now(home).await,
+        OffsiteCommand::Restore(args) => restore::run(*args, home).await,
+        OffsiteCommand::List(bucket) => {
+            let bucket = bucket.open(home)?;
+            let all = catalog::backups(&bucket.list()?);
+            print_line!("{:<28} {:<11} {:>10}  VOLUMES OF", "NAME", "STATE", "SIZE");
+            for backup in all {
+                let is_damaged = restore::is_damaged(&bucket, &backup);
+                let state = if is_damaged { "Damaged".to_owned() } else { format!("{:?}", backup.state) };
+                let size = format!("{:.1} MB", backup.bytes as f64 / 1e6);
+                print_line!("{:<28} {state:<11} {size:>10}  {}", backup.name(), backup.nodes.join(","));
+            }
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Writes the cluster's self-contained kubeconfig for kubectl, helm and client libraries, and lists the addresses
+//! by which any kubeconfig can name the cluster.
+
+use crate::Home;
+use crate::config::spec::ClusterSpec;
+use anyhow::{Context, bail};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kubus_client::internal::tls::to_sec1;
+use kubus_formats::internal::{ADMIN, KubeconfigFile, Section};
+use serde_json::json;
+use std::path::PathBuf;
+
+/// The addresses at which a home's cluster serves HTTPS.
+#[derive(Debug, Default)]
+pub struct ApiAddresses {
+    /// The URL in the home's kubeconfig.
+    pub url: String,
+    hosts: Vec<String>,
+    ports: Vec<u16>,
+    /// Names of load balancers, whose ports are unknown.
+    aliases: Vec<String>,
+}
+
+impl ApiAddresses {
+    /// No address matches if the home has no readable configuration.
+    pub fn of(home: &Home) -> Self {
+        let Ok(Some(spec)) = ClusterSpec::load(home) else { return Self::default() };
+        let mut hosts: Vec<String> = spec.control_planes.iter().map(|one| one.address.to_string()).collect();
+        hosts.extend(spec.is_on_one_machine().then(|| "localhost".to_owned()));
+        let aliases = spec.network.tls_sans.iter().map(|name| name.to_ascii_lowercase());
+        let aliases = aliases.chain(spec.api_address().map(|own| own.ip().to_string()));
+        let aliases = aliases.filter(|name| !hosts.contains(name)).collect();
+        Self { url: url(&spec).unwrap_or_default(), hosts, ports: spec.gateways, aliases }
+    }
+
+    /// Whether the cluster is at this address.
+    pub fn contains(&self, host: &str, port: u16) -> bool {
+        let has_host = |hosts: &[String]| hosts.iter().any(|known| known == host);
+        has_host(&self.aliases) || (has_host(&self.hosts) && self.ports.contains(&port))
+    }
+}
+
+fn url(spec: &ClusterSpec) -> Option<String> {
+    let own = std::net::SocketAddr::new(spec.address, *spec.gateways.first()?);
+    Some(format!("https://{}", spec.api_address().map_or(own, Into::into)))
+}
+
+/// Writes the cluster, admin user and context entries. User additions, such as a default namespace, are kept.
+pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    let read = |file: &str| {
+        let path = home.pki(file);
+        std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))
+    };
+    let files = [read("ca.crt")?, read("admin.crt")?, to_sec1(&read("admin.key")?)].map(|file| STANDARD.encode(file));
+    let server = url(spec).context("the cluster has no gateway")?;
+    let mut config = KubeconfigFile::load(&home.kubeconfig())?;
+    let before = config.value().clone();
+    let (name, files) = (spec.context(), files.each_ref().map(String::as_str));
+    let user = if spec.context.is_some() { own_user(name) } else { ADMIN.to_owned() };
+    fill(&mut config, name, &user, &server, files);
+    if *config.value() != before {
+        config.save()?;
+    }
+    let Some(path) = &spec.merged_kubeconfig else { return Ok(()) };
+    let mut merged = KubeconfigFile::load(path)?;
+    let before = merged.value().clone();
+    fill(&mut merged, name, &own_user(name), &server, files);
+    if *merged.value() != before {
+        merged.save()?;
+    }
+    Ok(())
+}
+
+/// The name of a user entry that no other cluster has.
+fn own_user(context: &str) -> String {
+    format!("{context}-admin")
+}
+
+/// The user's own kubeconfig.
+pub fn user_file() -> anyhow::Result<PathBuf> {
+    Ok(PathBuf::from(std::env::var_os("HOME").context("--merge-kubeconfig: HOME is not set")?).join(".kube/config"))
+}
+
+/// Fails if merging would replace entries that this cluster did not write.
+pub fn check_merge(old: &ClusterSpec, spec: &ClusterSpec) -> anyhow::Result<()> {
+    let Some(path) = spec.merged_kubeconfig.as_ref().filter(|_| old.merged_kubeconfig.is_none()) else { return Ok(()) };
+    let config = KubeconfigFile::load(path)?;
+    match entries(spec.context()).into_iter().find(|(section, name)| config.entry(*section, name).is_some()) {
+        Some((section, name)) => {
+            bail!(
+                "--merge-kubeconfig: {} already has a {} {name}; delete it, or use --name",
+                path.display(),
+                section.keys().1
+            )
+        }
+        None => Ok(()),
+    }
+}
+
+fn entries(context: &str) -> [(Section, String); 3] {
+    [
+        (Section::Clusters, context.to_owned()),
+        (Section::Contexts, context.to_owned()),
+        (Section::Users, own_user(context)),
+    ]
+}
+
+/// Removes the cluster from the kubeconfig that it was merged into.
+pub fn unmerge(spec: &ClusterSpec) -> anyhow::Result<()> {
+    let Some(path) = spec.merged_kubeconfig.as_ref().filter(|path| path.exists()) else { return Ok(()) };
+    let mut config = KubeconfigFile::load(path)?;
+    entries(spec.context()).iter().for_each(|(section, name)| _ = config.remove(*section, name));
+    if config.current() == spec.context() {
+        config.set_current("");
+    }
+    Ok(config.save()?)
+}
+
+fn fill(config: &mut KubeconfigFile, name: &str, user: &str, server: &str, [ca, certificate, key]: [&str; 3]) {
+    config.set(Section::Clusters, name, json!({"certificate-authority-data": ca, "server": server}));
+    config.set(Section::Users, user, json!({"client-certificate-data": certificate, "client-key-data": key}));
+    if config.entry(Section::Contexts, name).is_none() {
+        config.set(Section::Contexts, name, json!({"cluster": name, "user": user}));
+    }
+    if config.current().is_empty() {
+        config.set_current(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_a_kubeconfig_and_keeps_what_users_add() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut config = KubeconfigFile::load(&directory.path().join("kubeconfig")).expect("an empty one");
+        fill(&mut config, "kubus", ADMIN, "https://127.0.0.1:6443", ["Y2E=", "Y2VydA==", "a2V5"]);
+        let expected = json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": "kubus",
+            "clusters": [{"name": "kubus",
+                "cluster": {"server": "https://127.0.0.1:6443", "certificate-authority-data": "Y2E="}}],
+            "users": [{"name": "kubernetes-admin",
+                "user": {"client-certificate-data": "Y2VydA==", "client-key-data": "a2V5"}}],
+            "contexts": [{"name": "kubus", "context": {"cluster": "kubus", "user": "kubernetes-admin"}}],
+        });
+        assert_eq!(*config.value(), expected);
+        config.set(
+            Section::Contexts,
+            "kubus",
+            json!({"cluster": "kubus", "user": "kubernetes-admin", "namespace": "a"}),
+        );
+        config.set(Section::Contexts, "mine", json!({}));
+        config.set_current("mine");
+        fill(&mut config, "kubus", ADMIN, "https://127.0.0.1:7443", ["Y2E=", "Y2VydA==", "a2V5"]);
+        let cluster = config.entry(Section::Clusters, "kubus").expect("the cluster");
+        let context = config.entry(Section::Contexts, "kubus").expect("the context");
+        assert_eq!((&cluster["server"], &context["namespace"]), (&json!("https://127.0.0.1:7443"), &json!("a")));
+        assert_eq!(config.current(), "mine");
+    }
+}

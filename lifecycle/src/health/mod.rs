@@ -1,0 +1,6 @@
+//! Checks of a host and its cluster: `kubus status` and `kubus doctor`.
+
+pub mod clocks;
+pub mod preflight;
+pub mod quota;
+pub mod status;

@@ -1,0 +1,150 @@
+//! `kubus status`: the condition of this host, the control plane and the nodes. It works while the cluster is down.
+
+use crate::Home;
+use crate::config::spec::ClusterSpec;
+use crate::health::quota;
+use crate::membership::members;
+use crate::processes::{process, ready, supervise, up};
+use crate::progress::print_line;
+use jiff::Timestamp;
+use kubus_client::{Bus, Credentials, backups, bus_token, certificate};
+use kubus_proto::duration::human;
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::kinds::node;
+use kubus_proto::request::Method;
+use kubus_proto::server_status::{Health, Member};
+use kubus_proto::{ApiRequest, codec};
+use serde_json::Value;
+use std::time::Duration;
+
+/// How early the CA's expiry is reported. Nothing renews the CA.
+const CA_WARNING: Duration = Duration::from_secs(90 * 24 * 3_600);
+/// How late a scheduled backup may be, beyond twice its interval.
+const BACKUP_SLACK_S: u64 = 120;
+
+/// Prints the status, and fails with a list of the problems.
+pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
+    let (spec, mut problems) = (ClusterSpec::existing(home)?, Vec::new());
+    print_line!("kubus {version}\n");
+    processes(&spec, home, &mut problems)?;
+    if spec.is_control_plane() {
+        print_line!("");
+        let connected = async {
+            let bus = up::connect(home).await?;
+            anyhow::Ok((members::print(&bus).await?, bus))
+        };
+        let connected = connected.await;
+        match &connected {
+            Ok((members, bus)) => {
+                problems.extend(member_problems(members).chain(quota::status(bus, members).await));
+                problems.extend(crate::health::clocks::check(bus).await);
+            }
+            Err(error) => problems.push(format!("no API server responds: {error:#}")),
+        }
+        // Without a leader, each read would wait for its deadline.
+        let has_leader = |members: &[Member]| members.iter().any(|member| member.is_leader);
+        let bus = connected.ok().filter(|(members, _)| has_leader(members)).map(|(_, bus)| bus);
+        if let Some(bus) = &bus {
+            problems.extend(node_problem(&spec, bus).await);
+        }
+        storage(&spec, home, &mut problems);
+        problems.extend(crate::processes::manifests::problem(&spec, home));
+        problems.extend(crate::backup::offsite::status(&spec, home, bus.as_ref()).await);
+    }
+    expiries(&spec, home, &mut problems)?;
+    anyhow::ensure!(problems.is_empty(), "the cluster is not healthy:\n  {}", problems.join("\n  "));
+    Ok(())
+}
+
+fn processes(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyhow::Result<()> {
+    let background = (!supervise::is_running(home)).then(|| supervise::BACKGROUND.to_owned());
+    let mut stopped = Vec::new();
+    print_line!("{:<32} {:<9} PID", "PROCESS", "STATE");
+    for name in up::processes(spec, home)?.into_iter().map(|process| process.name).chain(background) {
+        match process::running(home, &name) {
+            Some(id) => print_line!("{name:<32} Running   {id}"),
+            None => {
+                print_line!("{name:<32} Stopped   -");
+                stopped.push(name);
+            }
+        }
+    }
+    if !stopped.is_empty() {
+        problems.push(format!(
+            "not running: {}; see {}, and run: kubus up",
+            stopped.join(", "),
+            home.root().join("logs").display()
+        ));
+    }
+    Ok(())
+}
+
+fn member_problems(members: &[Member]) -> impl Iterator<Item = String> {
+    let no_leader = (!members.iter().any(|member| member.is_leader))
+        .then(|| "no leader; start the other members, or run: kubus recover".to_owned());
+    no_leader.into_iter().chain(members.iter().filter_map(|Member { id, health, .. }| match health {
+        Health::Healthy | Health::Unknown => None,
+        Health::Unreachable => Some(format!("member {id} is unreachable or its disk has failed; see its log and start it, or run: kubus member remove {id}")),
+        Health::DiskFull => Some(format!("member {id} has a full disk; free some space")),
+        Health::Diverged => Some(format!("member {id} has diverged; on its host run: kubus member repair {id}")),
+    }))
+}
+
+fn storage(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) {
+    print_line!("");
+    for id in spec.local().map(|one| one.id) {
+        let size = home.store_bytes(id).map_or("missing".to_owned(), |bytes| format!("{:.1} MB", bytes as f64 / 1e6));
+        print_line!("Store of apiserver-{id}: {size}");
+    }
+    let interval = spec.settings.backup_interval_s;
+    let Some((time, file)) = backups::list(&home.backups()).pop() else {
+        return print_line!("Last backup: none{}", if interval == 0 { ", and none is scheduled" } else { " yet" });
+    };
+    let age = Timestamp::now().duration_since(time).as_secs();
+    print_line!("Last backup: {} ({} ago)", file.display(), human(age));
+    if is_overdue(spec, age) {
+        problems.push("the scheduled backup is overdue; see the API server's log".to_owned());
+    }
+}
+
+/// Whether a scheduled backup should have followed one of this age.
+pub fn is_overdue(spec: &ClusterSpec, age_s: i64) -> bool {
+    let interval = spec.settings.backup_interval_s;
+    interval > 0 && age_s.unsigned_abs().saturating_sub(BACKUP_SLACK_S) / 2 > interval
+}
+
+/// Names the nodes that are not Ready, except those that `kubus node stop` has stopped here.
+async fn node_problem(spec: &ClusterSpec, bus: &Bus) -> Option<String> {
+    let list =
+        async { anyhow::Ok(codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?)?) };
+    let list: Value = match list.await {
+        Ok(list) => list,
+        Err(error) => return Some(format!("cannot list the nodes: {error:#}")),
+    };
+    let unready = items(&list["items"]).filter(|object| node::is_ready(object) != Some(true));
+    let is_stopped = |name: &String| spec.nodes.iter().any(|own| own.stopped && own.name == *name);
+    let names = unready.map(|object| text(&object["metadata"]["name"]).to_owned());
+    let names: Vec<String> = names.filter(|name| !is_stopped(name)).collect();
+    let first = names.first()?;
+    Some(format!(
+        "nodes that are not Ready: {}; see `kubus why node/{first}`, and delete a node that is gone for good",
+        crate::backup::offsite::summary(&names)
+    ))
+}
+
+fn expiries(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyhow::Result<()> {
+    let identity = if spec.is_control_plane() { "admin".to_owned() } else { ready::own_node(spec)? };
+    let token = Credentials::load(&home.credentials(&identity)).ok().and_then(|own| bus_token::expiry(&own.token));
+    let certificates = certificate::list(&home.pki("")).into_iter().map(|(name, found)| (name, found.not_after));
+    print_line!("\n{:<32} EXPIRES", "CERTIFICATE OR TOKEN");
+    let if_right = format!("if this host's clock ({:.0}) is right", Timestamp::now());
+    for (name, expiry) in certificates.chain(token.map(|expiry| (format!("{identity}.json"), expiry))) {
+        print_line!("{name:<32} {expiry}");
+        if name == "ca.crt" && expiry < Timestamp::now() + CA_WARNING {
+            problems.push(format!("the CA is valid only until {expiry}; {if_right}, run: kubus rotate ca"));
+        } else if expiry < Timestamp::now() {
+            problems.push(format!("{name} has expired; {if_right}, run: kubus up"));
+        }
+    }
+    Ok(())
+}

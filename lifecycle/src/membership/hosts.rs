@@ -1,0 +1,256 @@
+//! `kubus join` and `leave`, and the cluster's list of control planes.
+
+use crate::config::spec::{ClusterSpec, ControlPlane, NodeSpec};
+use crate::health::preflight;
+use crate::internal::JoinFlags;
+use crate::membership::tokens::{JoinToken, content};
+use crate::membership::{api_address, members};
+use crate::processes::{down, manifests, nats, up};
+use crate::progress::step;
+use crate::security::pki;
+use crate::{Home, JoinArgs, LeaveArgs, UpArgs, home};
+use anyhow::{Context, bail};
+use kubus_client::{Bus, BusError, Credentials};
+use kubus_proto::join::{
+    CONTROL_PLANES, JOIN_CONTROL_PLANE, JOIN_PATH, JoinRequest, JoinResponse, JoiningNode, NEXT_ID,
+};
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, Reason, codec, subject};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::{Duration, Instant};
+
+/// Timeout for a new cluster to create its system namespaces.
+const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for fetching the list of control planes.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Polling interval while waiting for the namespaces.
+const POLL: Duration = Duration::from_millis(25);
+
+/// This host's source address on the route to the cluster.
+fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
+    let server = servers.iter().find_map(|server| server.strip_prefix("tls://")?.parse::<SocketAddr>().ok());
+    let server = server.context("the token contains no control plane address")?;
+    let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+    // Connecting a UDP socket sends nothing; it only selects a route.
+    socket.connect(server).with_context(|| format!("no route to {server}"))?;
+    Ok(socket.local_addr()?.ip())
+}
+
+/// `kubus join`
+pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::Result<()> {
+    let token = JoinToken::read(&content(&args.join_token)?)?;
+    let is_control_plane = token.credentials.identity.starts_with(JOIN_CONTROL_PLANE);
+    // A worker may join again for new credentials or addresses, and keeps its pods and volumes.
+    let existing = ClusterSpec::load(home)?;
+    if let Some(spec) = &existing {
+        let name = spec.nodes.first().map(|node| node.name.clone());
+        let is_same_node = args.node_name.is_none() || args.node_name == name;
+        if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
+            bail!(
+                "this host already belongs to cluster {:?}. Only a worker can join again, under its name and with a worker's \
+                 token of that cluster or of its replacement, not of a drill. To give up the host's cluster and delete its volumes: kubus leave",
+                spec.id
+            );
+        }
+        (args.node_name, args.address) = (name, args.address.or(Some(spec.address)));
+    }
+    if is_control_plane {
+        nats::find_server()?;
+    }
+    let address = args.address.map_or_else(|| own_address(&token.credentials.servers), Ok)?;
+    let node = match args.no_node {
+        true => None,
+        false => Some(args.node_name.clone().map_or_else(host_name, Ok)?),
+    };
+    if node.is_none() && !is_control_plane {
+        bail!("--no-node: this is a worker token; create one with: kubus token create --control-plane");
+    }
+    let mut spec = ClusterSpec {
+        name: token.cluster.1,
+        runtime: token.runtime,
+        node_grace_ms: token.node_grace_ms,
+        network: token.network,
+        epoch: token.epoch,
+        settings: existing.as_ref().map_or(token.settings, |old| old.settings.clone()),
+        address,
+        joined: true,
+        awaits_vote: is_control_plane,
+        // The cluster's response brings the id and the other control planes.
+        control_planes: is_control_plane.then(|| ControlPlane::on_host(0, address)).into_iter().collect(),
+        nodes: node.iter().map(|name| NodeSpec::new(name)).collect(),
+        ..ClusterSpec::new(token.cluster.0)
+    };
+    spec.docker_socket = existing.as_ref().and_then(|old| old.docker_socket.clone());
+    spec.set_provider_id(existing.as_ref().and_then(|old| old.nodes.first()?.provider_id.clone()))?;
+    let own = UpArgs { supervise: args.supervise, ..*flags.0 };
+    // A wrong setting must not be found only after the cluster has added this host.
+    let mut planned = spec.clone();
+    planned.control_planes.push(ControlPlane::on_host(0, Ipv4Addr::UNSPECIFIED.into()));
+    planned.change(&own, up::free_port)?;
+    manifests::check(&planned)?;
+    api_address::check(&planned)?;
+    planned.offsite.iter().try_for_each(|offsite| offsite.test())?;
+    preflight::run(&spec, home, args.supervise)?;
+    if existing.is_none() {
+        spec.adopt_docker_context()?;
+    }
+    let progress = step("Joining the cluster");
+    let pair = nkeys::KeyPair::new_user();
+    let request = JoinRequest {
+        control_plane: is_control_plane.then_some(address),
+        node: node.clone().map(|name| JoiningNode { name, public_key: pair.public_key() }),
+    };
+    let bus = Bus::connect(&token.credentials).await.context("the token may have expired, or was deleted")?;
+    let body = codec::encode(&request)?.into();
+    let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await?;
+    let response: JoinResponse = codec::decode(&response)?;
+
+    home.create()?;
+    for (name, text) in &response.files {
+        home::write_private(&home.pki(name), text.as_bytes())?;
+    }
+    // Drop any earlier control plane at this address: it is gone, even if it is still listed.
+    let is_current = |(id, at): &(&u64, &IpAddr)| **at != address || Some(**id) == response.id;
+    let control_planes = response.control_planes.iter().filter(is_current);
+    spec.control_planes = control_planes.map(|(id, at)| ControlPlane::on_host(*id, *at)).collect();
+    if let Some(name) = &node {
+        let credentials = Credentials {
+            identity: subject::node_identity(name),
+            servers: spec.servers(0),
+            certificate_authority: token.credentials.certificate_authority,
+            seed: pair.seed()?,
+            token: response.node_token,
+        };
+        pki::save_credentials(home, &credentials)?;
+    }
+    spec.change(&own, up::free_port)?;
+    spec.save(home)?;
+    if existing.is_some() {
+        down::stop_processes(home)?;
+    }
+    progress.done(format!(
+        "Joined as {}",
+        response.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
+    ));
+    up::start(own, home.clone()).await
+}
+
+pub fn host_name() -> anyhow::Result<String> {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname")
+        .context("cannot read the hostname; set the node's name with --node-name")?;
+    let name = name.trim().to_lowercase();
+    if name.is_empty() { bail!("the hostname is empty; set the node's name with --node-name") } else { Ok(name) }
+}
+
+/// Creates the list of control planes that joining hosts read, or updates this host's address in it.
+pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
+    if spec.is_on_one_machine() {
+        return Ok(());
+    }
+    let mut data: BTreeMap<String, String> =
+        spec.local().map(|one| (one.id.to_string(), one.address.to_string())).collect();
+    let listed = list(bus, "").await?;
+    if data.iter().any(|(id, address)| listed["data"].get(id).is_some_and(|old| old != address)) {
+        let (body, content_type) =
+            (codec::encode(&json!({"data": data}))?.into(), "application/merge-patch+json".to_owned());
+        let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");
+        bus.request_ok(ApiRequest { body, content_type, ..ApiRequest::new(Method::Patch, path) }).await?;
+    }
+    if spec.joined {
+        return Ok(());
+    }
+    let next = spec.local().map(|one| one.id).max().unwrap_or(0) + 1;
+    data.insert(NEXT_ID.to_owned(), next.to_string());
+    let list = json!({"metadata": {"name": CONTROL_PLANES}, "data": data});
+    let path = "/api/v1/namespaces/kube-system/configmaps";
+    let body = codec::encode(&list)?.into();
+    let request = ApiRequest { body, ..ApiRequest::new(Method::Post, path) };
+    let deadline = Instant::now() + NAMESPACE_TIMEOUT;
+    loop {
+        match bus.request_ok(request.clone()).await {
+            // The existing list is authoritative.
+            Err(BusError::Api(error)) if error.reason == Reason::AlreadyExists => return Ok(()),
+            // A new leader creates the namespace shortly after its election.
+            Err(BusError::Api(error)) if error.reason == Reason::NotFound && Instant::now() < deadline => {
+                tokio::time::sleep(POLL).await;
+            }
+            made => return Ok(made.map(drop)?),
+        }
+    }
+}
+
+/// Fetches the ConfigMap that lists the control planes' addresses.
+pub async fn list(bus: &Bus, query: &str) -> anyhow::Result<Value> {
+    let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");
+    Ok(codec::decode(
+        &bus.request(ApiRequest { query: query.to_owned(), ..ApiRequest::new(Method::Get, path) }).await?.body,
+    )?)
+}
+
+/// Updates the saved control planes from the cluster's list. NATS servers connect to the routes in their configuration
+/// and reject peers without the cluster password. If the peers run a release that sends none, only these routes connect
+/// them.
+pub async fn refresh_control_planes(spec: &mut ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    if spec.is_on_one_machine() || !spec.is_control_plane() {
+        return Ok(());
+    }
+    let bus = up::connect(home).await?.with_deadline(LIST_TIMEOUT);
+    refresh_control_planes_from(spec, &bus).await?;
+    spec.save(home)
+}
+
+/// Like [`refresh_control_planes`], over an open connection and without saving.
+pub async fn refresh_control_planes_from(spec: &mut ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
+    let mut known = control_planes(&list(bus, "").await?);
+    // Any earlier control plane at this address is gone.
+    known.retain(|one| one.address != spec.address || spec.control_planes.contains(one));
+    // A list without this host is either missing or one that this host was removed from.
+    if known.iter().any(|one| one.address == spec.address) {
+        spec.control_planes = known;
+    }
+    Ok(())
+}
+
+/// Parses the control planes in the ConfigMap, sorted by ID. The next-ID entry has no address and is skipped.
+fn control_planes(list: &Value) -> Vec<ControlPlane> {
+    let all = list["data"].as_object().into_iter().flatten();
+    let one = |(id, at): (&String, &Value)| Some(ControlPlane::on_host(id.parse().ok()?, at.as_str()?.parse().ok()?));
+    let mut all: Vec<ControlPlane> = all.filter_map(one).collect();
+    all.sort_by_key(|one| one.id);
+    all
+}
+
+/// `kubus leave`
+pub async fn leave(args: &LeaveArgs, home: &Home) -> anyhow::Result<()> {
+    let spec = ClusterSpec::existing(home)?;
+    crate::processes::purge::confirm(&spec, home)?;
+    let ids: Vec<u64> = spec.local().map(|one| one.id).collect();
+    if !args.force {
+        for id in ids {
+            let progress = step(format!("Removing apiserver-{id} from the Raft cluster"));
+            members::change(home, Method::Delete, id)
+                .await
+                .context("this host was not changed; use --force to leave anyway")?;
+            progress.done(format!("Removed apiserver-{id} from the Raft cluster"));
+        }
+    }
+    for node in &spec.nodes {
+        eprintln!("Next:  kubus delete node {}    # on a control plane", node.name);
+    }
+    down::stop(true, args.force, home)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_planes_are_those_with_an_address() {
+        let list = json!({"data": {"10": "10.0.0.3", "2": "10.0.0.2", "next": "11"}});
+        let at = |id, address: &str| ControlPlane::on_host(id, address.parse().expect("an address"));
+        assert_eq!(control_planes(&list), [at(2, "10.0.0.2"), at(10, "10.0.0.3")]);
+        assert!(control_planes(&json!({"kind": "Status", "code": 404})).is_empty());
+    }
+}

@@ -1,0 +1,6 @@
+//! Clusters of several hosts: join tokens, Raft members and the address of the API.
+
+pub mod api_address;
+pub mod hosts;
+pub mod members;
+pub mod tokens;

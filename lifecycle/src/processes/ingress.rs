@@ -1,0 +1,199 @@
+//! This machine's Ingress controller: its ports and its process.
+
+use crate::Home;
+use crate::config::settings::BuiltIn;
+use crate::config::spec::ClusterSpec;
+use crate::processes::process::{Process, binary_path};
+use crate::processes::up;
+use crate::{Runtime, UpArgs};
+use anyhow::{Context, bail};
+use jiff::Timestamp;
+use kubus_client::{Bus, Credentials, bus_token};
+use kubus_proto::internal::{INGRESS_ROLE, INGRESS_TOKEN_PATH};
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, codec, subject};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::time::Duration;
+
+/// Maximum number of ports to try.
+const TRIES: u16 = 100;
+/// Ports that are neither well known nor ephemeral. They should stay free, because the controller binds its ports only
+/// once an Ingress exists.
+const QUIET_PORTS: std::ops::Range<u16> = 20_000..30_000;
+
+const ON_WORKERS: IngressPorts = IngressPorts { http: 80, https: 443 };
+/// How often a worker checks its label.
+const LABEL_INTERVAL: Duration = Duration::from_secs(10);
+const STOP_GRACE: Duration = Duration::from_secs(10);
+
+/// The listening ports of the Ingress controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IngressPorts {
+    /// HTTP port.
+    pub http: u16,
+    /// HTTPS port.
+    pub https: u16,
+}
+
+/// Chooses the ports, given those that the cluster already `has`. `free_port` returns its argument if that port is
+/// free.
+pub fn ports(
+    has: Option<IngressPorts>,
+    args: &UpArgs,
+    free_port: &mut impl FnMut(u16) -> u16,
+) -> anyhow::Result<IngressPorts> {
+    let mut port = |flag: &str, asked: Option<u16>, has: Option<u16>, usual: u16, others: u16| match (asked, has) {
+        (None, Some(port)) => Ok(port),
+        (Some(asked), Some(port)) if asked == port || asked == 0 => Ok(port),
+        (None, None) => Ok(first_free(std::iter::once(usual).chain(others..others + TRIES), free_port)),
+        (Some(0), None) => {
+            let any = std::iter::repeat_with(|| rand::random_range(QUIET_PORTS)).take(usize::from(TRIES));
+            Ok(first_free(any, free_port))
+        }
+        (Some(asked), _) if free_port(asked) == asked => Ok(asked),
+        (Some(asked), _) => {
+            bail!("--{flag}: port {asked} is in use or not permitted; choose another, or 0 for a free port")
+        }
+    };
+    Ok(IngressPorts {
+        http: port("ingress-http-port", args.ingress_http_port, has.map(|has| has.http), 80, 8_080)?,
+        https: port("ingress-https-port", args.ingress_https_port, has.map(|has| has.https), 443, 8_443)?,
+    })
+}
+
+/// The first free port of `ports`, or else an ephemeral one.
+fn first_free(mut ports: impl Iterator<Item = u16>, free_port: &mut impl FnMut(u16) -> u16) -> u16 {
+    ports.find(|port| free_port(*port) == *port).unwrap_or_else(|| free_port(0))
+}
+
+impl ClusterSpec {
+    /// Enables the Ingress controller on a control plane with Docker nodes. Other hosts cannot reach pods, and
+    /// simulated pods are not reachable at all.
+    pub(crate) fn change_ingress(
+        &mut self,
+        args: &UpArgs,
+        free_port: &mut impl FnMut(u16) -> u16,
+    ) -> anyhow::Result<()> {
+        if self.settings.disabled.contains(&BuiltIn::Ingress) && self.is_control_plane() {
+            if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
+                bail!("--ingress-http-port, --ingress-https-port: the Ingress controller is turned off; see --disable");
+            }
+            self.ingress = None;
+        } else if self.is_control_plane() && self.runtime == Runtime::Docker && !self.nodes.is_empty() {
+            self.ingress = Some(ports(self.ingress, args, free_port)?);
+        } else if args.network.ingress_address.is_some() {
+            bail!("--ingress-address: only a control plane with Docker nodes has this setting");
+        } else if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
+            bail!("--ingress-http-port, --ingress-https-port: only a control plane with Docker nodes has this setting");
+        }
+        Ok(())
+    }
+
+    /// Name of this machine's Ingress controller, and its ports.
+    pub fn ingress_name(&self) -> Option<(String, IngressPorts)> {
+        self.ingress.map(|ports| (format!("ingress-{}", self.replica().unwrap_or(0)), ports))
+    }
+
+    /// The ports of this host's controller, or else of those that workers may run.
+    pub fn cluster_ingress_ports(&self) -> Option<IngressPorts> {
+        let has_workers = !self.is_on_one_machine() && self.runtime == Runtime::Docker;
+        self.ingress.or((has_workers && !self.settings.disabled.contains(&BuiltIn::Ingress)).then_some(ON_WORKERS))
+    }
+}
+
+/// The controller's process, if this machine runs one.
+pub fn process(spec: &ClusterSpec, home: &Home) -> Option<Process> {
+    let (name, ports) = spec.ingress_name()?;
+    let arguments = [
+        ("--credentials", home.credentials(&name).display().to_string()),
+        ("--http-port", ports.http.to_string()),
+        ("--https-port", ports.https.to_string()),
+        ("--access-log", home.log(&format!("{name}-access")).display().to_string()),
+    ];
+    let address = spec.network.ingress_address.map(|address| ("--address", address.to_string()));
+    let arguments = arguments.into_iter().chain(address).flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
+    Some(Process { name, program: binary_path("kubus-ingress"), arguments })
+}
+
+/// Runs a controller on this worker while its Node has the label for that. `bus` has the node's identity.
+pub async fn follow_label(home: &Home, bus: &Bus) {
+    let (mut renew_at, mut printed) = (Timestamp::MIN, String::new());
+    loop {
+        if let Err(error) = apply_label(home, bus, &mut renew_at).await
+            && format!("{error:#}") != printed
+        {
+            printed = format!("{error:#}");
+            eprintln!("Cannot check whether this worker runs an Ingress controller; retrying: {printed}");
+        }
+        tokio::time::sleep(LABEL_INTERVAL).await;
+    }
+}
+
+async fn apply_label(home: &Home, bus: &Bus, renew_at: &mut Timestamp) -> anyhow::Result<()> {
+    let path = format!("/api/v1/nodes/{}", subject::node_of(bus.identity()).unwrap_or_default());
+    let request = ApiRequest { query: "resourceVersion=0".to_owned(), ..ApiRequest::new(Method::Get, path) };
+    let response = bus.request(request).await?;
+    // The agent registers the node shortly.
+    let Some(node) = (response.code == 200).then(|| codec::decode::<Value>(&response.body)).transpose()? else {
+        return Ok(());
+    };
+    let (is_wanted, name) = (node["metadata"]["labels"].get(INGRESS_ROLE).is_some(), "ingress-0".to_owned());
+    if is_wanted && *renew_at <= Timestamp::now() {
+        let own = Credentials::load(&home.credentials(bus.identity()))?;
+        let request =
+            ApiRequest { body: codec::encode(&own.token)?.into(), ..ApiRequest::new(Method::Post, INGRESS_TOKEN_PATH) };
+        let token: String = codec::decode(&bus.request_ok(request).await?)?;
+        let (identity, expiry) = bus_token::identity(&token).zip(bus_token::expiry(&token)).context("invalid token")?;
+        Credentials { identity, token, ..own }.save(&home.credentials(&name))?;
+        *renew_at = Timestamp::now() + Timestamp::now().duration_until(expiry) / 2;
+    }
+    if ClusterSpec::existing(home)?.ingress.is_some() != is_wanted {
+        let _lock = up::lock_async(home).await?;
+        let spec = ClusterSpec { ingress: is_wanted.then_some(ON_WORKERS), ..ClusterSpec::existing(home)? };
+        spec.save(home)?;
+        match process(&spec, home) {
+            Some(controller) => _ = crate::processes::process::start(home, &controller)?,
+            None => tokio::task::block_in_place(|| crate::processes::process::stop(home, &[name], STOP_GRACE))?,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_are_the_usual_ones_or_free_and_stay() {
+        let args = |http, https| UpArgs { ingress_http_port: http, ingress_https_port: https, ..UpArgs::default() };
+        let some = |http, https| Some(IngressPorts { http, https });
+        let mut all_free = |port| port;
+        let mut few_free = |port| if port < 1_024 || port == 8_080 { 40_000 } else { port };
+        for (has, asked, expected) in [
+            (None, args(None, None), some(80, 443)),
+            (None, args(Some(88), None), some(88, 443)),
+            (some(80, 8_443), args(None, None), some(80, 8_443)),
+            (some(80, 443), args(Some(0), Some(444)), some(80, 444)),
+        ] {
+            assert_eq!(ports(has, &asked, &mut all_free).ok(), expected);
+        }
+        assert_eq!(ports(None, &args(None, None), &mut few_free).ok(), some(8_081, 8_443));
+        let any = ports(None, &args(Some(0), Some(0)), &mut few_free).expect("any port");
+        assert!(QUIET_PORTS.contains(&any.http) && QUIET_PORTS.contains(&any.https));
+        let error = ports(None, &args(Some(80), None), &mut few_free).expect_err("taken").to_string();
+        assert!(error.starts_with("--ingress-http-port: port 80 is in use"), "{error}");
+    }
+
+    #[test]
+    fn only_machines_with_control_plane_and_pods_have_one() {
+        let mut spec = ClusterSpec::new("x".into());
+        spec.change(&UpArgs::default(), |port| port).expect("new cluster");
+        assert_eq!(spec.ingress_name().expect("one").0, "ingress-1");
+        let mut spec = ClusterSpec::new("y".into());
+        let args = UpArgs { runtime: Some(Runtime::Sim), ..UpArgs::default() };
+        spec.change(&args, |port| port).expect("new cluster");
+        assert!(spec.ingress_name().is_none());
+        assert!(spec.change(&UpArgs { ingress_http_port: Some(80), ..args }, |port| port).is_err());
+    }
+}

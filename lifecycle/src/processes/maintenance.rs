@@ -1,0 +1,145 @@
+//! The supervisor's periodic work: log rotation, renewal of credentials, applying the cluster's revocations and the
+//! host's manifests, holding the API's virtual IP, uploading backups, and serving the administrator's requests.
+
+use crate::backup::offsite;
+use crate::config::spec::ClusterSpec;
+use crate::membership::{api_address, hosts};
+use crate::processes::{hub, logs, manifests, process, up};
+use crate::security::credentials;
+use crate::{Home, remote, upgrade};
+use jiff::Timestamp;
+use kubus_client::internal::panics;
+use kubus_client::{Bus, Credentials};
+use std::net::{IpAddr, SocketAddrV4};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Also bounds how long a revocation takes to reach this host.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The longest time between two checks of the credentials' expiry.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
+/// How long the cluster may take to respond in one round.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Every so many rounds, a control plane checks whether the cluster has become a hub.
+const HUB_CHECK_ROUNDS: u64 = 5;
+
+/// Runs until it is dropped. It starts again after a panic, since nothing restarts a background supervisor.
+pub async fn run(home: Home) {
+    if let Err(error) = upgrade::host::watch(&home) {
+        eprintln!("Cannot watch the unfinished upgrade; if it does not end, run: kubus-host rollback: {error:#}");
+    }
+    while panics::contain(repeat(&home)).await.is_none() {
+        eprintln!("The supervisor's periodic work panicked; restarting it");
+    }
+}
+
+/// The work that has its own pace. Dropping it ends the tasks.
+#[derive(Default)]
+struct Tasks {
+    manifests: JoinSet<()>,
+    api_address: JoinSet<()>,
+    offsite: JoinSet<()>,
+    remote: JoinSet<()>,
+    /// The virtual and the own address that the task was started with, and the CA that it trusts.
+    addresses: Option<(SocketAddrV4, IpAddr, Vec<u8>)>,
+}
+
+impl Tasks {
+    /// Starts those that `spec` needs, also after a panic.
+    fn update(&mut self, spec: &ClusterSpec, home: &Home) {
+        self.manifests.try_join_next();
+        if spec.manifests_dir.is_some() && self.manifests.is_empty() {
+            self.manifests.spawn(manifests::follow(home.clone()));
+        }
+        self.offsite.try_join_next();
+        if spec.offsite.is_some() && self.offsite.is_empty() {
+            self.offsite.spawn(offsite::follow(home.clone()));
+        }
+        self.remote.try_join_next();
+        if !spec.is_on_one_machine() && self.remote.is_empty() {
+            self.remote.spawn(remote::follow(home.clone()));
+        }
+        let ca = || std::fs::read(home.pki("ca.crt")).unwrap_or_default();
+        let addresses = spec.api_address().filter(|_| !spec.awaits_vote).map(|own| (own, spec.address, ca()));
+        if self.api_address.try_join_next().is_some() || addresses != self.addresses {
+            (self.api_address, self.addresses) = (JoinSet::new(), addresses);
+            if self.addresses.is_some() {
+                self.api_address.spawn(api_address::follow(spec.clone(), home.clone()));
+            }
+        }
+    }
+}
+
+async fn repeat(home: &Home) {
+    let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
+    let mut tasks = Tasks::default();
+    ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home));
+    for round in 0_u64.. {
+        tokio::time::sleep(INTERVAL).await;
+        let Ok(spec) = ClusterSpec::existing(home) else { continue };
+        tasks.update(&spec, home);
+        // One log that fails must not keep the others from being rotated.
+        let rotated: Vec<_> = process::known(home).iter().map(|name| logs::rotate(&home.log(name))).collect();
+        let rotated: std::io::Result<()> = rotated.into_iter().collect();
+        let renewed = renew(&spec, home, &mut renew_at).await;
+        let followed = tokio::time::timeout(TIMEOUT, follow_cluster(&spec, home, &mut bus, round)).await;
+        let results = [
+            ("rotate logs", rotated.map_err(Into::into)),
+            ("renew credentials", renewed),
+            ("apply revocations", followed.unwrap_or_else(|timeout| Err(timeout.into()))),
+        ];
+        let errors: Vec<String> = results
+            .into_iter()
+            .filter_map(|(task, result)| Some(format!("Cannot {task}, retrying: {:#}", result.err()?)))
+            .collect();
+        errors.iter().filter(|error| !printed.contains(*error)).for_each(|error| eprintln!("{error}"));
+        printed = errors;
+    }
+}
+
+/// Goes by the wall clock, which unlike timers advances while a machine is suspended.
+async fn renew(spec: &ClusterSpec, home: &Home, at: &mut Timestamp) -> anyhow::Result<()> {
+    let (now, longest) = (Timestamp::now(), RENEWAL_INTERVAL.min(spec.settings.lifetime() / 10));
+    if (now..=now + longest).contains(at) {
+        return Ok(());
+    }
+    if !spec.is_control_plane() {
+        let expiry = credentials::renew_node(spec, home).await?;
+        *at = now + longest.min(now.duration_until(expiry).unsigned_abs() / 2);
+    } else if let Some(_lock) = up::try_lock(home) {
+        up::write_configuration(&ClusterSpec::existing(home)?, home)?;
+        *at = now + longest;
+    }
+    Ok(())
+}
+
+/// Registers this control plane's keys, and takes over the revoked keys and the other control planes' addresses.
+async fn follow_cluster(spec: &ClusterSpec, home: &Home, kept: &mut Option<Bus>, round: u64) -> anyhow::Result<()> {
+    if spec.is_on_one_machine() || !spec.is_control_plane() || spec.restore.is_some() {
+        return Ok(());
+    }
+    // Reconnect after a failure, since the CA or the address may have changed.
+    let bus = match kept.take().filter(Bus::is_connected) {
+        Some(bus) => bus,
+        None => Bus::connect(&Credentials::load(&home.credentials("admin"))?).await?.with_deadline(TIMEOUT / 4),
+    };
+    let mut next = spec.clone();
+    let registry = credentials::registry(&bus).await?;
+    next.revoked.extend(registry.revoked().cloned());
+    next.revoked.sort_unstable();
+    next.revoked.dedup();
+    // Both need a quorum, which the revocations must not wait for.
+    let registered = credentials::register_host(spec, home, &bus, &registry).await;
+    let learned = hosts::refresh_control_planes_from(&mut next, &bus).await;
+    next.is_hub = spec.is_hub || (round.is_multiple_of(HUB_CHECK_ROUNDS) && hub::is_hub(&bus).await);
+    if next != *spec
+        && let Some(_lock) = up::try_lock(home)
+        && ClusterSpec::existing(home)? == *spec
+    {
+        up::write_configuration(&next, home)?;
+        next.save(home)?;
+    }
+    *kept = Some(bus);
+    registered.and(learned)
+}

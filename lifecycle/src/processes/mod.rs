@@ -1,0 +1,20 @@
+//! A host's processes: their command lines, and how they start, stop and stay running.
+
+pub mod apiserver;
+pub mod down;
+pub mod exits;
+pub mod gateway;
+pub mod hub;
+pub mod ingress;
+pub mod logs;
+pub mod maintenance;
+pub mod manifests;
+pub mod nats;
+pub mod node;
+pub mod pipe;
+pub mod process;
+pub mod purge;
+pub mod ready;
+pub mod restart;
+pub mod supervise;
+pub mod up;

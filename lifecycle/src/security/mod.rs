@@ -1,0 +1,8 @@
+//! A cluster's keys and certificates: their creation, renewal, rotation and revocation.
+
+pub mod credentials;
+pub mod encryption;
+pub mod identity;
+pub mod pki;
+pub mod revocations;
+pub mod rotate;
