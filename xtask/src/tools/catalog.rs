@@ -1,14 +1,24 @@
 //! Every tool that Kubus, its tests and its benchmarks need.
 
-use super::install::{self, apt, apt_binary};
+use super::install;
 use super::{Probe, Source, Tool, folder, in_path, nats};
 use crate::wheels;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Debian packages, separated by spaces, that provide `binaries`.
+/// Debian packages, separated by spaces, that provide `binaries`. Name here what they only recommend but we need.
 const fn debian(packages: &'static str, binaries: &'static [&'static str], why: &'static str) -> Tool {
     Tool { name: packages, why, probe: Probe::InPath(binaries), source: Source::Apt(packages) }
+}
+
+/// The binary at `path` in a Debian package, for a package that would start a service or that has nothing else we need.
+const fn unpacked(
+    package: &'static str,
+    path: &'static str,
+    binary: &'static [&'static str],
+    why: &'static str,
+) -> Tool {
+    Tool { source: Source::Unpacked(package, path), ..debian(package, binary, why) }
 }
 
 /// conda-forge packages, separated by spaces. A binary of the same name in `PATH` may be another version, or the stub
@@ -29,8 +39,17 @@ pub const NATS_SERVER: Tool = Tool {
     source: Source::Other(nats::install),
 };
 /// Only the binaries: tests and benchmarks start their own daemons.
-pub const DOCKER: Tool = debian("docker.io", &["dockerd", "docker"], "runs the containers of pods");
-const NFTABLES: Tool = debian("nftables", &["nft"], "routes Service traffic");
+pub const DOCKER: Tool = Tool {
+    name: "docker.io apparmor ca-certificates xz-utils",
+    // Debian 13 has the client in a package of its own. Where the kernel has AppArmor, no container starts without its
+    // parser. Pulls need the CAs, and some layers xz.
+    ..debian(
+        "docker.io docker-cli|docker.io apparmor ca-certificates xz-utils",
+        &["dockerd", "docker"],
+        "runs the containers of pods",
+    )
+};
+const NFTABLES: Tool = debian("nftables netbase", &["nft"], "routes Service traffic");
 const IPROUTE: Tool = debian("iproute2", &["ip", "tc"], "configures the pod network");
 const IPTABLES: Tool = debian("iptables", &["iptables"], "admits pod traffic through Docker's firewall rules");
 const KMOD: Tool = debian("kmod", &["modprobe"], "loads br_netfilter");
@@ -76,7 +95,7 @@ pub const SEMVER_CHECKS: Tool = Tool {
 };
 /// What the static checks of the full suite need.
 pub const CHECKS: &[&Tool] = &[
-    &debian("shellcheck", &["shellcheck"], "lints shell scripts"),
+    &unpacked("shellcheck", "usr/bin/shellcheck", &["shellcheck"], "lints shell scripts"),
     &any_conda("actionlint", &["actionlint"], "lints the GitHub Actions workflow"),
     &any_conda("cargo-deny", &["cargo-deny"], "checks licences and sources of dependencies"),
     &conda("biome=2.4 typescript=5.9", &["biome"], "lint and type-check the dashboard"),
@@ -89,7 +108,12 @@ pub fn web_checkers() -> PathBuf {
 
 /// What the node agent's tests need besides [`SANDBOX`].
 pub const NODE_TESTS: &[&Tool] = &[
-    &debian("docker-registry", &["docker-registry"], "a registry that tests pull images from"),
+    &unpacked(
+        "docker-registry",
+        "usr/bin/docker-registry",
+        &["docker-registry"],
+        "a registry that tests pull images from",
+    ),
     &debian("apache2-utils", &["htpasswd"], "writes password files"),
     &debian("qemu-user", &["qemu-aarch64"], "runs the arm64 pause binary"),
 ];
@@ -114,13 +138,13 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
     &debian("openssl", &["openssl"], "creates certificates and tokens"),
     &debian("git", &["git"], "fetches and serves the remote bases of kustomizations"),
     &debian("ufw", &["ufw"], "a firewall that nodes are tested behind, enabled only inside a sandbox"),
-    &debian("chromium-driver", &["chromedriver"], "the browser that the dashboard is tested in"),
+    &debian("chromium-driver fonts-liberation", &["chromedriver"], "the browser that the dashboard is tested in"),
     &debian("sshfs", &["sshfs"], "the shared storage behind a CSI driver"),
     &Tool {
         name: "sftp-server",
         why: "serves that storage",
         probe: Probe::Installed("sftp-server"),
-        source: Source::Other(|| apt_binary("openssh-sftp-server", "usr/lib/openssh/sftp-server")),
+        source: Source::Unpacked("openssh-sftp-server", "usr/lib/openssh/sftp-server"),
     },
     &Tool {
         probe: Probe::Check(|| Path::new("/lib/systemd/systemd").exists()),
@@ -134,9 +158,7 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
             plugin.is_ok_and(|output| output.status.success()) || in_path("docker-compose").is_some()
         }),
         // The first is Ubuntu's name for the current version.
-        source: Source::Other(|| {
-            apt(if install::candidate("docker-compose-v2")?.is_some() { "docker-compose-v2" } else { "docker-compose" })
-        }),
+        source: Source::Apt("docker-compose-v2|docker-compose"),
     },
     &CLIENTS,
     &Tool {
@@ -148,6 +170,12 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
     // Debian 12 builds it without Kubernetes discovery.
     &conda("prometheus", &["prometheus"], "an in-cluster client of the API"),
     &TRAEFIK,
+    &conda("python=3.13", &["python3.13"], "verifies certificates strictly"),
+    &conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"], "run and lint a CSI driver and a device plugin"),
+];
+
+/// What only cluster tests outside the short tier need: the comparisons with Kubernetes, and MongoDB.
+pub const LONG_TESTS: &[&Tool] = &[
     &KUBERNETES,
     &any_conda("etcd", &["etcd"], "the store of that reference"),
     // An entry counts as installed once its first binary is, so these are not part of `KUBERNETES`.
@@ -158,23 +186,20 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
         ..debian("containernetworking-plugins", &[], "the pod network of that node")
     },
     &conda("coredns", &["coredns"], "the reference that cluster DNS is compared with"),
-    &conda("python=3.13", &["python3.13"], "verifies certificates strictly"),
-    &conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"], "run and lint a CSI driver and a device plugin"),
     // A version that includes the `mongo` shell.
     &conda("mongodb=4.2", &["mongod", "mongo"], "a replicated database to run as a StatefulSet"),
 ];
 
-/// What the ecosystem tests need besides [`SANDBOX`] and [`CLUSTER_TESTS`].
+/// What the ecosystem tests need besides [`SANDBOX`], [`CLUSTER_TESTS`] and [`LONG_TESTS`].
 pub const ECOSYSTEM_TESTS: &[&Tool] = &[
     // Installing these packages would also install a kernel.
-    &Tool {
-        source: Source::Other(|| apt_binary("wireguard-tools", "usr/bin/wg")),
-        ..debian("wireguard-tools", &["wg"], "configures WireGuard")
-    },
-    &Tool {
-        source: Source::Other(|| apt_binary("wireguard-go", "usr/bin/wireguard-go")),
-        ..debian("wireguard-go", &["wireguard-go"], "encrypts pod traffic without the kernel's module")
-    },
+    &unpacked("wireguard-tools", "usr/bin/wg", &["wg"], "configures WireGuard"),
+    &unpacked(
+        "wireguard-go",
+        "usr/bin/wireguard-go",
+        &["wireguard-go"],
+        "encrypts pod traffic without the kernel's module",
+    ),
     &debian("tcpdump", &["tcpdump"], "captures the traffic between hosts"),
     &conda("seaweedfs", &["weed"], "an S3 server for off-site backups"),
     &conda("age=1.3 zstd", &["age", "zstd"], "read a backup without Kubus"),
@@ -200,10 +225,7 @@ fn missing_clients() -> impl Iterator<Item = &'static wheels::ClientsWheel> {
 pub const ETCD: Tool = debian("etcd-server", &["etcd"], "the baseline of the store");
 /// What the Ingress benchmark needs beyond the others.
 pub const INGRESS_BENCHMARK: &[&Tool] = &[
-    &Tool {
-        source: Source::Other(|| apt_binary("nginx", "usr/sbin/nginx")),
-        ..debian("nginx", &["nginx"], "the backend and a baseline of the Ingress benchmark")
-    },
+    &unpacked("nginx", "usr/sbin/nginx", &["nginx"], "the backend and a baseline of the Ingress benchmark"),
     &TRAEFIK,
     &debian("wrk", &["wrk"], "the client of the Ingress benchmark"),
 ];
@@ -220,4 +242,4 @@ pub const VERSUS_BENCHMARK: &[&Tool] = &[
 ];
 
 pub const QEMU_SYSTEM: Tool = debian("qemu-system-x86", &["qemu-system-x86_64"], "runs a guest with another kernel");
-pub const MMDEBSTRAP: Tool = debian("mmdebstrap", &["mmdebstrap"], "creates a Debian root file system");
+pub const MMDEBSTRAP: Tool = debian("mmdebstrap gpg", &["mmdebstrap"], "creates a Debian root file system");

@@ -7,19 +7,23 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Installs packages of the system, separated by spaces.
+/// Installs packages of the system, separated by spaces. `a|b` stands for `a` where the system has it, and else for `b`.
 pub fn apt(packages: &str) -> anyhow::Result<()> {
     update_package_lists()?;
-    build::run(apt_get()?.args(["install", "--yes"]).args(packages.split(' ')))
+    let names = packages.split(' ').map(|package| match package.split_once('|') {
+        Some((preferred, _)) if has_candidate(preferred) => preferred,
+        Some((_, fallback)) => fallback,
+        None => package,
+    });
+    // Chromium alone recommends a hundred packages, with printer tools and network services among them.
+    build::run(apt_get()?.args(["install", "--yes", "--no-install-recommends"]).args(names))
 }
 
-/// The version of a package that apt would install.
-pub fn candidate(package: &str) -> anyhow::Result<Option<String>> {
-    update_package_lists()?;
-    let policy = Command::new("apt-cache").args(["policy", package]).env("LC_ALL", "C").output()?;
-    let policy = String::from_utf8_lossy(&policy.stdout);
-    let version = policy.lines().find_map(|line| line.trim().strip_prefix("Candidate: "));
-    Ok(version.filter(|version| *version != "(none)").map(str::to_owned))
+/// Whether apt knows a version of the package that it could install.
+fn has_candidate(package: &str) -> bool {
+    let policy = Command::new("apt-cache").args(["policy", package]).env("LC_ALL", "C").output();
+    let policy = policy.map(|policy| String::from_utf8_lossy(&policy.stdout).into_owned()).unwrap_or_default();
+    policy.lines().filter_map(|line| line.trim().strip_prefix("Candidate: ")).any(|version| version != "(none)")
 }
 
 fn update_package_lists() -> anyhow::Result<()> {
@@ -35,7 +39,7 @@ fn apt_get() -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// Copies one binary of a package into the tools directory. Installing the package would start a network service.
+/// Copies one binary of a package into the tools directory. It must need no library that a minimal system lacks.
 pub fn apt_binary(package: &str, path: &str) -> anyhow::Result<()> {
     update_package_lists()?;
     std::fs::create_dir_all(folder())?;
@@ -98,15 +102,20 @@ pub fn nextest() -> anyhow::Result<()> {
     if in_path("micromamba").is_some() && conda("cargo-nextest", &["cargo-nextest"]).is_ok() {
         return Ok(());
     }
-    build::cargo(&["install", "--locked", "cargo-nextest"])
+    cargo_install("cargo-nextest", "*")
 }
 
-/// conda-forge lacks it. Optimizing it would take longer than all its runs.
+/// Neither conda-forge nor PyPI has it.
 pub fn semver_checks() -> anyhow::Result<()> {
+    cargo_install("cargo-semver-checks", "=0.51.0")
+}
+
+/// Compiles a crate's binary into the tools directory. Optimizing it would take longer than all its runs.
+fn cargo_install(name: &str, version: &str) -> anyhow::Result<()> {
     let mut command = Command::new(build::cargo_binary());
-    command.args(["install", "--locked", "--no-track", "cargo-semver-checks@0.51.0", "--root"]).arg(folder());
+    command.args(["install", "--locked", "--no-track", name, "--version", version, "--root"]).arg(folder());
     build::run(command.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0").env("CARGO_PROFILE_RELEASE_LTO", "off"))?;
-    Ok(std::fs::rename(folder().join("bin/cargo-semver-checks"), folder().join("cargo-semver-checks"))?)
+    Ok(std::fs::rename(folder().join("bin").join(name), folder().join(name))?)
 }
 
 /// The package `busybox` has the same path, but its binary needs libraries that the test images lack.

@@ -32,9 +32,13 @@ enum Probe {
 }
 
 enum Source {
+    /// Packages of the system, as [`apt`] takes them.
     Apt(&'static str),
+    /// A package of the system, and the path of the one binary that is unpacked from it.
+    Unpacked(&'static str, &'static str),
     /// Packages, and the binaries to link.
     Conda(&'static str, &'static [&'static str]),
+    /// Installs into [`folder`].
     Other(fn() -> anyhow::Result<()>),
 }
 
@@ -47,9 +51,14 @@ impl Tool {
         }
     }
 
+    fn system_packages(&self) -> Option<&'static str> {
+        if let Source::Apt(packages) = self.source { Some(packages) } else { None }
+    }
+
     fn install(&self) -> anyhow::Result<()> {
         match self.source {
             Source::Apt(packages) => apt(packages),
+            Source::Unpacked(package, path) => install::apt_binary(package, path),
             Source::Conda(packages, binaries) => install::conda(packages, binaries),
             Source::Other(install) => install(),
         }
@@ -61,25 +70,45 @@ pub fn ensure(tools: &[&Tool]) -> anyhow::Result<()> {
     install_all(&missing(tools)?)
 }
 
-/// Reports the missing ones of `tools`, and fails if their package manager is missing too.
+/// Prints the missing ones of `tools`, and fails if their package manager is missing too.
 pub fn missing<'a>(tools: &[&'a Tool]) -> anyhow::Result<Vec<&'a Tool>> {
-    let missing: Vec<&Tool> = tools.iter().copied().filter(|tool| !tool.is_present()).collect();
-    for tool in &missing {
-        eprintln!("Missing: {} ({})", tool.name, tool.why);
+    let mut missing: Vec<&Tool> = Vec::new();
+    for tool in tools {
+        let is_listed = missing.iter().any(|listed| listed.name == tool.name && listed.why == tool.why);
+        if !is_listed && !tool.is_present() {
+            missing.push(tool);
+        }
     }
+    eprint!("{}", list(&missing));
     check_installers(&missing, |installer| in_path(installer).is_some())?;
     Ok(missing)
 }
 
+/// What will be installed, and where.
+fn list(missing: &[&Tool]) -> String {
+    let section = |destination: &str, is_system: bool| {
+        let tools = missing.iter().filter(|tool| tool.system_packages().is_some() == is_system);
+        let lines: String = tools.map(|tool| format!("  {}: {}\n", tool.name, tool.why)).collect();
+        if lines.is_empty() { lines } else { format!("To be installed {destination}:\n{lines}") }
+    };
+    let system = section("with apt, with their dependencies but without recommended packages", true);
+    let local = section(&format!("in {}", folder().display()), false);
+    [system, local].concat()
+}
+
 /// Installs what [`missing`] returned.
 pub fn install_all(missing: &[&Tool]) -> anyhow::Result<()> {
-    for (index, tool) in missing.iter().enumerate() {
-        // An earlier package may have brought it along.
-        if !tool.is_present() {
-            eprintln!("Installing {} ({} of {})", tool.name, index + 1, missing.len());
+    // These come first, because other installers need Python.
+    let packages: Vec<&str> = missing.iter().filter_map(|tool| tool.system_packages()).collect();
+    if !packages.is_empty() {
+        apt(&packages.join(" ")).context("cannot install the system's packages")?;
+    }
+    for tool in missing {
+        if tool.system_packages().is_none() && !tool.is_present() {
+            eprintln!("Installing {}", tool.name);
             tool.install().with_context(|| format!("cannot install {}", tool.name))?;
-            ensure!(tool.is_present(), "{} is still missing after its installation", tool.name);
         }
+        ensure!(tool.is_present(), "{} is still missing after its installation", tool.name);
     }
     Ok(())
 }
@@ -94,7 +123,7 @@ fn check_installers(missing: &[&Tool], has: impl Fn(&str) -> bool) -> anyhow::Re
         "micromamba is missing; it installs {conda}. Put it into PATH (see https://mamba.readthedocs.io) and run this \
          again. `cargo xtask test --quick` does not need it"
     );
-    let debian = names(|source| matches!(source, Source::Apt(_)));
+    let debian = names(|source| matches!(source, Source::Apt(_) | Source::Unpacked(..)));
     ensure!(
         debian.is_empty() || has("apt-get"),
         "install the equivalents of these Debian packages and run this again: {debian}"
@@ -143,6 +172,17 @@ pub fn is_root() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_list_names_each_tool_under_its_destination() {
+        let expected = format!(
+            "To be installed with apt, with their dependencies but without recommended packages:\n  \
+             tzdata: the time zones of CronJobs\nTo be installed in {}:\n  cargo-nextest: runs the tests\n",
+            folder().display()
+        );
+        assert_eq!(list(&[&NEXTEST, &TIME_ZONES]), expected);
+        assert_eq!(list(&[]), "");
+    }
 
     #[test]
     fn a_missing_package_manager_is_reported_with_what_needs_it() {
