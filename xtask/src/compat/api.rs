@@ -20,10 +20,14 @@ pub fn check() -> anyhow::Result<()> {
     tools::ensure(&[&tools::SEMVER_CHECKS])?;
     // The format of rustdoc's JSON changes with the toolchain.
     let name = format!("api-{}", build::cargo_version()?.split(' ').nth(1).unwrap_or_default());
-    let released = cached(&name, |directory| describe(released_cargo(&DOC_TESTS)?, directory))?;
     let current = build::target().join("compat/api");
     _ = fs::remove_dir_all(&current);
-    describe(build::strict_command(&DOC_TESTS)?, &current)?;
+    // Cargo runs rustdoc for one crate at a time, which would leave a core idle.
+    let released = std::thread::scope(|scope| {
+        let released = scope.spawn(|| cached(&name, describe_release));
+        let described = build::strict_command(&DOC_TESTS).and_then(|doc_tests| describe(doc_tests, &current));
+        described.and(released.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })?;
 
     let mut command = Command::new("cargo-semver-checks");
     command.args(["semver-checks", "--release-type=minor", "--baseline-rustdoc"]).arg(released.join(MERGED));
@@ -31,10 +35,19 @@ pub fn check() -> anyhow::Result<()> {
         .context("the API is not compatible; see \"Compatibility\" in CONTRIBUTING.md")
 }
 
+fn describe_release(directory: &Path) -> anyhow::Result<()> {
+    let mut doc_tests = released_cargo(&DOC_TESTS)?;
+    // Cargo keeps the output of each wrapper apart, so the upgrade check never links these libraries.
+    doc_tests.env("RUSTC_WORKSPACE_WRAPPER", build::root().join("xtask/src/compat/without-code.sh"));
+    describe(doc_tests, directory)
+}
+
 /// Writes the API of a workspace to `directory`. `cargo doc` would first check every dependency again. Doc tests use the
 /// development build, so cargo runs those, with xtask in the place of rustdoc.
 fn describe(mut doc_tests: Command, directory: &Path) -> anyhow::Result<()> {
-    build::run(doc_tests.env("RUSTDOC", std::env::current_exe()?).env(RUSTDOC_OUTPUT, directory))?;
+    // Not `current_exe`, which names a deleted file once a test run beside this one has replaced the binary.
+    let xtask = build::target().join("debug/xtask");
+    build::run(doc_tests.env("RUSTDOC", xtask).env(RUSTDOC_OUTPUT, directory))?;
     let mut crates = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();

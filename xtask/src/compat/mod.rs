@@ -93,7 +93,7 @@ fn cached(name: &str, fill: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow:
 /// Cargo for the last release. Its intermediate files go beside this tree's, and its binaries beside its sources.
 fn released_cargo(arguments: &[&str]) -> anyhow::Result<Command> {
     eprintln!(
-        "Building {LAST_RELEASE}. This is done once, and takes about 5 minutes on 2 cores after the suite's build"
+        "Building {LAST_RELEASE}. This is done once, and takes up to 5 minutes on 2 cores after the suite's build"
     );
     let sources = released_sources()?;
     let mut command = Command::new(build::cargo_binary());
