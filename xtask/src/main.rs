@@ -30,9 +30,8 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Install missing tools and run the checks and tests; --quick skips those that need Docker or root, --ecosystem
-    /// runs Argo CD, OpenTofu and other third-party software instead, -p CRATE builds and tests one crate, --test NAME
-    /// selects one file, other arguments are passed to `cargo nextest run`
+    /// Install missing tools, and run the static checks and the short tier of the tests, which covers every feature
+    #[command(after_help = test::OPTIONS)]
     Test {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -95,7 +94,9 @@ fn main() -> anyhow::Result<()> {
             tools::ensure(&[tools::SANDBOX, &[&tools::ETCD]].concat())?;
             match arguments.first().map(String::as_str) {
                 Some("ingress") => tools::ensure(tools::INGRESS_BENCHMARK)?,
-                Some("node") => tools::ensure(&[tools::CLUSTER_TESTS, tools::VERSUS_BENCHMARK].concat())?,
+                Some("node") => {
+                    tools::ensure(&[tools::CLUSTER_TESTS, tools::LONG_TESTS, tools::VERSUS_BENCHMARK].concat())?
+                }
                 Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
                 _ => {}
             }
@@ -116,6 +117,6 @@ fn main() -> anyhow::Result<()> {
         Command::Dist => dist::run().map(drop),
         Command::Hosts { host } => hosts::run(host),
         Command::Tables { sources } => tables::run(&sources),
-        Command::Ci => test::run(&[]),
+        Command::Ci => build::run(&mut std::process::Command::new(build::root().join(".ci/run"))),
     }
 }

@@ -1,6 +1,7 @@
-//! `cargo xtask test`: static checks, then every test under nextest.
+//! `cargo xtask test`: static checks, then the selected tests under nextest.
 
 mod selection;
+mod suite;
 mod times;
 
 use crate::layers::{self, Package};
@@ -10,9 +11,21 @@ use selection::Selection;
 use std::path::PathBuf;
 use std::time::Instant;
 
-/// How long the steps of the full suite take on 2 cores; see `docs/benchmarks.md`.
+/// See `docs/benchmarks.md`.
 const FIRST_BUILD: &str = "the first build takes up to 15 minutes on 2 cores";
-const ALL_TESTS: &str = "all of them take 20 to 40 minutes on 2 cores";
+
+/// The options for `--help`. [`Selection::parse`] reads them, because nextest's may stand between them.
+pub const OPTIONS: &str = "\
+Which tests run:
+  --all        Every tier: short, long and nightly
+  --long       Only the long tier, without static checks; CI runs it after the short tier
+  --nightly    Only the nightly tier, without static checks
+  --quick      Only the tests that need no cluster, Docker or root
+  --ecosystem  Only Argo CD, OpenTofu and other third-party software, which are in no tier
+  -p CRATE     Build and test one crate
+  --test NAME  One file of integration tests
+
+Other arguments are passed to `cargo nextest run`. With -p, --test or a filter, every tier is searched.";
 
 /// Runs the checks and the tests that `arguments` select.
 pub fn run(arguments: &[String]) -> anyhow::Result<()> {
@@ -28,30 +41,34 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
     step(1, "Looking for tools");
     let missing = tools::missing(&selection.tools())?;
 
-    step(2, "Static checks");
-    tidy::check()?;
-    build::cargo(&["fmt", "--all", "--check"])?;
+    if selection.suite.follows_short_tier() {
+        step(2, "Static checks are left to the short tier");
+    } else {
+        step(2, "Static checks");
+        tidy::check()?;
+        build::cargo(&["fmt", "--all", "--check"])?;
+    }
 
     step(3, &format!("Building; {FIRST_BUILD}"));
     std::thread::scope(|scope| {
         // Downloads leave the cores idle, and the build needs none of the tools.
         let linters = scope.spawn(|| {
             tools::install_all(&missing)?;
-            if selection.is_full_suite() { run_linters() } else { Ok(()) }
+            if selection.runs_linters() { run_linters() } else { Ok(()) }
         });
         let built = build::strict_cargo(&selection.build());
         linters.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(built)
     })?;
 
-    step(4, &format!("Running the tests; {ALL_TESTS}"));
-    if !selection.is_filtered() {
+    step(4, &format!("Running the tests: {}", selection.suite.description()));
+    if selection.runs_doc_tests() {
         run_doc_tests(packages.iter().filter(|package| selection.includes(&package.name)))?;
     }
     let real_time_threads = std::thread::available_parallelism().map_or(2, |cores| cores.get() + 1);
     let configuration = format!("--config-file={}", write_configuration(real_time_threads)?.display());
     // One more for a simulation.
     let threads = format!("--test-threads={}", real_time_threads + 1);
-    let report = build::root().join("target/nextest").join(selection.profile()).join("junit.xml");
+    let report = build::root().join("target/nextest").join(selection.suite.profile()).join("junit.xml");
     _ = std::fs::remove_file(&report);
     let result = build::strict_cargo(&selection.nextest(&configuration, &threads));
     if let Ok(junit) = std::fs::read_to_string(&report) {
@@ -60,12 +77,12 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
     result
 }
 
-/// Copies nextest's configuration with the limit of its real-time tests, which no flag can set.
+/// Copies nextest's configuration with the long tier, and with the limit of its real-time tests, which no flag can set.
 fn write_configuration(threads: usize) -> anyhow::Result<PathBuf> {
     let limit = |threads: usize| format!("real-time = {{ max-threads = {threads} }}");
     let text = std::fs::read_to_string(build::root().join(".config/nextest.toml"))?;
     let path = build::target().join("nextest.toml");
-    std::fs::write(&path, text.replace(&limit(3), &limit(threads)))?;
+    std::fs::write(&path, suite::with_long_tier(&text)?.replace(&limit(3), &limit(threads)))?;
     Ok(path)
 }
 
@@ -92,7 +109,8 @@ fn run_linters() -> anyhow::Result<()> {
 }
 
 fn check_scripts() -> anyhow::Result<()> {
-    let scripts = "shellcheck $(find tests -name '*.sh') deploy/deb/p* deploy/compose/docker.sh";
+    let scripts =
+        "shellcheck $(find tests -name '*.sh') deploy/deb/p* deploy/compose/docker.sh .ci/run xtask/src/compat/*.sh";
     build::run(std::process::Command::new("sh").args(["-c", scripts]))?;
     build::run(std::process::Command::new("sh").args(["-c", "actionlint .github/workflows/*.yml"]))?;
     let ruff = tools::in_path("ruff").context("ruff is missing")?;
