@@ -1,4 +1,5 @@
-# Tests every change, builds the packages, and drafts a release for a version tag. See docs/releases.md.
+# Tests every change, builds the packages, and drafts a release for a version tag; see docs/releases.md. The slowest
+# tests run every night instead, or on request.
 name: Build
 
 on:
@@ -6,12 +7,15 @@ on:
   push:
     branches: [main]
     tags: ["v*"]
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.ref }}
+  group: ${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
@@ -20,37 +24,64 @@ env:
 
 jobs:
   test:
+    if: github.event_name == 'pull_request' || github.event_name == 'push'
     strategy:
       fail-fast: false
       matrix:
         include:
-          - { runner: ubuntu-24.04, arguments: "" }
+          - { runner: ubuntu-24.04, command: .ci/run }
           # Some tools of the cluster tests exist only for x86-64.
-          - { runner: ubuntu-24.04-arm, arguments: --quick }
+          - { runner: ubuntu-24.04-arm, command: cargo xtask test --quick }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          # The last release is built from the history.
+          fetch-depth: 0
+      - uses: ./.github/actions/prepare
       - name: Test
-        run: |
-          sudo --preserve-env env "HOME=$HOME" "PATH=$RUNNER_TEMP/bin:$PATH" \
-            cargo xtask test ${{ matrix.arguments }}
+        run: sudo --preserve-env env "HOME=$HOME" "PATH=$RUNNER_TEMP/bin:$PATH" ${{ matrix.command }}
       - name: Check advisories
-        if: matrix.arguments == ''
+        if: matrix.command == '.ci/run'
         run: sudo --preserve-env env "HOME=$HOME" "PATH=$PWD/target/tools:$PATH" cargo deny check advisories
+      - name: Let the caches read what root wrote
+        if: ${{ !cancelled() }}
+        run: sudo chown -R "$USER" target "$HOME/.cargo"
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:
           name: test-times-${{ matrix.runner }}
           path: target/nextest/*/junit.xml
 
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        arguments: [test --nightly, test --ecosystem, compat upgrade]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: ./.github/actions/prepare
+      - name: Test
+        run: sudo --preserve-env env "HOME=$HOME" "PATH=$RUNNER_TEMP/bin:$PATH" cargo xtask ${{ matrix.arguments }}
+      - name: Let the caches read what root wrote
+        if: ${{ !cancelled() }}
+        run: sudo chown -R "$USER" target "$HOME/.cargo"
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: test-times-nightly-${{ strategy.job-index }}
+          path: target/nextest/*/junit.xml
+
   package:
+    if: github.event_name == 'pull_request' || github.event_name == 'push'
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
