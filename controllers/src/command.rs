@@ -1,17 +1,20 @@
 //! `kubus-controllers`: one replica of the controller manager.
 
+use crate::address_pool::Pool;
 use crate::certificates::signer::Signer;
+use crate::controller::Configured;
 use crate::load_balancer;
 use crate::node_ipam::PodCidrs;
 use crate::replica::{LEASE, Replica};
 use crate::settings::Settings;
-use crate::table::CONTROLLERS;
+use crate::table;
 use anyhow::Context;
 use clap::Parser;
-use ipnet::IpNet;
 use kubus_client::election::{ElectionConfig, LEASE_MS, RENEW_MS};
 use kubus_client::internal::election::Role;
 use kubus_client::{Bus, Credentials};
+use kubus_proto::internal::address_range::AddressRange;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,9 +80,13 @@ struct Arguments {
     /// Prefix length of each node's IPv6 pod CIDR
     #[arg(long, value_name = "BITS", default_value_t = 64, value_parser = clap::value_parser!(u8).range(8..=124))]
     node_cidr_mask_size_ipv6: u8,
-    /// IPv4 and IPv6 addresses for LoadBalancer Services; without a pool, the nodes' addresses are used
-    #[arg(long, env = "KUBUS_LOAD_BALANCER_POOL", value_name = "CIDR,…", value_delimiter = ',')]
-    load_balancer_pool: Vec<IpNet>,
+    /// IPv4 and IPv6 addresses for LoadBalancer Services, each range a CIDR or FIRST-LAST; without a pool, the nodes'
+    /// addresses are used
+    #[arg(long, env = "KUBUS_LOAD_BALANCER_POOL", value_name = "RANGE,…", value_delimiter = ',')]
+    load_balancer_pool: Vec<AddressRange>,
+    /// Addresses of the pool that no Service gets, besides those of nodes and control planes
+    #[arg(long, value_name = "IP,…", value_delimiter = ',')]
+    reserved_addresses: Vec<IpAddr>,
     /// Assign no addresses to LoadBalancer Services, and remove those that were assigned
     #[arg(long)]
     disable_load_balancer: bool,
@@ -93,7 +100,7 @@ struct Arguments {
     ingress_ports: Vec<u16>,
     /// Address to publish in the status of Ingresses, instead of the addresses of the control planes
     #[arg(long, value_name = "IP")]
-    ingress_address: Option<std::net::IpAddr>,
+    ingress_address: Option<IpAddr>,
     /// Duration of the leader election Lease, in milliseconds
     #[arg(long, default_value_t = LEASE_MS)]
     lease_ms: u64,
@@ -106,6 +113,16 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn load_balancer(&self) -> Configured {
+        if self.disable_load_balancer {
+            return Configured::from(&load_balancer::DISABLED);
+        }
+        load_balancer::configured(Pool {
+            ranges: self.load_balancer_pool.clone(),
+            reserved: self.reserved_addresses.clone(),
+        })
+    }
+
     fn settings(&self, credentials: &Credentials) -> anyhow::Result<Settings> {
         let signer = match (&self.cluster_signing_cert_file, &self.cluster_signing_key_file) {
             (Some(certificate), Some(key)) => {
@@ -123,18 +140,9 @@ impl Arguments {
             cluster_ipv6: self.cluster_cidr_ipv6.trunc(),
             node_ipv6_length: self.node_cidr_mask_size_ipv6,
         };
-        let (mut ipv4_pool, mut ipv6_pool) = (Vec::new(), Vec::new());
-        for range in &self.load_balancer_pool {
-            match *range {
-                IpNet::V4(range) => ipv4_pool.push(range),
-                IpNet::V6(range) => ipv6_pool.push(range),
-            }
-        }
-        crate::address_pool::IPV6_RANGES.get_or_init(|| ipv6_pool);
         Ok(Settings {
             signer,
             pod_ranges: self.allocate_node_cidrs.then_some(ranges),
-            load_balancer_pool: ipv4_pool,
             gateway_port: self.gateway_port,
             ingress_ports: self.ingress_ports.clone(),
             ingress_address: self.ingress_address,
@@ -166,11 +174,9 @@ async fn run() -> anyhow::Result<()> {
         ..ElectionConfig::new(LEASE, bus.identity())
     };
     let settings = arguments.settings(&credentials)?;
-    let mut controllers = CONTROLLERS.to_vec();
-    if arguments.disable_load_balancer {
-        controllers.retain(|controller| controller.name != load_balancer::CONTROLLER.name);
-        controllers.push(&load_balancer::DISABLED);
-    }
+    let mut controllers = table::configured();
+    let load_balancer = controllers.iter_mut().find(|controller| controller.row.name == load_balancer::CONTROLLER.name);
+    *load_balancer.context("the load balancer controller is missing")? = arguments.load_balancer();
     let role = if arguments.sole_replica { Role::Sole } else { Role::OneOfSeveral };
     let uses_disconnects = !arguments.node_silence_only;
     Ok(Replica { controllers: &controllers, role, bus: &bus, settings, uses_disconnects }

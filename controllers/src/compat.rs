@@ -1,12 +1,15 @@
-//! Paths of release 0.1.0 that were moved or renamed.
+//! Paths of release 0.1.0 that were moved or renamed, and conversions from released types.
 #![allow(missing_docs)]
 
+use crate::address_pool::Pool;
 use crate::api::ApiServer;
 use crate::expectations::Owner;
 use crate::node_lifecycle::heartbeats::{Heartbeats, Liveness};
 use crate::object::Key;
 use crate::plan::{Action, EventDraft, Severity};
+use crate::settings::Settings;
 use futures::Stream;
+use ipnet::IpNet;
 use kubus_proto::KindRow;
 use kubus_proto::heartbeat::Heartbeat;
 use std::sync::Arc;
@@ -81,6 +84,13 @@ pub mod recorder {
         pub fn forget(&mut self, draft: &EventDraft) {
             self.0.forget(&EventKey::of(draft));
         }
+    }
+}
+
+impl From<&Settings> for Pool {
+    fn from(settings: &Settings) -> Self {
+        let ranges = settings.load_balancer_pool.iter().map(|range| IpNet::V4(*range).into());
+        Self { ranges: ranges.collect(), reserved: Vec::new() }
     }
 }
 

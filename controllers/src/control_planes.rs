@@ -43,9 +43,18 @@ pub(crate) fn service() -> Key {
     Key::new(SERVICE.0, SERVICE.1)
 }
 
+/// Reads the ConfigMap that lists the control planes.
+pub(crate) fn list_lookup() -> Lookup {
+    Lookup::Object { row: &config_map::ROW, namespace: LIST_NAMESPACE.to_owned(), name: CONTROL_PLANES.to_owned() }
+}
+
+/// Whether the changed ConfigMap is that list.
+pub(crate) fn is_list(change: &Change) -> bool {
+    change.newest().is_some_and(|map| Key::of(map.metadata()) == Key::new(LIST_NAMESPACE, CONTROL_PLANES))
+}
+
 fn keys_of_map(_: &Caches, change: &Change) -> Vec<Key> {
-    let list = Key::new(LIST_NAMESPACE, CONTROL_PLANES);
-    change.newest().filter(|map| Key::of(map.metadata()) == list).map(|_| service()).into_iter().collect()
+    is_list(change).then(service).into_iter().collect()
 }
 
 fn keys_of_endpoints(caches: &Caches, change: &Change) -> Vec<Key> {
@@ -106,8 +115,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         node_local(o.caches, key).into_iter().for_each(|action| plan.act(action));
         return plan;
     };
-    let lookup =
-        Lookup::Object { row: &config_map::ROW, namespace: LIST_NAMESPACE.to_owned(), name: CONTROL_PLANES.to_owned() };
+    let lookup = list_lookup();
     let addresses = match o.live.get(&lookup) {
         Some(Found::Object(list)) => reachable(list, &lost(&o.caches.nodes.all())),
         Some(_) => BTreeSet::new(),

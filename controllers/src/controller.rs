@@ -10,6 +10,7 @@ use crate::plan::{Failure, Live, Now, Plan};
 use crate::pod_gc::Absences;
 use crate::settings::Settings;
 use kubus_proto::KindRow;
+use std::sync::Arc;
 
 /// Everything a plan may depend on.
 pub struct Observation<'a> {
@@ -65,6 +66,24 @@ impl Controller {
     pub fn keys(&self, caches: &Caches, change: &Change) -> Vec<Key> {
         let concerned = |w: &&Watch| w.row.is_none_or(|r| r.plural == change.row.plural && r.group == change.row.group);
         self.watches.iter().filter(concerned).flat_map(|w| (w.keys)(caches, change)).collect()
+    }
+}
+
+type Planner = dyn Fn(&Observation<'_>, &Key) -> Plan + Send + Sync;
+
+/// A controller as a replica runs it. Its planning function can own settings, which is where new ones go: [`Settings`],
+/// [`Observation`] and [`Controller`] are released, so they get no new fields.
+#[derive(Clone)]
+pub(crate) struct Configured {
+    /// Its name, watches and workers.
+    pub row: &'static Controller,
+    /// Replaces the planning function of `row`.
+    pub plan: Arc<Planner>,
+}
+
+impl From<&'static Controller> for Configured {
+    fn from(row: &'static Controller) -> Self {
+        Self { row, plan: Arc::new(row.plan) }
     }
 }
 

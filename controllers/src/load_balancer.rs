@@ -1,9 +1,10 @@
 //! Assigns external addresses to LoadBalancer Services: those of the nodes, or one from a pool.
 //! <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
 
-use crate::address_pool::{self, assigned};
+use crate::address_pool::{Pool, assigned, node_addresses};
 use crate::api::FIELD_MANAGER;
-use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
+use crate::control_planes;
+use crate::controller::{Configured, Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
 use crate::ingress_status::first_served;
 use crate::node_lifecycle::is_ready;
@@ -12,7 +13,7 @@ use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::internal::POOL_CONDITION;
-use kubus_proto::kinds::{endpoint_slice, ingress, node, service};
+use kubus_proto::kinds::{config_map, endpoint_slice, ingress, node, service};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -42,17 +43,24 @@ pub static CONTROLLER: Controller = Controller {
         Watch { row: Some(&node::ROW), keys: keys_of_node },
         Watch { row: Some(&endpoint_slice::ROW), keys: keys_of_slice },
         Watch { row: Some(&ingress::ROW), keys: keys_of_ingress },
+        Watch { row: Some(&config_map::ROW), keys: keys_of_config_map },
     ],
-    plan: |o, key| reconcile(o, key, assign),
+    plan: |o, key| reconcile(o, key, &|service| assign(o, key, service, &Pool::from(o.settings))),
     workers: 1,
     first_keys: no_first_keys,
 };
+
+/// [`CONTROLLER`] with `pool` instead of the ranges in the released settings.
+pub(crate) fn configured(pool: Pool) -> Configured {
+    let plan = move |o: &Observation<'_>, key: &Key| reconcile(o, key, &|service| assign(o, key, service, &pool));
+    Configured { row: &CONTROLLER, plan: Arc::new(plan) }
+}
 
 /// Replaces [`CONTROLLER`] when the load balancer is turned off. It only removes the addresses that that one assigned.
 pub(crate) static DISABLED: Controller = Controller {
     name: "service-lb-controller",
     watches: &[Watch { row: Some(&service::ROW), keys: own_key }],
-    plan: |o, key| reconcile(o, key, |_, _, service| write(service, Vec::new(), PROXY_MODE)),
+    plan: |o, key| reconcile(o, key, &|service| write(service, Vec::new(), PROXY_MODE)),
     workers: 1,
     first_keys: no_first_keys,
 };
@@ -89,11 +97,16 @@ fn keys_of_service(caches: &Caches, change: &Change) -> Vec<Key> {
 }
 
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
-    let external_address = |object: &Option<Object>| match object {
-        Some(Object::Node(node)) => external_address(node),
-        _ => None,
+    let addresses = |object: &Option<Object>| match object {
+        Some(Object::Node(node)) => (external_address(node), node_addresses(node)),
+        _ => (None, Vec::new()),
     };
-    if external_address(&change.before) == external_address(&change.after) { Vec::new() } else { all_balanced(caches) }
+    if addresses(&change.before) == addresses(&change.after) { Vec::new() } else { all_balanced(caches) }
+}
+
+/// The pool spares the addresses of the control planes.
+fn keys_of_config_map(caches: &Caches, change: &Change) -> Vec<Key> {
+    if control_planes::is_list(change) { all_balanced(caches) } else { Vec::new() }
 }
 
 /// With `externalTrafficPolicy: Local`, a Service's addresses follow its endpoints.
@@ -143,12 +156,12 @@ pub(crate) fn ingress_points(service: &Service) -> impl Iterator<Item = &LoadBal
 }
 
 /// Leaves a Service alone while its addresses are those of another controller, such as MetalLB.
-fn reconcile(o: &Observation<'_>, key: &Key, assign: fn(&Observation<'_>, &Key, &Service) -> Plan) -> Plan {
+fn reconcile(o: &Observation<'_>, key: &Key, assign: &dyn Fn(&Service) -> Plan) -> Plan {
     let Some(service) = o.caches.services.get(key).filter(|service| o.in_flight.is_empty() && !is_anothers(service))
     else {
         return Plan::nothing();
     };
-    let mut plan = assign(o, key, &service);
+    let mut plan = assign(&service);
     if ingress_points(&service).next().is_none() || plan.steps.is_empty() && plan.events.is_empty() {
         return plan;
     }
@@ -170,22 +183,12 @@ fn has_foreign_addresses(service: &Value) -> bool {
     })
 }
 
-fn assign(o: &Observation<'_>, key: &Key, service: &Service) -> Plan {
+fn assign(o: &Observation<'_>, key: &Key, service: &Service, pool: &Pool) -> Plan {
     if !is_balanced(service) {
         return write(service, Vec::new(), PROXY_MODE);
     }
-    let pool = address_pool::ranges(o.settings);
-    if !pool.is_empty() {
-        let lookup = Lookup::list(&service::ROW);
-        let Some(Found::Object(list)) = o.live.get(&lookup) else {
-            return Plan { lookups: vec![lookup], ..Plan::nothing() };
-        };
-        let services = list["items"].as_array().into_iter().flatten();
-        let services: Vec<Service> = services.filter_map(|s| kubus_client::stored::from_value(s).ok()).collect();
-        return match address_pool::choose(service, &services, &pool) {
-            Ok(addresses) => write(service, addresses, VIP_MODE),
-            Err(why) => refuse(service, &why),
-        };
+    if !pool.ranges.is_empty() {
+        return assign_from_pool(o, service, pool);
     }
     let others = o.caches.services.all();
     let nodes = o.caches.nodes.all();
@@ -205,6 +208,33 @@ fn assign(o: &Observation<'_>, key: &Key, service: &Service) -> Plan {
     }
     let hosts = is_local(service).then(|| hosts(o.caches, key));
     write(service, of_nodes(&nodes, hosts.as_ref()), PROXY_MODE)
+}
+
+fn assign_from_pool(o: &Observation<'_>, service: &Service, pool: &Pool) -> Plan {
+    let services_lookup = Lookup::list(&service::ROW);
+    let control_planes_lookup = control_planes::list_lookup();
+    let (Some(Found::Object(list)), Some(found @ (Found::Object(_) | Found::Missing))) =
+        (o.live.get(&services_lookup), o.live.get(&control_planes_lookup))
+    else {
+        return Plan { lookups: vec![services_lookup, control_planes_lookup], ..Plan::nothing() };
+    };
+    let control_planes = if let Found::Object(list) = found { Some(list) } else { None };
+    let in_use = pool.in_use(&o.caches.nodes.all(), control_planes);
+    let services = list["items"].as_array().into_iter().flatten();
+    let services: Vec<Service> = services.filter_map(|s| kubus_client::stored::from_value(s).ok()).collect();
+    let mut plan = match pool.choose(service, &services, &in_use) {
+        Ok(addresses) => write(service, addresses, VIP_MODE),
+        Err(why) => refuse(service, &why),
+    };
+    // Before there was a pool, a Service had the nodes' addresses by design.
+    let had_pool = ingress_points(service).any(|point| point.ip_mode.as_deref() != Some(PROXY_MODE));
+    for address in assigned(service).iter().filter(|_| had_pool) {
+        let Some(reason) = in_use.get(address) else { continue };
+        let message = format!("Removed the load balancer address {address}, which is {reason}");
+        let about = (&service::ROW, &service.metadata);
+        plan.events.push(EventDraft::new(COMPONENT, about, Severity::Warning, "AddressInUse", message));
+    }
+    plan
 }
 
 fn tcp_ports(service: &Service) -> BTreeSet<i32> {
@@ -398,13 +428,44 @@ mod tests {
         add(&simulation, "a", 80, json!({}));
         add(&simulation, "b", 80, json!({}));
         add(&simulation, "c", 80, json!({}));
+        add(&simulation, "d", 80, json!({}));
         add(&simulation, "chosen", 80, json!({"loadBalancerIP": "203.0.113.1"}));
         simulation.settle();
-        let all = ["a", "b", "c", "chosen"].map(|name| addresses(&simulation, name).join(","));
-        assert_eq!(all, ["198.51.100.1", "198.51.100.2", "", ""]);
+        let all = ["a", "b", "c", "d", "chosen"].map(|name| addresses(&simulation, name).join(","));
+        assert_eq!(all, ["198.51.100.1", "198.51.100.2", "198.51.100.3", "", ""]);
         assert_eq!(modes(&simulation, "a"), ["VIP"]);
         let events = simulation.take_events().join("\n");
         assert!(events.contains("no address of the pool is free") && events.contains("203.0.113.1 is not in the pool"));
+    }
+
+    #[test]
+    fn pool_spares_addresses_in_use() {
+        let ranges = vec!["192.0.2.1-192.0.2.9".parse().expect("a range")];
+        let reserved = vec!["192.0.2.3".parse().expect("an address")];
+        let mut simulation = Simulation::running(vec![configured(Pool { ranges, reserved })]);
+        add_node(&simulation, "a", "192.0.2.1");
+        let list = kubus_proto::join::CONTROL_PLANES;
+        let metadata = json!({"namespace": "kube-system", "name": list});
+        simulation.create(&config_map::ROW, json!({"metadata": metadata, "data": {"1": "192.0.2.2", "next": "2"}}));
+        add(&simulation, "first", 80, json!({}));
+        add(&simulation, "second", 80, json!({}));
+        add(&simulation, "wish", 80, json!({"loadBalancerIP": "192.0.2.1"}));
+        simulation.settle();
+        let all =
+            |simulation: &Simulation| ["first", "second", "wish"].map(|name| addresses(simulation, name).concat());
+        assert_eq!(all(&simulation), ["192.0.2.4", "192.0.2.5", ""]);
+        assert!(simulation.take_events().concat().contains("192.0.2.1 is the address of the node a"));
+
+        simulation.patch(&config_map::ROW, "kube-system", list, json!({"data": {"2": "192.0.2.4"}}));
+        simulation.settle();
+        assert_eq!(all(&simulation), ["192.0.2.6", "192.0.2.5", ""]);
+        assert!(simulation.take_events().concat().contains("192.0.2.4, which is the address of a control plane"));
+
+        // A node that is not ready has its address too.
+        let status = json!({"addresses": [{"type": "InternalIP", "address": "192.0.2.5"}]});
+        simulation.create(&node::ROW, json!({"metadata": {"name": "b"}, "status": status}));
+        simulation.settle();
+        assert_eq!(all(&simulation), ["192.0.2.6", "192.0.2.7", ""]);
     }
 
     #[test]

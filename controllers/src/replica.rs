@@ -1,13 +1,13 @@
 //! Runs one controller manager replica: its watches, leader election and controllers.
 
 use crate::api::BusApi;
-use crate::controller::Controller;
+use crate::controller::Configured;
 use crate::executor::Executor;
 use crate::informer::{Caches, watch};
 use crate::recorder::{Recorder, write_events};
 use crate::run::{READY_CHECK, Runtime};
 use crate::settings::Settings;
-use crate::table::CONTROLLERS;
+use crate::table;
 use futures::FutureExt;
 use kubus_client::election::{Election, ElectionConfig};
 use kubus_client::internal::election::{Role, elected, standing_by};
@@ -40,14 +40,14 @@ pub async fn run(
     uses_disconnects: bool,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ReplicaError> {
-    Replica { controllers: CONTROLLERS, role: Role::OneOfSeveral, bus, settings, uses_disconnects }
+    Replica { controllers: &table::configured(), role: Role::OneOfSeveral, bus, settings, uses_disconnects }
         .run(election, stop)
         .await
 }
 
 /// The configuration of a replica.
 pub(crate) struct Replica<'a> {
-    pub controllers: &'a [&'static Controller],
+    pub controllers: &'a [Configured],
     pub role: Role,
     pub bus: &'a Bus,
     pub settings: Settings,

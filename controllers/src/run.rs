@@ -3,7 +3,7 @@
 use crate::api::ApiServer;
 use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
-use crate::controller::{Controller, Observation};
+use crate::controller::{Configured, Observation};
 use crate::executor::{Executor, Outcome};
 use crate::informer::watch::Listener;
 use crate::informer::{Caches, Change};
@@ -13,7 +13,7 @@ use crate::plan::{Failure, Live, Now};
 use crate::pod_gc::Absences;
 use crate::queue::WorkQueue;
 use crate::settings::Settings;
-use crate::table::CONTROLLERS;
+use crate::table;
 use futures::{Stream, StreamExt};
 use kubus_client::internal::panics;
 use kubus_proto::clock;
@@ -34,7 +34,7 @@ pub(crate) const READY_CHECK: Duration = Duration::from_millis(20);
 const READY_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Lane {
-    controller: &'static Controller,
+    controller: Configured,
     queue: Mutex<WorkQueue>,
     wake: Notify,
     failures: Mutex<HashMap<Key, Failure>>,
@@ -67,19 +67,19 @@ impl<A: ApiServer> Runtime<A> {
         leading: watch::Receiver<bool>,
         settings: Settings,
     ) -> Arc<Self> {
-        Self::of(CONTROLLERS, caches, executor, leading, settings)
+        Self::of(&table::configured(), caches, executor, leading, settings)
     }
 
     /// Like [`Runtime::new`], with these controllers.
     pub(crate) fn of(
-        controllers: &[&'static Controller],
+        controllers: &[Configured],
         caches: Arc<Caches>,
         executor: Executor<A>,
         leading: watch::Receiver<bool>,
         settings: Settings,
     ) -> Arc<Self> {
-        let lane = |controller: &&'static Controller| Lane {
-            controller,
+        let lane = |controller: &Configured| Lane {
+            controller: controller.clone(),
             queue: Mutex::default(),
             wake: Notify::new(),
             failures: Mutex::default(),
@@ -102,7 +102,7 @@ impl<A: ApiServer> Runtime<A> {
     pub async fn run(self: Arc<Self>) {
         let mut workers = JoinSet::new();
         for lane in 0..self.lanes.len() {
-            for _ in 0..self.lanes[lane].controller.workers {
+            for _ in 0..self.lanes[lane].controller.row.workers {
                 let runtime = self.clone();
                 workers.spawn(async move { runtime.work(lane).await });
             }
@@ -154,7 +154,7 @@ impl<A: ApiServer> Runtime<A> {
         self.has_begun.store(true, Ordering::SeqCst);
         self.caches.for_everything(|change| self.enqueue(&change));
         for lane in &self.lanes {
-            for key in (lane.controller.first_keys)() {
+            for key in (lane.controller.row.first_keys)() {
                 lock(&lane.queue).add(key);
             }
             lane.wake.notify_waiters();
@@ -169,7 +169,7 @@ impl<A: ApiServer> Runtime<A> {
 
     fn enqueue(&self, change: &Change) {
         for lane in &self.lanes {
-            let keys = lane.controller.keys(&self.caches, change);
+            let keys = lane.controller.row.keys(&self.caches, change);
             if keys.is_empty() {
                 continue;
             }
@@ -200,7 +200,7 @@ impl<A: ApiServer> Runtime<A> {
     }
 
     fn enqueue_node(&self, node: &str) {
-        let lane = self.lanes.iter().find(|l| l.controller.name == node_lifecycle::CONTROLLER.name);
+        let lane = self.lanes.iter().find(|l| l.controller.row.name == node_lifecycle::CONTROLLER.name);
         if let Some(lane) = lane.filter(|_| self.is_acting()) {
             lock(&lane.queue).add(Key::new("", node));
             lane.wake.notify_one();
@@ -213,7 +213,7 @@ impl<A: ApiServer> Runtime<A> {
             let key = self.next_key(lane).await;
             // One object must not end every replica in turn.
             if self.is_acting() && panics::contain(self.reconcile(lane, &key)).await.is_none() {
-                tracing::error!(controller = lane.controller.name, %key, "reconciliation panicked; retrying");
+                tracing::error!(controller = lane.controller.row.name, %key, "reconciliation panicked; retrying");
                 lock(&lane.queue).retry(key.clone(), self.executor.monotonic());
             }
             lock(&lane.queue).done(&key);
@@ -244,7 +244,7 @@ impl<A: ApiServer> Runtime<A> {
     }
 
     async fn reconcile(&self, lane: &Lane, key: &Key) {
-        let owner = (lane.controller.name, key.clone());
+        let owner = (lane.controller.row.name, key.clone());
         let failure = lock(&lane.failures).get(key).cloned();
         let in_flight = self.executor.in_flight(&owner, self.caches.as_ref());
         let seed = rng::random();
@@ -267,14 +267,14 @@ impl<A: ApiServer> Runtime<A> {
             let plan = (lane.controller.plan)(&observation, key);
             if !plan.lookups.is_empty() {
                 if let Err(error) = self.executor.look_up(&plan.lookups, &mut live).await {
-                    tracing::debug!(controller = lane.controller.name, %key, %error, "lookup failed");
+                    tracing::debug!(controller = lane.controller.row.name, %key, %error, "lookup failed");
                     lock(&lane.queue).retry(key.clone(), self.executor.monotonic());
                     return;
                 }
                 continue;
             }
             if !plan.steps.is_empty() {
-                tracing::debug!(controller = lane.controller.name, %key, steps = plan.steps.len(), "executing a plan");
+                tracing::debug!(controller = lane.controller.row.name, %key, steps = plan.steps.len(), "executing a plan");
             }
             let requeue_after = plan.requeue_after;
             let outcome = self.executor.carry_out(&owner, plan).await;
@@ -291,7 +291,7 @@ impl<A: ApiServer> Runtime<A> {
             }
             return;
         }
-        tracing::warn!(controller = lane.controller.name, %key, "reconciliation exceeded its lookup limit; retrying");
+        tracing::warn!(controller = lane.controller.row.name, %key, "reconciliation exceeded its lookup limit; retrying");
         lock(&lane.queue).retry(key.clone(), self.executor.monotonic());
     }
 

@@ -3,7 +3,7 @@
 use crate::api::{ApiServer, CallError};
 use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
-use crate::controller::{Controller, Observation};
+use crate::controller::{Configured, Observation};
 use crate::daemon_set::placement::node_of;
 use crate::executor::{Executor, Outcome};
 use crate::informer::custom::tests::row_of;
@@ -16,7 +16,7 @@ use crate::plan::{Action, Failure, Found, Live, Lookup, Now, Propagation, Target
 use crate::pod_gc::Absences;
 use crate::recorder::Recorder;
 use crate::settings::Settings;
-use crate::table::CONTROLLERS;
+use crate::table;
 use jiff::Timestamp;
 use kube::runtime::watcher::Event;
 use kubus_proto::kinds::{KIND_TABLE, custom, custom_resource_definition};
@@ -286,7 +286,7 @@ fn seconds(clock: &AtomicU64) -> Duration {
 /// Collects the keys that changes make work for.
 struct Collector {
     caches: Arc<Caches>,
-    controllers: Vec<&'static Controller>,
+    controllers: Vec<Configured>,
     dirty: Mutex<BTreeSet<(usize, Key)>>,
 }
 
@@ -298,7 +298,7 @@ impl Listener for Collector {
     fn changed(&self, change: Change) {
         let mut dirty = self.dirty.lock().expect("lock");
         for (i, controller) in self.controllers.iter().enumerate() {
-            dirty.extend(controller.keys(&self.caches, &change).into_iter().map(|key| (i, key)));
+            dirty.extend(controller.row.keys(&self.caches, &change).into_iter().map(|key| (i, key)));
         }
     }
 }
@@ -332,7 +332,12 @@ impl Simulation {
     /// An empty cluster with the controllers of these names, all of them where none is named.
     pub fn new(names: &[&str]) -> Self {
         let controllers: Vec<_> =
-            CONTROLLERS.iter().copied().filter(|c| names.is_empty() || names.contains(&c.name)).collect();
+            table::configured().into_iter().filter(|c| names.is_empty() || names.contains(&c.row.name)).collect();
+        Self::running(controllers)
+    }
+
+    /// An empty cluster with these controllers.
+    pub fn running(controllers: Vec<Configured>) -> Self {
         let api = Fake::default();
         api.0.lock().expect("lock").second = 1_000;
         let caches = Arc::new(Caches::default());
@@ -474,7 +479,7 @@ impl Simulation {
 
     /// Wants a key of the controller of that name looked at.
     pub fn want(&mut self, name: &str, key: Key) {
-        let i = self.collector.controllers.iter().position(|c| c.name == name).expect("controller");
+        let i = self.collector.controllers.iter().position(|c| c.row.name == name).expect("controller");
         self.collector.dirty.lock().expect("lock").insert((i, key));
     }
 
@@ -482,8 +487,8 @@ impl Simulation {
     pub fn reconcile(&mut self, index: usize, key: &Key) -> Outcome {
         let id = (index, key.clone());
         self.collector.dirty.lock().expect("lock").remove(&id);
-        let controller = self.collector.controllers[index];
-        let owner = (controller.name, key.clone());
+        let controller = self.collector.controllers[index].clone();
+        let owner = (controller.row.name, key.clone());
         let in_flight = self.executor.in_flight(&owner, self.caches.as_ref());
         let second = self.api.0.lock().expect("lock").second;
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -531,7 +536,7 @@ impl Simulation {
             }
             return outcome;
         }
-        panic!("{} only asks", controller.name);
+        panic!("{} only asks", controller.row.name);
     }
 
     /// Lets caches and controllers run until nothing is left to do.

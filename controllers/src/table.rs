@@ -1,6 +1,6 @@
 //! The list of all controllers. To add one, define a [`Controller`] and list it here.
 
-use crate::controller::Controller;
+use crate::controller::{Configured, Controller};
 use crate::{
     autoscaler, certificates, cluster_role_aggregation, control_planes, cron_job, daemon_set, deployment, disruption,
     endpoints, garbage, ingress_status, job, load_balancer, namespace, network_policies, node_ipam, node_lifecycle,
@@ -50,6 +50,11 @@ pub static CONTROLLERS: &[&Controller] = &[
     &taint_eviction::CONTROLLER,
     &pod_gc::CONTROLLER,
 ];
+
+/// The controllers as they run with the released settings alone.
+pub(crate) fn configured() -> Vec<Configured> {
+    CONTROLLERS.iter().copied().map(Configured::from).collect()
+}
 
 #[cfg(test)]
 mod tests {
