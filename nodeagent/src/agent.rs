@@ -9,7 +9,7 @@ use crate::network::Network;
 use crate::node::allocatable::Amounts;
 use crate::node::object::{Health, NodeFacts};
 use crate::node::{heartbeat, images, local_volumes, register};
-use crate::pod::context::{Context, NodeContext, STARTS_IN_FLIGHT};
+use crate::pod::context::{AgentContext, Context, NodeContext, Released, STARTS_IN_FLIGHT};
 use crate::runtime::{Runtime, RuntimeError};
 use crate::shutdown::{self, Periods};
 use crate::static_pods::source::Sources;
@@ -123,6 +123,8 @@ impl Agent {
         let node_dir = managers.host.as_ref().map_or(context.node.data_dir.as_path(), |host| host.kubelet_dir.root());
         context.images = context.images.with_node_dir(node_dir);
         let context = Arc::new(context);
+        let agent_context = Arc::new(AgentContext { released: Released::Shared(context.clone()), managers });
+        let managers = &agent_context.managers;
         let (health_sender, health) =
             watch::channel(Health { images: images.unwrap_or_default(), ..Health::default() });
         let (leaving, left) = watch::channel(false);
@@ -132,12 +134,7 @@ impl Agent {
         let heartbeat = tokio::spawn(heartbeat);
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
-        tasks.spawn(usage::publish_every(
-            managers.usage_interval,
-            context.clone(),
-            managers.operations.clone(),
-            newest,
-        ));
+        tasks.spawn(usage::sample(agent_context.clone(), newest));
         let stats = Stats::new(context.clone(), pods.clone(), managers.operations.clone());
         tasks.spawn(stats.clone().follow(samples.clone()));
         let mut devices = watch::channel(Default::default()).1;
@@ -170,7 +167,7 @@ impl Agent {
             tasks.spawn(static_pods::run(context.clone(), pods.clone(), config.sources, sender));
             stream::poll_fn(move |task| changes.poll_recv(task)).boxed()
         };
-        tasks.spawn(sync::run_with(context.clone(), Arc::new(managers), pods.clone(), changes));
+        tasks.spawn(sync::follow(agent_context.clone(), pods.clone(), changes));
         Ok(Self { context, pods, stats, tasks, leaving, heartbeat, health: health_sender })
     }
 

@@ -1,17 +1,19 @@
-//! Paths of release 0.1.0 that were moved or renamed.
+//! Paths of release 0.1.0 that were moved or renamed, and released functions that convert their context and call.
 
 #![allow(missing_docs)]
 
 use crate::api::Change;
+use crate::managers::Managers;
 use crate::network::dns::records::{Lookup, QueryType, Records};
 use crate::network::dns::zone::Zone;
 use crate::network::{Network, NotReady};
 use crate::node::object::Health;
-use crate::pod::context::Context;
+use crate::pod::context::{AgentContext, Context, Released};
 use crate::pod::env::DownwardValues;
 use crate::runtime::{SandboxInfo, SandboxSpec};
 use crate::static_pods::reconciler::{MirrorAction, Reconciler};
 use k8s_openapi::api::core::v1::Pod;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub mod root {
@@ -72,7 +74,96 @@ pub mod static_pods {
 }
 
 pub mod usage {
-    pub use crate::usage::publish as tell;
+    use crate::pod::context::Context;
+    use crate::usage::{Sample, sample};
+    use std::sync::Arc;
+    use tokio::sync::watch;
+
+    pub use self::publish as tell;
+
+    pub async fn publish(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sample>>>) {
+        sample(Arc::new(context.into()), newest).await;
+    }
+}
+
+pub mod sync {
+    use crate::api::Change;
+    use crate::pod::context::Context;
+    use crate::sync::{Pods, follow};
+    use futures::stream::BoxStream;
+    use k8s_openapi::api::core::v1::Pod;
+    use std::sync::Arc;
+
+    pub async fn run(context: Arc<Context>, pods: Pods, changes: BoxStream<'static, Change<Pod>>) {
+        follow(Arc::new(context.into()), pods, changes).await;
+    }
+}
+
+pub mod task {
+    use crate::pod::context::Context;
+    use crate::pod::task::{PodHandle, Reception, start};
+    use crate::runtime::Observed;
+    use k8s_openapi::api::core::v1::Pod;
+    use std::sync::Arc;
+    use tokio::sync::mpsc;
+
+    pub fn spawn(
+        context: Arc<Context>,
+        pod: Arc<Pod>,
+        observed: Vec<Observed>,
+        reception: Reception,
+        done: mpsc::UnboundedSender<String>,
+    ) -> PodHandle {
+        start(Arc::new(context.into()), pod, observed, reception, done)
+    }
+}
+
+pub mod files {
+    use crate::pod::context::Context;
+    use k8s_openapi::api::core::v1::Pod;
+    use std::sync::Arc;
+    use tokio::sync::watch;
+
+    pub async fn keep(context: Arc<Context>, made: watch::Receiver<Option<Arc<Pod>>>) {
+        crate::pod::files::refresh(&context, made).await;
+    }
+}
+
+pub mod perform {
+    use crate::pod::context::Context;
+    use crate::pod::message::Event;
+    use crate::pod::perform::{ContainerStart, create_and_start, tear_down_pod, tear_down_sandbox};
+    use crate::pod::volumes::setup;
+    use k8s_openapi::api::core::v1::Pod;
+    use std::sync::Arc;
+
+    pub async fn prepare_volumes(context: &Context, pod: &Pod) -> Result<(), String> {
+        setup::set_up(&context.into(), pod).await.map_err(|error| error.to_string())
+    }
+
+    pub async fn start_container(context: &Context, pod: &Arc<Pod>, start: ContainerStart) -> Event {
+        create_and_start(&context.into(), &Default::default(), pod, start).await
+    }
+
+    pub async fn remove_sandbox(context: &Context, pod: &Arc<Pod>, id: &str, is_last: bool) -> Event {
+        tear_down_sandbox(&context.into(), pod, id, is_last).await
+    }
+
+    pub async fn remove_pod(context: &Context, pod: &Pod) -> Event {
+        tear_down_pod(&context.into(), pod).await
+    }
+}
+
+impl From<Arc<Context>> for AgentContext<'static> {
+    fn from(context: Arc<Context>) -> Self {
+        Self { released: Released::Shared(context), managers: Managers::default() }
+    }
+}
+
+impl<'a> From<&'a Context> for AgentContext<'a> {
+    fn from(context: &'a Context) -> Self {
+        Self { released: Released::Borrowed(context), managers: Managers::default() }
+    }
 }
 
 impl Network {

@@ -1,4 +1,4 @@
-//! The node-wide state that pods share beyond their [`Context`](crate::pod::context::Context).
+//! The part of [`AgentContext`](crate::pod::context::AgentContext) that the released context lacks.
 
 use crate::csi::Csi;
 use crate::devices::Devices;

@@ -1,9 +1,8 @@
 //! Reconciles the node's pods with the runtime's containers: starts one task per pod and removes orphans.
 
 use crate::api::Change;
-use crate::managers::Managers;
 use crate::pod::container::owner;
-use crate::pod::context::Context;
+use crate::pod::context::{AgentContext, Context};
 use crate::pod::message::{Event, Record};
 use crate::pod::perform::blocking;
 use crate::pod::state::Verdict;
@@ -22,6 +21,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
+
+#[doc(hidden)]
+pub use crate::compat::sync::*;
 
 /// Delay before a failed container list is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -89,20 +91,14 @@ impl Pods {
 }
 
 /// Runs the pods from `changes`. Returns when that stream ends, which happens only when the agent stops.
-pub async fn run(context: Arc<Context>, pods: Pods, changes: BoxStream<'static, Change<Pod>>) {
-    run_with(context, Arc::default(), pods, changes).await;
-}
-
-/// The same on a node with these managers.
-pub(crate) async fn run_with(
-    context: Arc<Context>,
-    managers: Arc<Managers>,
+pub(crate) async fn follow(
+    context: Arc<AgentContext<'static>>,
     pods: Pods,
     mut changes: BoxStream<'static, Change<Pod>>,
 ) {
     let (done, mut ended) = mpsc::unbounded_channel();
     let (found, leaving) = (BTreeMap::new(), BTreeMap::new());
-    let mut sync = Sync { context: context.clone(), managers, pods, done, found, leaving, known: false };
+    let mut sync = Sync { context: context.clone(), pods, done, found, leaving, known: false };
     let mut news = context.runtime.events();
     sync.found = find(&context).await;
     // Pods of an agent before this one.
@@ -158,8 +154,7 @@ async fn look(context: &Context, uid: Option<&str>) -> Result<BTreeMap<String, V
 }
 
 struct Sync {
-    context: Arc<Context>,
-    managers: Arc<Managers>,
+    context: Arc<AgentContext<'static>>,
     pods: Pods,
     done: mpsc::UnboundedSender<String>,
     /// What the runtime had when the agent started, until its pods are known.
@@ -190,7 +185,7 @@ impl Sync {
                 // New pods and resizes are checked against what the running pods have.
                 all.iter()
                     .filter(|pod| has_started(pod) && !is_finished(pod))
-                    .for_each(|pod| self.managers.allocations().adopt(pod));
+                    .for_each(|pod| self.context.managers.allocations().adopt(pod));
                 all.sort_by_key(|pod| (!is_finished(pod), !has_started(pod), pod.metadata.creation_timestamp.clone()));
                 for pod in all {
                     self.apply(pod).await;
@@ -210,7 +205,7 @@ impl Sync {
                 self.vanish(uid(&pod), pod.metadata.deletion_grace_period_seconds).await;
             }
         }
-        let resized = self.managers.allocations().retry(&self.context.node);
+        let resized = self.context.managers.allocations().retry(&self.context.node);
         for pod in resized {
             self.pods.tell(&uid(&pod), Notice::Event(Event::Updated(pod))).await;
         }
@@ -218,7 +213,7 @@ impl Sync {
 
     /// Lets a pod end that is gone.
     async fn vanish(&mut self, uid: String, grace_s: Option<i64>) {
-        self.managers.allocations().release(&uid);
+        self.context.managers.allocations().release(&uid);
         if let Some(handle) = self.pods.get(&uid) {
             self.leaving.insert(uid, None);
             // A task that just ended needs no notice.
@@ -245,10 +240,10 @@ impl Sync {
             return;
         }
         if is_finished(&pod) {
-            self.managers.allocations().release(&uid);
+            self.context.managers.allocations().release(&uid);
         }
         if let Some(handle) = self.pods.get(&uid) {
-            let allocated = self.managers.allocations().update(pod.clone(), &self.context.node);
+            let allocated = self.context.managers.allocations().update(pod.clone(), &self.context.node);
             if handle.notices.send(Notice::Event(Event::Updated(allocated))).await.is_ok() {
                 return;
             }
@@ -270,9 +265,8 @@ impl Sync {
             }
             other => other,
         };
-        let pod = self.managers.allocations().update(pod, &self.context.node);
-        let handle =
-            task::spawn_with(self.context.clone(), self.managers.clone(), pod, observed, reception, self.done.clone());
+        let pod = self.context.managers.allocations().update(pod, &self.context.node);
+        let handle = task::start(self.context.clone(), pod, observed, reception, self.done.clone());
         handles.insert(uid, handle);
     }
 
@@ -282,18 +276,18 @@ impl Sync {
             return Ok(());
         }
         if has_no_containers && !has_started(pod) {
-            self.managers.policy.check(pod)?;
-            if let Some(message) = self.managers.policy.warning(pod) {
+            self.context.managers.policy.check(pod)?;
+            if let Some(message) = self.context.managers.policy.warning(pod) {
                 self.context.record(
                     pod,
                     Record { warning: true, reason: "SELinuxDisabled", message, field_path: String::new() },
                 );
             }
             if !self.context.mirrors.is_static(&uid(pod)) {
-                return self.managers.allocations().admit(pod, &self.context.node);
+                return self.context.managers.allocations().admit(pod, &self.context.node);
             }
         }
-        self.managers.allocations().adopt(pod);
+        self.context.managers.allocations().adopt(pod);
         Ok(())
     }
 

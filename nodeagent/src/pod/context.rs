@@ -5,12 +5,14 @@ use crate::configs::Configs;
 use crate::event::{About, News, Recorder};
 use crate::image::ImageFetcher;
 use crate::image::pulled::PulledImages;
+use crate::managers::Managers;
 use crate::network::Network;
 use crate::pod::env::DownwardValues;
 use crate::pod::message::Record;
 use crate::runtime::{Runtime, SandboxInfo};
 use crate::static_pods::mirror::Mirrors;
 use k8s_openapi::api::core::v1::Pod;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -31,6 +33,31 @@ pub struct NodeContext {
     pub memory_bytes: i64,
     /// Where pods' files are, absolute.
     pub data_dir: PathBuf,
+}
+
+/// Shared by all pods of a node: the successor of [`Context`], to which it dereferences. It contains one, because
+/// `Agent::context` hands that out, and its semaphore and image fetcher cannot be in two places.
+pub(crate) struct AgentContext<'a> {
+    pub released: Released<'a>,
+    /// Everything that was added since the release.
+    pub managers: Managers,
+}
+
+/// The agent's own [`Context`], or one that the caller of a released function lends.
+pub(crate) enum Released<'a> {
+    Shared(Arc<Context>),
+    Borrowed(&'a Context),
+}
+
+impl Deref for AgentContext<'_> {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        match &self.released {
+            Released::Shared(context) => context,
+            Released::Borrowed(context) => context,
+        }
+    }
 }
 
 /// Shared by all pods of a node.

@@ -17,6 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
+#[doc(hidden)]
+pub use crate::compat::files::*;
+
 /// The longest time after which the files are looked at though nothing has happened.
 const LOOK: Duration = Duration::from_secs(24 * 3_600);
 
@@ -32,7 +35,7 @@ pub fn differ(old: &Pod, new: &Pod) -> bool {
 type Followed = (Key, watch::Receiver<Known>);
 
 /// Updates a pod's files until dropped. `made` receives the pod once its volumes exist, and again when it changes.
-pub async fn keep(context: Arc<Context>, mut made: watch::Receiver<Option<Arc<Pod>>>) {
+pub(crate) async fn refresh(context: &Context, mut made: watch::Receiver<Option<Arc<Pod>>>) {
     let Ok(Some(pod)) = made.wait_for(Option::is_some).await.map(|pod| pod.clone()) else { return pending().await };
     if !spec(&pod).volumes.iter().flatten().any(has_files) {
         drop(pod);
@@ -50,9 +53,9 @@ pub async fn keep(context: Arc<Context>, mut made: watch::Receiver<Option<Arc<Po
         // Boxed, so that a pod at rest holds neither this state nor an old version of its object.
         let update = async {
             let Some(pod) = made.borrow().clone() else { return LOOK };
-            let next = tokens::renew(&context, &pod, &mut known).await;
+            let next = tokens::renew(context, &pod, &mut known).await;
             if let Some(sources) = sources(&mut followed, &known) {
-                write(&context, &pod, sources).await;
+                write(context, &pod, sources).await;
             }
             next
         };

@@ -2,12 +2,14 @@
 
 mod removal;
 
-pub(super) use removal::{remove_container, remove_pod_with, remove_sandbox_with};
-pub use removal::{remove_pod, remove_sandbox};
+#[doc(hidden)]
+pub use crate::compat::perform::*;
+pub(super) use removal::remove_container;
+pub(crate) use removal::{tear_down_pod, tear_down_sandbox};
 
 use super::accounts::Entry;
 use super::container::{self, Start};
-use super::context::Context;
+use super::context::{AgentContext, Context};
 use super::env::{self, Needs, Sources};
 use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
@@ -17,7 +19,6 @@ use super::{etc_hosts, resources, runtime_class, service_links, termination, use
 use crate::api::ApiFailure;
 use crate::configs::{Config, Key};
 use crate::image::login::Logins;
-use crate::managers::Managers;
 use crate::runtime::{
     BindMount, Devices, ImageInfo, Listed, MemoryMount, Observed, RunState, RuntimeError, SandboxInfo, SandboxSpec,
     StartError,
@@ -92,11 +93,6 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())?
-}
-
-/// Makes the pod's directories and files.
-pub async fn prepare_volumes(context: &Context, pod: &Pod) -> Result<(), String> {
-    volumes::setup::set_up(context, &Managers::default(), pod).await.map_err(|error| error.to_string())
 }
 
 /// Makes the sandbox.
@@ -244,24 +240,18 @@ pub struct ContainerStart {
 }
 
 /// Makes and starts a container.
-pub async fn start_container(context: &Context, pod: &Arc<Pod>, start: ContainerStart) -> Event {
-    start_container_with(context, &Managers::default(), &Identities::default(), pod, start).await
-}
-
-pub(super) async fn start_container_with(
-    context: &Context,
-    managers: &Managers,
+pub(crate) async fn create_and_start(
+    context: &AgentContext<'_>,
     identities: &Identities,
     pod: &Arc<Pod>,
     start: ContainerStart,
 ) -> Event {
     let index = start.index;
-    Event::Started { index, result: try_start(context, managers, identities, pod, start).await }
+    Event::Started { index, result: try_start(context, identities, pod, start).await }
 }
 
 async fn try_start(
-    context: &Context,
-    managers: &Managers,
+    context: &AgentContext<'_>,
     identities: &Identities,
     pod: &Arc<Pod>,
     start: ContainerStart,
@@ -275,7 +265,7 @@ async fn try_start(
     if let Some(refusal) = user::refusal(pod, container, &start.image) {
         return Err(config(refusal));
     }
-    let seccomp = managers.policy.seccomp.profile(&context.node.data_dir, pod, container).await;
+    let seccomp = context.managers.policy.seccomp.profile(&context.node.data_dir, pod, container).await;
     let seccomp = seccomp.map_err(|error| create(error.to_string()))?;
     let mut sources = sources(context, pod, env::needs(container)).await.map_err(|e| config(e.to_string()))?;
     sources.services = match services(context, pod).await {
@@ -288,7 +278,7 @@ async fn try_start(
     if let Some(name) = env::binary_variable(&env, &sources) {
         return Err(create(format!("variable {name} contains invalid UTF-8; mount its Secret as a volume instead")));
     }
-    volumes::setup::set_up_late(context, managers, pod, container).await.map_err(|e| config(e.to_string()))?;
+    volumes::setup::set_up_late(context, pod, container).await.map_err(|e| config(e.to_string()))?;
     let (mounts, memory) = {
         let has_recursive = context.runtime.has_recursive_read_only();
         let (pod, container, env) = (pod.clone(), container.clone(), env.clone());
@@ -317,7 +307,7 @@ async fn try_start(
         processes_of: start.processes_of,
     });
     let name = user::account_name(pod, container, &start.image);
-    let account = managers.accounts.find(context.runtime.as_ref(), &start.image.id, &name).await;
+    let account = context.managers.accounts.find(context.runtime.as_ref(), &start.image.id, &name).await;
     match account.map_err(|error| create(error.to_string()))? {
         Entry::Found(account) => {
             let identity = user::identity(pod, container, account);
@@ -327,7 +317,7 @@ async fn try_start(
         Entry::Missing => return Err(create(format!("the image's /etc/passwd has no user {name:?}; set runAsUser"))),
         Entry::Unknown => {}
     }
-    let devices = match &managers.host {
+    let devices = match &context.managers.host {
         Some(host) => host.devices.allocate(pod, container, &mut spec).await.map_err(config)?,
         None => Devices::default(),
     };

@@ -2,7 +2,10 @@
 
 mod resizes;
 
-use super::context::Context;
+#[doc(hidden)]
+pub use crate::compat::task::*;
+
+use super::context::AgentContext;
 use super::files;
 use super::handler::{self, Target};
 use super::machine::step;
@@ -16,7 +19,6 @@ use super::user::Identities;
 use super::view::View;
 use super::{container, volumes};
 use crate::api::ApiFailure;
-use crate::managers::Managers;
 use crate::pod_logs::LogCopies;
 use crate::runtime::{Listed, Observed, RunState, SandboxInfo};
 use crate::stats::PodObserver;
@@ -74,27 +76,15 @@ pub enum Reception {
 }
 
 /// Starts the task of `pod` with what the runtime has of it. `done` is sent the uid when the task ends.
-pub fn spawn(
-    context: Arc<Context>,
-    pod: Arc<Pod>,
-    observed: Vec<Observed>,
-    reception: Reception,
-    done: mpsc::UnboundedSender<String>,
-) -> PodHandle {
-    spawn_with(context, Arc::default(), pod, observed, reception, done)
-}
-
-/// The same on a node with these managers.
-pub(crate) fn spawn_with(
-    context: Arc<Context>,
-    managers: Arc<Managers>,
+pub(crate) fn start(
+    context: Arc<AgentContext<'static>>,
     pod: Arc<Pod>,
     observed: Vec<Observed>,
     reception: Reception,
     done: mpsc::UnboundedSender<String>,
 ) -> PodHandle {
     // An adopted pod may never set up volumes here, and a purge finds its log files by this directory.
-    if let Some(host) = managers.host.as_ref().filter(|_| !observed.is_empty())
+    if let Some(host) = context.managers.host.as_ref().filter(|_| !observed.is_empty())
         && let Err(error) = host.kubelet_dir.create_pod(pod.metadata.uid.as_deref().unwrap_or_default())
     {
         tracing::warn!(%error, "cannot create an adopted pod's directory");
@@ -106,9 +96,8 @@ pub(crate) fn spawn_with(
     let uid = state.uid().to_owned();
     let known = pod.status.clone().unwrap_or_default();
     let task = Task {
-        observer: PodObserver::new(managers.operations.clone()),
+        observer: PodObserver::new(context.managers.operations.clone()),
         context,
-        managers,
         refusal: container::refusal(&pod),
         resizes: ResizeProgress::default(),
         resizing: FuturesUnordered::new(),
@@ -152,8 +141,7 @@ enum Write {
 }
 
 struct Task {
-    context: Arc<Context>,
-    managers: Arc<Managers>,
+    context: Arc<AgentContext<'static>>,
     observer: PodObserver,
     /// The unsupported field that keeps the pod from starting.
     refusal: Option<String>,
@@ -210,7 +198,11 @@ impl Task {
         over |= self.step(Event::Adopted(found));
         let mut files = match self.silent {
             true => future::pending().boxed(),
-            false => files::keep(self.context.clone(), self.made.subscribe()).boxed(),
+            false => {
+                let context = self.context.clone();
+                let made = self.made.subscribe();
+                async move { files::refresh(&context, made).await }.boxed()
+            }
         };
         while !over {
             // Stop updating volume files: no container reads them, and a write could recreate removed ones.
@@ -268,7 +260,7 @@ impl Task {
         self.state = state;
         self.observer.observe(&self.state);
         self.wake = None;
-        self.log_copies.follow(&self.managers, &self.context.runtime, &self.state);
+        self.log_copies.follow(&self.context.managers, &self.context.runtime, &self.state);
         let mut over = false;
         for command in commands {
             over |= self.perform(command, now);
@@ -308,7 +300,8 @@ impl Task {
     }
 
     fn perform(&mut self, command: Command, now: Timestamp) -> bool {
-        let (context, managers, pod) = (self.context.clone(), self.managers.clone(), self.state.pod.clone());
+        let context = self.context.clone();
+        let pod = self.state.pod.clone();
         if matches!(command, Command::RemovePod | Command::RemoveSandbox { is_last: true, .. }) {
             self.volume_setup.cancel();
         }
@@ -316,9 +309,9 @@ impl Task {
         let future: BoxFuture<'static, Event> = match command {
             Command::PrepareVolumes => {
                 // The sandbox starts at the same time. The setup repeats this, and reports a failure.
-                _ = volumes::setup::create_directories(&context, &managers, &pod);
+                _ = volumes::setup::create_directories(&context, &pod);
                 let setup = async move {
-                    let result = volumes::setup::set_up(&context, &managers, &pod).await;
+                    let result = volumes::setup::set_up(&context, &pod).await;
                     Event::Volumes(result.map_err(|error| error.to_string()))
                 };
                 self.volume_setup
@@ -331,14 +324,13 @@ impl Task {
                 async move { perform::start_sandbox(&context, &pod, attempt).await }.boxed()
             }
             Command::RemoveSandbox { id, is_last } => {
-                async move { perform::remove_sandbox_with(&context, &managers, &pod, &id, is_last).await }.boxed()
+                async move { perform::tear_down_sandbox(&context, &pod, &id, is_last).await }.boxed()
             }
             Command::FetchImage { index } => async move { perform::fetch_image(&context, &pod, index).await }.boxed(),
             Command::StartContainer { index, attempt, sandbox, image, processes_of } => {
                 let start = ContainerStart { index, attempt, sandbox, image, processes_of };
                 let identities = self.identities.clone();
-                async move { perform::start_container_with(&context, &managers, &identities, &pod, start).await }
-                    .boxed()
+                async move { perform::create_and_start(&context, &identities, &pod, start).await }.boxed()
             }
             Command::Resize { index, id } => {
                 let mut reported =
@@ -369,7 +361,7 @@ impl Task {
             }
             Command::RemovePod => {
                 let copied = self.log_copies.finish(None);
-                copied.then(|()| async move { perform::remove_pod_with(&context, &managers, &pod).await }).boxed()
+                copied.then(|()| async move { perform::tear_down_pod(&context, &pod).await }).boxed()
             }
             Command::DeleteFromApi => {
                 self.delete_wanted = true;

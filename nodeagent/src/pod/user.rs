@@ -71,7 +71,7 @@ pub(super) fn assign(identity: &LinuxContainerUser, spec: &mut ContainerSpec) {
 
 /// The ids that a pod's containers were last started with, by container name.
 #[derive(Default)]
-pub(super) struct Identities(Mutex<BTreeMap<String, LinuxContainerUser>>);
+pub(crate) struct Identities(Mutex<BTreeMap<String, LinuxContainerUser>>);
 
 impl Identities {
     pub fn set(&self, container: &str, identity: LinuxContainerUser) {

@@ -1,8 +1,7 @@
 //! Samples and publishes the resource usage of the node and its pods every ten seconds.
 
-use crate::pod::context::Context;
+use crate::pod::context::{AgentContext, Context};
 use crate::runtime::{Counters, HostCounters, SANDBOX};
-use crate::stats::Operations;
 use jiff::Timestamp;
 use kubus_proto::usage::{ContainerUsage, NodeUsage, PodUsage, USAGE_INTERVAL_MS, Usage};
 use std::collections::{BTreeMap, HashMap};
@@ -31,19 +30,11 @@ pub struct Sample {
 }
 
 /// Samples and publishes periodically, and shares the latest sample through `newest`.
-pub async fn publish(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sample>>>) {
-    publish_every(None, context, Arc::default(), newest).await;
-}
-
-/// [`publish`] with another interval than the default.
-pub(crate) async fn publish_every(
-    interval: Option<Duration>,
-    context: Arc<Context>,
-    operations: Arc<Operations>,
-    newest: watch::Sender<Option<Arc<Sample>>>,
-) {
-    let Context { api, runtime, mirrors, .. } = context.as_ref();
-    let mut interval = tokio::time::interval(interval.unwrap_or(Duration::from_millis(USAGE_INTERVAL_MS)));
+pub(crate) async fn sample(context: Arc<AgentContext<'static>>, newest: watch::Sender<Option<Arc<Sample>>>) {
+    let Context { api, runtime, mirrors, .. } = &**context;
+    let operations = &context.managers.operations;
+    let period = context.managers.usage_interval.unwrap_or(Duration::from_millis(USAGE_INTERVAL_MS));
+    let mut interval = tokio::time::interval(period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before: Option<Arc<Sample>> = None;
     loop {

@@ -1,30 +1,18 @@
 //! Removes a pod's sandbox, containers, mounts and files.
 
 use super::{pod_directory, uid};
-use crate::managers::Managers;
-use crate::pod::context::Context;
+use crate::pod::context::{AgentContext, Context};
 use crate::pod::message::{Event, Record};
 use crate::pod::volumes;
 use k8s_openapi::api::core::v1::Pod;
 use std::path::Path;
-use std::sync::Arc;
 
 /// Removes a sandbox; its address may be another pod's from then on. With the last one of a pod its emptyDir volumes go.
-pub async fn remove_sandbox(context: &Context, pod: &Arc<Pod>, id: &str, is_last: bool) -> Event {
-    remove_sandbox_with(context, &Managers::default(), pod, id, is_last).await
-}
-
-pub(in crate::pod) async fn remove_sandbox_with(
-    context: &Context,
-    managers: &Managers,
-    pod: &Pod,
-    id: &str,
-    is_last: bool,
-) -> Event {
+pub(crate) async fn tear_down_sandbox(context: &AgentContext<'_>, pod: &Pod, id: &str, is_last: bool) -> Event {
     context.network.leave(uid(pod)).await;
     let mut emptied = Ok(());
     if is_last {
-        emptied = release(context, managers, pod).await;
+        emptied = release(context, pod).await;
         for directory in volumes::scratch_directories(pod, &pod_directory(context, pod)) {
             emptied = emptied.and(remove_directory(context, pod, &directory).await);
         }
@@ -41,11 +29,7 @@ pub(in crate::pod) async fn remove_container(context: &Context, id: &str) -> Eve
 }
 
 /// Removes everything the runtime and the disk have of the pod.
-pub async fn remove_pod(context: &Context, pod: &Pod) -> Event {
-    remove_pod_with(context, &Managers::default(), pod).await
-}
-
-pub(in crate::pod) async fn remove_pod_with(context: &Context, managers: &Managers, pod: &Pod) -> Event {
+pub(crate) async fn tear_down_pod(context: &AgentContext<'_>, pod: &Pod) -> Event {
     let uid = pod.metadata.uid.clone().unwrap_or_default();
     if let Err(error) = context.runtime.remove_pod(&uid).await {
         tracing::warn!(%uid, %error, "cannot remove the pod's containers");
@@ -53,10 +37,10 @@ pub(in crate::pod) async fn remove_pod_with(context: &Context, managers: &Manage
     }
     context.network.leave(&uid).await;
     // The pod's directory goes last: a restarted agent finds unfinished removals by it.
-    if let Err(error) = release(context, managers, pod).await {
+    if let Err(error) = release(context, pod).await {
         return Event::Removed(Err(error));
     }
-    if let Some(host) = &managers.host {
+    if let Some(host) = &context.managers.host {
         host.logs.remove(&uid);
         host.kubelet_dir.forget(&uid);
     }
@@ -64,8 +48,8 @@ pub(in crate::pod) async fn remove_pod_with(context: &Context, managers: &Manage
 }
 
 /// Frees the devices of a pod whose containers have exited for good, and unmounts its volumes.
-async fn release(context: &Context, managers: &Managers, pod: &Pod) -> Result<(), String> {
-    let Some(host) = &managers.host else { return Ok(()) };
+async fn release(context: &AgentContext<'_>, pod: &Pod) -> Result<(), String> {
+    let Some(host) = &context.managers.host else { return Ok(()) };
     host.devices.release(uid(pod)).await;
     volumes::setup::tear_down(host, uid(pod)).await.map_err(|error| report_unmount(context, pod, error))
 }

@@ -3,9 +3,9 @@
 use super::error::{Cause, SetupError, blocking};
 use super::{Backing, Claimed, Layout, claim, has_files, helper, host_path, presence, volume_directory, write};
 use crate::csi;
-use crate::managers::{HostManagers, Managers};
+use crate::managers::HostManagers;
 use crate::mounts::{self, Kind};
-use crate::pod::context::Context;
+use crate::pod::context::{AgentContext, Context};
 use crate::pod::env::Sources;
 use crate::pod::message::Record;
 use crate::pod::perform::{self, pod_directory};
@@ -31,8 +31,8 @@ struct Setup<'a> {
 }
 
 /// Creates the pod's directories. This must precede the start of its sandbox, which depends on the layout.
-pub fn create_directories(context: &Context, managers: &Managers, pod: &Pod) -> io::Result<Layout> {
-    let kubelet_dir = managers.host.as_ref().map(|host| &host.kubelet_dir);
+pub fn create_directories(context: &AgentContext<'_>, pod: &Pod) -> io::Result<Layout> {
+    let kubelet_dir = context.managers.host.as_ref().map(|host| &host.kubelet_dir);
     // First, because a restarted agent finds the pods that have mounts by this directory.
     let layout = Layout::choose(&pod_directory(context, pod), kubelet_dir.map(|root| root.pod(uid(pod))))?;
     kubelet_dir.map(|root| root.create_pod(uid(pod))).transpose()?;
@@ -48,13 +48,13 @@ fn is_needed(pod: &Pod, volume: &Volume) -> bool {
 }
 
 /// Creates, fills and mounts the pod's volumes. It may be repeated.
-pub async fn set_up(context: &Context, managers: &Managers, pod: &Pod) -> Result<(), SetupError> {
+pub async fn set_up(context: &AgentContext<'_>, pod: &Pod) -> Result<(), SetupError> {
     let (needed, unused): (Vec<&Volume>, Vec<&Volume>) =
         spec(pod).volumes.iter().flatten().partition(|volume| is_needed(pod, volume));
-    set_up_volumes(context, managers, pod, &needed).await?;
+    set_up_volumes(context, pod, &needed).await?;
     // As in the kubelet, a volume that no container mounts never holds up the pod.
     for volume in unused.into_iter().filter(|volume| has_files(volume) || volume.empty_dir.is_some()) {
-        if let Err(error) = set_up_volumes(context, managers, pod, &[volume]).await {
+        if let Err(error) = set_up_volumes(context, pod, &[volume]).await {
             tracing::debug!(%error, "cannot set up an unused volume");
         }
     }
@@ -63,29 +63,19 @@ pub async fn set_up(context: &Context, managers: &Managers, pod: &Pod) -> Result
 
 /// Runs before each start of a container. Sets up the volumes that only an ephemeral container mounts, and those whose
 /// directory was lost or restored since the pod's start.
-pub async fn set_up_late(
-    context: &Context,
-    managers: &Managers,
-    pod: &Pod,
-    container: &Container,
-) -> Result<(), SetupError> {
+pub async fn set_up_late(context: &AgentContext<'_>, pod: &Pod, container: &Container) -> Result<(), SetupError> {
     let volumes = spec(pod).volumes.iter().flatten();
     let directory = pod_directory(context, pod);
     let is_due = |volume: &Volume| !is_needed(pod, volume) || presence::is_stale(&directory, &volume.name);
     let late: Vec<&Volume> = volumes.filter(|volume| is_mounted_by(container, volume) && is_due(volume)).collect();
-    if late.is_empty() { Ok(()) } else { set_up_volumes(context, managers, pod, &late).await }
+    if late.is_empty() { Ok(()) } else { set_up_volumes(context, pod, &late).await }
 }
 
-async fn set_up_volumes(
-    context: &Context,
-    managers: &Managers,
-    pod: &Pod,
-    volumes: &[&Volume],
-) -> Result<(), SetupError> {
-    let layout = &create_directories(context, managers, pod).map_err(SetupError::Directory)?;
+async fn set_up_volumes(context: &AgentContext<'_>, pod: &Pod, volumes: &[&Volume]) -> Result<(), SetupError> {
+    let layout = &create_directories(context, pod).map_err(SetupError::Directory)?;
     let needs = super::needs_of(pod, volumes.iter().copied());
     let sources = perform::sources(context, pod, needs).await.map_err(SetupError::Sources)?;
-    let (directory, host) = (pod_directory(context, pod), managers.host.as_ref());
+    let (directory, host) = (pod_directory(context, pod), context.managers.host.as_ref());
     let mut all = Vec::new();
     for volume in volumes {
         all.push(Setup { context, host, layout, pod, volume, claimed: claimed(pod, volume, &sources) });
