@@ -2,6 +2,7 @@
 
 use crate::agent::{Agent, AgentConfig};
 use crate::api::KubeApi;
+use crate::check;
 use crate::config::{Arguments, RuntimeKind, host_address};
 use crate::csi::Csi;
 use crate::devices::Devices;
@@ -60,13 +61,16 @@ const EXAMPLES: &str = "Examples:
 /// Run the pods of a node
 #[derive(Parser)]
 #[command(name = "kubus-nodeagent", args_override_self = true, after_help = EXAMPLES)]
-struct Invocation {
+pub(crate) struct Invocation {
     #[command(flatten)]
-    line: CommandLine,
+    pub line: CommandLine,
     #[command(flatten)]
     network: Options,
     #[command(flatten)]
-    options: NodeOptions,
+    pub options: NodeOptions,
+    /// Validate the settings and exit, without reading credentials, creating files or connecting
+    #[arg(long)]
+    check: bool,
 }
 
 /// Runs `kubus-nodeagent` with the arguments of this process.
@@ -80,7 +84,7 @@ async fn run() -> anyhow::Result<()> {
     if std::env::args_os().nth(1).is_some_and(|first| first == helper::COMMAND) {
         return helper::Operation::parse_from(std::env::args_os().skip(1)).run().await;
     }
-    let Invocation { line, network, options } = Invocation::parse();
+    let Invocation { line, network, options, check: only_checks } = Invocation::parse();
     if let Some(action) = &line.upkeep {
         let count = maintenance::run(action).await?;
         maintenance::clean_host(action, &options).await?;
@@ -88,6 +92,10 @@ async fn run() -> anyhow::Result<()> {
         return Ok(());
     }
     let arguments = line.agent.context("missing arguments; see --help")?;
+    if only_checks {
+        return check::all(&arguments, &options);
+    }
+    check::startable(&arguments, &options)?;
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -144,7 +152,6 @@ fn credentials(arguments: &Arguments) -> anyhow::Result<Vec<(PathBuf, Credential
         let credentials = Credentials::load(&file)?;
         return Ok(vec![(file, credentials)]);
     };
-    ensure!(arguments.runtime == RuntimeKind::Sim, "--sim-credentials-dir needs --runtime sim");
     let mut files: Vec<_> = std::fs::read_dir(directory)
         .with_context(|| format!("cannot read {}", directory.display()))?
         .filter_map(|entry| entry.ok().map(|e| e.path()))
@@ -299,7 +306,7 @@ async fn host_managers(
     api: Arc<KubeApi>,
 ) -> anyhow::Result<HostManagers> {
     let kubelet_dir = KubeletDir::open(&options.kubelet_dir, &arguments.cluster, node).with_context(|| {
-        format!("cannot create {}; choose another with KUBUS_KUBELET_DIR", options.kubelet_dir.display())
+        format!("cannot create {}; choose another with --kubelet-dir", options.kubelet_dir.display())
     })?;
     mounts::check_visible(kubelet_dir.root(), arguments.docker_socket.as_deref()).await?;
     if let Err(error) = mounts::share(kubelet_dir.root()) {

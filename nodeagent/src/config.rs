@@ -32,7 +32,7 @@ pub struct Arguments {
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
     /// Directory of static pod manifests; defaults to `manifests` in --data-dir
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "static-pods-dir", visible_alias = "manifests-dir", value_name = "DIR")]
     pub manifests_dir: Option<PathBuf>,
     /// URL of static pod manifests
     #[arg(long, value_name = "URL")]

@@ -5,6 +5,7 @@
 
 pub mod agent;
 pub mod api;
+mod check;
 mod command;
 mod compat;
 pub mod config;

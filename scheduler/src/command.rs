@@ -32,6 +32,9 @@ struct Arguments {
     /// Renew the Lease less often and take it back at once after a restart, in a cluster without other replicas
     #[arg(long)]
     sole_replica: bool,
+    /// Validate the flags and the configuration file, and exit
+    #[arg(long)]
+    check: bool,
 }
 
 /// Runs `kubus-scheduler` with the arguments of this process.
@@ -42,6 +45,9 @@ pub fn main() -> anyhow::Result<()> {
 async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let profiles = configuration::load(arguments.config.as_deref())?;
+    if arguments.check {
+        return Ok(());
+    }
     let credentials = Credentials::load(&arguments.credentials)?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;

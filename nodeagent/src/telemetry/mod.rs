@@ -82,7 +82,7 @@ pub struct Telemetry {
 impl Telemetry {
     /// `data_dir` is `None` for a simulated node, which stores nothing.
     pub fn new(options: &Options, data_dir: Option<&Path>) -> anyhow::Result<Self> {
-        let mut own = Self { destinations: options.export.destinations()?, ..Self::default() };
+        let mut own = Self { destinations: options.destinations(data_dir.is_some())?, ..Self::default() };
         if let Some(data_dir) = data_dir {
             own.directory = data_dir.join(DIRECTORY);
             let limits = LogLimits { retention: options.log_retention, disk_bytes: options.log_disk_limit };
@@ -96,15 +96,6 @@ impl Telemetry {
                 }
             }
         }
-        let Destinations { logs, usage } = &own.destinations;
-        anyhow::ensure!(
-            logs.is_none() || own.logs.is_some(),
-            "logs are exported from the node's store, which is off; see --log-retention"
-        );
-        anyhow::ensure!(
-            usage.is_none() || own.usage.is_some(),
-            "usage is exported from the node's store, which is off; see --usage-retention"
-        );
         Ok(own)
     }
 

@@ -1,7 +1,7 @@
 //! The node agent's flags for stored logs and usage.
 
 use jiff::{Span, SpanRelativeTo};
-use kubus_export::internal::ExportOptions;
+use kubus_export::internal::{Destinations, ExportOptions};
 use kubus_proto::quantity::Quantity;
 use std::time::Duration;
 
@@ -23,6 +23,22 @@ pub struct Options {
     pub usage_retention: Duration,
     #[command(flatten)]
     pub export: ExportOptions,
+}
+
+impl Options {
+    /// Where the node exports to. Only one that `has_stores` can.
+    pub fn destinations(&self, has_stores: bool) -> anyhow::Result<Destinations> {
+        let destinations = self.export.destinations()?;
+        anyhow::ensure!(
+            destinations.logs.is_none() || has_stores && !self.log_retention.is_zero(),
+            "logs are exported from the node's store, which is off; see --log-retention"
+        );
+        anyhow::ensure!(
+            destinations.usage.is_none() || has_stores && !self.usage_retention.is_zero(),
+            "usage is exported from the node's store, which is off; see --usage-retention"
+        );
+        Ok(destinations)
+    }
 }
 
 pub fn retention(text: &str) -> Result<Duration, String> {
