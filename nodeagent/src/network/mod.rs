@@ -45,7 +45,7 @@ mod wireguard;
 
 use crate::api::NodeApi;
 use crate::runtime::{Runtime, SandboxSpec};
-use announce::{Announcer, Standing};
+use announce::{Announcer, Handover, Standing};
 use cache::Joined;
 use dns::DnsState;
 use draining::Drain;
@@ -147,12 +147,13 @@ impl Network {
     /// Starts Services, DNS and NetworkPolicy. What fails is retried and shown on the Node. An agent without privileges leaves
     /// its pods on Docker's default network.
     pub async fn start(config: NetworkConfig, runtime: Arc<dyn Runtime>, api: Arc<dyn NodeApi>) -> Self {
-        Self::start_with(config, Options::default(), runtime, api).await
+        Self::start_with(config, Options::default(), None, runtime, api).await
     }
 
     pub(crate) async fn start_with(
         config: NetworkConfig,
         options: Options,
+        data_dir: Option<&std::path::Path>,
         runtime: Arc<dyn Runtime>,
         api: Arc<dyn NodeApi>,
     ) -> Self {
@@ -177,7 +178,8 @@ impl Network {
         let ipv6 = Ipv6::start(shared.clone(), layout.clone(), is_ipv6_loaded);
         let services = Services::default();
         let (pool_addresses, served) = watch::channel(Default::default());
-        let announcer = Announcer::start(served, has_ipv6_rules, shared.api.clone(), status.clone());
+        let handover = data_dir.map(Handover::load).unwrap_or_default();
+        let announcer = Announcer::start(served, has_ipv6_rules, handover, shared.api.clone(), status.clone());
         tokio::spawn(controller::run(shared, services.clone(), received, layout.clone(), names, pool_addresses));
         Self {
             notices: Some(notices),

@@ -38,14 +38,17 @@ pub(super) enum Fault {
     DnsSetupFailed,
     WireGuardFailed,
     AnnouncementFailed,
+    AddressConflict,
 }
 
 impl Fault {
     fn condition(self) -> &'static str {
         match self {
-            Self::NotPrivileged | Self::FirewallSetupFailed | Self::RouteSetupFailed | Self::AnnouncementFailed => {
-                DEGRADED
-            }
+            Self::NotPrivileged
+            | Self::FirewallSetupFailed
+            | Self::RouteSetupFailed
+            | Self::AnnouncementFailed
+            | Self::AddressConflict => DEGRADED,
             _ => UNAVAILABLE,
         }
     }

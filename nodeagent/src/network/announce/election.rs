@@ -1,20 +1,29 @@
-//! Elects the node that holds one load balancer address. The holder's announcements are the only messages, so this
-//! works without the control plane, and fails over when outside clients lose the holder. Pure.
+//! Elects the nodes that hold the load balancer addresses of one link. Holders list their addresses in heartbeats on
+//! that link, so this works without the control plane, and fails over when outside clients lose the holder. ARP and NDP
+//! only probe and announce, at a limited rate. Pure.
 
+use super::candidate::{Candidate, Need};
+use super::frames::{self, Frame, Message};
 use kubus_host::internal::arp::Mac;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between calls of [`Election::tick`], each of which sends one ARP packet. Switches with ARP inspection shut
+/// a port above 15 a second, and responses count too.
+pub const TICK: Duration = Duration::from_millis(100);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// The silence after which the holder counts as gone.
-const TIMEOUT: Duration = Duration::from_millis(1_600);
-/// How long the address waits for an agent that restarts. Its rules keep serving meanwhile.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
-/// Candidates wait up to this much longer, each for its own time, so that usually only one claims the address.
-const SKEW_LIMIT_MS: u32 = 400;
+pub const TIMEOUT: Duration = Duration::from_millis(1_600);
+/// The least time between refreshes of any addresses, which are all the ARP that an idle holder sends.
+const REFRESH_SPACING: Duration = Duration::from_secs(1);
+/// How long the sender of a heartbeat is remembered.
+const PEER_MEMORY: Duration = Duration::from_secs(10);
+const PEERS_LIMIT: usize = 4_096;
 
-/// What an announcement says about its sender. Of two holders, the greater one stays.
+/// What a heartbeat or an announcement says about its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     Resigned,
@@ -25,92 +34,165 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// The value of an unused field of an announcement.
+    /// The start of a heartbeat, and the value of an unused field of an announcement.
     pub fn tag(self) -> Mac {
         [0, b'k', b'u', b'b', b'e', self as u8]
     }
 
-    pub fn of(tag: Mac) -> Option<Self> {
-        [Self::Resigned, Self::Restarting, Self::Isolated, Self::Connected].into_iter().find(|own| own.tag() == tag)
+    pub fn from_tag(tag: Mac) -> Option<Self> {
+        let all = [Self::Resigned, Self::Restarting, Self::Isolated, Self::Connected];
+        all.into_iter().find(|standing| standing.tag() == tag)
     }
 }
 
-/// One node's state for one address.
-#[derive(Clone, Copy, Debug)]
-pub struct Candidate {
-    pub is_holder: bool,
-    /// When it announces the address next, unless another node does.
-    due: Instant,
+/// Of two holders, the greater one stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rank {
+    pub standing: Standing,
+    pub mac: Mac,
+}
+
+/// One node's state on one link. Its methods return the frames to send there.
+pub struct Election {
     mac: Mac,
-    skew: Duration,
+    candidates: BTreeMap<IpAddr, Candidate>,
+    /// When each other node's last heartbeat arrived.
+    peers: BTreeMap<Mac, Instant>,
+    /// `None` before the first heartbeat.
+    last_heartbeat: Option<Instant>,
+    next_refresh: Instant,
 }
 
-impl Candidate {
-    pub fn new(address: IpAddr, mac: Mac, now: Instant) -> Self {
-        let skew = crate::network::routes::metric(&format!("{address}{mac:?}")) % SKEW_LIMIT_MS;
-        let skew = Duration::from_millis(skew.into());
-        Self { is_holder: false, due: now + TIMEOUT + skew, mac, skew }
+impl Election {
+    pub fn new(mac: Mac, now: Instant) -> Self {
+        Self { mac, candidates: BTreeMap::new(), peers: BTreeMap::new(), last_heartbeat: None, next_refresh: now }
     }
 
-    /// Handles another node's announcement.
-    pub fn receive(&mut self, own: Standing, sender: (Standing, Mac), now: Instant) {
-        if self.is_holder && (own, self.mac) > sender {
-            // Clients have just been sent to the other node.
-            self.due = now;
-            return;
-        }
-        self.is_holder = false;
-        self.due = match sender.0 {
-            Standing::Restarting => now + RESTART_TIMEOUT + self.skew,
-            other if other < own => self.due.min(now + self.skew),
-            _ => now + TIMEOUT + self.skew,
-        };
+    /// Makes this node a candidate for `address`, unless it is one.
+    pub fn add(&mut self, address: IpAddr, was_holding: bool, now: Instant) {
+        self.candidates.entry(address).or_insert_with(|| Candidate::new(address, self.mac, was_holding, now));
     }
 
-    /// Returns whether to announce the address now.
-    pub fn tick(&mut self, now: Instant) -> bool {
-        let is_due = self.due <= now;
-        if is_due {
-            (self.is_holder, self.due) = (true, now + ANNOUNCE_INTERVAL);
-        }
-        is_due
+    /// Withdraws from all addresses but `kept`. `standing` tells the other nodes whether to take over at once.
+    pub fn withdraw(&mut self, kept: &BTreeSet<IpAddr>, standing: Standing, now: Instant) -> Vec<Frame> {
+        let rank = self.rank(standing);
+        let released: Vec<IpAddr> = self.held().filter(|address| !kept.contains(address)).collect();
+        let mut frames = frames::heartbeats(rank, &released);
+        let with_fallback = released.iter().filter(|address| self.candidates[*address].has_fallback(now));
+        frames.extend(with_fallback.map(|address| frames::announcement(rank, *address)));
+        self.candidates.retain(|address, _| kept.contains(address));
+        frames
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rand::{Rng, SeedableRng};
+    pub fn held(&self) -> impl Iterator<Item = IpAddr> {
+        self.candidates.iter().filter(|(_, candidate)| candidate.is_holder()).map(|(address, _)| *address)
+    }
 
-    /// Runs the nodes that have a standing, and returns the holders among them.
-    fn run(nodes: &mut [(Candidate, Option<Standing>)], now: &mut Instant, milliseconds: u32) -> Vec<usize> {
-        for _ in 0..milliseconds / 100 {
-            *now += Duration::from_millis(100);
-            let ticked = nodes
-                .iter_mut()
-                .filter_map(|(own, standing)| standing.filter(|_| own.tick(*now)).map(|standing| (standing, own.mac)));
-            for sender in ticked.collect::<Vec<_>>() {
-                for (own, standing) in nodes.iter_mut().filter(|(own, _)| own.mac != sender.1) {
-                    standing.inspect(|standing| own.receive(*standing, sender, *now));
+    /// Describes the addresses that other machines use.
+    pub fn conflicts(&self, now: Instant) -> impl Iterator<Item = String> {
+        self.candidates.iter().filter_map(move |(address, candidate)| {
+            let mac = candidate.conflict(now)?.map(|byte| format!("{byte:02x}")).join(":");
+            let effect = if candidate.is_holder() { "still" } else { "not" };
+            Some(format!("{address} is used by {mac} and is {effect} announced"))
+        })
+    }
+
+    pub fn receive(&mut self, message: Message, standing: Standing, now: Instant) -> Vec<Frame> {
+        let local = self.rank(standing);
+        match message {
+            // Some networks return a broadcast to its sender.
+            Message::Heartbeat { sender, .. } | Message::Announcement { sender, .. } if sender.mac == self.mac => {}
+            Message::Heartbeat { sender, addresses } => return self.receive_heartbeat(local, sender, addresses, now),
+            Message::Announcement { sender, address } => {
+                if let Some(candidate) = self.candidates.get_mut(&address) {
+                    candidate.receive_claim(local, sender, self.peers.contains_key(&sender.mac), now);
+                }
+            }
+            Message::Use { mac, .. } if mac == self.mac || self.peers.contains_key(&mac) => {}
+            Message::Use { mac, address } => {
+                if let Some(candidate) = self.candidates.get_mut(&address) {
+                    candidate.receive_use(mac, now);
+                }
+            }
+            Message::Query { client, address } => {
+                if self.candidates.get(&address).is_some_and(Candidate::is_holder) {
+                    return frames::response((self.mac, address), client).into_iter().collect();
                 }
             }
         }
-        (0..nodes.len()).filter(|index| nodes[*index].0.is_holder && nodes[*index].1.is_some()).collect()
+        Vec::new()
     }
 
-    #[test]
-    fn one_node_holds_the_address_and_only_a_failure_moves_it() {
-        for seed in 0..200 {
-            let (mut rng, mut now) = (rand::rngs::StdRng::seed_from_u64(seed), Instant::now());
-            let address = IpAddr::V4(rng.random::<u32>().into());
-            let mut nodes = [(); 4].map(|()| (Candidate::new(address, rng.random(), now), Some(Standing::Connected)));
-            let [first] = run(&mut nodes, &mut now, 2_500)[..] else { panic!("seed {seed}") };
-            nodes[first].1 = None;
-            let [second] = run(&mut nodes, &mut now, 2_500)[..] else { panic!("seed {seed}") };
-            nodes.iter_mut().filter(|node| node.1.is_some()).for_each(|node| node.1 = Some(Standing::Isolated));
-            assert_eq!(run(&mut nodes, &mut now, 20_000), [second], "seed {seed}: the control plane is down");
-            nodes[first] = (Candidate::new(address, nodes[first].0.mac, now), Some(Standing::Connected));
-            assert_eq!(run(&mut nodes, &mut now, 2_500), [first], "seed {seed}: only one node reaches the API");
+    fn receive_heartbeat(&mut self, local: Rank, sender: Rank, mut addresses: Vec<IpAddr>, now: Instant) -> Vec<Frame> {
+        let has_room = self.peers.len() < PEERS_LIMIT || self.peers.contains_key(&sender.mac);
+        if has_room && self.peers.insert(sender.mac, now).is_none() {
+            self.candidates.values_mut().for_each(|candidate| candidate.end_fallback(sender.mac));
         }
+        // Keeps the addresses that this node loses.
+        addresses.retain(|address| {
+            let Some(candidate) = self.candidates.get_mut(address) else { return false };
+            let was_holder = candidate.is_holder();
+            candidate.receive_claim(local, sender, true, now);
+            was_holder && !candidate.is_holder()
+        });
+        // After a partition, the winner must learn that clients were sent here, and announce again.
+        frames::heartbeats(local, &addresses)
+    }
+
+    pub fn tick(&mut self, standing: Standing, now: Instant) -> Vec<Frame> {
+        let local = self.rank(standing);
+        self.peers.retain(|_, last| now < *last + PEER_MEMORY);
+        let silence = self.last_heartbeat.map(|last| now - last);
+        if silence.is_some_and(|silence| silence > TIMEOUT) {
+            // Another node has probably held the addresses during this stall.
+            self.candidates.values_mut().for_each(|candidate| candidate.announce_again(now));
+        }
+        // Before addresses are taken: their heartbeat goes a tick ahead, and settles a tie before clients see it.
+        let mut frames = self.probes_and_announcements(local, now);
+        let mut has_taken = false;
+        for (address, candidate) in &mut self.candidates {
+            if candidate.take_if_due(now) {
+                tracing::info!(%address, "holding a load balancer address");
+                has_taken = true;
+            }
+        }
+        if has_taken || silence.is_none_or(|silence| silence >= HEARTBEAT_INTERVAL) {
+            frames.splice(..0, frames::heartbeats(local, &self.held().collect::<Vec<_>>()));
+            if silence.is_none() {
+                // Ends the fallbacks for this node after its upgrade, even if it never holds an address.
+                frames.insert(0, frames::heartbeat(local, &[]));
+            }
+            self.last_heartbeat = Some(now);
+        }
+        frames
+    }
+
+    /// The most urgent frame of each IP family, and those of all fallbacks.
+    fn probes_and_announcements(&mut self, local: Rank, now: Instant) -> Vec<Frame> {
+        let mut due = Vec::new();
+        for (address, candidate) in &self.candidates {
+            due.extend(candidate.need(now).map(|(need, since)| (need, Reverse(since), *address)));
+        }
+        let may_refresh = self.next_refresh <= now;
+        let paced = due.iter().filter(|(need, ..)| *need != Need::Fallback && (*need != Need::Refresh || may_refresh));
+        let ipv4 = paced.clone().filter(|(.., address)| address.is_ipv4()).max();
+        let ipv6 = paced.filter(|(.., address)| address.is_ipv6()).max();
+        let fallbacks = due.iter().filter(|(need, ..)| *need == Need::Fallback);
+        let mut frames = Vec::new();
+        for (need, _, address) in fallbacks.chain(ipv4).chain(ipv6) {
+            self.candidates.entry(*address).and_modify(|candidate| candidate.mark_sent(now));
+            if *need == Need::Refresh {
+                self.next_refresh = now + REFRESH_SPACING;
+            }
+            frames.push(match need {
+                Need::Probe(_) => frames::probe(self.mac, *address),
+                _ => frames::announcement(local, *address),
+            });
+        }
+        frames
+    }
+
+    fn rank(&self, standing: Standing) -> Rank {
+        Rank { standing, mac: self.mac }
     }
 }

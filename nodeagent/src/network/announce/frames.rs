@@ -1,11 +1,19 @@
-//! The frames of ARP and of IPv6 neighbor discovery (NDP). Pure. <https://www.rfc-editor.org/rfc/rfc4861>
+//! The frames of ARP, of IPv6 neighbor discovery (NDP) and of the nodes' heartbeats. Pure.
+//! <https://www.rfc-editor.org/rfc/rfc4861>
 
-use super::election::Standing;
+use super::election::{Rank, Standing};
 use kubus_host::internal::arp::{Mac, Packet};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub const ETHERTYPE_ARP: u16 = 0x0806;
 pub const ETHERTYPE_IPV6: u16 = 0x86dd;
+/// IEEE 802's first EtherType for local use. ARP inspection does not count it, and other hosts drop it unread.
+pub const ETHERTYPE_HEARTBEAT: u16 = 0x88b5;
+/// So that a heartbeat fits IPv6's minimum MTU.
+const HEARTBEAT_ADDRESSES_LIMIT: usize = 64;
+const BROADCAST: Mac = [0xff; 6];
+/// The offset of the payload's length in IPv6's header.
+const PAYLOAD_LENGTH_AT: usize = 4;
 pub const ICMPV6: u8 = 58;
 pub const SOLICITATION: u8 = 135;
 pub const ADVERTISEMENT: u8 = 136;
@@ -21,41 +29,101 @@ const TARGET_MAC_OPTION: u8 = 2;
 const NONCE_OPTION: u8 = 14;
 const ALL_NODES: (Mac, Ipv6Addr) = ([0x33, 0x33, 0, 0, 0, 1], Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1));
 
-/// A frame about one address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An Ethernet frame.
+pub type Frame = Vec<u8>;
+
+/// What a frame says.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Another node holds it.
-    Announcement(Standing, Mac),
-    /// The host with these addresses looks for it.
-    Query(Mac, IpAddr),
+    /// A node holds these addresses, and maybe others.
+    Heartbeat { sender: Rank, addresses: Vec<IpAddr> },
+    /// A node tells every neighbor that it holds the address.
+    Announcement { sender: Rank, address: IpAddr },
+    /// A machine uses the address as its own.
+    Use { mac: Mac, address: IpAddr },
+    /// A machine looks for the address.
+    Query { client: (Mac, IpAddr), address: IpAddr },
 }
 
-/// Returns the address that a frame is about, and what it says.
-pub fn read(frame: &[u8]) -> Option<(IpAddr, Message)> {
-    let Some(Packet { is_request, sender, target }) = Packet::from_frame(frame) else { return read_ndp(frame) };
-    let message = match Standing::of(target.0) {
-        Some(standing) => Message::Announcement(standing, sender.0),
-        None if sender.1 != target.1 => Message::Query(sender.0, sender.1.into()),
-        None => return None,
+/// Returns nothing for an unknown or malformed frame.
+pub fn read(frame: &[u8]) -> Vec<Message> {
+    let Some(Packet { is_request, sender: (mac, source), target }) = Packet::from_frame(frame) else {
+        return read_heartbeat(frame).or_else(|| read_ndp(frame)).into_iter().collect();
     };
-    is_request.then_some((target.1.into(), message))
+    let address = IpAddr::from(target.1);
+    if let Some(standing) = Standing::from_tag(target.0).filter(|_| is_request) {
+        return vec![Message::Announcement { sender: Rank { standing, mac }, address }];
+    }
+    let used = (!source.is_unspecified()).then_some(Message::Use { mac, address: source.into() });
+    let query = (is_request && source != target.1).then_some(Message::Query { client: (mac, source.into()), address });
+    used.into_iter().chain(query).collect()
 }
 
-fn read_ndp(frame: &[u8]) -> Option<(IpAddr, Message)> {
-    let mac: Mac = *frame.get(6..)?.first_chunk()?;
-    let addresses = frame.get(NEXT_HEADER_AT.into()..)?.strip_prefix(&[ICMPV6, HOP_LIMIT])?;
-    let (head, body) = frame.get(MESSAGE_AT.into()..)?.split_first_chunk::<8>()?;
+fn read_heartbeat(frame: &[u8]) -> Option<Message> {
+    let (mac, rest) = frame.get(6..)?.split_first_chunk()?;
+    let (tag, rest) = rest.strip_prefix(&ETHERTYPE_HEARTBEAT.to_be_bytes())?.split_first_chunk()?;
+    let (count, rest) = rest.split_first()?;
+    let addresses = rest.as_chunks::<16>().0.get(..usize::from(*count))?;
+    let addresses = addresses.iter().map(|octets| Ipv6Addr::from(*octets).to_canonical()).collect();
+    Some(Message::Heartbeat { sender: Rank { standing: Standing::from_tag(*tag)?, mac: *mac }, addresses })
+}
+
+fn read_ndp(frame: &[u8]) -> Option<Message> {
+    let (mac, rest) = frame.get(6..)?.split_first_chunk::<6>()?;
+    let header = rest.strip_prefix(&ETHERTYPE_IPV6.to_be_bytes())?;
+    let (length, rest) = header.get(PAYLOAD_LENGTH_AT..)?.split_first_chunk()?;
+    let source = IpAddr::from(*rest.strip_prefix(&[ICMPV6, HOP_LIMIT])?.first_chunk::<16>()?);
+    let payload = frame.get(MESSAGE_AT.into()..)?.get(..usize::from(u16::from_be_bytes(*length)))?;
+    let (head, body) = payload.split_first_chunk::<8>()?;
     let (target, options) = body.split_first_chunk::<16>()?;
-    let message = match (head[0], options) {
-        (SOLICITATION, _) => Message::Query(mac, IpAddr::from(*addresses.first_chunk::<16>()?)),
-        (ADVERTISEMENT, [NONCE_OPTION, 1, tag @ ..]) => Message::Announcement(Standing::of(*tag.first_chunk()?)?, mac),
-        _ => return None,
-    };
-    Some((IpAddr::from(*target), message))
+    let address = IpAddr::from(*target);
+    let tag = options.strip_prefix(&[NONCE_OPTION, 1]).and_then(|nonce| nonce.first_chunk());
+    match (head[0], tag.copied().and_then(Standing::from_tag)) {
+        (SOLICITATION, _) => Some(Message::Query { client: (*mac, source), address }),
+        (ADVERTISEMENT, Some(standing)) => {
+            Some(Message::Announcement { sender: Rank { standing, mac: *mac }, address })
+        }
+        (ADVERTISEMENT, None) => Some(Message::Use { mac: *mac, address }),
+        _ => None,
+    }
 }
 
-/// Tells every neighbour that `address` is at `mac`.
-pub fn announcement(mac: Mac, address: IpAddr, standing: Standing) -> Vec<u8> {
+/// Tells the other nodes about any number of held addresses.
+pub fn heartbeats(sender: Rank, addresses: &[IpAddr]) -> Vec<Frame> {
+    addresses.chunks(HEARTBEAT_ADDRESSES_LIMIT).map(|addresses| heartbeat(sender, addresses)).collect()
+}
+
+/// The sender's tag, the number of addresses, and each as 16 bytes. Receivers ignore what follows.
+pub fn heartbeat(sender: Rank, addresses: &[IpAddr]) -> Frame {
+    let ethertype = ETHERTYPE_HEARTBEAT.to_be_bytes();
+    let mut frame =
+        [&BROADCAST[..], &sender.mac, &ethertype, &sender.standing.tag(), &[addresses.len() as u8]].concat();
+    for address in addresses {
+        frame.extend(match address {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
+            IpAddr::V6(ip) => ip.octets(),
+        });
+    }
+    frame
+}
+
+/// Asks whether a machine uses `address`. It has no source address, so it changes no neighbor's cache.
+pub fn probe(mac: Mac, address: IpAddr) -> Frame {
+    match address {
+        IpAddr::V4(ip) => {
+            Packet { is_request: true, sender: (mac, Ipv4Addr::UNSPECIFIED), target: ([0; 6], ip) }.frame()
+        }
+        IpAddr::V6(ip) => {
+            let group = solicited_group(ip);
+            let [.., a, b, c, d] = group.octets();
+            let message = [&[SOLICITATION, 0, 0, 0, 0, 0, 0, 0][..], &ip.octets()].concat();
+            icmpv6((mac, Ipv6Addr::UNSPECIFIED), ([0x33, 0x33, a, b, c, d], group), message)
+        }
+    }
+}
+
+/// Tells every neighbour that `address` is at the sender.
+pub fn announcement(Rank { standing, mac }: Rank, address: IpAddr) -> Frame {
     match address {
         IpAddr::V4(ip) => Packet { is_request: true, sender: (mac, ip), target: (standing.tag(), ip) }.frame(),
         IpAddr::V6(ip) => {
@@ -65,7 +133,7 @@ pub fn announcement(mac: Mac, address: IpAddr, standing: Standing) -> Vec<u8> {
 }
 
 /// The response to a [`Message::Query`].
-pub fn response(own: (Mac, IpAddr), client: (Mac, IpAddr)) -> Option<Vec<u8>> {
+pub fn response(own: (Mac, IpAddr), client: (Mac, IpAddr)) -> Option<Frame> {
     match (own.1, client.1) {
         (IpAddr::V4(ip), IpAddr::V4(to)) => {
             Some(Packet { is_request: false, sender: (own.0, ip), target: (client.0, to) }.frame())
@@ -84,10 +152,15 @@ pub fn solicited_group(address: Ipv6Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0).to_bits() | address.to_bits() & 0xff_ffff)
 }
 
-fn advertisement((mac, ip): (Mac, Ipv6Addr), to: (Mac, Ipv6Addr), flags: u8, option: &[u8]) -> Vec<u8> {
+fn advertisement((mac, ip): (Mac, Ipv6Addr), to: (Mac, Ipv6Addr), flags: u8, option: &[u8]) -> Frame {
     let head = [ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0];
-    let mut message = [&head[..], &ip.octets(), option, &[TARGET_MAC_OPTION, 1], &mac].concat();
-    let (length, addresses) = ((message.len() as u16).to_be_bytes(), [ip.octets(), to.1.octets()].concat());
+    icmpv6((mac, ip), to, [&head[..], &ip.octets(), option, &[TARGET_MAC_OPTION, 1], &mac].concat())
+}
+
+/// Fills in the checksum of `message`, and adds the headers.
+fn icmpv6((mac, ip): (Mac, Ipv6Addr), to: (Mac, Ipv6Addr), mut message: Vec<u8>) -> Frame {
+    let length = (message.len() as u16).to_be_bytes();
+    let addresses = [ip.octets(), to.1.octets()].concat();
     let sum = checksum(&[&addresses[..], &length, &[0, ICMPV6], &message].concat());
     message[2..4].copy_from_slice(&sum.to_be_bytes());
     let header = [&[0x60, 0, 0, 0][..], &length, &[ICMPV6, HOP_LIMIT], &addresses].concat();
@@ -108,13 +181,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_read_announcements_and_ignore_responses_and_truncated_frames() {
-        for address in ["192.0.2.1", "2001:db8::1"].map(|text| text.parse().expect("an address")) {
-            let frame = announcement([1; 6], address, Standing::Isolated);
-            assert_eq!(read(&frame), Some((address, Message::Announcement(Standing::Isolated, [1; 6]))));
-            // The last option of NDP is not read.
-            assert!((0..frame.len() - 8).all(|length| read(&frame[..length]).is_none()));
-            assert_eq!(read(&response(([1; 6], address), ([2; 6], address)).expect("one family")), None);
+    fn frames_are_read_back_unless_they_are_truncated() {
+        let sender = Rank { standing: Standing::Isolated, mac: [1; 6] };
+        for pair in [["192.0.2.1", "0.0.0.0"], ["2001:db8::1", "::"]] {
+            let [address, unspecified] = pair.map(|text| text.parse::<IpAddr>().expect("an address"));
+            let reply = response((sender.mac, address), ([2; 6], address)).expect("one family");
+            for (frame, message) in [
+                (announcement(sender, address), Message::Announcement { sender, address }),
+                (heartbeat(sender, &[address]), Message::Heartbeat { sender, addresses: vec![address] }),
+                (probe(sender.mac, address), Message::Query { client: (sender.mac, unspecified), address }),
+                (reply, Message::Use { mac: sender.mac, address }),
+            ] {
+                assert_eq!(read(&frame), [message]);
+                assert_eq!(read(&[&frame[..], &[0; 32]].concat()), read(&frame), "padding is ignored");
+                assert!((0..frame.len()).all(|length| read(&frame[..length]).is_empty()));
+            }
         }
     }
 }

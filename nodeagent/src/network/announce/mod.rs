@@ -1,11 +1,16 @@
 //! Announces the load balancer pool's addresses by ARP and NDP. The agent responds itself and adds no address to the
 //! host, so the host's own ports are not exposed, and an agent that dies holds nothing.
 
+mod candidate;
 mod election;
 mod frames;
+mod handover;
 mod segment;
+#[cfg(test)]
+mod tests;
 
 pub use election::Standing;
+pub use handover::Handover;
 
 use super::cache::Cache;
 use super::status::{Fault, Status};
@@ -49,15 +54,16 @@ impl Announcer {
     pub fn start(
         served: watch::Receiver<BTreeSet<IpAddr>>,
         has_ipv6_rules: watch::Receiver<bool>,
+        handover: Handover,
         api: Arc<dyn NodeApi>,
         status: Status,
     ) -> Self {
         let (stops, stop) = mpsc::channel(1);
-        tokio::spawn(run(served, has_ipv6_rules, stop, api, status));
+        tokio::spawn(run(served, has_ipv6_rules, handover, stop, api, status));
         Self(Some(stops))
     }
 
-    /// Ends the task with a last announcement of each held address.
+    /// Ends the task with a last heartbeat.
     pub async fn stop(&self, standing: Standing) {
         let (done, stopped) = oneshot::channel();
         if self.0.as_ref().is_some_and(|stops| stops.try_send((standing, done)).is_ok()) {
@@ -69,6 +75,7 @@ impl Announcer {
 async fn run(
     mut served: watch::Receiver<BTreeSet<IpAddr>>,
     has_ipv6_rules: watch::Receiver<bool>,
+    handover: Handover,
     mut stop: mpsc::Receiver<(Standing, oneshot::Sender<()>)>,
     api: Arc<dyn NodeApi>,
     status: Status,
@@ -76,7 +83,7 @@ async fn run(
     let mut segment = None;
     let work = async {
         while served.wait_for(|served| !served.is_empty()).await.is_ok() {
-            let opened = Segment::open(has_ipv6_rules.clone());
+            let opened = Segment::open(has_ipv6_rules.clone(), handover.clone(), status.clone());
             status.report(Fault::AnnouncementFailed, &opened);
             let Ok(opened) = opened else {
                 tokio::time::sleep(RETRY).await;
@@ -95,7 +102,7 @@ async fn run(
         stopped = stop.recv() => stopped,
     };
     if let Some((segment, (standing, _done))) = segment.zip(stopped) {
-        segment.announce_held(standing);
+        segment.close(standing);
     }
 }
 

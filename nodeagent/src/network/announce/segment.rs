@@ -1,56 +1,59 @@
 //! Sends and receives the frames for the addresses in the subnets that this host is on. Routers bring the others here.
 
-use super::election::{Candidate, Standing};
-use super::frames::{self, Message};
+use super::election::{Election, Standing, TICK};
+use super::frames::{self, Frame};
+use super::handover::Handover;
+use crate::network::status::{Fault, Status};
 use kubus_host::internal::arp::Interface;
 use nix::libc::{BPF_ABS, BPF_B, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET};
 use nix::sys::socket::{LinkAddr, recvfrom};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 use tokio::net::unix::pipe::Receiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
-const TICK: Duration = Duration::from_millis(100);
 const INTERFACES_INTERVAL: Duration = Duration::from_secs(1);
 /// The time without a response from the API after which any other node should hold the addresses.
 const ISOLATED_AFTER: Duration = Duration::from_secs(10);
 /// The frames that are read from a socket at once. The next turn reads the rest.
 const BATCH_LIMIT: usize = 1_024;
-/// The start of a frame that is read.
-const FRAME_BYTES: usize = 128;
+/// The longest standard Ethernet frame.
+const FRAME_BYTES: usize = 1_514;
 
-/// An address for which this node is a candidate.
-struct Entry {
+/// An interface whose subnets have served addresses.
+struct Link {
     interface: Interface,
-    candidate: Candidate,
-    /// Keeps the interface in the multicast group of an IPv6 address.
-    _membership: Option<Socket>,
+    election: Election,
+    /// The sockets that keep the interface in the multicast groups of its IPv6 addresses.
+    memberships: BTreeMap<Ipv6Addr, Socket>,
 }
 
-impl Entry {
-    fn new(interface: &Interface, address: IpAddr) -> io::Result<Self> {
-        let mut membership = None;
-        if let IpAddr::V6(address) = address {
-            let socket = membership.insert(Socket::new(Domain::IPV6, Type::DGRAM, None)?);
-            socket.join_multicast_v6(&frames::solicited_group(address), interface.index() as u32)?;
+impl Link {
+    fn join_group(&mut self, address: IpAddr) -> io::Result<()> {
+        if let IpAddr::V6(address) = address
+            && !self.memberships.contains_key(&address)
+        {
+            let socket = Socket::new(Domain::IPV6, Type::DGRAM, None)?;
+            socket.join_multicast_v6(&frames::solicited_group(address), self.interface.index() as u32)?;
+            self.memberships.insert(address, socket);
         }
-        let candidate = Candidate::new(address, interface.mac, Instant::now());
-        Ok(Self { interface: interface.clone(), candidate, _membership: membership })
+        Ok(())
     }
 
-    fn announce(&self, sockets: &Sockets, address: IpAddr, standing: Standing) {
-        // If this keeps failing, another node takes the address.
-        _ = self.interface.send(sockets.of(address), &frames::announcement(self.interface.mac, address, standing));
+    fn withdraw(&mut self, sockets: &Sockets, kept: &BTreeSet<IpAddr>, standing: Standing) {
+        sockets.send(&self.interface, self.election.withdraw(kept, standing, Instant::now()));
+        self.memberships.retain(|address, _| kept.contains(&IpAddr::V6(*address)));
     }
 }
 
 /// Packet sockets. tokio only waits on them, as on pipes.
 struct Sockets {
+    heartbeats: Receiver,
     arp: Receiver,
     ndp: Receiver,
 }
@@ -60,7 +63,9 @@ impl Sockets {
         let open = |ethertype: u16| {
             Socket::new(Domain::PACKET, Type::RAW.nonblocking(), Some(Protocol::from(i32::from(ethertype.to_be()))))
         };
-        let (arp, ndp) = (open(frames::ETHERTYPE_ARP)?, open(frames::ETHERTYPE_IPV6)?);
+        let heartbeats = open(frames::ETHERTYPE_HEARTBEAT)?;
+        let arp = open(frames::ETHERTYPE_ARP)?;
+        let ndp = open(frames::ETHERTYPE_IPV6)?;
         let load = |at: u8| SockFilter::new((BPF_LD | BPF_B | BPF_ABS) as u16, 0, 0, at.into());
         let skip = |value: u8, equal, other| SockFilter::new((BPF_JMP | BPF_JEQ) as u16, equal, other, value.into());
         let keep = |bytes: usize| SockFilter::new(BPF_RET as u16, 0, 0, bytes as u32);
@@ -75,102 +80,128 @@ impl Sockets {
             keep(0),
         ])?;
         let register = |socket: Socket| Receiver::from_owned_fd_unchecked(socket.into());
-        Ok(Self { arp: register(arp)?, ndp: register(ndp)? })
+        Ok(Self { heartbeats: register(heartbeats)?, arp: register(arp)?, ndp: register(ndp)? })
     }
 
-    fn of(&self, address: IpAddr) -> &Receiver {
-        if address.is_ipv4() { &self.arp } else { &self.ndp }
+    fn send(&self, interface: &Interface, frames: Vec<Frame>) {
+        for frame in frames {
+            // Any packet socket sends any frame. If that keeps failing, another node takes the addresses.
+            _ = interface.send(&self.arp, &frame);
+        }
     }
 }
 
 pub struct Segment {
     sockets: Sockets,
-    addresses: BTreeMap<IpAddr, Entry>,
+    /// By the interface's index.
+    links: BTreeMap<usize, Link>,
     has_ipv6_rules: watch::Receiver<bool>,
+    handover: Handover,
+    status: Status,
 }
 
 impl Segment {
-    pub fn open(has_ipv6_rules: watch::Receiver<bool>) -> io::Result<Self> {
-        Ok(Self { sockets: Sockets::open()?, addresses: BTreeMap::new(), has_ipv6_rules })
+    pub fn open(has_ipv6_rules: watch::Receiver<bool>, handover: Handover, status: Status) -> io::Result<Self> {
+        Ok(Self { sockets: Sockets::open()?, links: BTreeMap::new(), has_ipv6_rules, handover, status })
     }
 
     /// Runs until no address is served.
     pub async fn announce(&mut self, served: &watch::Receiver<BTreeSet<IpAddr>>, contact: &watch::Receiver<Instant>) {
-        let (mut ticks, mut checks) = (tokio::time::interval(TICK), tokio::time::interval(INTERFACES_INTERVAL));
+        let mut ticks = tokio::time::interval(TICK);
+        let mut checks = tokio::time::interval(INTERFACES_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut served = served.clone();
         loop {
-            let own =
+            let standing =
                 if contact.borrow().elapsed() > ISOLATED_AFTER { Standing::Isolated } else { Standing::Connected };
             tokio::select! {
                 Ok(()) = served.changed() => checks.reset_immediately(),
                 _ = checks.tick() => {
                     let served = served.borrow().clone();
                     self.update(&served);
+                    self.report_conflicts();
                     if served.is_empty() {
                         return;
                     }
                 }
-                _ = self.sockets.arp.readable() => self.receive_all(own),
-                _ = self.sockets.ndp.readable() => self.receive_all(own),
-                _ = ticks.tick(), if !self.addresses.is_empty() => {
-                    // After a stall, the holder's announcements are still in the sockets.
-                    self.receive_all(own);
-                    for (address, entry) in &mut self.addresses {
-                        let was_holder = entry.candidate.is_holder;
-                        if entry.candidate.tick(Instant::now()) {
-                            entry.announce(&self.sockets, *address, own);
-                            if !was_holder {
-                                tracing::info!(%address, entry.interface.name, "holding a load balancer address");
-                            }
-                        }
+                _ = self.sockets.heartbeats.readable() => self.receive_all(standing),
+                _ = self.sockets.arp.readable() => self.receive_all(standing),
+                _ = self.sockets.ndp.readable() => self.receive_all(standing),
+                _ = ticks.tick(), if !self.links.is_empty() => {
+                    // After a stall, the holder's heartbeats are still in the sockets.
+                    self.receive_all(standing);
+                    for link in self.links.values_mut() {
+                        self.sockets.send(&link.interface, link.election.tick(standing, Instant::now()));
                     }
                 }
             }
         }
     }
 
-    pub fn announce_held(&self, standing: Standing) {
-        for (address, entry) in self.addresses.iter().filter(|(_, entry)| entry.candidate.is_holder) {
-            entry.announce(&self.sockets, *address, standing);
+    /// Tells the other nodes that this agent stops, and the node's next agent what it held.
+    pub fn close(mut self, standing: Standing) {
+        let held: Vec<IpAddr> = self.links.values().flat_map(|link| link.election.held()).collect();
+        for link in self.links.values_mut() {
+            link.withdraw(&self.sockets, &BTreeSet::new(), standing);
+        }
+        if standing == Standing::Restarting && !held.is_empty() {
+            self.handover.save(&held);
         }
     }
 
     fn update(&mut self, served: &BTreeSet<IpAddr>) {
         let Ok(interfaces) = Interface::all() else { return };
-        let (mut next, has_ipv6_rules) = (BTreeMap::new(), *self.has_ipv6_rules.borrow());
+        let has_ipv6_rules = *self.has_ipv6_rules.borrow();
+        let mut wanted: BTreeMap<usize, (&Interface, BTreeSet<IpAddr>)> = BTreeMap::new();
         for address in served.iter().filter(|address| address.is_ipv4() || has_ipv6_rules) {
-            let found = interfaces.iter().find(|own| own.is_running && own.has_room_for(*address));
+            let found = interfaces.iter().find(|interface| interface.is_running && interface.has_room_for(*address));
             let Some(interface) = found else { continue };
-            let is_same =
-                |old: &Entry| (old.interface.mac, old.interface.index()) == (interface.mac, interface.index());
-            match self.addresses.remove(address).filter(is_same).map_or_else(|| Entry::new(interface, *address), Ok) {
-                Ok(entry) => drop(next.insert(*address, entry)),
-                Err(error) => tracing::warn!(%address, %error, "cannot listen for neighbor solicitations; retrying"),
+            wanted.entry(interface.index()).or_insert((interface, BTreeSet::new())).1.insert(*address);
+        }
+        self.links.retain(|index, link| {
+            let kept = wanted.get(index).filter(|(interface, _)| interface.mac == link.interface.mac);
+            link.withdraw(&self.sockets, kept.map_or(&BTreeSet::new(), |(_, addresses)| addresses), Standing::Resigned);
+            kept.is_some()
+        });
+        let now = Instant::now();
+        for (index, (interface, addresses)) in wanted {
+            let link = self.links.entry(index).or_insert_with(|| Link {
+                interface: interface.clone(),
+                election: Election::new(interface.mac, now),
+                memberships: BTreeMap::new(),
+            });
+            for address in addresses {
+                match link.join_group(address) {
+                    Ok(()) => link.election.add(address, self.handover.includes(address), now),
+                    Err(error) => {
+                        tracing::warn!(%address, %error, "cannot listen for neighbor solicitations; retrying")
+                    }
+                }
             }
         }
-        self.announce_held(Standing::Resigned);
-        self.addresses = next;
     }
 
-    fn receive_all(&mut self, own: Standing) {
+    fn report_conflicts(&self) {
+        let now = Instant::now();
+        let conflicts: Vec<String> = self.links.values().flat_map(|link| link.election.conflicts(now)).collect();
+        if conflicts.is_empty() {
+            return self.status.clear(Fault::AddressConflict);
+        }
+        let advice = "another machine uses a load balancer address; remove the address from it or from the pool";
+        self.status.set(Fault::AddressConflict, &format!("{advice}: {}", conflicts.join("; ")));
+    }
+
+    fn receive_all(&mut self, standing: Standing) {
         let mut frame = [0; FRAME_BYTES];
-        for socket in [&self.sockets.arp, &self.sockets.ndp] {
+        // Heartbeats first: an announcement without one is taken for that of an older release.
+        for socket in [&self.sockets.heartbeats, &self.sockets.arp, &self.sockets.ndp] {
             for _ in 0..BATCH_LIMIT {
                 let receive = || Ok(recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame)?);
                 let Ok((length, from)) = socket.try_io(receive) else { break };
-                let Some(((address, message), from)) = frames::read(&frame[..length]).zip(from) else { continue };
-                let known = self.addresses.get_mut(&address).filter(|entry| entry.interface.index() == from.ifindex());
-                let Some(Entry { interface, candidate, .. }) = known else { continue };
-                match message {
-                    Message::Announcement(standing, mac) => candidate.receive(own, (standing, mac), Instant::now()),
-                    Message::Query(mac, ip) if candidate.is_holder => {
-                        // If it is lost, the client repeats its query.
-                        _ = frames::response((interface.mac, address), (mac, ip))
-                            .map(|own| interface.send(socket, &own));
-                    }
-                    Message::Query(..) => {}
+                let Some(link) = from.and_then(|from| self.links.get_mut(&from.ifindex())) else { continue };
+                for message in frames::read(&frame[..length]) {
+                    self.sockets.send(&link.interface, link.election.receive(message, standing, Instant::now()));
                 }
             }
         }

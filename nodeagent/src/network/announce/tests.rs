@@ -1,0 +1,299 @@
+//! Runs elections on a simulated link, frame by frame.
+
+use super::election::{Election, HEARTBEAT_INTERVAL, Rank, Standing, TICK, TIMEOUT};
+use super::frames::{self, ETHERTYPE_HEARTBEAT, Frame, Message};
+use kubus_host::internal::arp::{Mac, Packet};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const STRANGER: Mac = [2, 0, 0, 0, 0, 0xab];
+
+struct Node {
+    mac: Mac,
+    election: Election,
+    /// `None` while it is off.
+    standing: Option<Standing>,
+    is_partitioned: bool,
+    /// Its ARP broadcasts during the last run.
+    broadcasts: usize,
+}
+
+/// An agent of release 0.3.0 with one address, which it announces for as long as it holds it.
+struct Released {
+    rank: Rank,
+    is_holder: bool,
+    due: Instant,
+    timeout: Duration,
+}
+
+struct Link {
+    rng: StdRng,
+    now: Instant,
+    addresses: Vec<IpAddr>,
+    nodes: Vec<Node>,
+    released: Option<Released>,
+    /// The addresses of the machine that is no node.
+    foreign: Vec<IpAddr>,
+    drops_heartbeats: bool,
+    /// Where a client sends each address's packets.
+    cache: BTreeMap<IpAddr, Mac>,
+    /// How often that changed during the last run.
+    moves: usize,
+}
+
+impl Link {
+    /// Odd seeds use IPv6 for a single address.
+    fn new(seed: u64, nodes: usize, addresses: u8) -> Self {
+        let address = |host: u8| match addresses == 1 && seed % 2 == 1 {
+            true => IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, u16::from(host)]),
+            false => IpAddr::from([192, 0, 2, host]),
+        };
+        let mut link = Self {
+            rng: StdRng::seed_from_u64(seed),
+            now: Instant::now(),
+            addresses: (1..=addresses).map(address).collect(),
+            nodes: Vec::new(),
+            released: None,
+            foreign: Vec::new(),
+            drops_heartbeats: false,
+            cache: BTreeMap::new(),
+            moves: 0,
+        };
+        for _ in 0..nodes {
+            let mac = link.rng.random();
+            let node = link.started(mac, false);
+            link.nodes.push(node);
+        }
+        link
+    }
+
+    fn started(&self, mac: Mac, was_holding: bool) -> Node {
+        let mut election = Election::new(mac, self.now);
+        self.addresses.iter().for_each(|address| election.add(*address, was_holding, self.now));
+        Node { mac, election, standing: Some(Standing::Connected), is_partitioned: false, broadcasts: 0 }
+    }
+
+    fn start_released(&mut self, standing: Standing) {
+        let timeout = TIMEOUT + Duration::from_millis(self.rng.random_range(0..400));
+        let rank = Rank { standing, mac: self.rng.random() };
+        self.released = Some(Released { rank, is_holder: false, due: self.now + timeout, timeout });
+    }
+
+    /// Delivers frames, and then the responses to them.
+    fn deliver(&mut self, mut frames: Vec<Frame>) {
+        while !frames.is_empty() {
+            for frame in std::mem::take(&mut frames) {
+                if self.drops_heartbeats && frame[12..14] == ETHERTYPE_HEARTBEAT.to_be_bytes() {
+                    continue;
+                }
+                for message in frames::read(&frame) {
+                    frames.extend(self.receive_outside(&message));
+                    for node in self.nodes.iter_mut().filter(|node| !node.is_partitioned) {
+                        let Some(standing) = node.standing else { continue };
+                        frames.extend(node.election.receive(message.clone(), standing, self.now));
+                    }
+                }
+            }
+        }
+    }
+
+    /// The client, the stranger and the released agent receive a message.
+    fn receive_outside(&mut self, message: &Message) -> Option<Frame> {
+        match *message {
+            Message::Query { client, address } if self.foreign.contains(&address) => {
+                return frames::response((STRANGER, address), client);
+            }
+            Message::Announcement { sender, address } => {
+                self.moves += usize::from(self.cache.insert(address, sender.mac).is_some_and(|old| old != sender.mac));
+                let agent = self.released.as_mut().filter(|agent| agent.rank != sender)?;
+                agent.is_holder &= agent.rank > sender;
+                agent.due = if agent.is_holder { self.now } else { self.now + agent.timeout };
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Returns the nodes that hold addresses afterwards.
+    fn run(&mut self, milliseconds: u32) -> Vec<usize> {
+        self.moves = 0;
+        self.nodes.iter_mut().for_each(|node| node.broadcasts = 0);
+        for _ in 0..u128::from(milliseconds) / TICK.as_millis() {
+            self.now += TICK;
+            let mut frames = Vec::new();
+            for node in &mut self.nodes {
+                let Some(standing) = node.standing else { continue };
+                let sent = node.election.tick(standing, self.now);
+                node.broadcasts += sent.iter().filter_map(|frame| Packet::from_frame(frame)).count();
+                frames.extend(sent.into_iter().filter(|_| !node.is_partitioned));
+            }
+            if let Some(agent) = self.released.as_mut().filter(|agent| agent.due <= self.now) {
+                agent.is_holder = true;
+                agent.due = self.now + HEARTBEAT_INTERVAL;
+                frames.push(frames::announcement(agent.rank, self.addresses[0]));
+            }
+            self.deliver(frames);
+        }
+        let is_holder = |node: &Node| node.standing.is_some() && node.election.held().next().is_some();
+        (0..self.nodes.len()).filter(|index| is_holder(&self.nodes[*index])).collect()
+    }
+
+    /// Whether the client uses this node for every address.
+    fn leads_to(&self, index: usize) -> bool {
+        self.addresses.iter().all(|address| self.cache.get(address) == Some(&self.nodes[index].mac))
+    }
+
+    fn conflicts(&self, index: usize) -> String {
+        self.nodes[index].election.conflicts(self.now).collect()
+    }
+
+    fn withdraw(&mut self, index: usize, standing: Standing) {
+        let frames = self.nodes[index].election.withdraw(&BTreeSet::new(), standing, self.now);
+        self.nodes[index].standing = None;
+        self.deliver(frames);
+    }
+}
+
+#[test]
+fn one_node_holds_the_address_and_only_a_failure_moves_it() {
+    for seed in 0..200 {
+        let mut link = Link::new(seed, 4, 1);
+        assert!(link.run(4_000).is_empty() && link.cache.is_empty(), "seed {seed}: the nodes probe first");
+        let [first] = link.run(2_500)[..] else { panic!("seed {seed}") };
+        link.nodes[first].standing = None;
+        let [second] = link.run(2_500)[..] else { panic!("seed {seed}") };
+        assert!(link.leads_to(second), "seed {seed}");
+        link.nodes.iter_mut().for_each(|node| node.standing = node.standing.and(Some(Standing::Isolated)));
+        assert_eq!(link.run(20_000), [second], "seed {seed}: the control plane is down");
+        link.nodes[first] = link.started(link.nodes[first].mac, false);
+        assert_eq!(link.run(2_500), [first], "seed {seed}: only one node reaches the API");
+        assert!(link.leads_to(first), "seed {seed}");
+    }
+}
+
+#[test]
+fn restarting_agent_keeps_its_address_and_resigning_agent_hands_it_over() {
+    for seed in 0..50 {
+        let mut link = Link::new(seed, 3, 1);
+        let [holder] = link.run(7_000)[..] else { panic!("seed {seed}") };
+        link.withdraw(holder, Standing::Restarting);
+        assert!(link.run(7_000).is_empty(), "seed {seed}");
+        link.nodes[holder] = link.started(link.nodes[holder].mac, true);
+        assert_eq!((link.run(5_000), link.moves), (vec![holder], 0), "seed {seed}");
+        link.withdraw(holder, Standing::Resigned);
+        let [next] = link.run(700)[..] else { panic!("seed {seed}") };
+        assert!(link.leads_to(next), "seed {seed}");
+    }
+}
+
+#[test]
+fn clients_follow_the_holder_after_a_partition() {
+    for seed in 0..50 {
+        let mut link = Link::new(seed, 2, 1);
+        let [first] = link.run(7_000)[..] else { panic!("seed {seed}") };
+        link.nodes[first].is_partitioned = true;
+        assert_eq!(link.run(5_000).len(), 2, "seed {seed}");
+        link.nodes[first].is_partitioned = false;
+        let [winner] = link.run(1_000)[..] else { panic!("seed {seed}") };
+        assert!(link.leads_to(winner), "seed {seed}");
+        // This time the other node dies before the partition ends, so the holder never learns of it.
+        link.nodes[winner].is_partitioned = true;
+        link.run(5_000);
+        link.nodes[1 - winner].standing = None;
+        link.nodes[winner].is_partitioned = false;
+        link.run(31_000);
+        assert!(link.leads_to(winner), "seed {seed}");
+    }
+}
+
+#[test]
+fn arp_rate_is_limited_with_a_hundred_addresses() {
+    for seed in 0..3 {
+        let mut link = Link::new(seed, 2, 100);
+        let run_paced = |link: &mut Link, seconds: u32, limit: usize| {
+            for _ in 0..seconds {
+                link.run(1_000);
+                assert!(link.nodes.iter().all(|node| node.broadcasts <= limit), "seed {seed}");
+            }
+        };
+        run_paced(&mut link, 60, 10);
+        run_paced(&mut link, 60, 1);
+        assert_eq!(link.nodes.iter().map(|node| node.election.held().count()).sum::<usize>(), 100, "seed {seed}");
+        link.nodes[0].standing = None;
+        run_paced(&mut link, 3, 10);
+        assert_eq!(link.nodes[1].election.held().count(), 100, "seed {seed}: queries are answered at once");
+        run_paced(&mut link, 10, 10);
+        assert!(link.leads_to(1), "seed {seed}");
+    }
+}
+
+#[test]
+fn address_of_another_machine_is_reported_and_not_taken_until_it_is_free() {
+    for seed in 0..20 {
+        let mut link = Link::new(seed, 1, 1);
+        link.foreign = link.addresses.clone();
+        assert!(link.run(5_000).is_empty(), "seed {seed}");
+        let expected = format!("{} is used by 02:00:00:00:00:ab and is not announced", link.addresses[0]);
+        assert_eq!(link.conflicts(0), expected);
+        assert!(link.run(130_000).is_empty() && link.cache.is_empty(), "seed {seed}");
+        link.foreign.clear();
+        assert_eq!((link.run(70_000), link.conflicts(0)), (vec![0], String::new()), "seed {seed}");
+    }
+}
+
+#[test]
+fn held_address_is_defended_once_against_stray_frames() {
+    for seed in (0..40).step_by(2) {
+        let mut link = Link::new(seed, 3, 1);
+        let [holder] = link.run(10_000)[..] else { panic!("seed {seed}") };
+        let address = link.addresses[0];
+        let mut defenses = 0;
+        for _ in 0..5 {
+            link.deliver(frames::response((STRANGER, address), ([0xff; 6], address)).into_iter().collect());
+            assert_eq!(link.run(1_000), [holder], "seed {seed}");
+            defenses += link.nodes[holder].broadcasts;
+        }
+        assert_eq!(defenses, 1, "seed {seed}");
+        assert!(link.conflicts(holder).ends_with("02:00:00:00:00:ab and is still announced"), "seed {seed}");
+        assert_eq!((link.run(60_000), link.conflicts(holder)), (vec![holder], String::new()), "seed {seed}");
+    }
+}
+
+#[test]
+fn address_comes_to_rest_beside_an_agent_of_release_0_3() {
+    for seed in 0..50 {
+        for standing in [Standing::Connected, Standing::Isolated] {
+            let mut link = Link::new(seed, 2, 1);
+            link.run(7_000);
+            link.start_released(standing);
+            link.run(10_000);
+            let holders = link.run(60_000);
+            let is_with_released = link.released.as_ref().is_some_and(|agent| agent.is_holder);
+            assert_eq!((holders.len() + usize::from(is_with_released), link.moves), (1, 0), "seed {seed}");
+            assert!(standing == Standing::Connected || !is_with_released, "seed {seed}");
+            // Its upgrade ends the periodic announcements.
+            let upgraded = link.started(link.released.as_ref().expect("an agent").rank.mac, false);
+            link.released = None;
+            link.nodes.push(upgraded);
+            let [holder] = link.run(2_500)[..] else { panic!("seed {seed}") };
+            link.run(5_000);
+            assert_eq!(link.run(10_000), [holder], "seed {seed}");
+            assert!(link.leads_to(holder) && link.nodes[holder].broadcasts <= 1, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn address_comes_to_rest_on_a_network_that_drops_heartbeats() {
+    for seed in 0..50 {
+        let mut link = Link::new(seed, 3, 1);
+        link.drops_heartbeats = true;
+        link.run(30_000);
+        let [holder] = link.run(60_000)[..] else { panic!("seed {seed}") };
+        assert!(link.leads_to(holder) && link.moves == 0, "seed {seed}");
+    }
+}
