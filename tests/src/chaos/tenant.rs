@@ -127,36 +127,82 @@ pub(super) async fn list_greedily(testbed: &Testbed, on: usize) -> anyhow::Resul
     .await
 }
 
-/// The gateway's memory must be bounded, and the watch must skip no change, though it may end or fail with 410.
+/// The gateway's memory must be bounded. The watch may end, but a client that resumes it must get every change, or 410.
 pub(super) async fn watch_slowly(testbed: &Testbed, on: usize) -> anyhow::Result<()> {
     as_tenant(testbed, on, async |https| {
         write(https, "watched", 0).await?;
-        let mut watch = send(https, "GET", &format!("{PATH}?watch=true&labelSelector={NAME}"), String::new()).await?;
-        ensure!(watch.status() == 200, "the watch returned {}", watch.status());
+        let mut watch = Watch::start(https, 0, String::new()).await?;
+        // A watch that is read must deliver, so only a slow one may end or expire below.
+        ensure!(watch.read_to(0).await? == Reading::Complete, "the watch did not send the existing object");
+        write(https, "watched", 1).await?;
+        ensure!(watch.read_to(1).await? == Reading::Complete, "the watch did not send the first change");
         let updates = async {
-            for version in 1..=UPDATES {
+            for version in 2..=UPDATES + 1 {
                 write(https, "watched", version).await?;
             }
             Ok(())
         };
         within_memory(testbed, &[&format!("gateway-{}", on + 1)], WATCH_LIMIT, updates).await?;
-        let (mut unread, mut next) = (Vec::new(), 0);
-        while next <= UPDATES
-            && let Some(Ok(frame)) = watch.frame().await
-        {
-            unread.extend_from_slice(&frame.into_data().unwrap_or_default());
-            while let Some(end) = memchr::memchr(b'\n', &unread) {
-                let event: Value = serde_json::from_slice(&unread[..end])?;
-                unread.drain(..=end);
-                let object = &event["object"];
-                match object["metadata"]["labels"][NAME].as_str() {
-                    Some(version) if version == next.to_string() => next += 1,
-                    None if object["code"] == 410 => return Ok(()),
-                    other => bail!("the watch sent version {other:?} instead of {next}: {}", object["message"]),
-                }
-            }
+        // A watch that never gets on runs into the tenant's timeout.
+        while watch.read_to(UPDATES + 1).await? == Reading::Ended {
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            watch = Watch::start(https, watch.next, watch.resource_version).await?;
         }
         Ok(())
     })
     .await
+}
+
+/// A watch of the object that [`write`] changes.
+struct Watch {
+    response: Response<Incoming>,
+    unread: Vec<u8>,
+    /// The version that the next event must have.
+    next: usize,
+    /// That of the last event; empty before the first.
+    resource_version: String,
+}
+
+/// Why [`Watch::read_to`] returned.
+#[derive(PartialEq)]
+enum Reading {
+    Complete,
+    Ended,
+    Expired,
+}
+
+impl Watch {
+    async fn start(https: &Https, next: usize, resource_version: String) -> anyhow::Result<Self> {
+        let from =
+            if resource_version.is_empty() { String::new() } else { format!("&resourceVersion={resource_version}") };
+        let response =
+            send(https, "GET", &format!("{PATH}?watch=true&labelSelector={NAME}{from}"), String::new()).await?;
+        ensure!(matches!(response.status().as_u16(), 200 | 410), "the watch returned {}", response.status());
+        Ok(Self { response, unread: Vec::new(), next, resource_version })
+    }
+
+    /// Reads the events up to version `last`, and fails if one is skipped or repeated.
+    async fn read_to(&mut self, last: usize) -> anyhow::Result<Reading> {
+        if self.response.status() == 410 {
+            return Ok(Reading::Expired);
+        }
+        while self.next <= last {
+            let Some(end) = memchr::memchr(b'\n', &self.unread) else {
+                let Some(Ok(frame)) = self.response.frame().await else { return Ok(Reading::Ended) };
+                self.unread.extend_from_slice(&frame.into_data().unwrap_or_default());
+                continue;
+            };
+            let event: Value = serde_json::from_slice(&self.unread[..end])?;
+            self.unread.drain(..=end);
+            let object = &event["object"];
+            match object["metadata"]["labels"][NAME].as_str() {
+                Some(version) if version == self.next.to_string() => self.next += 1,
+                None if object["code"] == 410 => return Ok(Reading::Expired),
+                other => bail!("the watch sent version {other:?} instead of {}: {}", self.next, object["message"]),
+            }
+            let resource_version = object["metadata"]["resourceVersion"].as_str();
+            self.resource_version = resource_version.context("an event has no resource version")?.to_owned();
+        }
+        Ok(Reading::Complete)
+    }
 }
