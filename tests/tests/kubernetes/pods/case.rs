@@ -69,7 +69,7 @@ pub struct Comparison {
 #[derive(Default)]
 pub struct Outcome {
     pub differences: Vec<String>,
-    /// Whether steps were skipped because the pod started on neither cluster.
+    /// Whether steps were skipped because the pod started on neither cluster, or after a known difference.
     pub is_skipped: bool,
 }
 
@@ -157,6 +157,7 @@ impl<'a> Run<'a> {
         if let Some(problem) = &problem {
             let line = format!("{name}: {problem}");
             if self.is_known(&line) {
+                self.outcome.is_skipped = true;
                 return false;
             }
             self.outcome.differences.push(line);

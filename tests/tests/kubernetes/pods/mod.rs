@@ -79,8 +79,8 @@ async fn pods_agree_with_the_kubelet() {
             println!("seed {seed}: {pod}\n    {}", outcome.differences.join("\n    "));
             differing.push(seed);
         }
-        println!("{done} of {cases} pods; {} differ, {skipped} start on neither cluster", differing.len());
+        println!("{done} of {cases} pods; {} differ, {skipped} skipped steps", differing.len());
     }
     assert!(differing.is_empty(), "these seeds differ: {differing:?}; replay one with KUBUS_SEED and KUBUS_CASES=1");
-    assert!(skipped <= cases.div_ceil(2), "most pods did not start\n{}", cluster.logs());
+    assert!(skipped <= cases.div_ceil(2), "most pods skipped steps\n{}", cluster.logs());
 }

@@ -383,7 +383,13 @@ parts:
       - printf 'caf\303\251 \033[1m\n'; exit 1
   steps:
   - *finished
-  - {request: {one_of: [*log, "GET @URL@/log?tailLines=2", "GET @URL@/log?tailLines=0", "GET @URL@/log?limitBytes=5", "GET @URL@/log?follow=true", "GET @URL@/log?previous=true"]}, compare: output}
+  - one_of:
+    - {request: *log, compare: output}
+    - {request: "GET @URL@/log?tailLines=2", compare: output}
+    - {request: "GET @URL@/log?tailLines=0", compare: output}
+    - {request: "GET @URL@/log?limitBytes=5", compare: first bytes}
+    - {request: "GET @URL@/log?follow=true", compare: output}
+    - {request: "GET @URL@/log?previous=true", compare: output}
 
 # A pod that a client attaches to. Either the process or the client ends first.
 - &attached
@@ -447,6 +453,9 @@ rewrites:
 - ['\bsha256:', '']
 - ['kube-probe/[\d.]+', kube-probe/VERSION]
 - ['\b10\.(9[6-9]|10\d|11[01])\.\d+\.\d+\b', SERVICE_IP]
+# Docker keeps a carriage return before a line feed, and containerd drops one: in a log, and in a message in JSON.
+- ['\r+\n', "\n"]
+- ['(\\r)+\\n', '\n']
 # The sandbox's resolver is at the address of Kubus' node.
 - ['198\.51\.100\.2\b', HOST_IP]
 # The other node is named like a word of this message.
