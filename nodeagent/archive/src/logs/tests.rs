@@ -197,12 +197,16 @@ fn follow_waits_for_a_reader_that_is_behind() {
         store.search("n1", &query, 100 * SECOND, Instant::now() + Duration::from_secs(60)).expect("found").complete_ns
     };
     assert_eq!(complete_ns(), Some(99 * SECOND));
-    // The note expires, so a stalled test repeats it.
-    let is_held = |_| {
+    // The note expires after 2 s. An attempt is repeated only if the test stalled, never because of its result.
+    let attempt = |_| {
+        let noted = Instant::now();
         behind.expect(4 * SECOND);
-        complete_ns() == Some(4 * SECOND)
+        let held = complete_ns();
+        (noted.elapsed() < Duration::from_secs(2)).then_some(held)
     };
-    assert!((0..5).any(is_held));
+    assert_eq!((0..5).find_map(attempt).expect("an attempt that did not stall"), Some(4 * SECOND));
+    behind.finish().expect("finished");
+    assert_eq!(complete_ns(), Some(99 * SECOND));
 }
 
 #[test]
