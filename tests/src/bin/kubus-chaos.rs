@@ -2,14 +2,11 @@
 
 use anyhow::{Context, bail};
 use clap::Parser;
-use kubus_tests::chaos::faults::{Fault, Step, schedule};
-use kubus_tests::chaos::{
-    self, Outcome,
-    changes::Changes,
-    internal::{self, Hazard, Planned},
-    outages::{self, Outages},
-    pods,
-};
+use kubus_tests::chaos::changes::Changes;
+use kubus_tests::chaos::internal::faults::{Fault, Step, mix, schedule};
+use kubus_tests::chaos::internal::runner::{self, Outcome};
+use kubus_tests::chaos::outages::{self, Outages};
+use kubus_tests::chaos::{self, pods};
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::{Size, Testbed};
 use std::path::{Path, PathBuf};
@@ -65,15 +62,14 @@ async fn main() -> anyhow::Result<()> {
     eprintln!("{} hosts are up after {:.1} s", testbed.hosts.len(), began.elapsed().as_secs_f32());
     pods::begin(&testbed)?;
     let drawn = if only.is_some() { KINDS } else { 1 } * usize::try_from(minutes)? * FAULTS_PER_MINUTE;
-    let mut steps = internal::mix(seed, &schedule(seed, control_planes.into(), drawn));
+    let mut steps = mix(seed, &schedule(seed, control_planes.into(), drawn));
     let limit = Duration::from_secs(60 * minutes);
     let is_calm = only.as_deref().is_some_and(|only| [Fault::Nothing.name(), Fault::Nothing.kind()].contains(&only));
     if is_calm {
-        steps = vec![(Step { fault: Fault::Nothing, lasts: limit, rest: Duration::ZERO }, None)];
+        steps = vec![Step { fault: Fault::Nothing, lasts: limit, rest: Duration::ZERO }];
     } else if let Some(only) = &only {
-        let is_named = |(step, hazard): &Planned, name: &str| match hazard {
-            Some(hazard) => hazard.name() == name && hazard.is_possible(&testbed, control_planes.into()),
-            None => [step.fault.name(), step.fault.kind()].contains(&name) && step.fault.is_possible(&testbed),
+        let is_named = |Step { fault, .. }: &Step, name: &str| {
+            [fault.name(), fault.kind()].contains(&name) && fault.is_possible(&testbed, control_planes.into())
         };
         // A run without faults would pass trivially.
         if let Some(name) = only.split(',').find(|name| !steps.iter().any(|step| is_named(step, name))) {
@@ -84,11 +80,11 @@ async fn main() -> anyhow::Result<()> {
     let admin = chaos::credentials(&testbed, control_planes.into())?;
     let changes = Changes::start(admin.first().context("at least one control plane is required")?).await?;
     let absences = (!is_calm).then(|| Outages::start(&testbed, control_planes.into(), seed));
-    let (mut outcome, hazards) = internal::run(&testbed, control_planes.into(), seed, &steps, limit).await?;
+    let mut outcome = runner::run(&testbed, control_planes.into(), seed, &steps, limit).await?;
     match absences.map(Outages::stop).transpose() {
         Ok(absences) => {
-            outcome.absences = absences.unwrap_or_default();
-            outcome.violations.extend(outages::check(&outcome.absences));
+            outcome.outages = absences.unwrap_or_default();
+            outcome.violations.extend(outages::check(&outcome.outages));
         }
         Err(error) => outcome.violations.push(format!("the testbed failed during a worker outage: {error:#}")),
     }
@@ -97,9 +93,9 @@ async fn main() -> anyhow::Result<()> {
     }
     outcome.changes = changes.stop().await;
     // Save now, because the pod check can take minutes.
-    save(&outcome, &hazards, &report)?;
+    save(&outcome, &report)?;
     outcome.pods = Some(pods::check(&testbed, !sim));
-    save(&outcome, &hazards, &report)?;
+    save(&outcome, &report)?;
     eprintln!("{} faults; the report is in {}", outcome.faults.len(), report.join("chaos.html").display());
     let is_kept = outcome.violations.is_empty() && outcome.pods.as_ref().is_none_or(Vec::is_empty);
     if is_kept { Ok(()) } else { bail!("guarantees were violated; see the report") }
@@ -118,9 +114,8 @@ fn keep_logs(testbed: &Testbed, directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn save(outcome: &Outcome, hazards: &[Option<Hazard>], directory: &Path) -> anyhow::Result<()> {
+fn save(outcome: &Outcome, directory: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(directory)?;
-    let (markdown, html) = internal::reports(outcome, hazards);
-    std::fs::write(directory.join("chaos.md"), markdown)?;
-    Ok(std::fs::write(directory.join("chaos.html"), html)?)
+    std::fs::write(directory.join("chaos.md"), outcome.markdown())?;
+    Ok(std::fs::write(directory.join("chaos.html"), outcome.html())?)
 }

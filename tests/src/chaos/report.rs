@@ -1,13 +1,16 @@
 //! Renders the result of a chaos run as Markdown and HTML.
 
-use super::hazards::Hazard;
+use super::injection::Fault;
 use super::outages::Outage;
-use super::{FaultResult, HAZARD_FAILED, Outcome};
+use super::runner::{CHECK_FAILED, Outcome};
 use crate::history::What;
 use crate::testbed::Testbed;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
+
+#[doc(hidden)]
+pub use super::compat::report::*;
 
 /// The build profile, which the cluster's binaries share with this one.
 const BUILD: &str = if cfg!(debug_assertions) { "debug (slow, with assertions)" } else { "release" };
@@ -55,23 +58,19 @@ fn spread(mut spans: Vec<f64>) -> (f64, f64) {
     (spans.get(spans.len() / 2).copied().unwrap_or_default(), spans.last().copied().unwrap_or_default())
 }
 
-/// Each fault with its type and description. `hazards` has those that a [`FaultResult`] cannot name, by position.
-fn named<'a>(
-    outcome: &'a Outcome,
-    hazards: &'a [Option<Hazard>],
-) -> impl Iterator<Item = (&'a FaultResult, &'static str, String)> {
-    outcome.faults.iter().enumerate().map(|(position, seen)| match hazards.get(position) {
-        Some(Some(hazard)) => (seen, hazard.name(), hazard.name().to_owned()),
-        _ => (seen, seen.step.fault.name(), seen.step.fault.to_string()),
-    })
+impl Outcome {
+    /// The report as Markdown.
+    pub fn markdown(&self) -> String {
+        render_markdown(self)
+    }
+
+    /// The report as a self-contained HTML page with charts.
+    pub fn html(&self) -> String {
+        render_html(self)
+    }
 }
 
-/// Renders the report as Markdown.
-pub fn markdown(outcome: &Outcome) -> String {
-    markdown_with(outcome, &[])
-}
-
-pub(super) fn markdown_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> String {
+fn render_markdown(outcome: &Outcome) -> String {
     let (known, unknown) = outcome.record.writes();
     let reads = outcome.record.calls.iter().filter(|call| matches!(call.what, What::Read(_))).count();
     let mut text = format!(
@@ -86,7 +85,7 @@ pub(super) fn markdown_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> St
     }
     text.push_str("| Guarantee | Held |\n|---|---|\n");
     let mark = |kept: bool| if kept { "yes" } else { "**no**" };
-    let (own, others): (Vec<_>, Vec<_>) = outcome.violations.iter().partition(|one| one.starts_with(HAZARD_FAILED));
+    let (own, others): (Vec<_>, Vec<_>) = outcome.violations.iter().partition(|one| one.starts_with(CHECK_FAILED));
     let none = |word: &str| !others.iter().any(|violation| violation.contains(word));
     let _ = writeln!(
         text,
@@ -99,11 +98,11 @@ pub(super) fn markdown_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> St
         mark(none("watcher"))
     );
     let _ = writeln!(text, "| Writes resume after every fault | {} |", mark(none("no write was acknowledged")));
-    if hazards.iter().any(Option::is_some) {
+    if outcome.faults.iter().any(|seen| matches!(seen.step.fault, Fault::Checked(_))) {
         let guarantee = "Unusable disks and wrong clocks are reported, history is kept, and memory is bounded";
         let _ = writeln!(text, "| {guarantee} | {} |", mark(own.is_empty()));
     }
-    if let Some(looks) = outcome.looks {
+    if let Some(looks) = outcome.duplicate_checks {
         let guarantee = "No pod, pod name or container runs twice";
         let _ = writeln!(text, "| {guarantee} ({looks} checks) | {} |", mark(none("runs twice")));
     }
@@ -117,9 +116,13 @@ pub(super) fn markdown_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> St
     text.push_str("\n## Write unavailability\n\nCluster: the longest interval without an acknowledged write from any client. Client: the longest interval in which a single client got no response.\n");
     text.push_str("\n| Fault | Count | Cluster, median | Cluster, max | Client, median | Client, max |\n|---|---|---|---|---|---|\n");
     let mut kinds: BTreeMap<String, Vec<(f64, f64)>> = BTreeMap::new();
-    for (seen, name, _) in named(outcome, hazards) {
+    for seen in &outcome.faults {
+        let name = seen.step.fault.name();
         let kind = format!("{name}{}", if seen.hits_leader { " (leader)" } else { "" });
-        kinds.entry(kind).or_default().push((seen.standstill.as_secs_f64(), seen.silence.as_secs_f64()));
+        kinds
+            .entry(kind)
+            .or_default()
+            .push((seen.write_unavailability.as_secs_f64(), seen.client_unavailability.as_secs_f64()));
     }
     for (kind, spans) in kinds {
         let (times, (all, one)) = (spans.len(), spans.into_iter().unzip());
@@ -131,9 +134,11 @@ pub(super) fn markdown_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> St
     }
     outages(outcome, &mut text);
     text.push_str("\n## Faults\n\n| Start | Fault | Duration | Write unavailability |\n|---|---|---|---|\n");
-    for (seen, _, fault) in named(outcome, hazards) {
+    for seen in &outcome.faults {
+        let fault = &seen.step.fault;
         let (at, lasts) = (seen.at.as_secs_f64(), seen.step.lasts.as_secs_f64());
-        let _ = writeln!(text, "| {at:.1} s | {fault} | {lasts:.1} s | {:.2} s |", seen.standstill.as_secs_f64());
+        let _ =
+            writeln!(text, "| {at:.1} s | {fault} | {lasts:.1} s | {:.2} s |", seen.write_unavailability.as_secs_f64());
     }
     text.push_str("\n## Memory\n\nResident memory. Growth is extrapolated from a process's longest uptime, if that was at least ten minutes. The first half is excluded, because caches fill then. Memory changes in steps at Raft log compaction, so for a short run the charts are more reliable.\n");
     text.push_str("\n| Process | Start | End | Peak | Growth per day |\n|---|---|---|---|---|\n");
@@ -154,11 +159,11 @@ pub(super) fn markdown_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> St
 }
 
 fn outages(outcome: &Outcome, text: &mut String) {
-    if outcome.absences.is_empty() {
+    if outcome.outages.is_empty() {
         return;
     }
     text.push_str("\n## Worker outages\n\n| Start | Worker | Duration | Evicted pods |\n|---|---|---|---|\n");
-    for Outage { at, host, is_dead, lasted, evicted } in &outcome.absences {
+    for Outage { at, host, is_dead, lasted, evicted } in &outcome.outages {
         let (at, lasted) = (at.as_secs_f64(), lasted.as_secs_f64());
         let what = if *is_dead { "powered off" } else { "partitioned" };
         let evicted = evicted.map_or_else(|| "unknown (API unavailable)".to_owned(), |count| count.to_string());
@@ -192,12 +197,7 @@ fn daily_growth(samples: &[&Sample]) -> Option<f64> {
     Some(rise / run * 86_400.0)
 }
 
-/// Renders the report as a self-contained HTML page with charts.
-pub fn html(outcome: &Outcome) -> String {
-    html_with(outcome, &[])
-}
-
-pub(super) fn html_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> String {
+fn render_html(outcome: &Outcome) -> String {
     let length = outcome.record.length.as_secs_f64().max(1.0);
     let seconds = length.ceil() as usize;
     let mut writes = vec![0_u64; seconds + 1];
@@ -212,13 +212,13 @@ pub(super) fn html_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> String
          <style>body{font:15px system-ui;margin:2em;max-width:960px}svg{background:#f7f7f7}\
          rect{fill:#e2554422}polyline{fill:none;stroke:#2b6cb0;stroke-width:1.5}pre{white-space:pre-wrap}</style>",
     );
-    page.push_str(&faults(outcome, hazards, length));
+    page.push_str(&faults(outcome, length));
     let _ = write!(page, "<h2>Acknowledged writes per second (faults are shaded)</h2>{}", chart(&points, length));
     for (process, samples) in by_process(outcome) {
         let points: Vec<(f64, f64)> = samples.iter().map(|s| (s.at.as_secs_f64(), s.bytes as f64 / 1e6)).collect();
         let _ = write!(page, "<h3>Resident memory of {process} (MB)</h3>{}", chart(&points, length));
     }
-    let _ = write!(page, "<pre>{}</pre>", markdown_with(outcome, hazards).replace('&', "&amp;").replace('<', "&lt;"));
+    let _ = write!(page, "<pre>{}</pre>", outcome.markdown().replace('&', "&amp;").replace('<', "&lt;"));
     page
 }
 
@@ -235,10 +235,11 @@ fn chart(points: &[(f64, f64)], length: f64) -> String {
     )
 }
 
-fn faults(outcome: &Outcome, hazards: &[Option<Hazard>], length: f64) -> String {
+fn faults(outcome: &Outcome, length: f64) -> String {
     let (width, height) = CHART;
     let mut svg = String::from("<svg width=0 height=0><defs><g id=faults>");
-    for (seen, _, fault) in named(outcome, hazards) {
+    for seen in &outcome.faults {
+        let fault = &seen.step.fault;
         let [at, lasts] = [seen.at, seen.step.lasts].map(|span| span.as_secs_f64() / length * width);
         let _ = write!(svg, "<rect x={at:.1} width={lasts:.1} height={height}><title>{fault}</title></rect>");
     }

@@ -27,7 +27,7 @@ const FINAL_WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 const PATH: &str = "/api/v1/namespaces/default/configmaps";
 
 /// The history of a run.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Record {
     /// All writes and all successful reads.
     pub calls: Vec<Call>,

@@ -1,5 +1,6 @@
 //! The faults, their seeded schedule, and their injection into a testbed.
 
+use super::checked::CheckedFault;
 use super::operator;
 use crate::testbed::{Delay, Link, Testbed};
 use nix::errno::Errno;
@@ -48,6 +49,8 @@ pub enum Fault {
     Corruption(usize, u8),
     /// It loses power, and an operator tries to remove the other host's member instead.
     Mistake(usize, usize),
+    /// A fault that lasts until its own check is complete. Its host depends on where the leader is by then.
+    Checked(CheckedFault),
 }
 
 /// A fault and its timing.
@@ -55,7 +58,7 @@ pub enum Fault {
 pub struct Step {
     /// The fault.
     pub fault: Fault,
-    /// How long it lasts.
+    /// How long it lasts. For a checked fault, this is known only in the result.
     pub lasts: Duration,
     /// The pause after it is cleared.
     pub rest: Duration,
@@ -82,6 +85,7 @@ impl fmt::Display for Fault {
             Fault::Corruption(on, _) => write!(f, "store of {} corrupted", host(on)),
             Fault::Mistake(on, to) => write!(f, "{} powered off, operator removes {}", host(on), host(to)),
             Fault::Blackout(_) => write!(f, "all control planes powered off"),
+            Fault::Checked(checked) => f.write_str(checked.name()),
         }
     }
 }
@@ -107,6 +111,7 @@ impl Fault {
             Fault::Corruption(..) => "store corrupted",
             Fault::Mistake(..) => "operator removes the wrong member",
             Fault::Blackout(_) => "all control planes without power",
+            Fault::Checked(checked) => checked.name(),
         }
     }
 
@@ -127,7 +132,7 @@ impl Fault {
             Fault::FullDisk(_) => "full disk",
             Fault::Clock(..) => "clock skew",
             Fault::Blackout(_) => "power failure of all control planes",
-            Fault::Freeze(_) | Fault::Corruption(..) | Fault::Mistake(..) => self.kind(),
+            Fault::Freeze(_) | Fault::Corruption(..) | Fault::Mistake(..) | Fault::Checked(_) => self.kind(),
         }
     }
 
@@ -140,12 +145,12 @@ impl Fault {
             }
             Fault::SlowDisk(on, _) | Fault::FullDisk(on) | Fault::Clock(on, _) | Fault::HangApiserver(on) => Some(on),
             Fault::Corruption(on, _) | Fault::Mistake(on, _) => Some(on),
-            Fault::Blackout(_) | Fault::Nothing => None,
+            Fault::Blackout(_) | Fault::Nothing | Fault::Checked(_) => None,
         }
     }
 }
 
-/// Generates `count` steps for `hosts` control planes. The same seed produces the same steps.
+/// Generates `count` steps of timed faults for `hosts` control planes. The same seed produces the same steps.
 pub fn schedule(seed: u64, hosts: usize, count: usize) -> Vec<Step> {
     let mut random = StdRng::seed_from_u64(seed);
     let step = |_| {
@@ -181,8 +186,12 @@ pub fn schedule(seed: u64, hosts: usize, count: usize) -> Vec<Step> {
 
 impl Fault {
     /// Whether this testbed supports the fault. A shared disk is never filled.
-    pub fn is_possible(&self, testbed: &Testbed) -> bool {
-        !matches!(*self, Fault::FullDisk(on) if !testbed.hosts[on].has_disk())
+    pub fn is_possible(&self, testbed: &Testbed, control_planes: usize) -> bool {
+        match *self {
+            Fault::FullDisk(on) => testbed.hosts[on].has_disk(),
+            Fault::Checked(checked) => checked.is_possible(testbed, control_planes),
+            _ => true,
+        }
     }
 
     /// Clears the fault. That can fail on a busy machine and leave a host half started, which would end the run, so on
@@ -239,6 +248,7 @@ impl Fault {
             }
             Fault::Mistake(on, _) => power(on),
             Fault::Blackout(ref order) => order.iter().try_for_each(|on| power(*on)),
+            Fault::Checked(_) => anyhow::bail!("the fault \"{self}\" is injected and cleared by its own check"),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Faults that come with a check of their own: unusable disks, large clock jumps, misbehaving clients and
 //! partitions of one port.
 
-use super::faults::{Fault, Step};
+use super::injection::{Fault, Step};
 use super::workload::Workload;
 use super::{RECOVERY_TIMEOUT, tenant};
 use crate::testbed::{Host, Link, Testbed, internal};
@@ -13,9 +13,9 @@ use rand::{Rng, SeedableRng};
 use serde_json::Value;
 use std::time::Duration;
 
-/// Other faults between two hazards, which take much longer.
-const FAULTS_PER_HAZARD: usize = 5;
-/// The pause after a hazard.
+/// Timed faults between two checked ones, which take much longer.
+const TIMED_PER_CHECKED: usize = 5;
+/// The pause after a checked fault.
 const REST: Duration = Duration::from_secs(2);
 /// Sizes of clock jumps, in seconds. Certificates last a year.
 const JUMPS_S: [i32; 3] = [3 * 3_600, 30 * 86_400, 300 * 86_400];
@@ -39,34 +39,34 @@ enum Kind {
 
 /// A fault that runs until its check is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hazard {
+pub struct CheckedFault {
     kind: Kind,
     /// Whether it hits the leader's host, or the next control plane.
     pub(super) hits_leader: bool,
     jump_s: i32,
 }
 
-/// A step of a run. With a hazard, the step's own fault is [`Fault::Nothing`].
-pub type Planned = (Step, Option<Hazard>);
-
-/// Puts a hazard after every few `steps`. Each kind comes once before any comes again.
-pub fn mix(seed: u64, steps: &[Step]) -> Vec<Planned> {
+/// Puts a checked fault after every few `steps`. Each kind comes once before any comes again.
+pub fn mix(seed: u64, steps: &[Step]) -> Vec<Step> {
     use Kind::*;
-    let (mut random, mut kinds, mut plan) = (StdRng::seed_from_u64(seed), Vec::new(), Vec::new());
-    for steps in steps.chunks(FAULTS_PER_HAZARD) {
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut kinds = Vec::new();
+    let mut plan = Vec::new();
+    for steps in steps.chunks(TIMED_PER_CHECKED) {
         if kinds.is_empty() {
             kinds = vec![NoSpace, ReadOnly, ClockAhead, ClockBehind, GreedyTenant, SlowWatcher, NatsCut, DirectCut];
             kinds.shuffle(&mut random);
         }
-        let (hits_leader, jump_s) = (random.random_bool(2.0 / 3.0), *JUMPS_S.choose(&mut random).unwrap_or(&0));
-        plan.extend(steps.iter().map(|step| (step.clone(), None)));
-        let step = Step { fault: Fault::Nothing, lasts: Duration::ZERO, rest: REST };
-        plan.push((step, kinds.pop().map(|kind| Hazard { kind, hits_leader, jump_s })));
+        let hits_leader = random.random_bool(2.0 / 3.0);
+        let jump_s = *JUMPS_S.choose(&mut random).unwrap_or(&0);
+        let fault = kinds.pop().map(|kind| Fault::Checked(CheckedFault { kind, hits_leader, jump_s }));
+        plan.extend_from_slice(steps);
+        plan.extend(fault.map(|fault| Step { fault, lasts: Duration::ZERO, rest: REST }));
     }
     plan
 }
 
-impl Hazard {
+impl CheckedFault {
     /// Its type, as the report and `--only` name it.
     pub fn name(&self) -> &'static str {
         match self.kind {
@@ -82,7 +82,7 @@ impl Hazard {
     }
 
     /// Whether this testbed supports it. A shared disk is never made unusable.
-    pub fn is_possible(&self, testbed: &Testbed, control_planes: usize) -> bool {
+    pub(super) fn is_possible(&self, testbed: &Testbed, control_planes: usize) -> bool {
         match self.kind {
             Kind::NoSpace | Kind::ReadOnly => testbed.hosts[..control_planes].iter().all(Host::has_disk),
             Kind::NatsCut | Kind::DirectCut => control_planes >= 3,
@@ -213,13 +213,11 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn a_plan_keeps_its_faults_and_has_every_hazard_early() {
-        let steps = crate::chaos::faults::schedule(7, 3, 8 * FAULTS_PER_HAZARD);
-        let plan = mix(7, &steps);
-        assert!(plan.iter().filter(|(_, hazard)| hazard.is_none()).map(|(step, _)| step).eq(&steps));
-        assert_eq!(
-            plan.iter().filter_map(|(_, hazard)| Some(hazard.as_ref()?.name())).collect::<BTreeSet<_>>().len(),
-            8
-        );
+    fn a_plan_keeps_its_faults_and_has_every_checked_one_early() {
+        let steps = crate::chaos::injection::schedule(7, 3, 8 * TIMED_PER_CHECKED);
+        let (checked, timed): (Vec<Step>, Vec<Step>) =
+            mix(7, &steps).into_iter().partition(|step| matches!(step.fault, Fault::Checked(_)));
+        assert_eq!(timed, steps);
+        assert_eq!(checked.iter().map(|step| step.fault.name()).collect::<BTreeSet<_>>().len(), 8);
     }
 }
