@@ -1,7 +1,8 @@
 //! A cluster over several hosts, each with its own network, and what happens when hosts are lost. Needs root.
 #![allow(clippy::unwrap_used)]
 
-use kubus_tests::chaos::faults::{Fault, Step, schedule};
+use kubus_tests::chaos::internal::faults::{Fault, Step, mix, schedule};
+use kubus_tests::chaos::internal::runner;
 use kubus_tests::chaos::workload::Workload;
 use kubus_tests::chaos::{self, changes, pods};
 use kubus_tests::cluster::program;
@@ -36,21 +37,21 @@ async fn nothing_is_lost_while_hosts_fail() {
     let on = (seed % 3) as usize;
     let always = [Fault::Corruption(on, (seed % 100) as u8), Fault::Mistake((on + 1) % 3, on)];
     steps.extend(always.map(|fault| Step { fault, lasts: Duration::ZERO, rest: Duration::from_secs(1) }));
-    let outcome = chaos::run(&testbed, 3, seed, &steps, Duration::MAX).await;
+    let outcome = runner::run(&testbed, 3, seed, &steps, Duration::MAX).await;
     let outcome = outcome.unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
-    println!("{}", chaos::report::markdown(&outcome));
+    println!("{}", outcome.markdown());
     assert!(outcome.violations.is_empty(), "{}", outcome.violations.join("\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_go_on_while_only_nats_or_only_direct_connections_are_partitioned() {
     let (seed, testbed) = (kubus_tests::seed(), testbed(3, 0, false));
-    let all = chaos::internal::mix(seed, &schedule(seed, 3, 100));
+    let all = mix(seed, &schedule(seed, 3, 100));
     let plan = ["NATS partitioned", "direct connections partitioned"]
-        .map(|name| all.iter().find(|(_, hazard)| hazard.is_some_and(|hazard| hazard.name() == name)).unwrap().clone());
-    let outcome = chaos::internal::run(&testbed, 3, seed, &plan, Duration::MAX).await;
-    let (outcome, hazards) = outcome.unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
-    assert_eq!((outcome.violations, hazards.len()), (Vec::new(), plan.len()));
+        .map(|name| all.iter().find(|step| step.fault.name() == name).unwrap().clone());
+    let outcome = runner::run(&testbed, 3, seed, &plan, Duration::MAX).await;
+    let outcome = outcome.unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
+    assert_eq!((outcome.violations, outcome.faults.len()), (Vec::new(), plan.len()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -68,7 +68,7 @@ pub fn mix(seed: u64, steps: &[Step]) -> Vec<Step> {
 
 impl CheckedFault {
     /// Its type, as the report and `--only` name it.
-    pub fn name(&self) -> &'static str {
+    pub(super) fn name(&self) -> &'static str {
         match self.kind {
             Kind::NoSpace => "zero bytes free",
             Kind::ReadOnly => "read-only disk",

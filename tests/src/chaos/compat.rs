@@ -25,36 +25,6 @@ pub mod pods {
     pub use crate::chaos::pods::check as judge;
 }
 
-/// Plans as pairs, which only `tests/tests/hosts.rs` still uses.
-pub mod pairs {
-    use super::{Duration, Step, Testbed, injection, runner};
-    use crate::chaos::checked::{self, CheckedFault};
-
-    type Pair = (injection::Step, Option<CheckedFault>);
-
-    pub fn mix(seed: u64, steps: &[Step]) -> Vec<Pair> {
-        let steps: Vec<injection::Step> = steps.iter().map(Step::current).collect();
-        let pair = |step: injection::Step| match step.fault {
-            injection::Fault::Checked(checked) => (step, Some(checked)),
-            _ => (step, None),
-        };
-        checked::mix(seed, &steps).into_iter().map(pair).collect()
-    }
-
-    pub async fn run(
-        testbed: &Testbed,
-        control_planes: usize,
-        seed: u64,
-        plan: &[Pair],
-        limit: Duration,
-    ) -> anyhow::Result<(runner::Outcome, Vec<runner::FaultResult>)> {
-        let steps: Vec<injection::Step> = plan.iter().map(|(step, _)| step.clone()).collect();
-        let outcome = runner::run(testbed, control_planes, seed, &steps, limit).await?;
-        let faults = outcome.faults.clone();
-        Ok((outcome, faults))
-    }
-}
-
 pub mod report {
     pub fn markdown(outcome: &super::Outcome) -> String {
         outcome.current().markdown()

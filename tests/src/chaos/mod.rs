@@ -23,8 +23,6 @@ pub use compat::root::*;
 /// What `kubus-chaos` and the tests need beyond the public API. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use super::compat::pairs::{mix, run};
-
     pub mod faults {
         pub use crate::chaos::checked::{CheckedFault, mix};
         pub use crate::chaos::injection::{Fault, Step, schedule};
