@@ -6,6 +6,7 @@
 use crate::identity::{self, Role};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::subject;
 use nkeys::{KeyPair, KeyPairType};
 use serde::{Deserialize, Serialize};
@@ -65,7 +66,7 @@ impl OperatorKeys {
     pub fn trust(&self, cluster: &str, revoked: &[String]) -> Result<Trust, nkeys::error::Error> {
         let (operator, account) = (KeyPair::from_seed(&self.operator)?, KeyPair::from_seed(&self.account)?);
         let revocations: serde_json::Map<String, Value> =
-            revoked.iter().map(|key| (key.clone(), json!(REVOKED_BEFORE_S))).collect();
+            revoked.iter().map(|key| (key.clone(), json!(REVOKED_BEFORE_S))).collect_by_insert();
         let limits = json!({"subs": UNLIMITED, "data": UNLIMITED, "payload": UNLIMITED, "imports": UNLIMITED,
             "exports": UNLIMITED, "wildcards": true, "conn": UNLIMITED, "leaf": UNLIMITED});
         let servers = KeyPair::new_from_raw(KeyPairType::Account, Sha256::digest(&self.account).into())?;

@@ -138,7 +138,7 @@ fn start_as(
     let candidate = Candidate::new(role, bus, config, sender);
     let since = candidate.since.clone();
     let holding = FencingToken { lease: candidate.config.lease.clone(), holder: candidate.me.clone() };
-    let task = tokio::spawn(crate::panics::fatal(async move {
+    let task = crate::task::spawn(crate::panics::fatal(async move {
         tokio::select! {
             biased;
             () = ready => {}

@@ -82,7 +82,7 @@ pub fn text(registry: &Registry) -> String {
 
 /// Serves the default [`registry`] in a new task, for components without metrics of their own.
 pub fn spawn_server(bus: &Bus) {
-    tokio::spawn(serve(bus.clone(), Arc::new(registry())));
+    crate::task::spawn(serve(bus.clone(), Arc::new(registry())));
 }
 
 /// Responds to requests for this process's metrics until the connection closes.

@@ -63,11 +63,11 @@ mod tests {
         tracing::error!("a line that cannot be written");
         panics::fatal_in_threads(&["writer"]);
         match case {
-            "task" => _ = tokio::spawn(bug()).await,
-            "fatal" => _ = tokio::spawn(panics::fatal(bug())).await,
+            "task" => _ = crate::task::spawn(bug()).await,
+            "fatal" => _ = crate::task::spawn(panics::fatal(bug())).await,
             "contained" => assert_eq!(panics::contain(bug()).await, None),
             "after-contained" => {
-                _ = tokio::spawn(panics::fatal(async { (panics::contain(bug()).await, bug().await) })).await
+                _ = crate::task::spawn(panics::fatal(async { (panics::contain(bug()).await, bug().await) })).await
             }
             "hung" => {
                 drop(tokio::task::spawn_blocking(|| std::thread::sleep(std::time::Duration::MAX)));

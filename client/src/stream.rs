@@ -268,7 +268,7 @@ fn halves(
         peer_seen,
         keepalive,
     };
-    tokio::spawn(pump.run());
+    crate::task::spawn(pump.run());
     let sender = StreamSender { shared: shared.clone(), send_state, pacing: pacing::Pacing::new() };
     (sender, StreamReceiver { shared, ready, credit: CreditWindow::new() })
 }

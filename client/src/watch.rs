@@ -15,6 +15,7 @@ pub mod tracker;
 
 use crate::{Bus, BusError, transcode};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use kubus_proto::kinds::custom::{self, DEFINITIONS_PATH, Definition};
@@ -162,36 +163,38 @@ pub async fn open(bus: &Bus, path: &str, query: &str, requester: Requester) -> R
 }
 
 /// Like [`open`], and reports the watch's position to `progress`.
-async fn open_with(
-    bus: &Bus,
-    path: &str,
-    query: &str,
+// Boxed, because every crate that awaits an `async fn` compiles it again, here with the whole session.
+#[inline(never)]
+fn open_with<'a>(
+    bus: &'a Bus,
+    path: &'a str,
+    query: &'a str,
     requester: Requester,
     progress: Progress,
-) -> Result<Opened, WatchError> {
-    let target = target(bus, path).await?;
-    let mut plan = plan::Plan::parse(target, query).map_err(BusError::from)?;
-    plan.requester = requester;
-    let (row, served) = (plan.row, plan.served);
-    let session = match session::Session::open(bus, plan, progress).await {
-        Ok(session) => session,
-        // Kubernetes reports an expired continue token like an expired revision.
-        Err(WatchError::Expired(error)) => {
-            let expired = futures::stream::once(std::future::ready(Err(WatchError::Expired(error))));
-            return Ok(Opened { row, events: expired.boxed() });
-        }
-        Err(error) => return Err(error),
-    };
-    let events =
-        futures::stream::unfold(
-            session,
-            |mut session| async move { session.next().await.map(|event| (event, session)) },
-        );
-    let events = match served {
-        Some(served) => events.map(|event| convert(served, event?)).boxed(),
-        None => events.boxed(),
-    };
-    Ok(Opened { row, events })
+) -> BoxFuture<'a, Result<Opened, WatchError>> {
+    Box::pin(async move {
+        let target = target(bus, path).await?;
+        let mut plan = plan::Plan::parse(target, query).map_err(BusError::from)?;
+        plan.requester = requester;
+        let (row, served) = (plan.row, plan.served);
+        let session = match session::Session::open(bus, plan, progress).await {
+            Ok(session) => session,
+            // Kubernetes reports an expired continue token like an expired revision.
+            Err(WatchError::Expired(error)) => {
+                let expired = futures::stream::once(std::future::ready(Err(WatchError::Expired(error))));
+                return Ok(Opened { row, events: expired.boxed() });
+            }
+            Err(error) => return Err(error),
+        };
+        let events = futures::stream::unfold(session, |mut session| async move {
+            session.next().await.map(|event| (event, session))
+        });
+        let events = match served {
+            Some(served) => events.map(|event| convert(served, event?)).boxed(),
+            None => events.boxed(),
+        };
+        Ok(Opened { row, events })
+    })
 }
 
 /// Resolves a path, requesting the definition from the API server if it is not a built-in resource.

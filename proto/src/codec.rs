@@ -27,6 +27,8 @@ pub enum CodecError {
 }
 
 /// Encodes `value` with field names (`rmp_serde::to_vec_named`; the compact form does not decode Kubernetes types).
+// rustc reuses an upstream crate's instance of a generic function only if it is never inlined.
+#[inline(never)]
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
     Ok(rmp_serde::to_vec_named(value)?)
 }
@@ -42,6 +44,7 @@ pub fn decode_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Cod
 }
 
 /// Decodes with a nesting limit of `depth`.
+#[inline(never)]
 pub fn decode_within<T: DeserializeOwned>(depth: usize, bytes: &[u8]) -> Result<T, CodecError> {
     Ok(T::deserialize(&mut reader(depth, bytes))?)
 }
@@ -52,6 +55,10 @@ pub fn reader(depth: usize, bytes: &[u8]) -> Deserializer<ReadRefReader<'_, [u8]
     reader.set_max_depth(depth);
     reader
 }
+
+/// Makes this crate compile the decoder for untyped objects, which almost every other crate uses.
+#[doc(hidden)]
+pub static SHARED: fn(usize, &[u8]) -> Result<serde_json::Value, CodecError> = decode_within;
 
 #[cfg(test)]
 mod tests {

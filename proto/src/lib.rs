@@ -7,6 +7,7 @@ pub mod binding;
 pub mod chunk;
 pub mod clock;
 pub mod codec;
+mod collect;
 mod compat;
 pub mod convert;
 pub mod credentials;
@@ -49,6 +50,7 @@ pub mod request;
 pub mod rng;
 pub mod selector;
 pub mod server_status;
+mod sort;
 pub mod static_pod;
 pub mod status;
 pub mod storage;
@@ -89,11 +91,17 @@ pub mod internal {
         pub use crate::pod::*;
     }
     pub use crate::typed::decoder::{Error as DecodeError, Source, Token, Wanted, decode_from};
+    pub mod collect {
+        pub use crate::collect::CollectByInsert;
+    }
     pub mod local_data {
         pub use crate::local_data::*;
     }
     pub mod parts {
         pub use crate::parts::*;
+    }
+    pub mod sort {
+        pub use crate::sort::SharedSort;
     }
 
     /// The annotation of an object that runs in a federation's members instead of here. It names the placement policy.

@@ -10,6 +10,7 @@ use super::transport::Transport;
 use crate::Credentials;
 use crate::watch::Bookmarks;
 use async_nats::{ConnectErrorKind, ConnectOptions, Subject};
+use futures::future::BoxFuture;
 use kubus_proto::credentials::RENEWER;
 use kubus_proto::internal::parts::INBOX_TOKEN;
 use kubus_proto::join::JOIN_NODE;
@@ -100,7 +101,7 @@ impl Connection {
             nats: None,
             read_subject: subject::api(identity, subject::Route::Read).into(),
             write_subject: subject::api(identity, subject::Route::Write).into(),
-            dispatcher: tokio::spawn(crate::panics::fatal(replies.clone().dispatch(inbox))).abort_handle(),
+            dispatcher: crate::task::spawn(crate::panics::fatal(replies.clone().dispatch(inbox))).abort_handle(),
             identity: identity.to_owned(),
             servers: servers.to_owned(),
             replies,
@@ -132,19 +133,23 @@ pub(super) async fn join(transport: Arc<dyn Transport>, identity: &str) -> Resul
 
 /// Connects, trying the servers for [`CONNECT_TIMEOUT_MS`] or two handshake timeouts, whichever is longer. Every
 /// attempt reloads the key and token from `file`. Pings are at least `min_ping` apart.
-pub(super) async fn connect(
-    credentials: &Credentials,
-    file: Option<&Path>,
+// Boxed, because every crate that awaits an `async fn` compiles it again, here with most of the NATS client.
+#[inline(never)]
+pub(super) fn connect<'a>(
+    credentials: &'a Credentials,
+    file: Option<&'a Path>,
     min_ping: Duration,
-) -> Result<Connection, BusError> {
-    match connect_once(credentials, file, min_ping).await {
-        // A server that reloads its configuration, as after a revocation, may reject a handshake in progress.
-        Err(BusError::Refused { .. }) => {
-            tokio::time::sleep(REFUSAL_RETRY_DELAY).await;
-            connect_once(credentials, file, min_ping).await
+) -> BoxFuture<'a, Result<Connection, BusError>> {
+    Box::pin(async move {
+        match connect_once(credentials, file, min_ping).await {
+            // A server that reloads its configuration, as after a revocation, may reject a handshake in progress.
+            Err(BusError::Refused { .. }) => {
+                tokio::time::sleep(REFUSAL_RETRY_DELAY).await;
+                connect_once(credentials, file, min_ping).await
+            }
+            result => result,
         }
-        result => result,
-    }
+    })
 }
 
 async fn connect_once(

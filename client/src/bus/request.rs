@@ -48,22 +48,26 @@ fn user_agent(identity: &str) -> &str {
 
 /// Retries until there is a final response or `deadline` has passed. All attempts carry the same id, so the API server
 /// applies a write only once. `server` is the subject of the only API server that can respond, if there is one.
-pub(super) async fn send(
-    connection: &Connection,
+// Boxed, because every crate that awaits an `async fn` compiles it again, with everything that it awaits.
+#[inline(never)]
+pub(super) fn send<'a>(
+    connection: &'a Connection,
     mut request: ApiRequest,
-    server: Option<&Subject>,
+    server: Option<&'a Subject>,
     deadline: Duration,
-) -> Result<ApiResponse, BusError> {
-    let started = Instant::now();
-    if request.user_agent.is_empty() {
-        request.user_agent = user_agent(&connection.identity).to_owned();
-    }
-    let route = if request.method.is_write() { "write" } else { "read" };
-    let response = send_with_retries(connection, request, server, deadline, started).await;
-    let code = response.as_ref().map_or(0, |response| response.code);
-    metrics::BUS.duration.observe(started.elapsed().as_secs_f64());
-    metrics::BUS.requests.get_or_create(&metrics::BusLabels { route, code }).inc();
-    response
+) -> BoxFuture<'a, Result<ApiResponse, BusError>> {
+    Box::pin(async move {
+        let started = Instant::now();
+        if request.user_agent.is_empty() {
+            request.user_agent = user_agent(&connection.identity).to_owned();
+        }
+        let route = if request.method.is_write() { "write" } else { "read" };
+        let response = send_with_retries(connection, request, server, deadline, started).await;
+        let code = response.as_ref().map_or(0, |response| response.code);
+        metrics::BUS.duration.observe(started.elapsed().as_secs_f64());
+        metrics::BUS.requests.get_or_create(&metrics::BusLabels { route, code }).inc();
+        response
+    })
 }
 
 async fn send_with_retries(

@@ -26,6 +26,7 @@ pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, CodecError> {
     decode(&encode(value)?)
 }
 
+/// Not generic, so that this crate compiles the encoder for untyped objects, and other crates share it.
 #[inline(never)]
 fn encode(value: &Value) -> Result<Vec<u8>, CodecError> {
     codec::encode(value)
