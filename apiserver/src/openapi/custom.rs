@@ -1,11 +1,10 @@
 //! The OpenAPI definitions of custom resources, from their CRD schemas.
 
 use super::definitions::{COMPONENTS, OBJECT_META};
+use super::types;
 use crate::crd::registry;
-use k8s_openapi::api::core::v1::ConfigMap;
 use kubus_proto::KindRow;
 use kubus_storage::state::State;
-use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 
@@ -49,7 +48,7 @@ fn add_object_fields(schema: &mut Value) {
     let properties = schema.entry("properties").or_insert_with(|| json!({}));
     let Some(properties) = properties.as_object_mut() else { return };
     static BUILT_IN: LazyLock<Value> =
-        LazyLock::new(|| ConfigMap::json_schema(&mut SchemaGenerator::default()).to_value());
+        LazyLock::new(|| types::schema("io.k8s.api.core.v1.ConfigMap").unwrap_or_default());
     let (text, metadata) = (json!({"type": "string"}), json!({"$ref": format!("{COMPONENTS}{OBJECT_META}")}));
     for (name, mut property) in [("apiVersion", text.clone()), ("kind", text), ("metadata", metadata)] {
         property["description"] = BUILT_IN["properties"][name]["description"].clone();

@@ -2,11 +2,8 @@
 //! kinds.
 
 use super::extensions;
-use super::types::{self, TypeRow};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ListMeta, ObjectMeta, Patch, Status, WatchEvent};
-use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
+use super::types;
 use kubus_proto::{KindRow, Verb};
-use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
 /// Prefix of references between definitions in OpenAPI v3.
@@ -52,8 +49,8 @@ impl KindName<'_> {
 
     /// The definition name: that of the Kubernetes type, or else one based on the reversed group.
     pub fn definition(&self) -> String {
-        if let Some(row) = types::of(self.group, self.version, self.kind) {
-            return (row.name)().into_owned();
+        if let Some(name) = types::name_of(self.group, self.version, self.kind) {
+            return name.to_owned();
         }
         let domain = match self.group.strip_suffix(".k8s.io") {
             Some(group) => format!("io.k8s.api.{}", group.split('.').next().unwrap_or_default()),
@@ -65,21 +62,11 @@ impl KindName<'_> {
 }
 
 /// Types by name. References between them begin with [`COMPONENTS`] and may have a description beside them.
+#[derive(Default)]
 pub struct Definitions {
-    generator: SchemaGenerator,
+    built_in: Map<String, Value>,
     own: Map<String, Value>,
     roots: Vec<(String, Value)>,
-}
-
-impl Default for Definitions {
-    fn default() -> Self {
-        let settings = SchemaSettings::draft07().with(|settings| {
-            settings.definitions_path = "/components/schemas".into();
-            settings.meta_schema = None;
-            settings.transforms.clear();
-        });
-        Self { generator: SchemaGenerator::new(settings), own: Map::new(), roots: Vec::new() }
-    }
 }
 
 impl Definitions {
@@ -87,10 +74,10 @@ impl Definitions {
     /// resource.
     pub fn add(&mut self, name: KindName<'_>, row: &KindRow, custom: Option<&Value>) {
         let definition = name.definition();
-        match (types::of(name.group, name.version, name.kind), custom) {
+        match (types::name_of(name.group, name.version, name.kind), custom) {
             (Some(built_in), _) => self.add_type(built_in),
             (None, Some(schema)) => {
-                self.generator.subschema_for::<ObjectMeta>();
+                self.add_type(OBJECT_META);
                 self.own.insert(definition.clone(), super::custom::definition(schema));
             }
             (None, None) => self.add_older(&definition, row),
@@ -104,8 +91,8 @@ impl Definitions {
                 "" => (name.group, name.version),
                 other => other.split_once('/').unwrap_or(("", other)),
             };
-            if let Some(row) = types::of(group, version, part.kind) {
-                self.add_type(row);
+            if let Some(built_in) = types::name_of(group, version, part.kind) {
+                self.add_type(built_in);
                 let kind = KindName { group, version, kind: part.kind };
                 self.roots.push((kind.definition(), json!([kind.extension()])));
             }
@@ -114,10 +101,10 @@ impl Definitions {
 
     /// Adds the request and response types that all kinds share.
     pub fn add_common(&mut self, every_kind_of: &[(&str, &str)]) {
-        self.generator.subschema_for::<DeleteOptions>();
-        self.generator.subschema_for::<Patch>();
-        self.generator.subschema_for::<Status>();
-        self.generator.subschema_for::<WatchEvent<RawExtension>>();
+        self.add_type(DELETE_OPTIONS);
+        self.add_type(PATCH);
+        self.add_type(STATUS);
+        self.add_type(WATCH_EVENT);
         let of_all = |kind| -> Vec<Value> {
             every_kind_of.iter().map(|(group, version)| KindName { group, version, kind }.extension()).collect()
         };
@@ -127,23 +114,22 @@ impl Definitions {
         self.roots.push((STATUS.to_owned(), json!([status.extension()])));
     }
 
-    fn add_type(&mut self, row: &TypeRow) {
-        (row.generate)(&mut self.generator);
+    fn add_type(&mut self, name: &str) {
+        types::add(name, &mut self.built_in);
     }
 
     /// An older version of a kind has the fields of the stored one.
     fn add_older(&mut self, definition: &str, row: &KindRow) {
-        let Some(stored) = types::of(row.group, row.version, row.kind) else { return };
+        let Some(stored) = types::name_of(row.group, row.version, row.kind) else { return };
         self.add_type(stored);
-        let stored = self.generator.definitions().get((stored.name)().as_ref()).cloned();
-        if let Some(mut schema) = stored {
+        if let Some(mut schema) = types::schema(stored) {
             need_no_metadata(&mut schema);
             self.own.insert(definition.to_owned(), schema);
         }
     }
 
     fn add_list(&mut self, name: KindName<'_>, row: &KindRow, definition: &str) {
-        self.generator.subschema_for::<ListMeta>();
+        self.add_type(LIST_META);
         let list_kind = row.list_kind();
         let list = KindName { kind: &list_kind, ..name };
         let schema = json!({
@@ -167,8 +153,8 @@ impl Definitions {
     }
 
     /// Returns all definitions with their extensions.
-    pub fn finish(mut self) -> Map<String, Value> {
-        let mut all = self.generator.take_definitions(true);
+    pub fn finish(self) -> Map<String, Value> {
+        let mut all = self.built_in;
         self.roots.iter().filter_map(|(name, _)| all.get_mut(name).map(need_no_metadata)).for_each(drop);
         all.values_mut().for_each(drop_null_types);
         all.extend(self.own);
