@@ -9,6 +9,7 @@ use crate::route::{self, Route};
 use crate::tls::serving::ServingCertificate;
 use crate::unsent::Unsent;
 use crate::{body, health, preflight, upgrade, watch};
+use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
 use kubus_client::internal::{request_in_parts, request_within};
@@ -128,8 +129,19 @@ impl Gateway {
     }
 
     /// Handles a request. Errors become `Status` responses.
+    pub async fn handle(&self, peer: &Peer, request: Request<Incoming>) -> Response<Body> {
+        self.handle_boxed(peer, request).await
+    }
+
+    /// The crate that awaits an `async fn` compiles it. Without the box, the CLI would compile the whole gateway again.
+    #[inline(never)]
+    fn handle_boxed<'a>(&'a self, peer: &'a Peer, request: Request<Incoming>) -> BoxFuture<'a, Response<Body>> {
+        Box::pin(self.handle_unboxed(peer, request))
+    }
+
+    /// [`Self::handle`] for this crate's listener, which need not pay for the box.
     // The rarer handlers are boxed, or every request would allocate and copy their state.
-    pub async fn handle(&self, peer: &Peer, mut request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn handle_unboxed(&self, peer: &Peer, mut request: Request<Incoming>) -> Response<Body> {
         credentials::move_websocket_token(request.headers_mut());
         let audit_id = audit_id(request.headers());
         // The handlers read it from the headers when they forward the request.

@@ -5,6 +5,7 @@ use crate::tls::Tls;
 use crate::{Gateway, response};
 use futures::FutureExt;
 use kubus_client::internal::panics;
+use kubus_client::internal::task::SpawnBoxed;
 use kubus_http::{
     Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, serve_connection, tls_handshake,
 };
@@ -42,7 +43,7 @@ pub async fn serve(sockets: Vec<TcpListener>, tls: Tls, gateway: Gateway, max: u
     let mut accepting = tokio::task::JoinSet::new();
     for socket in sockets {
         let (tls, gateway, connections, limit) = (tls.clone(), gateway.clone(), connections.clone(), limit.clone());
-        accepting.spawn(panics::fatal(async move {
+        accepting.spawn_boxed(panics::fatal(async move {
             let stop = gateway.stopping().clone();
             let serve = |stream, address, permit| {
                 let (tls, gateway, limit) = (tls.clone(), gateway.clone(), limit.clone());
@@ -77,7 +78,7 @@ async fn connection(stream: TcpStream, address: SocketAddr, tls: &Tls, gateway: 
     let stop = gateway.stopping().clone();
     let handle = move |request| {
         let (gateway, peer) = (gateway.clone(), peer.clone());
-        let response = panics::contain(async move { gateway.handle(&peer, request).await });
+        let response = panics::contain(async move { gateway.handle_unboxed(&peer, request).await });
         let error = || ApiError::new(Reason::InternalError, "Internal error occurred: the request handler panicked");
         response.map(move |response| response.unwrap_or_else(|| response::from_error(&error())))
     };

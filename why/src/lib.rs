@@ -24,6 +24,7 @@ pub use report::{Cause, Health, ObjectRef, Problems, Report};
 pub use source::{Source, read_stream};
 
 use fetch::Fetcher;
+use futures::future::BoxFuture;
 use object::Object;
 use serde_json::Value;
 
@@ -34,20 +35,36 @@ pub async fn explain(source: &dyn Source, object: &Value) -> Report {
 
 /// Explains each object, in order. The objects share their requests.
 pub async fn explain_all(source: &dyn Source, objects: &[&Value]) -> Vec<Report> {
-    let mut fetcher = Fetcher::new(source);
-    let objects: Vec<Object> = objects.iter().map(|json| Object::new((*json).clone())).collect();
-    let findings = fetcher.diagnose(&Vec::from_iter(&objects)).await;
-    fetcher.report(findings).await
+    boxed_reports(source, objects).await
+}
+
+// Boxed, so that the gateway and the CLI do not each compile it.
+#[inline(never)]
+fn boxed_reports<'a>(source: &'a dyn Source, objects: &'a [&'a Value]) -> BoxFuture<'a, Vec<Report>> {
+    Box::pin(async move {
+        let mut fetcher = Fetcher::new(source);
+        let objects: Vec<Object> = objects.iter().map(|json| Object::new((*json).clone())).collect();
+        let findings = fetcher.diagnose(&Vec::from_iter(&objects)).await;
+        fetcher.report(findings).await
+    })
 }
 
 /// Lists what is not healthy in a namespace, or with `None` in the cluster, with one report for each root cause.
 pub async fn problems(source: &dyn Source, namespace: Option<&str>) -> Problems {
-    let mut fetcher = Fetcher::new(source);
-    let listed = fetcher.settle(1, &|view, _| problems::subjects(view, namespace.unwrap_or_default())).await;
-    let (subjects, unlisted) = listed.into_iter().next().unwrap_or_default();
-    let subjects: Vec<&Object> = subjects.iter().map(AsRef::as_ref).collect();
-    let (findings, unchecked) = problems::group(fetcher.diagnose(&subjects).await, unlisted);
-    Problems { items: fetcher.report(findings).await, unchecked }
+    boxed_problems(source, namespace).await
+}
+
+// Boxed, so that the gateway and the CLI do not each compile it.
+#[inline(never)]
+fn boxed_problems<'a>(source: &'a dyn Source, namespace: Option<&'a str>) -> BoxFuture<'a, Problems> {
+    Box::pin(async move {
+        let mut fetcher = Fetcher::new(source);
+        let listed = fetcher.settle(1, &|view, _| problems::subjects(view, namespace.unwrap_or_default())).await;
+        let (subjects, unlisted) = listed.into_iter().next().unwrap_or_default();
+        let subjects: Vec<&Object> = subjects.iter().map(AsRef::as_ref).collect();
+        let (findings, unchecked) = problems::group(fetcher.diagnose(&subjects).await, unlisted);
+        Problems { items: fetcher.report(findings).await, unchecked }
+    })
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ use crate::store::disk::DiskError;
 use crate::store::layout::LoadError;
 use crate::store::writer::Writer;
 use crate::store::{Consensus, OpenError};
+use futures::future::BoxFuture;
+use kubus_proto::internal::collect::CollectByInsert;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -134,6 +136,24 @@ pub async fn start_with(
     safeguards: Safeguards,
     direct: Option<Arc<Direct>>,
 ) -> Result<Arc<Replica>, StartError> {
+    boxed_start(options, safeguards, direct).await
+}
+
+/// The crate that awaits an `async fn` compiles it. Without the box, each caller would compile all of Raft again.
+#[inline(never)]
+fn boxed_start(
+    options: RaftOptions,
+    safeguards: Safeguards,
+    direct: Option<Arc<Direct>>,
+) -> BoxFuture<'static, Result<Arc<Replica>, StartError>> {
+    Box::pin(open_and_assemble(options, safeguards, direct))
+}
+
+async fn open_and_assemble(
+    options: RaftOptions,
+    safeguards: Safeguards,
+    direct: Option<Arc<Direct>>,
+) -> Result<Arc<Replica>, StartError> {
     let RaftOptions { id, nats, clock, keyring, .. } = options.clone();
     let watermark = safeguards.watermark.unwrap_or_else(|| options.data_dir.join("watermark"));
     let Opened { disk, state, applied, watermark } = open::run(&options, watermark).await?;
@@ -193,7 +213,7 @@ pub async fn start_with(
 /// Restarting with another member list does not change the membership.
 fn warn_if_members_differ(replica: &Replica, options: &RaftOptions) {
     let known = replica.status().members;
-    let configured: std::collections::BTreeSet<u64> = options.members.iter().copied().collect();
+    let configured: std::collections::BTreeSet<u64> = options.members.iter().copied().collect_by_insert();
     if !known.is_empty() && !configured.is_empty() && !known.iter().copied().eq(configured.iter().copied()) {
         tracing::warn!(?known, ?configured, "the configured members differ from the Raft membership and are ignored");
     }
