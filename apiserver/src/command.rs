@@ -20,6 +20,7 @@ use anyhow::Context;
 use clap::Parser;
 use futures::future::LocalBoxFuture;
 use kubus_client::internal::prefer_first_server;
+use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::internal::{ShortcutSlot, panics};
 use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, open_files};
@@ -241,48 +242,48 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     // The process exits when one of these panics or returns.
     let mut tasks = tokio::task::JoinSet::new();
     for task in nearest {
-        tasks.spawn(task);
+        tasks.spawn_boxed(task);
     }
     let denials = Arc::new(Denials::default());
     api = api.with_denials(denials.clone());
-    tasks.spawn(denials.share(nats.clone(), arguments.id, {
+    tasks.spawn_boxed(denials.share(nats.clone(), arguments.id, {
         let replica = replica.clone();
         move || kubus_storage::internal::member_ids(&replica)
     }));
     if let Some(oidc) = Oidc::new(arguments.oidc)?.map(Arc::new) {
         api = api.with_oidc(oidc.clone());
-        tasks.spawn(async move { oidc.refresh_keys().await });
+        tasks.spawn_boxed(async move { oidc.refresh_keys().await });
     }
     let usage_cache = Arc::new(UsageCache::default());
     api = api.with_usage(usage_cache.clone());
-    tasks.spawn(usage::listen(bus.clone(), usage_cache.clone()));
+    tasks.spawn_boxed(usage::listen(bus.clone(), usage_cache.clone()));
     let mut registry = metrics::registry();
     api = api.with_quota(quota.clone());
-    tasks.spawn(quota.clone().log_warnings());
+    tasks.spawn_boxed(quota.clone().log_warnings());
     registry.register_collector(Box::new(quota));
     registry.register_collector(Box::new(peers::Metrics(direct.clone())));
     let auditor = arguments.audit.start(&mut registry)?;
     if let Some(auditor) = &auditor {
         api = api.with_auditor(auditor.clone());
     }
-    tasks.spawn(bootstrap::run_with(
+    tasks.spawn_boxed(bootstrap::run_with(
         api.for_own_tasks(),
         store.leadership(),
         arguments.service_cidr,
         arguments.service_ipv6_cidr,
         arguments.disabled,
     ));
-    tasks.spawn(crd_finalizer::run(api.for_own_tasks(), store.leadership()));
-    tasks.spawn(api_service_availability::run(api.for_own_tasks(), store.leadership()));
-    tasks.spawn(quota_status::run(api.for_own_tasks(), store.leadership()));
-    tasks.spawn(node_leases::run(api.for_own_tasks(), store.leadership(), usage_cache));
-    tasks.spawn(api.for_own_tasks().revoke_removed());
+    tasks.spawn_boxed(crd_finalizer::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn_boxed(api_service_availability::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn_boxed(quota_status::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn_boxed(node_leases::run(api.for_own_tasks(), store.leadership(), usage_cache));
+    tasks.spawn_boxed(api.for_own_tasks().revoke_removed());
     let event_ttl = Duration::from_secs(arguments.event_ttl);
-    tasks.spawn(optional(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl)));
+    tasks.spawn_boxed(optional(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl)));
     let (latest, members) = tokio::sync::watch::channel(Vec::new());
     let (polled, unready) = tokio::sync::watch::channel(Default::default());
-    tasks.spawn(unready_members::run(api.for_own_tasks(), replica.clone(), polled));
-    tasks.spawn(monitor::run(store.clone(), latest, unready));
+    tasks.spawn_boxed(unready_members::run(api.for_own_tasks(), replica.clone(), polled));
+    tasks.spawn_boxed(monitor::run(store.clone(), latest, unready));
     registry.register_collector(Box::new(monitor::Metrics {
         members,
         leadership: store.leadership(),
@@ -291,9 +292,9 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
         certificates: arguments.bus_authority.map(|file| file.with_file_name(".")),
     }));
     registry.register_collector(Box::new(monitor::OffsiteMetrics(store.clone())));
-    tasks.spawn(optional(arguments.backups.run(store.clone())));
+    tasks.spawn_boxed(optional(arguments.backups.run(store.clone())));
     let stop = CancellationToken::new();
-    let mut serving = tokio::spawn({
+    let mut serving = kubus_client::internal::task::spawn({
         let server =
             Server::new(nats.clone(), api, &mut registry).with_connection_for_large_responses(large_responses.clone());
         let (leadership, stop) = (store.leadership(), stop.clone());
@@ -305,7 +306,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
             server.serve(leadership, stop).await;
         }
     });
-    tasks.spawn(metrics::serve(bus.clone(), Arc::new(registry)));
+    tasks.spawn_boxed(metrics::serve(bus.clone(), Arc::new(registry)));
 
     let failure = tokio::select! {
         // Other tasks end because the store failed.

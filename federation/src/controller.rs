@@ -13,6 +13,7 @@ use futures::{StreamExt, TryStreamExt};
 use http::Method;
 use kubus_client::Bus;
 use kubus_client::election::{self, ElectionConfig};
+use kubus_client::internal::task::SpawnBoxed;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -54,7 +55,7 @@ async fn lead(client: Client) -> Result<std::convert::Infallible, Error> {
     let (id, changed) = (cluster_id(&client).await?, Arc::new(Notify::new()));
     let (hub, mut tasks) = (Cache::new(changed.clone()), JoinSet::new());
     let (cache, own) = (hub.clone(), client.clone());
-    tasks.spawn(async move {
+    tasks.spawn_boxed(async move {
         use Kind::{ControllerRevision, MemberCluster, Namespace, Node, PlacementPolicy, ReplicaSet};
         let kinds = Kind::PLACEABLE.into_iter().chain([Namespace, Node, ReplicaSet, ControllerRevision]);
         let kinds = kinds.chain([MemberCluster, PlacementPolicy]).map(|kind| (kind, String::new()));
@@ -108,7 +109,7 @@ impl Controller {
             let start = || {
                 let (name, cache, mut task) = (key.name.clone(), Cache::new(self.changed.clone()), JoinSet::new());
                 let (hub, hub_id) = (self.client.clone(), self.id.clone());
-                task.spawn(Task { name, access: access.clone(), cache: cache.clone(), hub, hub_id }.run());
+                task.spawn_boxed(Task { name, access: access.clone(), cache: cache.clone(), hub, hub_id }.run());
                 // A new leader takes over its predecessor's verdict.
                 let state = State::deserialize(&object["status"]["state"]).unwrap_or_default();
                 Member { access: access.clone(), cache, health: Health { state, since: Instant::now() }, _task: task }

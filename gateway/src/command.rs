@@ -107,8 +107,8 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
         // A gateway with a certificate from another CA needs the key for nothing else.
         Err(error) => tracing::warn!(%error, "cannot read --authority-key; dashboard sign-in is disabled"),
     }
-    tokio::spawn(panics::fatal(serving.clone().watch(stop.clone())));
-    let mut connecting = tokio::spawn({
+    kubus_client::internal::task::spawn(panics::fatal(serving.clone().watch(stop.clone())));
+    let mut connecting = kubus_client::internal::task::spawn({
         let gateway = gateway.clone();
         async move {
             let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
@@ -117,7 +117,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
             metrics::serve(bus, gateway.metrics().registry()).await;
         }
     });
-    let mut serving = tokio::spawn(listen::serve(sockets, tls, gateway, connections));
+    let mut serving = kubus_client::internal::task::spawn(listen::serve(sockets, tls, gateway, connections));
     let failure = tokio::select! {
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,

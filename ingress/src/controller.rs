@@ -11,6 +11,7 @@ use crate::{cluster, events};
 use arc_swap::ArcSwap;
 use kubus_client::Bus;
 use kubus_proto::endpoints::SERVICE_LABEL;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::network::NODE_LOCAL_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -124,7 +125,7 @@ impl Controller {
             is_api && label(NODE_LOCAL_LABEL).is_none()
         });
         let hosts = of_api.flat_map(|slice| slice.endpoints.iter().flatten()).flat_map(|endpoint| &endpoint.addresses);
-        let hosts: BTreeSet<IpAddr> = hosts.filter_map(|address| address.parse().ok()).collect();
+        let hosts: BTreeSet<IpAddr> = hosts.filter_map(|address| address.parse().ok()).collect_by_insert();
         let addresses = match (http.ip().is_unspecified(), hosts.is_empty()) {
             (false, _) => vec![http.ip()],
             (true, false) => hosts.into_iter().collect(),

@@ -64,8 +64,9 @@ impl Ports {
             None if port == base.address.port() => Purpose::Ingresses,
             None => Purpose::Gateways,
         };
-        let task =
-            tokio::spawn(kubus_client::internal::panics::fatal(async move { listener.accept(&socket, purpose).await }));
+        let task = kubus_client::internal::task::spawn(kubus_client::internal::panics::fatal(async move {
+            listener.accept(&socket, purpose).await
+        }));
         self.open.insert(entrance, (is_tls, task));
         Ok(())
     }

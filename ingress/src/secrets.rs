@@ -118,7 +118,7 @@ pub(crate) async fn follow_into(
         });
         for key in now {
             let follow = |key: &Key| {
-                tokio::spawn(kubus_client::internal::panics::fatal(follow_one(
+                kubus_client::internal::task::spawn(kubus_client::internal::panics::fatal(follow_one(
                     bus.clone(),
                     key.clone(),
                     stores.clone(),

@@ -11,6 +11,7 @@ use crate::recorder::{EventKind, EventWrite, Recorder, reference};
 use crate::scheduler::{Decision, NodeChange, Outcome, PodChange, Scheduler};
 use futures::StreamExt;
 use kubus_client::BusError;
+use kubus_client::internal::task::SpawnBoxed;
 use kubus_proto::binding::{BATCH_LIMIT, BindingBatch, BindingResults, PodBinding};
 use kubus_proto::{ApiError, Reason, clock, rng};
 use std::sync::Arc;
@@ -97,7 +98,7 @@ impl<C: Cluster> Executor<C> {
         leader: watch::Receiver<bool>,
     ) -> Self {
         let (reports, waiting) = mpsc::channel(REPORT_LIMIT);
-        tokio::spawn(write_reports(cluster.clone(), waiting));
+        kubus_client::internal::task::spawn(write_reports(cluster.clone(), waiting));
         Self {
             cluster,
             scheduler: Scheduler::new(profiles),
@@ -192,7 +193,7 @@ impl<C: Cluster> Executor<C> {
 
     fn spawn_preparation(&mut self, preparation: impl Future<Output = Preparation> + Send + 'static) {
         let permits = self.preparation_permits.clone();
-        self.preparations.spawn(async move {
+        self.preparations.spawn_boxed(async move {
             // The semaphore is never closed.
             let _permit = permits.acquire_owned().await;
             preparation.await

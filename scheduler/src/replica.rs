@@ -7,6 +7,7 @@ use crate::watch;
 use kubus_client::Bus;
 use kubus_client::election::{Election, ElectionConfig};
 use kubus_client::internal::election::{Role, elected, standing_by};
+use kubus_client::internal::task::SpawnBoxed;
 use tokio::sync::mpsc;
 use tokio::sync::watch::channel;
 use tokio::task::JoinSet;
@@ -54,7 +55,7 @@ async fn lead(role: Role, bus: &Bus, election: &Election, profiles: Vec<Profile>
     let ((sender, inputs), (informed, leading)) = (mpsc::channel(INPUT_LIMIT), channel(false));
     let mut tasks = JoinSet::new();
     let progress = watch::spawn_all(&mut tasks, bus, &sender);
-    tasks.spawn(election.inform(progress, informed));
+    tasks.spawn_boxed(election.inform(progress, informed));
     drop(sender);
     let cluster = BusCluster::new(bus, election.fencing_token());
     tokio::select! {

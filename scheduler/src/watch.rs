@@ -14,6 +14,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kube::Resource;
 use kube::runtime::watcher::Event;
 use kubus_client::Bus;
+use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::watch::{Progress, objects_without_managed_fields};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -24,9 +25,9 @@ use tokio::task::JoinSet;
 pub fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Input>) -> Vec<Progress> {
     let all: [Progress; 7] = std::array::from_fn(|_| Progress::default());
     let [of_nodes, of_pods, beside @ ..] = all.clone();
-    tasks.spawn(nodes(bus.clone(), inputs.clone(), of_nodes));
-    tasks.spawn(object_cache(bus.clone(), inputs.clone(), beside));
-    tasks.spawn(pods(bus.clone(), inputs.clone(), of_pods));
+    tasks.spawn_boxed(nodes(bus.clone(), inputs.clone(), of_nodes));
+    tasks.spawn_boxed(object_cache(bus.clone(), inputs.clone(), beside));
+    tasks.spawn_boxed(pods(bus.clone(), inputs.clone(), of_pods));
     all.into()
 }
 

@@ -139,7 +139,7 @@ pub async fn serve_queries(
                         continue;
                     };
                     let (nats, work) = (nats.clone(), codec::decode(&message.payload).map(&handler));
-                    tokio::spawn(kubus_client::internal::panics::contain(async move {
+                    kubus_client::internal::task::spawn(kubus_client::internal::panics::contain(async move {
                         let result = match work {
                             Ok(work) => work.await,
                             Err(error) => Err(NodeError::failed(error)),

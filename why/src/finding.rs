@@ -4,6 +4,7 @@ use crate::report::{Cause, Health, ObjectRef, Report};
 use crate::rules::hints::Hint;
 use crate::text::{one_line, quoted};
 use jiff::Timestamp;
+use kubus_proto::internal::sort::SharedSort;
 
 /// The container log that supports a finding.
 #[derive(Clone, Debug)]
@@ -126,7 +127,7 @@ impl Finding {
 
     /// The first of the worst findings about one object, with the other problems as evidence.
     pub fn worst(mut findings: Vec<Self>) -> Option<Self> {
-        findings.sort_by_key(|finding| std::cmp::Reverse(finding.health));
+        findings.shared_sort_by_key(|finding| std::cmp::Reverse(finding.health));
         let mut findings = findings.into_iter();
         let first = findings.next()?;
         let mut others: Vec<String> = findings

@@ -6,6 +6,7 @@ use crate::object::Object;
 use crate::report::ObjectRef;
 use crate::text::{enumerate, one_line};
 use crate::view::*;
+use kubus_proto::internal::sort::SharedSort;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -90,7 +91,7 @@ pub fn group(findings: Vec<Finding>, unlisted: Vec<String>) -> (Vec<Finding>, Ve
 
 /// The finding nearest to the cause, with the others named in its evidence.
 fn merge(mut findings: Vec<Finding>) -> Option<Finding> {
-    findings.sort_by_key(|finding| {
+    findings.shared_sort_by_key(|finding| {
         let is_workload = WORKLOADS.iter().any(|(_, kind)| finding.path[0].kind == *kind);
         (Reverse(finding.health), finding.path.len(), !is_workload)
     });

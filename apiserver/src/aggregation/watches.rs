@@ -56,7 +56,7 @@ impl Watches {
         let id = rng::uuid().to_string();
         open.insert(id.clone(), watch.clone());
         let (watches, key) = (self.clone(), id.clone());
-        tokio::spawn(async move {
+        kubus_client::internal::task::spawn(async move {
             while watch.lock().await.polled.elapsed() < IDLE_TIMEOUT {
                 tokio::time::sleep(IDLE_TIMEOUT).await;
             }

@@ -4,6 +4,7 @@ use super::Document;
 use super::legacy::{aliases, verbs};
 use super::served::{Group, Version};
 use kubus_proto::KindRow;
+use kubus_proto::internal::sort::SharedSort;
 use serde_json::{Value, json};
 
 /// The requested version of aggregated discovery.
@@ -95,7 +96,7 @@ fn resource(row: &KindRow, group: &str, version: &str) -> Value {
         }
     }
     let mut parts: Vec<_> = row.subresources.iter().collect();
-    parts.sort_by_key(|part| part.name);
+    parts.shared_sort_by_key(|part| part.name);
     let parts = parts.into_iter().map(|part| {
         let (group, version) = match part.group_version {
             "" => (group, version),

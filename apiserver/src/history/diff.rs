@@ -1,6 +1,7 @@
 //! Compares two versions of an object field by field, and takes such a change back out of a later version.
 
 use kubus_proto::history::FieldChange;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::merge_keys::{self, MergeType, PLAIN, Rule};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +56,7 @@ impl<'a> Items<'a> {
             _ => None,
         };
         let order: Vec<String> = items.iter().map(key_of).collect::<Option<_>>()?;
-        let by_key: BTreeMap<_, _> = order.iter().cloned().zip(items).collect();
+        let by_key: BTreeMap<_, _> = order.iter().cloned().zip(items).collect_by_insert();
         (by_key.len() == order.len()).then_some(Self { order, by_key })
     }
 

@@ -6,6 +6,7 @@
 use super::{UNREADABLE, decode};
 use crate::error::internal;
 use crate::objects::{encode_for_store, name_of, namespace_of};
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::local_data::{DELETED_VOLUMES, LAST_BACKUP, PURGE_PREFIX, UNDELETE};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
@@ -179,8 +180,9 @@ pub fn drop_rebound(changes: &mut BTreeMap<Key, Vec<Arc<Record>>>) {
     let created = changes
         .iter()
         .filter(|(key, records)| key.resource == claims && records.iter().any(|record| record.before.is_none()));
-    let uids: BTreeSet<String> =
-        created.filter_map(|(_, records)| Some(newest(records)?["metadata"]["uid"].as_str()?.to_owned())).collect();
+    let uids: BTreeSet<String> = created
+        .filter_map(|(_, records)| Some(newest(records)?["metadata"]["uid"].as_str()?.to_owned()))
+        .collect_by_insert();
     let volumes = persistent_volume::ROW.resource_key();
     changes.retain(|key, records| {
         key.resource != volumes

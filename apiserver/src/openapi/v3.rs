@@ -4,6 +4,7 @@
 use super::definitions::KIND_EXTENSION;
 use super::operations::{Operation, Parameter, PathItem};
 use kubus_proto::VERSION;
+use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::{Map, Value, json};
 
 /// The media type of responses.
@@ -15,7 +16,7 @@ pub fn document(mut definitions: Map<String, Value>, items: &[PathItem]) -> Valu
     json!({
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": VERSION},
-        "paths": items.iter().map(|item| (item.path.clone(), path_item(item))).collect::<Map<_, _>>(),
+        "paths": items.iter().map(|item| (item.path.clone(), path_item(item))).collect_by_insert::<Map<_, _>>(),
         "components": {"schemas": definitions},
     })
 }
@@ -112,7 +113,7 @@ fn operation(operation: &Operation) -> Value {
     if !operation.body.is_empty() {
         let body = json!({"schema": reference(&operation.body)});
         let content: Map<String, Value> =
-            operation.consumes.iter().map(|media| ((*media).to_owned(), body.clone())).collect();
+            operation.consumes.iter().map(|media| ((*media).to_owned(), body.clone())).collect_by_insert();
         value["requestBody"] = json!({"content": content});
         if matches!(operation.action, "post" | "put" | "patch") {
             value["requestBody"]["required"] = json!(true);

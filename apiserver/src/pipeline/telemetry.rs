@@ -11,6 +11,8 @@ use crate::authorize::{self, Attributes};
 use crate::denials::Denials;
 use crate::flow_control::{self, Seat};
 use futures::stream::{self, StreamExt};
+use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{node, node_metrics, pod, pod_metrics};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -175,7 +177,8 @@ impl Api {
     ) -> Result<Vec<MissingNode>, ApiError> {
         let (nodes, state) = (self.nodes()?, self.store.state());
         let names = state.scan(&node::ROW.resource_key(), None, None).map(|(name, _)| name.name.to_string());
-        let mut pending: BTreeSet<String> = names.filter(|name| scope.node.is_empty() || *name == scope.node).collect();
+        let mut pending: BTreeSet<String> =
+            names.filter(|name| scope.node.is_empty() || *name == scope.node).collect_by_insert();
         drop(state);
         if pending.is_empty() && !scope.node.is_empty() {
             return Err(ApiError::new(Reason::NotFound, format!("nodes {:?} not found", scope.node)));
@@ -194,7 +197,7 @@ impl Api {
         }
         let reason = format!("the query of all nodes exceeded {} s", FAN_OUT_TIMEOUT.as_secs());
         missing.extend(pending.into_iter().map(|node| MissingNode { node, reason: reason.clone() }));
-        missing.sort_by(|a, b| a.node.cmp(&b.node));
+        missing.shared_sort_by(|a, b| a.node.cmp(&b.node));
         Ok(missing)
     }
 }

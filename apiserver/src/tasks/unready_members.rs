@@ -2,6 +2,7 @@
 //! the controller manager maintains the endpoints of the `kubernetes` Service.
 
 use crate::pipeline::Api;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::join::{CONTROL_PLANES, UNREADY_ANNOTATION};
 use kubus_proto::kinds::config_map;
 use kubus_proto::path::ResourcePath;
@@ -48,7 +49,7 @@ impl Polls {
     }
 
     fn unready(&self) -> BTreeSet<u64> {
-        self.failures.iter().filter(|(_, count)| **count >= FAILURES_LIMIT).map(|(id, _)| *id).collect()
+        self.failures.iter().filter(|(_, count)| **count >= FAILURES_LIMIT).map(|(id, _)| *id).collect_by_insert()
     }
 
     /// The value that the annotation of `list` should have. There is none while a member of an old release could become

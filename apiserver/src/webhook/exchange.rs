@@ -91,7 +91,7 @@ pub(crate) async fn send(
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(&error))?;
     // It ends when the request or the response is dropped, and its errors reach them.
-    tokio::spawn(connection);
+    kubus_client::internal::task::spawn(connection);
     sender.send_request(request).await.map_err(|error| broken(&error))
 }
 

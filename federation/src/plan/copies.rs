@@ -5,6 +5,7 @@ use crate::api::{HUB, POLICY, REMOVE_WITH_POLICY, Replicas};
 use crate::kinds::Kind;
 use crate::objects::{Key, Objects};
 use kubus_proto::internal::PLACEMENT;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{entries, items};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -49,7 +50,7 @@ pub fn copy(key: &Key, source: &Value, policy: &Policy<'_>, cluster: &str, id: &
         entries(object)
             .filter(|(name, _)| !names.contains(&name.as_str()))
             .map(|(name, own)| (name.clone(), own.clone()))
-            .collect()
+            .collect_by_insert()
     };
     let mut copy = Value::Object(without(source, &["metadata", "status", "secrets"]));
     let (labels, annotations) = (&source["metadata"]["labels"], &source["metadata"]["annotations"]);

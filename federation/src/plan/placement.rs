@@ -8,7 +8,9 @@ use crate::health::State;
 use crate::kinds::Kind;
 use crate::objects::{Key, annotation, is_deleting, is_of_hub, of_kind};
 use kubus_proto::internal::PLACEMENT;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::number;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::pod_resources::PodResources;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -48,7 +50,7 @@ pub fn plan(plan: &mut Plan<'_>) {
         };
         let mut clusters: Vec<_> =
             view.clusters.iter().filter(|own| spec.clusters.matches(own.name, labels(own.name))).collect();
-        clusters.sort_by_key(|cluster| spec.clusters.names.iter().position(|name| name == cluster.name));
+        clusters.shared_sort_by_key(|cluster| spec.clusters.names.iter().position(|name| name == cluster.name));
         policies.entry(&key.namespace).or_default().push((Policy { key, spec, clusters }, Report::default()));
     }
     let leftovers = on_hub::leftovers(view.hub);
@@ -211,7 +213,7 @@ fn write_status(plan: &mut Plan<'_>, policy: &Policy<'_>, report: &Report) {
         .chain(spec.weights.keys())
         .chain(spec.overrides.iter().flat_map(|own| &own.clusters));
     let unknown = named.filter(|name| clusters.iter().all(|cluster| cluster.name != *name));
-    let mut problems: BTreeSet<String> = unknown.map(|name| format!("there is no member {name}")).collect();
+    let mut problems: BTreeSet<String> = unknown.map(|name| format!("there is no member {name}")).collect_by_insert();
     problems.extend(policy.clusters.is_empty().then(|| "it selects no cluster".to_owned()));
     let problems: Vec<_> = problems.iter().chain(&report.problems).take(PROBLEMS_LIMIT).collect();
     let object = &plan.view.hub[policy.key];
@@ -231,7 +233,9 @@ fn clean_up<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, unreadable: &BTreeSe
             .filter(|(_, own)| is_of_hub(own, view.id))
     };
     let used = std::cell::LazyCell::new(|| {
-        all().flat_map(|(key, copy)| copies::references(key, copy, cluster.objects)).collect::<BTreeSet<Key>>()
+        all()
+            .flat_map(|(key, copy)| copies::references(key, copy, cluster.objects))
+            .collect_by_insert::<BTreeSet<Key>>()
     });
     for (key, copy) in all().filter(|(key, _)| !unreadable.contains(&key.namespace)) {
         let Some(policy) = annotation(copy, POLICY).filter(|_| !plan.wanted.contains(&(cluster.name, key.clone())))

@@ -10,7 +10,9 @@ use crate::objects::{Key, is_of_hub, label, of_kind};
 use ipnet::IpNet;
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::internal::IMPORTED_SUFFIX;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
+use kubus_proto::internal::sort::SharedSort;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -42,7 +44,7 @@ pub fn plan(plan: &mut Plan<'_>) {
     }
     for (key, mut exports) in exports {
         // The oldest export decides the type and the ports.
-        exports.sort_by_key(|export| text(&export.object["metadata"]["creationTimestamp"]));
+        exports.shared_sort_by_key(|export| text(&export.object["metadata"]["creationTimestamp"]));
         let problems: Vec<String> =
             members.iter().filter_map(|cluster| import(plan, cluster, key, &exports).err()).collect();
         let (first, name) = (exports[0].service, exports[0].cluster.name);
@@ -121,7 +123,9 @@ fn ports(service: &Value, more: &[&str]) -> Vec<Value> {
 }
 
 fn pick(object: &Value, fields: &[&str]) -> Value {
-    Value::Object(fields.iter().filter_map(|field| Some(((*field).to_owned(), object.get(field)?.clone()))).collect())
+    Value::Object(
+        fields.iter().filter_map(|field| Some(((*field).to_owned(), object.get(field)?.clone()))).collect_by_insert(),
+    )
 }
 
 fn slices<'a>(cluster: &Cluster<'a>, service: &Key) -> impl Iterator<Item = (&'a Key, &'a Value)> {

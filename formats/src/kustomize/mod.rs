@@ -31,6 +31,7 @@ mod transform;
 mod vars;
 
 use directory::{Directory, Shared};
+use kubus_proto::internal::collect::CollectByInsert;
 use resource::Resource;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -155,7 +156,7 @@ pub fn build_with_file_names(target: &Path, is_unrestricted: bool) -> Result<(Bu
 fn file_names(resources: &[Resource]) -> Vec<String> {
     let ids: Vec<_> = resources.iter().map(Resource::id).collect();
     let namespaces: BTreeSet<&str> =
-        ids.iter().map(|id| &*id.scope).filter(|it| *it != resource::CLUSTER_SCOPE).collect();
+        ids.iter().map(|id| &*id.scope).filter(|it| *it != resource::CLUSTER_SCOPE).collect_by_insert();
     let name = |id: &resource::Id| {
         let namespace = if namespaces.len() > 1 && namespaces.contains(&*id.scope) { &*id.scope } else { "" };
         let parts = [namespace, &id.gvk.group, &id.gvk.version, &id.gvk.kind, &id.name];

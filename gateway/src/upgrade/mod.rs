@@ -77,7 +77,7 @@ fn slot() -> Result<SemaphorePermit<'static>, ApiError> {
 /// Runs `serving` in a task until it finishes or the gateway stops.
 fn spawn(gateway: &Gateway, slot: SemaphorePermit<'static>, serving: impl Future<Output = ()> + Send + 'static) {
     let stop = gateway.stopping().clone();
-    tokio::spawn(async move {
+    kubus_client::internal::task::spawn(async move {
         let _slot = slot;
         tokio::select! {
             () = serving => {}

@@ -10,6 +10,7 @@ use crate::gateway::{api_request, bus_error};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
 use kubus_http::Body;
 use kubus_proto::ApiError;
@@ -148,7 +149,7 @@ async fn serve(mut connection: Connection, opener: Arc<StreamOpener>, mut first:
             Some(other) => {
                 let (data, error) = if member.is_data { (stream, other.stream) } else { (other.stream, stream) };
                 let open = first.take_if(|(port, _)| *port == member.port).map(|(_, bus)| bus);
-                forwards.spawn(forward(opener.clone(), member.port, open, data, error));
+                forwards.spawn_boxed(forward(opener.clone(), member.port, open, data, error));
             }
         }
     }

@@ -105,7 +105,7 @@ where
     let handshake = http1::handshake(TokioIo::new(connection)).await;
     let (mut sender, driver) = handshake.map_err(|error| failed(&error))?;
     // The task ends with the response body, or when the request is dropped.
-    tokio::spawn(async move {
+    kubus_client::internal::task::spawn(async move {
         if let Err(error) = driver.with_upgrades().await {
             tracing::debug!(%error, "proxied connection failed");
         }

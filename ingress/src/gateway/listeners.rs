@@ -9,6 +9,7 @@ use crate::rules::{Compiler, seniority};
 use crate::table::{Attachment, Entrance, Key, Route, Rule, covers};
 use crate::termination::Termination;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
+use kubus_proto::internal::sort::SharedSort;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -84,7 +85,7 @@ pub fn add<'a>(
     endpoint: &Endpoint,
 ) -> BTreeMap<&'a Key, GatewayOutcome<'a>> {
     let mut all: Vec<_> = resources.gateways.objects.iter().collect();
-    all.sort_by_key(|&(_, gateway)| seniority(&gateway.metadata));
+    all.shared_sort_by_key(|&(_, gateway)| seniority(&gateway.metadata));
     let mut addresses = Addresses::new(endpoint, all.iter().map(|(_, gateway)| &***gateway));
     let (mut order, mut outcomes) = (Vec::new(), BTreeMap::new());
     for (key, object) in all {

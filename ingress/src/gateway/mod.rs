@@ -22,6 +22,7 @@ pub mod writer;
 use crate::rules::Compiler;
 use crate::table::{Entrance, Key};
 use kubus_proto::gateway_api::Reference;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::selector::Selector;
 use listeners::GatewayOutcome;
 use policies::Policies;
@@ -189,7 +190,10 @@ impl Outcome<'_> {
     /// The ports to listen on, and whether each uses TLS.
     pub fn ports(&self) -> BTreeMap<Entrance, bool> {
         let listeners = self.gateways.values().flat_map(|gateway| &gateway.listeners);
-        listeners.filter(|listener| listener.is_served()).map(|listener| (listener.entrance, listener.is_tls)).collect()
+        listeners
+            .filter(|listener| listener.is_served())
+            .map(|listener| (listener.entrance, listener.is_tls))
+            .collect_by_insert()
     }
 }
 

@@ -10,6 +10,7 @@ use crate::filters::url::Location;
 use crate::rules::{Compiler, seniority};
 use crate::table::{Conditions, Entrance, Key, Rule, covers};
 use kubus_proto::gateway_api::GROUP;
+use kubus_proto::internal::sort::SharedSort;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -39,7 +40,7 @@ pub fn add<'a>(
 ) -> Vec<RouteOutcome<'a>> {
     let of_kind = |kind| resources.routes(kind).objects.iter().map(move |(key, route)| (kind, key, &**route));
     let (mut all, mut hostnames) = (Vec::from_iter(RouteKind::ALL.into_iter().flat_map(of_kind)), Hostnames::new());
-    all.sort_by_key(|&(_, _, route)| seniority(&route.metadata));
+    all.shared_sort_by_key(|&(_, _, route)| seniority(&route.metadata));
     let add = |(kind, key, object)| {
         let source = Source { key, kind, resources, endpoint, policies, identity: None, is_passthrough: false };
         add_route(compiler, &source, object, gateways, &mut hostnames)

@@ -363,7 +363,7 @@ fn proxy_response(
         headers::upgrade(&mut head.headers, protocol);
     }
     let (stop, peer) = (stop.clone(), peer.clone());
-    tokio::spawn(async move {
+    kubus_client::internal::task::spawn(async move {
         let _permit = peer;
         tokio::select! {
             () = tunnel(client, pod, &mut record) => {}

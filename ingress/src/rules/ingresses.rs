@@ -11,6 +11,8 @@ use http::StatusCode;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressSpec};
 use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::{Annotations, Effect, HeaderValueMatch, Part, Template};
+use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::internal::sort::SharedSort;
 use regex::bytes::Regex;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -53,7 +55,8 @@ impl<'a> Entry<'a> {
 impl<'a> Source<'a> {
     /// The hosts of its rules; the empty one if it has no rules.
     fn hosts(&self) -> BTreeSet<String> {
-        let hosts: BTreeSet<String> = self.spec.rules.iter().flatten().map(|rule| host_of(&rule.host)).collect();
+        let hosts: BTreeSet<String> =
+            self.spec.rules.iter().flatten().map(|rule| host_of(&rule.host)).collect_by_insert();
         if hosts.is_empty() { [String::new()].into() } else { hosts }
     }
 
@@ -94,7 +97,7 @@ impl Compiler<'_> {
             .map(|ingress| &**ingress)
             .filter(|ingress| is_served(ingress, &observed.classes))
             .collect();
-        ours.sort_by_key(|&ingress| seniority(&ingress.metadata));
+        ours.shared_sort_by_key(|&ingress| seniority(&ingress.metadata));
         self.compiled.table.ingresses = ours.len();
         let sources: Vec<Source<'_>> = ours
             .into_iter()
@@ -367,7 +370,8 @@ impl Compiler<'_> {
             if let Err(cause) = self.secret(&source.key.0, secret, |contents| contents.certificate.clone()) {
                 self.report(source, "CertificateUnusable", cause);
             }
-            let named: BTreeSet<String> = tls.hosts.iter().flatten().map(|host| host.to_ascii_lowercase()).collect();
+            let named: BTreeSet<String> =
+                tls.hosts.iter().flatten().map(|host| host.to_ascii_lowercase()).collect_by_insert();
             // A TLS entry without hosts applies to the hosts of the rules.
             for host in if named.is_empty() { source.hosts() } else { named } {
                 let owners = self.compiled.table.hosts.get(&host).map_or(&[][..], |paths| &paths.ingress_owners);

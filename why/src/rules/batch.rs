@@ -6,6 +6,7 @@ use crate::finding::{Finding, Log};
 use crate::object::Object;
 use crate::typed::{CronJob, Event, Job, OrEmpty, time};
 use crate::view::{JOB, View};
+use kubus_proto::internal::sort::SharedSort;
 
 fn suspended(object: &Object) -> Finding {
     let patch = r#"-p '{"spec":{"suspend":false}}'"#;
@@ -79,7 +80,7 @@ pub fn cron_job(view: &View, cron_job: CronJob) -> Finding {
     let Some(mut jobs) = view.list(JOB, cron_job.namespace(), Filter::Owner(cron_job.uid().into())) else {
         return Finding::unknown("has Jobs that could not be read");
     };
-    jobs.sort_by_key(|job| std::cmp::Reverse((job.created(), job.name())));
+    jobs.shared_sort_by_key(|job| std::cmp::Reverse((job.created(), job.name())));
     let is_finished = |job: &&&Object| ["Complete", "Failed"].iter().any(|end| job.has_condition(end));
     // A run that has only just started says less than the last finished one.
     for (job, which) in [(jobs.first(), "latest"), (jobs.iter().find(is_finished), "last finished")] {

@@ -8,6 +8,7 @@ use crate::typed::{Labels, OrEmpty, Pod};
 use crate::view::{DEPLOYMENT, View};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kubus_proto::internal::pod as rules;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::selector::Selector;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -92,14 +93,15 @@ pub fn problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
         view.skip(format!("pods in more than {STATES_LIMIT} different states"));
     }
     let mut states: Vec<Vec<Pod>> = states.into_values().collect();
-    states.sort_by_key(|pods| pods[0].is_ready());
+    states.shared_sort_by_key(|pods| pods[0].is_ready());
     let diagnose_oldest = |pods: &Vec<Pod>| {
         let oldest = pods.iter().min_by_key(|pod| (pod.created(), pod.object.name()))?;
         Some((super::diagnose(view, oldest), pods.len() - 1, oldest.is_deleting()))
             .filter(|found| found.0.is_problem() && !found.0.is_latent)
     };
     let mut problems: Vec<_> = states.iter().take(STATES_LIMIT).filter_map(diagnose_oldest).collect();
-    problems.sort_by_key(|(finding, alike, is_deleting)| (Reverse(finding.health), *is_deleting, Reverse(*alike)));
+    problems
+        .shared_sort_by_key(|(finding, alike, is_deleting)| (Reverse(finding.health), *is_deleting, Reverse(*alike)));
     let evidence = problems.iter().flat_map(|(finding, alike, _)| finding.as_evidence(*alike)).collect();
     let mut finding = Finding::through(summary, problems.into_iter().next()?.0);
     finding.evidence = evidence;
@@ -110,7 +112,7 @@ pub fn problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
 pub fn latent_problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
     let mut ready: Vec<Pod> = pods.iter().copied().filter(|pod| pod.is_ready()).collect();
     // The container that started first has the oldest configuration.
-    ready.sort_by_key(|pod| (pod.statuses().filter_map(Status::running_since).min(), pod.object.name()));
+    ready.shared_sort_by_key(|pod| (pod.statuses().filter_map(Status::running_since).min(), pod.object.name()));
     let suspects = ready.iter().enumerate().filter(|(index, pod)| *index == 0 || !view.denials(**pod).is_empty());
     let mut findings = suspects.take(STATES_LIMIT).filter(|(_, pod)| pod::latent(view, **pod).is_some());
     let finding = super::diagnose(view, findings.next()?.1);

@@ -9,6 +9,7 @@ use crate::history::restore::is_terminating;
 use crate::history::set::{self, NAMESPACES, Step, Verdict};
 use crate::history::{decode, managers, references, time};
 use kubus_proto::atomic::{ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT};
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::text;
 use kubus_proto::status::qualified;
 use kubus_proto::{ApiError, Reason};
@@ -197,7 +198,7 @@ impl Selector {
         crate::history::volumes::drop_rebound(&mut changes);
         changes.iter().try_for_each(|(key, records)| self.require_visible(key, records))?;
         let namespaces = changes.keys().map(|key| if key.resource == NAMESPACES { &key.name } else { &key.namespace });
-        for namespace in namespaces.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>() {
+        for namespace in namespaces.filter(|name| !name.is_empty()).collect_by_insert::<BTreeSet<_>>() {
             self.refuse_reused(namespace, end)?;
         }
         let (state, users) = (self.reader.state().clone(), [Class::User, Class::ServiceAccount]);

@@ -102,7 +102,7 @@ impl Api {
         let (server, content_type) = (self.responses.server().to_owned(), source.content_type.to_owned());
         let head = Head { server, token, content_type, field: source.field.map(str::to_owned) };
         let api = self.clone();
-        tokio::spawn(async move {
+        kubus_client::internal::task::spawn(async move {
             Cursor { source, next: 0, last: Ok(None) }.serve(&api, pulls).await;
             api.responses.release(token);
         });

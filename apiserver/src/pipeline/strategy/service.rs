@@ -5,6 +5,7 @@
 use super::service_cidr::{STATIC_ADDRESSES, ServiceCidr};
 use super::{DEFAULT, StorageStrategy};
 use crate::pipeline::Api;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, KindRow, Reason, rng};
 use kubus_schema::causes;
@@ -153,7 +154,7 @@ impl Allocator<'_> {
             }
             // Entries that differ only in protocol share a node port.
             let mut given: BTreeMap<i64, i64> =
-                ports.iter().filter_map(|port| Some((port["port"].as_i64()?, chosen(port)?))).collect();
+                ports.iter().filter_map(|port| Some((port["port"].as_i64()?, chosen(port)?))).collect_by_insert();
             for (i, port) in ports.iter().enumerate().filter(|(_, port)| chosen(port).is_none()) {
                 let number = port["port"].as_i64().unwrap_or_default();
                 let node = match given.get(&number) {

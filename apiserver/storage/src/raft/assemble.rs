@@ -23,6 +23,7 @@ use crate::encryption::Keyring;
 use crate::publish::{Inbox, Publisher};
 use crate::quota::Budget;
 use crate::store::disk::Disk;
+use kubus_proto::internal::collect::CollectByInsert;
 use openraft::errors::{InitializeError, RaftError};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -138,7 +139,7 @@ impl Replica {
             return Ok(());
         }
         let members: BTreeMap<u64, openraft::EmptyNode> =
-            members.iter().map(|id| (*id, openraft::EmptyNode::new())).collect();
+            members.iter().map(|id| (*id, openraft::EmptyNode::new())).collect_by_insert();
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::<TypeConfig, _>::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(error.to_string()),

@@ -96,7 +96,7 @@ pub struct Replica {
 
 /// Spawns a task without which the replica cannot work.
 fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-    tokio::spawn(kubus_client::internal::panics::fatal(task)).abort_handle()
+    kubus_client::internal::task::spawn(kubus_client::internal::panics::fatal(task)).abort_handle()
 }
 
 impl Replica {

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::defaulting::{object_or_new, put, put_empty};
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::selector::Selector;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{forbidden, invalid, not_supported, required};
@@ -184,7 +185,7 @@ pub fn without_empties(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
             let pruned = fields.iter().map(|(key, value)| (key.clone(), without_empties(value)));
-            let kept: serde_json::Map<String, Value> = pruned.filter(|(_, value)| !value.is_null()).collect();
+            let kept: serde_json::Map<String, Value> = pruned.filter(|(_, value)| !value.is_null()).collect_by_insert();
             if kept.is_empty() { Value::Null } else { Value::Object(kept) }
         }
         Value::Array(items) if items.is_empty() => Value::Null,

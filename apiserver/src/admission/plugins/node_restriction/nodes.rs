@@ -4,6 +4,7 @@
 
 use crate::admission::guard::Write;
 use kubus_proto::ApiError;
+use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,12 @@ fn is_reserved(label: &str) -> bool {
 }
 
 fn labels(node: &Value) -> BTreeMap<&str, &Value> {
-    node["metadata"]["labels"].as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value)).collect()
+    node["metadata"]["labels"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(key, value)| (key.as_str(), value))
+        .collect_by_insert()
 }
 
 /// Checks a node's create or update of a Node.
@@ -58,7 +64,7 @@ pub fn check(write: &Write<'_>) -> Result<(), ApiError> {
         return Ok(());
     };
     let before = labels(old);
-    let all: BTreeSet<&str> = before.keys().chain(now.keys()).copied().collect();
+    let all: BTreeSet<&str> = before.keys().chain(now.keys()).copied().collect_by_insert();
     let changed = all.into_iter().filter(|label| before.get(label) != now.get(label));
     let reserved: Vec<&str> = changed.filter(|label| is_reserved(label)).collect();
     if !reserved.is_empty() {

@@ -98,7 +98,9 @@ impl Direct {
             tasks.retain(|id, _| members.membership().get_node(id).is_some());
             for (&id, _) in members.nodes().filter(|(id, _)| **id != own) {
                 let maintain = || panics::fatal(link::maintain(self.clone(), id, nats.clone()));
-                tasks.entry(id).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(maintain())));
+                tasks
+                    .entry(id)
+                    .or_insert_with(|| AbortOnDropHandle::new(kubus_client::internal::task::spawn(maintain())));
             }
             if metrics.changed().await.is_err() {
                 return;

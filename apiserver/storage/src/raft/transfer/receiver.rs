@@ -65,7 +65,7 @@ impl Receiver {
             Some(Transfer { last: (last, ..), partial, .. }) if index == *last + 1 => partial.take(),
             None if index == 0 => {
                 *transfer = None;
-                tokio::spawn(expire(Arc::downgrade(self), id));
+                kubus_client::internal::task::spawn(expire(Arc::downgrade(self), id));
                 None
             }
             _ => return Err("the snapshot transfer has expired or was replaced".to_owned()),
