@@ -1,5 +1,6 @@
 //! `cargo xtask dist`: the release archive and the Debian package, with checksums.
 
+mod code_size;
 mod deb;
 mod licences;
 
@@ -34,6 +35,7 @@ pub struct Packages {
 /// Builds the release and writes the packages to `target/dist`.
 pub fn run() -> anyhow::Result<Packages> {
     let binaries = build::programs(build::Profile::Use)?;
+    code_size::check(&binaries.join("kubus"))?;
     let (directory, name) = (build::target().join("dist"), format!("kubus-{VERSION}-{}", std::env::consts::ARCH));
     let staging = directory.join("staging");
     _ = fs::remove_dir_all(&staging);
