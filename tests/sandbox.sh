@@ -22,6 +22,8 @@ address=198.51.100.2
 resolver=$(readlink -m /etc/resolv.conf)
 mount -t tmpfs -o mode=755 tmpfs /run
 mount -t tmpfs tmpfs /dev/shm
+# A command that names no home would find the cluster that this machine runs as a service.
+[ ! -d /var/lib/kubus ] || mount -t tmpfs tmpfs /var/lib/kubus
 # A new sysfs shows this namespace's links; Docker still needs the cgroups.
 mkdir /run/cgroup
 mount --rbind /sys/fs/cgroup /run/cgroup

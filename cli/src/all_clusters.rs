@@ -1,11 +1,11 @@
 //! `--all-clusters`: runs a command on the hub and then in each member. The members see the user's own credentials,
 //! never the hub's.
 
-use crate::additions::Invocation;
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::grammar::Command;
+use crate::grammar::Operation;
+use crate::invocation::Invocation;
 use kubus_lifecycle::internal::home_of_context;
 use kubus_proto::internal::json::{items, text};
 use std::ffi::OsString;
@@ -19,8 +19,10 @@ pub(crate) async fn run(invocation: &Invocation, words: &[OsString], context: &C
         fail!("{flag} is for one cluster; with --all-clusters, each one's context in your kubeconfig is used");
     }
     let is_table = match &cli.command {
-        Command::Get(args) if args.watch || args.watch_only => fail!("--all-clusters cannot watch"),
-        Command::Get(args) => args.output.output.as_deref().is_none_or(|format| ["", "wide", "name"].contains(&format)),
+        Operation::Get(args) if args.watch || args.watch_only => fail!("--all-clusters cannot watch"),
+        Operation::Get(args) => {
+            args.output.output.as_deref().is_none_or(|format| ["", "wide", "name"].contains(&format))
+        }
         _ => false,
     };
     let members = context.get_path(kubus_federation::internal::MEMBERS_PATH, Query::new(), "").await;

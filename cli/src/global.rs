@@ -12,13 +12,10 @@ use kubus_proto::user::UserInfo;
 use std::path::PathBuf;
 
 impl GlobalArgs {
-    /// The cluster's home directory: `--home`, `$KUBUS_HOME` or `~/.kubus`.
+    /// The cluster's home directory: `--home`, `$KUBUS_HOME`, `~/.kubus`, or the service's if only that has a cluster.
     pub fn home(&self) -> Result<PathBuf> {
-        if let Some(home) = &self.home {
-            return Ok(home.clone());
-        }
-        match std::env::var_os("HOME") {
-            Some(home) => Ok(PathBuf::from(home).join(".kubus")),
+        match self.home.clone().or_else(|| Environment::of_process().default_home) {
+            Some(home) => Ok(home),
             None => fail!("HOME is not set; specify the cluster's directory with --home or KUBUS_HOME"),
         }
     }
@@ -100,12 +97,12 @@ impl GlobalArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grammar::{self, Cli};
+    use crate::grammar::{self, Grammar};
     use clap::FromArgMatches;
 
     fn impersonated_user(line: &str) -> Result<Option<UserInfo>> {
         let matches = grammar::command().try_get_matches_from(line.split(' ')).expect(line);
-        Cli::from_arg_matches(&matches).expect(line).global.impersonated_user()
+        Grammar::from_arg_matches(&matches).expect(line).global.impersonated_user()
     }
 
     #[test]

@@ -1,12 +1,20 @@
 //! The command-line grammar: global flags and commands.
 
 use crate::commands;
-use clap::{Args, Parser, Subcommand};
+use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
+use kubus_lifecycle::internal::{HostCommand, named_home};
 use std::path::PathBuf;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::grammar::{Cli, Command};
+
+/// The ID of `--name`, which differs from that of any command's own argument.
+pub(crate) const CLUSTER_NAME: &str = "cluster_name";
+pub(crate) const ALL_CLUSTERS: &str = "all-clusters";
+
 /// The template of `kubus --help`, which lists the commands in groups as kubectl does.
-const HELP: &str = "\
+pub(crate) const HELP: &str = "\
 {about}
 
 Cluster lifecycle:
@@ -100,13 +108,13 @@ Use \"kubus <command> --help\" for the flags and examples of a command.
 #[derive(Parser, Debug)]
 #[command(name = "kubus", version = crate::release::version(), help_template = HELP, max_term_width = 110)]
 #[command(args = crate::connection::definitions())]
-pub struct Cli {
+pub(crate) struct Grammar {
     /// The global flags.
     #[command(flatten)]
     pub global: GlobalArgs,
     /// The command to run.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: Operation,
 }
 
 /// Flags that every command accepts. The rest of kubectl's are in `connection/flags.rs`.
@@ -116,7 +124,7 @@ pub struct GlobalArgs {
     /// Namespace to use for this command
     #[arg(short = 'n', long, global = true, value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// Home directory of the cluster [default: ~/.kubus]
+    /// Home directory of the cluster [default: ~/.kubus, or /var/lib/kubus if only that has a cluster]
     #[arg(long, global = true, env = "KUBUS_HOME", hide_env_values = true, value_name = "DIR")]
     pub home: Option<PathBuf>,
     /// https:// URL of the API server, or NATS server URLs that override those in the credentials file
@@ -169,10 +177,12 @@ pub struct GlobalArgs {
     pub verbosity: u8,
 }
 
-/// The top-level commands.
+// The top-level commands. Clap would print a doc comment as the summary.
 #[derive(Subcommand, Debug)]
-#[allow(missing_docs, clippy::large_enum_variant)]
-pub enum Command {
+#[allow(clippy::large_enum_variant)]
+pub(crate) enum Operation {
+    #[command(flatten)]
+    Host(HostCommand),
     Annotate(commands::annotate::AnnotateArgs),
     ApiResources(commands::api_resources::ApiResourcesArgs),
     /// List the API group versions that the API server serves
@@ -181,7 +191,6 @@ pub enum Command {
     Attach(commands::attach::AttachArgs),
     Auth(commands::auth::AuthArgs),
     Autoscale(commands::autoscale::AutoscaleArgs),
-    Backup(kubus_lifecycle::BackupArgs),
     Certificate(commands::certificate::CertificateArgs),
     ClusterInfo(commands::cluster_info::ClusterInfoArgs),
     Completion(commands::completion::CompletionArgs),
@@ -195,72 +204,84 @@ pub enum Command {
     Delete(commands::delete::DeleteArgs),
     Describe(commands::describe::DescribeArgs),
     Diff(commands::diff::DiffArgs),
-    /// Run the preflight checks on this host and suggest fixes; changes nothing
-    Doctor,
-    Down(kubus_lifecycle::DownArgs),
     Drain(commands::drain::DrainArgs),
     Edit(commands::edit::EditArgs),
     Events(commands::events::EventsArgs),
     Exec(commands::exec::ExecArgs),
     Explain(commands::explain::ExplainArgs),
     Expose(commands::expose::ExposeArgs),
+    /// Place this cluster's workloads in other clusters
+    #[command(subcommand)]
+    Federation(kubus_federation::internal::Command),
     Get(commands::get::GetArgs),
     History(commands::history::HistoryArgs),
-    Join(kubus_lifecycle::JoinArgs),
     Kustomize(commands::kustomize::KustomizeArgs),
     Label(commands::label::LabelArgs),
-    Leave(kubus_lifecycle::LeaveArgs),
     Logs(commands::logs::LogsArgs),
-    Member(kubus_lifecycle::MemberArgs),
-    Node(kubus_lifecycle::NodeArgs),
     /// List the global flags
     Options,
     Plugin(commands::plugin::PluginArgs),
     PortForward(commands::port_forward::PortForwardArgs),
     Proxy(commands::proxy::ProxyArgs),
     Patch(commands::patch::PatchArgs),
-    Recover(kubus_lifecycle::RecoverArgs),
     Replace(commands::replace::ReplaceArgs),
-    /// Restart this host's components one at a time, using the currently installed binaries
-    Restart,
     Rollout(commands::rollout::RolloutArgs),
-    Rotate(kubus_lifecycle::RotateArgs),
     Run(commands::run::RunArgs),
     Scale(commands::scale::ScaleArgs),
     Set(commands::set::SetArgs),
-    /// Show processes, Raft members, store size, last backup and certificate expiry; exits with 1 if anything is
-    /// unhealthy
-    Status,
-    /// Restart crashed processes, renew credentials and rotate logs; `kubus up` runs this in the background
-    Supervise,
     Taint(commands::taint::TaintArgs),
-    Token(kubus_lifecycle::TokenArgs),
     Top(commands::top::TopArgs),
     /// Mark nodes schedulable again
     Uncordon(commands::cordon::CordonArgs),
     Undo(commands::undo::UndoArgs),
-    #[command(arg = kubus_lifecycle::internal::config_flag())]
-    Up(kubus_lifecycle::UpArgs),
     Version(commands::version::VersionArgs),
+    /// List and purge deleted local volumes, or start a lost one empty
+    #[command(subcommand)]
+    Volume(commands::volume::Command),
     Wait(commands::wait::WaitArgs),
     Why(commands::why::WhyArgs),
 }
 
+impl Operation {
+    /// Whether it works on the home directory instead of a kubeconfig's cluster.
+    pub(crate) fn manages_host(&self) -> bool {
+        matches!(self, Self::Host(_) | Self::Federation(_))
+    }
+}
+
 /// The complete grammar, with examples. Its flags take values as kubectl's do.
 pub fn command() -> clap::Command {
-    let whole = crate::additions::add_to(<Cli as clap::CommandFactory>::command());
-    crate::help::with_examples(crate::arguments::adapt(whole))
+    crate::help::with_examples(crate::arguments::adapt(unadapted()))
+}
+
+/// The grammar as clap alone would read it.
+pub(crate) fn unadapted() -> clap::Command {
+    Grammar::command().mut_subcommands(add_cluster_selection)
+}
+
+/// Adds the flag with which a command selects its clusters.
+fn add_cluster_selection(command: clap::Command) -> clap::Command {
+    match command.get_name() {
+        "get" | "why" => command.arg(Arg::new(ALL_CLUSTERS).long(ALL_CLUSTERS).action(ArgAction::SetTrue).help(
+            "Also run it in each member of this hub's federation, with your own kubeconfig's context for that member",
+        )),
+        name if name == "federation" || (name != "cluster" && HostCommand::has_subcommand(name)) => {
+            let flag = Arg::new(CLUSTER_NAME).long("name").value_name("NAME").global(true);
+            let flag = flag.value_parser(|name: &str| named_home(name).map_err(|error| error.to_string()));
+            command.arg(flag.help("Name of one of several clusters on this machine, instead of --home"))
+        }
+        _ => command,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_grammar_is_whole() {
-        Cli::command().debug_assert();
-        for command in Cli::command().get_subcommands() {
+        unadapted().debug_assert();
+        for command in unadapted().get_subcommands() {
             let name = command.get_name();
             assert!(HELP.contains(&format!("\n  {name} ")), "{name} is missing in the help");
         }
@@ -270,7 +291,7 @@ mod tests {
     fn flags_may_have_values() {
         let parse = |line: &str| {
             let matches = command().try_get_matches_from(line.split(' '))?;
-            <Cli as clap::FromArgMatches>::from_arg_matches(&matches)
+            <Grammar as clap::FromArgMatches>::from_arg_matches(&matches)
         };
         for line in [
             "kubus get po -A=true --no-headers=false",
@@ -286,7 +307,9 @@ mod tests {
         assert!(parse("kubus get po -A=perhaps").is_err());
         for (line, purge) in [("kubus down", false), ("kubus down --purge", true), ("kubus down --purge=false", false)]
         {
-            let Ok(Cli { command: Command::Down(arguments), .. }) = parse(line) else { panic!("{line}") };
+            let Ok(Grammar { command: Operation::Host(HostCommand::Down(arguments)), .. }) = parse(line) else {
+                panic!("{line}")
+            };
             assert_eq!(arguments.purge, purge, "{line}");
         }
     }

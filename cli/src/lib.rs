@@ -1,6 +1,5 @@
 //! The `kubus` command: kubectl-compatible commands over NATS or HTTPS, and the command line of `kubus_lifecycle`.
 
-mod additions;
 mod all_clusters;
 mod arguments;
 pub mod commands;
@@ -19,6 +18,7 @@ pub mod grammar;
 mod guide;
 mod help;
 mod https;
+mod invocation;
 pub mod known_kinds;
 pub mod kubeconfig;
 pub mod manifest;

@@ -1,18 +1,19 @@
 //! The entry point: parses the command line, dispatches it and returns an exit code.
 
-use crate::additions::{AddedCommand, Invocation};
 use crate::arguments::CommandLine;
 use crate::commands;
 use crate::connection;
 use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::grammar::{Cli, Command};
+use crate::fail;
+use crate::grammar::{GlobalArgs, Grammar, Operation};
+use crate::invocation::Invocation;
 use crate::{all_clusters, grammar, guide, release};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use kubus_lifecycle as lifecycle;
-use kubus_lifecycle::internal::{JoinFlags, config_arguments};
+use kubus_lifecycle::internal::{HostCommand, SYSTEM_HOME};
 use std::ffi::OsString;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Runs the process's command line and returns its exit code.
@@ -67,17 +68,9 @@ pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context:
 }
 
 fn parse(words: &[OsString], console: &Console) -> Result<Invocation, clap::Error> {
-    let mut grammar = grammar::command();
+    let grammar = grammar::command();
     let line = CommandLine::new(&grammar, words);
-    let mut matches = grammar.try_get_matches_from_mut(line.words())?;
-    if let Some((name @ ("up" | "join"), own)) = matches.subcommand()
-        && let Some(command) = grammar.find_subcommand(name)
-        && let Some(more) = config_arguments(command, own)
-            .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error:#}\n")))?
-    {
-        matches = grammar.try_get_matches_from(line.words().into_iter().chain(more.into_iter().map(Into::into)))?;
-    }
-    let parsed = Invocation::of(&matches)?;
+    let parsed = Invocation::of(&grammar.try_get_matches_from(line.words())?)?;
     line.warnings().iter().for_each(|warning| console.error_line(warning));
     Ok(parsed)
 }
@@ -123,10 +116,9 @@ async fn run(invocation: Invocation, words: &[OsString], mut context: Context) -
     context.explicit_namespace = cli.global.namespace.clone().filter(|namespace| !namespace.is_empty());
     context.verbosity = cli.global.verbosity;
     let is_strict = cli.global.warnings_as_errors;
-    let done = match invocation.added {
-        Some(command) => dispatch_added(command, &invocation.cli, &context).await,
-        None if invocation.is_for_all_clusters => all_clusters::run(&invocation, words, &context).await,
-        None => dispatch(invocation.cli, invocation.join, &context).await,
+    let done = match invocation.is_for_all_clusters {
+        true => all_clusters::run(&invocation, words, &context).await,
+        false => dispatch(invocation.cli, &context).await,
     };
     let done = done.and_then(|()| context.console.check());
     match done.and_then(|()| if is_strict { context.console.check_warnings() } else { Ok(()) }) {
@@ -139,13 +131,16 @@ async fn run(invocation: Invocation, words: &[OsString], mut context: Context) -
     }
 }
 
-async fn dispatch_added(command: AddedCommand, cli: &Cli, context: &Context) -> Result<()> {
-    let home = || cli.global.home();
-    process(match command {
-        AddedCommand::Host(command) => command.run(home()?).await,
-        AddedCommand::Federation(command) => command.run(home()?, |line| context.console.line(line)).await,
-        AddedCommand::Volume(command) => return commands::volume::run(command, context).await,
-    })
+async fn run_on_host(command: HostCommand, global: &GlobalArgs, context: &Context) -> Result<()> {
+    let home = global.home()?;
+    // Otherwise a repeated purge of the user's own cluster would go on to the service's.
+    if matches!(&command, HostCommand::Down(args) if args.purge)
+        && global.home.is_none()
+        && home == Path::new(SYSTEM_HOME)
+    {
+        fail!("this would delete the cluster that runs as a service; to do that, add: --home {SYSTEM_HOME}");
+    }
+    process(command.run(home, release::version(), |line| context.console.line(line)).await)
 }
 
 fn fail_with(error: &CliError, console: &Console) -> i32 {
@@ -156,70 +151,59 @@ fn fail_with(error: &CliError, console: &Console) -> i32 {
     error.exit_code()
 }
 
-async fn dispatch(cli: Cli, join: JoinFlags, context: &Context) -> Result<()> {
+async fn dispatch(cli: Grammar, context: &Context) -> Result<()> {
     let global = cli.global;
     match cli.command {
-        Command::Annotate(args) => commands::annotate::run(args, context).await,
-        Command::ApiResources(args) => commands::api_resources::run(args, context).await,
-        Command::ApiVersions => commands::api_versions::run(context).await,
-        Command::Apply(args) => commands::apply::run(args, context).await,
-        Command::Attach(args) => commands::attach::run(args, context).await,
-        Command::Auth(args) => commands::auth::run(args, context).await,
-        Command::Autoscale(args) => commands::autoscale::run(args, context).await,
-        Command::Backup(args) => process(lifecycle::run_backup(&args, global.home()?).await),
-        Command::Certificate(args) => commands::certificate::run(args, context).await,
-        Command::ClusterInfo(args) => commands::cluster_info::run(args, &global, context).await,
-        Command::Completion(args) => commands::completion::run(args, context),
-        Command::Config(args) => commands::config::run(args, &global, context),
-        Command::Cordon(args) => commands::cordon::run(args, true, context).await,
-        Command::Cp(args) => commands::cp::run(args, context).await,
-        Command::Create(args) => commands::create::run(args, context).await,
-        Command::Dashboard(args) => commands::dashboard::run(args, &global, context).await,
-        Command::Debug(args) => commands::debug::run(args, context).await,
-        Command::Delete(args) => commands::delete::run(args, context).await,
-        Command::Describe(args) => commands::describe::run(args, context).await,
-        Command::Diff(args) => commands::diff::run(args, context).await,
-        Command::Doctor => process(lifecycle::internal::run_doctor(global.home()?, |line| context.console.line(line))),
-        Command::Down(args) => process(lifecycle::run_down(args, global.home()?).await),
-        Command::Drain(args) => commands::drain::run(args, context).await,
-        Command::Edit(args) => commands::edit::run(args, context).await,
-        Command::Events(args) => commands::events::run(args, context).await,
-        Command::Exec(args) => commands::exec::run(args, context).await,
-        Command::Explain(args) => commands::explain::run(args, context).await,
-        Command::Expose(args) => commands::expose::run(args, context).await,
-        Command::Get(args) => commands::get::run(args, context).await,
-        Command::History(args) => commands::history::run(args, context).await,
-        Command::Join(args) => process(lifecycle::internal::run_join(args, join, global.home()?).await),
-        Command::Kustomize(args) => commands::kustomize::run(args, context),
-        Command::Label(args) => commands::label::run(args, context).await,
-        Command::Leave(args) => process(lifecycle::run_leave(&args, global.home()?).await),
-        Command::Logs(args) => commands::logs::run(args, context).await,
-        Command::Member(args) => process(lifecycle::run_member(&args, global.home()?).await),
-        Command::Node(args) => process(lifecycle::run_node(args, global.home()?).await),
-        Command::Options => commands::options::run(context),
-        Command::Plugin(args) => commands::plugin::run(args, context),
-        Command::PortForward(args) => commands::port_forward::run(args, context).await,
-        Command::Proxy(args) => commands::proxy::run(args, &global, context).await,
-        Command::Patch(args) => commands::patch::run(args, context).await,
-        Command::Recover(args) => process(lifecycle::internal::run_recover(args, global.home()?).await),
-        Command::Replace(args) => commands::replace::run(args, context).await,
-        Command::Restart => process(lifecycle::run_restart(global.home()?).await),
-        Command::Rollout(args) => commands::rollout::run(args, context).await,
-        Command::Rotate(args) => process(lifecycle::internal::run_rotate(args, global.home()?).await),
-        Command::Run(args) => commands::run::run(args, context).await,
-        Command::Scale(args) => commands::scale::run(args, context).await,
-        Command::Set(args) => commands::set::run(args, context).await,
-        Command::Status => process(lifecycle::internal::run_status(global.home()?, release::version()).await),
-        Command::Supervise => process(lifecycle::internal::run_supervise(global.home()?).await),
-        Command::Taint(args) => commands::taint::run(args, context).await,
-        Command::Token(args) => process(lifecycle::run_token(&args, global.home()?).await),
-        Command::Top(args) => commands::top::run(args, context).await,
-        Command::Uncordon(args) => commands::cordon::run(args, false, context).await,
-        Command::Undo(args) => commands::undo::run(args, context).await,
-        Command::Up(args) => process(lifecycle::run_up(args, global.home()?).await),
-        Command::Version(args) => commands::version::run(args, context).await,
-        Command::Wait(args) => commands::wait::run(args, context).await,
-        Command::Why(args) => commands::why::run(args, context).await,
+        Operation::Annotate(args) => commands::annotate::run(args, context).await,
+        Operation::ApiResources(args) => commands::api_resources::run(args, context).await,
+        Operation::ApiVersions => commands::api_versions::run(context).await,
+        Operation::Apply(args) => commands::apply::run(args, context).await,
+        Operation::Attach(args) => commands::attach::run(args, context).await,
+        Operation::Auth(args) => commands::auth::run(args, context).await,
+        Operation::Autoscale(args) => commands::autoscale::run(args, context).await,
+        Operation::Certificate(args) => commands::certificate::run(args, context).await,
+        Operation::ClusterInfo(args) => commands::cluster_info::run(args, &global, context).await,
+        Operation::Completion(args) => commands::completion::run(args, context),
+        Operation::Config(args) => commands::config::run(args, &global, context),
+        Operation::Cordon(args) => commands::cordon::run(args, true, context).await,
+        Operation::Cp(args) => commands::cp::run(args, context).await,
+        Operation::Create(args) => commands::create::run(args, context).await,
+        Operation::Dashboard(args) => commands::dashboard::run(args, &global, context).await,
+        Operation::Debug(args) => commands::debug::run(args, context).await,
+        Operation::Delete(args) => commands::delete::run(args, context).await,
+        Operation::Describe(args) => commands::describe::run(args, context).await,
+        Operation::Diff(args) => commands::diff::run(args, context).await,
+        Operation::Drain(args) => commands::drain::run(args, context).await,
+        Operation::Edit(args) => commands::edit::run(args, context).await,
+        Operation::Events(args) => commands::events::run(args, context).await,
+        Operation::Exec(args) => commands::exec::run(args, context).await,
+        Operation::Explain(args) => commands::explain::run(args, context).await,
+        Operation::Expose(args) => commands::expose::run(args, context).await,
+        Operation::Federation(command) => process(command.run(global.home()?, |line| context.console.line(line)).await),
+        Operation::Get(args) => commands::get::run(args, context).await,
+        Operation::History(args) => commands::history::run(args, context).await,
+        Operation::Host(command) => run_on_host(command, &global, context).await,
+        Operation::Kustomize(args) => commands::kustomize::run(args, context),
+        Operation::Label(args) => commands::label::run(args, context).await,
+        Operation::Logs(args) => commands::logs::run(args, context).await,
+        Operation::Options => commands::options::run(context),
+        Operation::Plugin(args) => commands::plugin::run(args, context),
+        Operation::PortForward(args) => commands::port_forward::run(args, context).await,
+        Operation::Proxy(args) => commands::proxy::run(args, &global, context).await,
+        Operation::Patch(args) => commands::patch::run(args, context).await,
+        Operation::Replace(args) => commands::replace::run(args, context).await,
+        Operation::Rollout(args) => commands::rollout::run(args, context).await,
+        Operation::Run(args) => commands::run::run(args, context).await,
+        Operation::Scale(args) => commands::scale::run(args, context).await,
+        Operation::Set(args) => commands::set::run(args, context).await,
+        Operation::Taint(args) => commands::taint::run(args, context).await,
+        Operation::Top(args) => commands::top::run(args, context).await,
+        Operation::Uncordon(args) => commands::cordon::run(args, false, context).await,
+        Operation::Undo(args) => commands::undo::run(args, context).await,
+        Operation::Version(args) => commands::version::run(args, context).await,
+        Operation::Volume(command) => commands::volume::run(command, context).await,
+        Operation::Wait(args) => commands::wait::run(args, context).await,
+        Operation::Why(args) => commands::why::run(args, context).await,
     }
 }
 

@@ -1,75 +1,74 @@
 //! For the CLI; not part of the API.
 
-use crate::backup::offsite;
+use crate::backup::{self, BackupSubcommand};
 use crate::config::clusters;
+use crate::config::options::{JoinOptions, UpOptions};
 use crate::health::{preflight, status};
-use crate::membership::hosts;
-use crate::processes::supervise;
-use crate::{Home, JoinArgs, RecoverArgs, RotateArgs, image, upgrade};
+use crate::membership::{hosts, members, tokens};
+use crate::processes::{down, node, restart, supervise, up};
+use crate::{DownArgs, Home, LeaveArgs, MemberArgs, NodeArgs, RecoverArgs, RotateArgs, TokenArgs, image, upgrade};
 use std::path::PathBuf;
 
-pub use crate::backup::offsite::OffsiteCommand;
-pub use crate::config::clusters::{home_of as named_home, home_of_context};
-pub use crate::config::config_file::{arguments as config_arguments, flag as config_flag};
-pub use crate::config::join_flags::JoinFlags;
+pub use crate::config::clusters::{SYSTEM_HOME, default_home, home_of as named_home, home_of_context};
 pub use crate::config::kubeconfig::ApiAddresses;
 pub use crate::processes::hub::enable as enable_hub;
 pub use crate::upgrade::release::{FLAG as RELEASE_FLAG, Release};
 
-/// Runs `kubus doctor`, which passes each check's lines to `print`.
-pub fn run_doctor(home: PathBuf, print: impl Fn(&str)) -> anyhow::Result<()> {
-    preflight::doctor(&Home::at(home), print)
-}
-
-/// Runs `kubus join`.
-pub async fn run_join(args: JoinArgs, flags: JoinFlags, home: PathBuf) -> anyhow::Result<()> {
-    hosts::join(args, flags, &Home::at(home)).await
-}
-
-/// Runs `kubus recover`.
-pub async fn run_recover(args: RecoverArgs, home: PathBuf) -> anyhow::Result<()> {
-    args.run(home).await
-}
-
-/// Runs `kubus rotate …`.
-pub async fn run_rotate(args: RotateArgs, home: PathBuf) -> anyhow::Result<()> {
-    args.run(home).await
-}
-
-/// Runs `kubus status` for a binary of this `version`.
-pub async fn run_status(home: PathBuf, version: &str) -> anyhow::Result<()> {
-    status::run(&Home::at(home), version).await
-}
-
-/// Runs the background supervisor.
-pub async fn run_supervise(home: PathBuf) -> anyhow::Result<()> {
-    supervise::run_background(&Home::at(home)).await;
-    Ok(())
-}
-
-/// The lifecycle commands that the CLI's released enum cannot have.
+// Not a doc comment, which clap would print as the CLI's summary. These commands work on a home directory.
 #[derive(clap::Subcommand, Clone, Debug)]
 pub enum HostCommand {
+    /// Create, verify, upload and restore backups
+    #[command(subcommand)]
+    Backup(BackupSubcommand),
     /// List the clusters on this machine
     #[command(subcommand)]
     Cluster(clusters::ClusterCommand),
+    /// Run the preflight checks on this host and suggest fixes; changes nothing
+    Doctor,
+    Down(DownArgs),
     /// Put images on the cluster's nodes
     #[command(subcommand)]
     Image(image::ImageCommand),
+    Join(JoinOptions),
+    Leave(LeaveArgs),
+    Member(MemberArgs),
+    Node(NodeArgs),
+    Recover(RecoverArgs),
+    /// Restart this host's components one at a time, using the currently installed binaries
+    Restart,
+    Rotate(RotateArgs),
+    /// Show processes, Raft members, store size, last backup and certificate expiry; exits with 1 if anything is
+    /// unhealthy
+    Status,
+    /// Restart crashed processes, renew credentials and rotate logs; `kubus up` runs this in the background
+    Supervise,
+    Token(TokenArgs),
+    Up(UpOptions),
     Upgrade(upgrade::UpgradeArgs),
-    #[command(skip)]
-    Backup(OffsiteCommand),
 }
 
 impl HostCommand {
-    /// Runs it.
-    pub async fn run(self, home: PathBuf) -> anyhow::Result<()> {
-        let home = Home::at(home);
+    /// Runs it with a binary of this `version`. `kubus doctor` passes its lines to `print`.
+    pub async fn run(self, root: PathBuf, version: &str, print: impl Fn(&str)) -> anyhow::Result<()> {
+        let home = Home::at(root.clone());
         match self {
+            Self::Backup(command) => backup::run(command, &home).await?,
             Self::Cluster(command) => clusters::run(command),
+            Self::Doctor => preflight::doctor(&home, print)?,
+            Self::Down(args) => down::run(args, home).await?,
             Self::Image(command) => image::run(command, &home).await?,
+            Self::Join(options) => hosts::join(options, &home).await?,
+            Self::Leave(args) => hosts::leave(&args, &home).await?,
+            Self::Member(args) => members::run(&args, &home).await?,
+            Self::Node(args) => node::run(args, home).await?,
+            Self::Recover(args) => args.run(root).await?,
+            Self::Restart => restart::run(&home).await?,
+            Self::Rotate(args) => args.run(root).await?,
+            Self::Status => status::run(&home, version).await?,
+            Self::Supervise => supervise::run_background(&home).await,
+            Self::Token(args) => tokens::run(&args, &home).await?,
+            Self::Up(options) => up::run(options, home).await?,
             Self::Upgrade(args) => upgrade::run(args, &home).await?,
-            Self::Backup(command) => offsite::run(command, &home).await?,
         }
         Ok(())
     }

@@ -110,3 +110,18 @@ fn named_clusters_run_side_by_side_and_federate() {
     shell.run("kubus down --purge --name east");
     assert_eq!(shell.run("kubectl config get-contexts -o name; ls .kubus-clusters"), "kubus-west\nwest\n");
 }
+
+#[test]
+fn clusters_that_start_and_stop_at_the_same_time_do_not_collide() {
+    let shell = Shell::new();
+    let in_parallel = |command: &str| {
+        shell.run(&format!("for name in a b c; do {command} --name $name & jobs=\"$jobs $!\"; done; for job in $jobs; do wait $job; done"))
+    };
+    in_parallel("kubus up --runtime sim --merge-kubeconfig");
+    let ranges =
+        shell.run("for name in a b c; do kubus up --print-config --name $name; done | grep ^service-cidr | sort -u");
+    assert_eq!(ranges.lines().count(), 3, "{ranges}");
+    shell.run("for name in a b c; do kubectl --context kubus-$name get node $name; done");
+    in_parallel("kubus down --purge");
+    assert_eq!(shell.run("kubectl config get-contexts -o name; ls .kubus-clusters"), "");
+}

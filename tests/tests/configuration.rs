@@ -1,6 +1,10 @@
 //! The configuration file of `kubus up`, and the manifests directory.
 
 use kubus_tests::Cluster;
+use kubus_tests::cluster::program;
+use kubus_tests::testbed::command::output;
+use std::collections::BTreeSet;
+use std::process::Command;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -35,6 +39,11 @@ fn a_file_configures_the_host_and_its_manifests_stay_applied() {
     cluster.wait_for(value, TIMEOUT, |value| value == "two");
     let status = || cluster.command(&["status"]).output().expect("kubus runs");
     cluster.wait("the problem", TIMEOUT, || String::from_utf8_lossy(&status().stderr).contains("0.yaml").then_some(()));
+    // Its retries revert no edit to another file's object.
+    cluster.run("kubus patch configmap -n shop m -p {\"data\":{\"k\":\"edited\"}}");
+    cluster.manifest("manifests/c.yaml", &NAMESPACE.replace("shop", "later"));
+    cluster.wait_for("kubus get namespaces -o name", TIMEOUT, |names| names.contains("/later"));
+    assert_eq!(cluster.run(value), "edited");
     std::fs::remove_file(broken).expect("removed");
     cluster.wait("a healthy status", TIMEOUT, || status().status.success().then_some(()));
 
@@ -47,4 +56,20 @@ fn a_file_configures_the_host_and_its_manifests_stay_applied() {
         let error = cluster.fails(&format!("kubus {command} --config {}", cluster.manifest("wrong.yaml", content)));
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn every_flag_of_the_node_agent_is_a_setting_or_set_by_kubus_up() {
+    let flags = |binary: &str, arguments: &[&str]| -> BTreeSet<String> {
+        let help = output(Command::new(program(binary)).args(arguments)).expect("help");
+        let names = help.lines().filter_map(|line| line.strip_prefix("      --")?.split([' ', '[']).next());
+        names.map(str::to_owned).collect()
+    };
+    let settings = flags("kubus", &["up", "--help"]);
+    let agent = flags("kubus-nodeagent", &["--help"]);
+    let others: Vec<&str> =
+        agent.difference(&settings).map(String::as_str).filter(|name| !name.starts_with("sim-")).collect();
+    let expected =
+        "check cluster-dns cluster-network data-dir docker-socket gateway node node-ip own-address pod-cidr-network";
+    assert_eq!(others.join(" "), expected);
 }

@@ -2,7 +2,7 @@
 
 use super::CommandLine;
 use crate::fake::FakeServer;
-use crate::grammar::{self, Cli};
+use crate::grammar::{self, Grammar};
 use clap::FromArgMatches;
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -13,7 +13,7 @@ fn parsed(line: &str) -> String {
     let grammar = grammar::command();
     let words = CommandLine::new(&grammar, &words).words();
     let matches = grammar.try_get_matches_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
-    format!("{:?}", Cli::from_arg_matches(&matches).expect(line))
+    format!("{:?}", Grammar::from_arg_matches(&matches).expect(line))
 }
 
 #[test]

@@ -2,9 +2,8 @@
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::grammar::Cli;
 use clap::builder::PossibleValuesParser;
-use clap::{Arg, Args, Command, CommandFactory};
+use clap::{Arg, Args, Command};
 use clap_complete::Shell;
 
 /// IDs of the arguments that start with a resource type.
@@ -23,7 +22,7 @@ pub fn run(args: CompletionArgs, context: &Context) -> Result<()> {
     // clap needs `'static` strings. Leaking them is harmless, since the process exits afterwards.
     let kinds: Vec<&str> = context.kinds.cached_plurals().into_iter().map(|kind| &*kind.leak()).collect();
     let kinds: &'static [&'static str] = kinds.leak();
-    let mut grammar = with_kinds(Cli::command(), kinds);
+    let mut grammar = with_kinds(crate::grammar::unadapted(), kinds);
     clap_complete::generate(args.shell, &mut grammar, "kubus", &mut script);
     if args.shell == Shell::Fish {
         script.extend_from_slice(fish_kinds(&grammar, kinds).as_bytes());

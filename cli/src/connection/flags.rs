@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::fail;
-use crate::grammar::{Cli, Command, GlobalArgs};
+use crate::grammar::{GlobalArgs, Grammar};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches};
 use std::path::PathBuf;
@@ -97,7 +97,7 @@ impl ConnectionFlags {
         if flags.kubectl == KubectlArgs::default() {
             return Ok(flags);
         }
-        let (grammar, mut visible) = (Cli::command(), matches.clone());
+        let (grammar, mut visible) = (Grammar::command(), matches.clone());
         let (mut command, mut below) = (&grammar, matches);
         while let Some((name, inner)) = below.subcommand()
             && let Some(subcommand) = command.find_subcommand(name)
@@ -151,7 +151,7 @@ impl ConnectionFlags {
     }
 
     /// Refuses the flags that would have no effect on this command.
-    pub(crate) fn check(&self, cli: &Cli) -> Result<()> {
+    pub(crate) fn check(&self, cli: &Grammar) -> Result<()> {
         let (args, global) = (&self.kubectl, &cli.global);
         for (flag, is_given, why) in [
             ("--profile", given(&args.profile).is_some_and(|name| name != "none"), "it profiles Go programs"),
@@ -170,20 +170,13 @@ impl ConnectionFlags {
         ];
         let flag = self.first_of_kubeconfig(global).or(identity.iter().find(|flag| flag.1).map(|flag| flag.0));
         match flag {
-            Some(flag) if manages_host(&cli.command) => fail!(
+            Some(flag) if cli.command.manages_host() => fail!(
                 "{flag} does not apply to this command: it manages the cluster in this host's home directory, as its \
                  administrator; select another with --name or --home"
             ),
             _ => Ok(()),
         }
     }
-}
-
-/// Whether a command works on the home directory instead of a kubeconfig's cluster.
-pub(super) fn manages_host(command: &Command) -> bool {
-    use Command::{Backup, Doctor, Down, Join, Leave, Member, Node, Recover, Restart, Rotate, Status, Supervise};
-    matches!(command, Backup(_) | Doctor | Down(_) | Join(_) | Leave(_) | Member(_) | Node(_) | Recover(_))
-        || matches!(command, Restart | Rotate(_) | Status | Supervise | Command::Token(_) | Command::Up(_))
 }
 
 /// A flag's value, unless it is empty. kubectl treats an empty one as absent.

@@ -20,7 +20,7 @@ use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::grammar::{Cli, Command};
+use crate::grammar::{Grammar, Operation};
 use crate::https::HttpsServer;
 use crate::known_kinds::KnownKinds;
 use crate::server::{BusServer, Caller, Duplex, Server, Watched};
@@ -121,11 +121,11 @@ impl Server for SelectedServer {
 }
 
 /// The context of a command. Nothing is connected until its first request.
-pub(crate) fn context(cli: &Cli, flags: &ConnectionFlags, console: Arc<Console>) -> Context {
+pub(crate) fn context(cli: &Grammar, flags: &ConnectionFlags, console: Arc<Console>) -> Context {
     let global = &cli.global;
     let timeout = global.request_timeout.filter(|timeout| !timeout.is_zero());
     // `config` reads the files itself, and a pipe can be read only once.
-    let selection = if flags::manages_host(&cli.command) || matches!(cli.command, Command::Config(_)) {
+    let selection = if cli.command.manages_host() || matches!(cli.command, Operation::Config(_)) {
         Err(CliError::message("this command does not select a cluster"))
     } else {
         Selector::new(global, flags, &Environment::of_process()).select()

@@ -10,9 +10,11 @@ use crate::grammar::GlobalArgs;
 use crate::kubeconfig::{Kubeconfig, Section};
 use crate::server::Caller;
 use kubus_lifecycle::Home;
+use kubus_lifecycle::internal::{SYSTEM_HOME, default_home};
 use kubus_proto::user::{Credential, OnBehalf};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use std::io::ErrorKind::PermissionDenied;
 use std::path::PathBuf;
 
 /// The variables that take part in the selection.
@@ -22,6 +24,8 @@ pub(crate) struct Environment {
     pub kubeconfig: Vec<PathBuf>,
     /// `HOME`.
     pub user_home: Option<PathBuf>,
+    /// The cluster's home directory, unless a flag names one.
+    pub default_home: Option<PathBuf>,
 }
 
 impl Environment {
@@ -33,7 +37,8 @@ impl Environment {
                 kubeconfig.push(path);
             }
         }
-        Self { kubeconfig, user_home: std::env::var_os("HOME").map(PathBuf::from) }
+        let user_home = std::env::var_os("HOME").map(PathBuf::from);
+        Self { kubeconfig, default_home: default_home(user_home.as_deref(), SYSTEM_HOME.as_ref()), user_home }
     }
 }
 
@@ -80,8 +85,7 @@ pub(crate) struct Selector<'a> {
 
 impl<'a> Selector<'a> {
     pub(crate) fn new(global: &'a GlobalArgs, flags: &'a ConnectionFlags, environment: &'a Environment) -> Self {
-        let default = || Some(environment.user_home.as_ref()?.join(".kubus"));
-        let home = global.home.clone().or_else(default).map(Home::at);
+        let home = global.home.as_ref().or(environment.default_home.as_ref()).cloned().map(Home::at);
         Self { global, flags, environment, local: home.clone().and_then(LocalCluster::of), home }
     }
 
@@ -260,6 +264,11 @@ impl<'a> Selector<'a> {
             ),
             (Source::Variable | Source::Flag, _) | (_, Some(_)) => {
                 format!("the kubeconfig {files} has no current context; select one with --context")
+            }
+            (Source::Kubectl, None)
+                if std::fs::read_dir(SYSTEM_HOME).is_err_and(|error| error.kind() == PermissionDenied) =>
+            {
+                format!("only root can use the cluster in {SYSTEM_HOME}; use sudo, or name a cluster with KUBECONFIG")
             }
             (Source::Home | Source::Kubectl, None) => format!(
                 "no cluster is configured in {}; run `kubus up` first, or name a cluster with --kubeconfig, \

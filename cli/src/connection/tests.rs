@@ -66,9 +66,9 @@ fn machine() -> tempfile::TempDir {
     directory
 }
 
-fn parse(line: &str) -> (Cli, ConnectionFlags) {
+fn parse(line: &str) -> (Grammar, ConnectionFlags) {
     let matches = grammar::command().try_get_matches_from(format!("kubus {line}").split_whitespace()).expect(line);
-    (Cli::from_arg_matches(&matches).expect(line), ConnectionFlags::of(&matches).expect(line))
+    (Grammar::from_arg_matches(&matches).expect(line), ConnectionFlags::of(&matches).expect(line))
 }
 
 /// Describes the selection. `~` in the arguments stands for `root`.
@@ -77,7 +77,8 @@ fn select(root: &Path, kubeconfig: &str, flags: &str) -> String {
     // The test's own environment may have KUBUS_HOME.
     cli.global.home = cli.global.home.filter(|_| flags.has_home_flag);
     let kubeconfig = kubeconfig.split_whitespace().map(|file| root.join(file)).collect();
-    let environment = Environment { kubeconfig, user_home: Some(root.to_owned()) };
+    let environment =
+        Environment { kubeconfig, user_home: Some(root.to_owned()), default_home: Some(root.join(".kubus")) };
     match Selector::new(&cli.global, &flags, &environment).select().map(|selection| selection.transport) {
         Ok(Transport::Nats(caller)) => match caller.on_behalf.map(|on_behalf| on_behalf.credential) {
             Some(Credential::Bearer(token)) => format!("NATS token={token}"),

@@ -38,4 +38,6 @@ fn render(examples: &str) -> String {
 }
 
 #[cfg(test)]
+mod reference;
+#[cfg(test)]
 mod tests;

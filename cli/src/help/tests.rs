@@ -1,16 +1,16 @@
 //! Checks that the help of every command is complete and that its examples are valid.
 
 use super::sections;
-use crate::additions::Invocation;
 use crate::fake::FakeServer;
 use crate::grammar;
+use crate::invocation::Invocation;
 use clap::Command;
 
 /// Most examples in the help of one command.
 const EXAMPLE_LIMIT: usize = 4;
 
 /// Every visible command below `parent`, with its path.
-fn commands(parent: &Command, prefix: &str) -> Vec<(String, Command)> {
+pub(super) fn commands(parent: &Command, prefix: &str) -> Vec<(String, Command)> {
     let mut all = Vec::new();
     for command in parent.get_subcommands().filter(|command| !command.is_hide_set()) {
         let path = format!("{prefix}{}", command.get_name());

@@ -1,12 +1,11 @@
 //! `kubus backup`: writes all stored API objects to one file, and verifies such files.
 
+use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::membership::members;
 use crate::processes::process;
-use crate::progress::print_line;
 use crate::progress::{Step, step};
 use crate::security::encryption;
-use crate::{BackupArgs, BackupCommand, Home};
 use anyhow::Context;
 use kubus_client::Bus;
 use kubus_client::internal::request_ok_in_parts;
@@ -17,17 +16,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
-/// Runs the subcommand.
-pub async fn run(args: &BackupArgs, home: &Home) -> anyhow::Result<()> {
-    match &args.command {
-        BackupCommand::Create { file } => create(home, file).await,
-        BackupCommand::Verify { file } => {
-            verify(home, file).map(|summary| print_line!("{}: {summary}", file.display()))
-        }
-    }
-}
-
-async fn create(home: &Home, file: &Path) -> anyhow::Result<()> {
+/// `kubus backup create`
+pub async fn create(home: &Home, file: &Path) -> anyhow::Result<()> {
     let progress = step("Reading the cluster's objects");
     match members::connect_to_quorum(home).await {
         Ok(bus) => {

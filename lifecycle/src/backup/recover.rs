@@ -1,12 +1,13 @@
 //! `kubus recover` and `kubus up --restore`: this host's control plane starts a new epoch from a backup.
 
 use crate::backup::local;
+use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
 use crate::membership::members;
 use crate::processes::{down, purge, supervise, up};
 use crate::progress::step;
 use crate::security::pki;
-use crate::{Home, UpArgs, home};
+use crate::{Home, home};
 use anyhow::{Context, bail, ensure};
 use kubus_client::Credentials;
 use std::path::{Path, PathBuf};
@@ -55,7 +56,7 @@ impl RecoverArgs {
         )?;
         begin_epoch(&mut spec, &home, &self.backup.unwrap_or(own))?;
         drop(paused);
-        up::launch(UpArgs::default(), home, held).await
+        up::launch(Request::default(), home, held).await
     }
 }
 

@@ -1,14 +1,17 @@
 //! Several clusters on one machine: their homes, their contexts, and the ports and ranges that keep them apart.
 
-use crate::config::network;
-use crate::config::spec::ClusterSpec;
-use crate::processes::{process, up};
+use super::ports::Ports;
+use super::spec::ClusterSpec;
+use super::value::Clearable;
+use super::{HostConfig, network};
+use crate::processes::process;
 use crate::progress::print_line;
-use crate::{Home, UpArgs, home};
+use crate::{Home, home};
 use anyhow::{Context, ensure};
 use ipnet::Ipv4Net;
 use kubus_proto::selector::is_dns_subdomain;
-use std::collections::BTreeSet;
+use nix::fcntl::Flock;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// The name of the cluster in `~/.kubus`.
@@ -19,14 +22,13 @@ const CONTEXT_PREFIX: &str = "kubus-";
 const NAME_LIMIT: usize = 32;
 /// A named cluster's directories for volumes and log links, in its home.
 pub const NODE_DIRECTORIES: [&str; 2] = ["kubelet", "pod-logs"];
-/// The distance between the ports that clusters try, and how many they try.
-const PORT_STEP: usize = 10;
-const PORT_TRIES: usize = 100;
+/// The home that `host.sh` and the service use.
+pub const SYSTEM_HOME: &str = "/var/lib/kubus";
 
 /// Subcommands of `kubus cluster`.
 #[derive(clap::Subcommand, Clone, Debug)]
 pub enum ClusterCommand {
-    /// List the default cluster and the named clusters of this user
+    /// List this user's clusters, and the one that runs as a service
     List,
 }
 
@@ -50,6 +52,18 @@ pub fn home_of(name: &str) -> anyhow::Result<PathBuf> {
     home.context("HOME is not set; use --home")
 }
 
+/// The home of commands that name none: `.kubus` in the `user`'s directory, unless only the `system`'s has a cluster.
+pub fn default_home(user: Option<&Path>, system: &Path) -> Option<PathBuf> {
+    let personal = user.map(|user| Home::at(user.join(".kubus")));
+    // Keys without a cluster are there for a restore, and credentials for a remote cluster.
+    let is_used =
+        |home: &Home| [home.spec(), home.pki(""), home.credentials_directory()].iter().any(|path| path.exists());
+    if !personal.as_ref().is_some_and(is_used) && Home::at(system.to_owned()).spec().exists() {
+        return Some(system.to_owned());
+    }
+    personal.map(|home| home.root().to_owned())
+}
+
 /// The home of the named cluster that has this context.
 pub fn home_of_context(context: &str) -> Option<PathBuf> {
     home_of(context.strip_prefix(CONTEXT_PREFIX)?).ok().filter(|home| Home::at(home.clone()).spec().exists())
@@ -61,7 +75,8 @@ fn name_of(home: &Home) -> Option<&str> {
 
 /// Whether commands without a flag use this home.
 fn is_implied(home: &Home) -> bool {
-    let implied = std::env::var_os("KUBUS_HOME").map(PathBuf::from).or_else(|| home_of(DEFAULT).ok());
+    let default = || default_home(user_directory().as_deref(), Path::new(SYSTEM_HOME));
+    let implied = std::env::var_os("KUBUS_HOME").map(PathBuf::from).or_else(default);
     implied.is_some_and(|implied| Home::at(implied).root() == home.root())
 }
 
@@ -80,7 +95,7 @@ pub fn context_of(home: &Home) -> Option<String> {
     (name_of(home).is_some() || !is_implied(home)).then(|| format!("{CONTEXT_PREFIX}{}", name.trim_start_matches('.')))
 }
 
-/// The default cluster and the named ones.
+/// The default cluster, the named ones and the service's.
 fn all() -> Vec<(String, Home, ClusterSpec)> {
     let mut names = parent().and_then(|parent| home::names(&parent).ok()).unwrap_or_default();
     names.sort();
@@ -88,45 +103,46 @@ fn all() -> Vec<(String, Home, ClusterSpec)> {
         let home = Home::at(home_of(&name).ok()?);
         Some((name, home.clone(), ClusterSpec::load(&home).ok()??))
     };
-    [DEFAULT.to_owned()].into_iter().chain(names).filter_map(load).collect()
+    let system = Home::at(SYSTEM_HOME.into());
+    let system = ClusterSpec::load(&system).ok().flatten().map(|spec| (SYSTEM_HOME.to_owned(), system, spec));
+    [DEFAULT.to_owned()].into_iter().chain(names).filter_map(load).chain(system).collect()
 }
 
 fn others(home: &Home) -> Vec<ClusterSpec> {
     all().into_iter().filter(|(_, other, _)| other.root() != home.root()).map(|(_, _, spec)| spec).collect()
 }
 
-/// Like [`up::free_port`], but avoids the ports of other clusters, which may be stopped or not have opened them.
-pub fn free_port(home: &Home) -> impl FnMut(u16) -> u16 + use<> {
-    let ports = |spec: ClusterSpec| {
-        let nats: Vec<u16> = spec.local().flat_map(|one| [one.client, one.route]).collect();
-        nats.into_iter().chain(spec.gateways).chain(spec.ingress.into_iter().flat_map(|own| [own.http, own.https]))
-    };
-    let taken: BTreeSet<u16> = others(home).into_iter().flat_map(ports).collect();
-    move |preferred| {
-        if !taken.contains(&preferred) {
-            return up::free_port(preferred);
-        }
-        let mut next = (preferred..=u16::MAX).step_by(PORT_STEP).take(PORT_TRIES);
-        next.find(|port| !taken.contains(port) && up::free_port(*port) == *port).unwrap_or_else(|| up::free_port(0))
-    }
+/// Keeps this user's other commands from choosing a range until this one has saved its choice.
+pub fn lock() -> Option<Flock<File>> {
+    process::lock_directory(&user_directory()?)
 }
 
-/// Gives a new named cluster its own node names, Service CIDR and directories, unless flags choose them.
-pub fn set_defaults(args: &mut UpArgs, home: &Home) -> anyhow::Result<()> {
-    let Some(name) = name_of(home).filter(|_| !home.spec().exists()) else { return Ok(()) };
-    let taken: Vec<Ipv4Net> =
-        others(home).iter().map(|spec| spec.network.services()).chain(args.network.pod_cidr).collect();
+/// Finds ports that no other cluster has.
+pub fn ports(home: &Home) -> Ports {
+    let ports = |spec: ClusterSpec| {
+        let nats: Vec<u16> = spec.local().flat_map(|member| [member.client, member.route]).collect();
+        let ingress = spec.ingress.into_iter().flat_map(|ingress| [ingress.http, ingress.https]);
+        nats.into_iter().chain(spec.gateways).chain(ingress)
+    };
+    Ports::avoiding(others(home).into_iter().flat_map(ports).collect())
+}
+
+/// `config`, with node names, a Service CIDR and directories of its own for a new named cluster.
+pub fn with_defaults(config: &HostConfig, home: &Home) -> anyhow::Result<HostConfig> {
+    let Some(name) = name_of(home).filter(|_| !home.spec().exists()) else { return Ok(config.clone()) };
+    let taken: Vec<Ipv4Net> = others(home).iter().map(|spec| spec.network.services()).chain(config.pod_cidr).collect();
     let mut ranges = (112..=243).filter_map(|second| Ipv4Net::new([10, second, 0, 0].into(), 16).ok());
     let free = ranges.find(|range| taken.iter().all(|taken| !network::overlap(*taken, *range)));
-    args.network.service_cidr =
-        Some(args.network.service_cidr.or(free).context("no range is free; pass --service-cidr")?);
-    if args.nodes != Some(0) {
-        args.node_name.get_or_insert_with(|| name.to_owned());
-    }
-    args.settings
-        .variables
-        .default_directories(NODE_DIRECTORIES.map(|own| home.root().join(own).display().to_string()));
-    Ok(())
+    let [kubelet_dir, pod_logs_dir] =
+        NODE_DIRECTORIES.map(|directory| Some(Clearable(Some(home.root().join(directory)))));
+    let defaults = HostConfig {
+        service_cidr: Some(config.service_cidr.or(free).context("no range is free; pass --service-cidr")?),
+        node_name: (config.nodes != Some(0)).then(|| name.to_owned()),
+        kubelet_dir,
+        pod_logs_dir,
+        ..HostConfig::default()
+    };
+    Ok(config.clone().or(&defaults))
 }
 
 /// Removes a named cluster's [`NODE_DIRECTORIES`], unless a volume is still mounted in one.
@@ -151,5 +167,26 @@ pub fn run(ClusterCommand::List: ClusterCommand) {
         let (state, api) =
             (if is_running { "Running" } else { "Stopped" }, crate::config::kubeconfig::ApiAddresses::of(&home).url);
         print_line!("{name:<20} {state:<8} {:<6} {:<24} {api}", spec.nodes.len(), spec.context());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_services_home_is_the_default_until_the_user_has_one() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let user = directory.path();
+        let system = user.join("system");
+        let personal = user.join(".kubus");
+        std::fs::create_dir_all(personal.join("cache")).expect("a directory");
+        assert_eq!(default_home(Some(user), &system), Some(personal.clone()));
+        std::fs::create_dir(&system).expect("a directory");
+        std::fs::write(system.join("cluster.json"), "{}").expect("a file");
+        assert_eq!(default_home(Some(user), &system), Some(system.clone()));
+        assert_eq!(default_home(None, &system), Some(system.clone()));
+        std::fs::create_dir(personal.join("pki")).expect("a directory");
+        assert_eq!(default_home(Some(user), &system), Some(personal));
     }
 }

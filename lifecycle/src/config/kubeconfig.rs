@@ -3,13 +3,16 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
+use crate::processes::process;
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kubus_client::internal::tls::to_sec1;
 use kubus_formats::internal::{ADMIN, KubeconfigFile, Section};
+use nix::fcntl::Flock;
 use serde_json::json;
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 
 /// The addresses at which a home's cluster serves HTTPS.
 #[derive(Debug, Default)]
@@ -63,6 +66,7 @@ pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         config.save()?;
     }
     let Some(path) = &spec.merged_kubeconfig else { return Ok(()) };
+    let _lock = lock(path);
     let mut merged = KubeconfigFile::load(path)?;
     let before = merged.value().clone();
     fill(&mut merged, name, &own_user(name), &server, files);
@@ -70,6 +74,13 @@ pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         merged.save()?;
     }
     Ok(())
+}
+
+/// Keeps other clusters from rewriting a kubeconfig that they share with this one.
+fn lock(path: &Path) -> Option<Flock<File>> {
+    let directory = path.parent()?;
+    std::fs::create_dir_all(directory).ok()?;
+    process::lock_directory(directory)
 }
 
 /// The name of a user entry that no other cluster has.
@@ -109,6 +120,7 @@ fn entries(context: &str) -> [(Section, String); 3] {
 /// Removes the cluster from the kubeconfig that it was merged into.
 pub fn unmerge(spec: &ClusterSpec) -> anyhow::Result<()> {
     let Some(path) = spec.merged_kubeconfig.as_ref().filter(|path| path.exists()) else { return Ok(()) };
+    let _lock = lock(path);
     let mut config = KubeconfigFile::load(path)?;
     entries(spec.context()).iter().for_each(|(section, name)| _ = config.remove(*section, name));
     if config.current() == spec.context() {

@@ -1,11 +1,28 @@
 //! A host's settings: how they are given, checked and saved.
+//!
+//! [`HostConfig`] defines each setting once. The flags, the file, the variables, `--print-config` and the reference
+//! derive from it. `change` applies one to the [`spec::ClusterSpec`] that is saved, after `validate` has tried the result.
 
+mod change;
 pub mod clusters;
-pub mod config_file;
-pub mod join_flags;
+pub mod effective;
+pub mod field;
+mod file;
+pub mod flags;
+mod host_config;
 pub mod kubeconfig;
 pub mod network;
 pub mod oidc;
+pub mod options;
+pub mod ports;
+#[cfg(test)]
+mod reference;
 pub mod settings;
 pub mod spec;
+#[cfg(test)]
+pub mod tests;
+pub mod validate;
+pub mod value;
 pub mod variables;
+
+pub use host_config::{FIELDS, HostConfig};

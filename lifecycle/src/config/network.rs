@@ -1,9 +1,9 @@
-//! Network settings of a cluster: their flags, their validation, and the arguments that they become.
+//! Network settings of a cluster: their validation, and the arguments that they become.
 
+use super::HostConfig;
 use anyhow::{bail, ensure};
-use clap::builder::{EnumValueParser, TypedValueParser};
-use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
-use ipnet::Ipv4Net;
+use clap::ValueEnum;
+use ipnet::{IpNet, Ipv4Net};
 use kubus_proto::network::{DEFAULT_POD_CIDR, DEFAULT_SERVICE_CIDR, api_address, dns_address};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -17,18 +17,8 @@ const SERVICE_PREFIXES: RangeInclusive<u8> = 12..=28;
 const DNS_NAME_LIMIT: usize = 253;
 const DNS_LABEL_LIMIT: usize = 63;
 
-/// How pod traffic crosses between hosts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Backend {
-    /// Encapsulate in UDP port 4790; works on any network, including EC2 and Azure
-    Vxlan,
-    /// Route within a subnet, which must carry pod addresses; encapsulate between subnets
-    HostGw,
-}
-
-/// The backends with the one that the released [`Backend`] cannot have. A release without it cannot read such a join
-/// token, and so does not send pod traffic unencrypted.
+/// How pod traffic crosses between hosts. A release without WireGuard cannot read a join token with it, and so does not
+/// send pod traffic unencrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PodBackend {
@@ -40,75 +30,36 @@ pub enum PodBackend {
     Wireguard,
 }
 
-/// For [`NetworkArgs`], WireGuard is a tunnel like VXLAN. [`WireguardFlag`] has the difference.
-fn backend_parser() -> impl TypedValueParser<Value = Backend> {
-    EnumValueParser::<PodBackend>::new()
-        .map(|own| if own == PodBackend::HostGw { Backend::HostGw } else { Backend::Vxlan })
+pub fn check_pod_cidr(cidr: &Ipv4Net) -> anyhow::Result<()> {
+    check_cidr(*cidr, 8..=NODE_PREFIX)
 }
 
-/// Whether `--network-backend` is `wireguard`.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct WireguardFlag(pub bool);
-
-impl FromArgMatches for WireguardFlag {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = matches.try_get_raw("network_backend").ok().flatten();
-        Ok(Self(given.is_some_and(|mut given| given.next_back().is_some_and(|last| last == "wireguard"))))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|own| self.0 |= own.0)
-    }
+pub fn check_service_cidr(cidr: &Ipv4Net) -> anyhow::Result<()> {
+    check_cidr(*cidr, SERVICE_PREFIXES)
 }
 
-impl Args for WireguardFlag {
-    fn augment_args(command: Command) -> Command {
-        command
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        command
-    }
-}
-
-/// The network flags of `kubus up`.
-#[derive(Args, Clone, Debug, Default)]
-pub struct NetworkArgs {
-    /// Add a DNS name or IP address to the API's serving certificate; may be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = subject_name)]
-    pub tls_san: Vec<String>,
-    /// Pod CIDR of a new cluster, a /24 per node [default: 10.244.0.0/16 with --address, else a Docker network]
-    #[arg(long, value_name = "CIDR", value_parser = |text: &str| cidr(text, 8..=NODE_PREFIX))]
-    pub pod_cidr: Option<Ipv4Net>,
-    /// Service CIDR of a new cluster [default: 10.96.0.0/12]
-    #[arg(long, value_name = "CIDR", value_parser = |text: &str| cidr(text, SERVICE_PREFIXES))]
-    pub service_cidr: Option<Ipv4Net>,
-    /// How pod traffic crosses between hosts; must be the same on every host [default: vxlan]
-    #[arg(long, value_parser = backend_parser())]
-    pub network_backend: Option<Backend>,
-    /// Address that the Ingress controller listens on; 0.0.0.0 or :: for all of both families [default: all with --address, else 127.0.0.1]
-    #[arg(long, value_name = "IP")]
-    pub ingress_address: Option<IpAddr>,
-}
-
-fn cidr(text: &str, prefixes: RangeInclusive<u8>) -> anyhow::Result<Ipv4Net> {
-    let Ok(cidr) = text.parse::<Ipv4Net>() else { bail!("expected an IPv4 CIDR, such as 10.42.0.0/16") };
+fn check_cidr(cidr: Ipv4Net, prefixes: RangeInclusive<u8>) -> anyhow::Result<()> {
     ensure!(prefixes.contains(&cidr.prefix_len()), "the prefix must be /{} to /{}", prefixes.start(), prefixes.end());
     ensure!(cidr == cidr.trunc(), "host bits are set; did you mean {}?", cidr.trunc());
     let is_reserved = matches!(cidr.addr().octets(), [0 | 127 | 224..=239, ..] | [169, 254, ..]);
     ensure!(!is_reserved, "these addresses cannot be routed; choose a private range");
-    Ok(cidr)
+    Ok(())
 }
 
-fn subject_name(text: &str) -> anyhow::Result<String> {
+pub fn check_subject_names(names: &[String]) -> anyhow::Result<()> {
     let is_label = |label: &str| {
         (1..=DNS_LABEL_LIMIT).contains(&label.len())
             && label.trim_matches('-') == label
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
-    let is_name = text.len() <= DNS_NAME_LIMIT && text.strip_prefix("*.").unwrap_or(text).split('.').all(is_label);
-    ensure!(is_name || text.parse::<IpAddr>().is_ok(), "expected a DNS name or an IP address, without scheme or port");
-    Ok(text.to_ascii_lowercase())
+    for text in names {
+        let is_name = text.len() <= DNS_NAME_LIMIT && text.strip_prefix("*.").unwrap_or(text).split('.').all(is_label);
+        ensure!(
+            is_name || text.parse::<IpAddr>().is_ok(),
+            "expected a DNS name or an IP address, without scheme or port"
+        );
+    }
+    Ok(())
 }
 
 /// The settings saved in `cluster.json` and join tokens. The defaults describe a cluster of an earlier release, which
@@ -130,17 +81,17 @@ pub struct NetworkSpec {
 }
 
 impl NetworkSpec {
-    /// Applies `args` to a cluster that `exists` already or is new, and whose host has `address`.
-    pub fn change(&mut self, args: &NetworkArgs, exists: bool, address: IpAddr) -> anyhow::Result<()> {
+    /// Applies `config` to a cluster that `exists` already or is new, and whose host has `address`.
+    pub fn change(&mut self, config: &HostConfig, exists: bool, address: IpAddr) -> anyhow::Result<()> {
         if !exists {
-            (self.pod_cidr, self.service_cidr) = (args.pod_cidr, args.service_cidr);
+            (self.pod_cidr, self.service_cidr) = (config.pod_cidr, config.service_cidr);
             self.backend = Some(PodBackend::Vxlan);
             self.cluster_network = self.pods(address).is_none();
             self.ingress_address = address.is_loopback().then_some(Ipv4Addr::LOCALHOST.into());
         }
         let (pods, services) = (self.pods(address), self.services());
         for (flag, asked, current) in
-            [("--pod-cidr", args.pod_cidr, pods), ("--service-cidr", args.service_cidr, Some(services))]
+            [("--pod-cidr", config.pod_cidr, pods), ("--service-cidr", config.service_cidr, Some(services))]
         {
             let shown = current.map_or("Docker's bridge".to_owned(), |cidr| cidr.to_string());
             ensure!(asked.is_none() || asked == current, "{flag}: this cluster uses {shown}, which cannot be changed");
@@ -150,16 +101,21 @@ impl NetworkSpec {
         if let Some(pods) = pods.filter(|pods| overlap(*pods, services)) {
             bail!("the pod CIDR {pods} overlaps the Service CIDR {services}; change --pod-cidr or --service-cidr");
         }
+        for range in config.load_balancer_pool.iter().flatten() {
+            for (name, cidr) in [("pod", pods), ("Service", Some(services))] {
+                if let Some(cidr) = cidr.filter(|cidr| range.overlaps(&IpNet::V4(*cidr).into())) {
+                    bail!("--load-balancer-pool: {range} overlaps the {name} CIDR {cidr}; choose another range");
+                }
+            }
+        }
         ensure!(
-            args.network_backend.is_none() || !address.is_loopback(),
+            config.network_backend.is_none() || !address.is_loopback(),
             "--network-backend: a cluster without --address has only one host"
         );
-        let asked =
-            args.network_backend.map(|own| if own == Backend::HostGw { PodBackend::HostGw } else { PodBackend::Vxlan });
-        self.backend = asked.or(self.backend);
-        self.tls_sans.extend(args.tls_san.iter().cloned());
+        self.backend = config.network_backend.or(self.backend);
+        self.tls_sans.extend(config.tls_san.iter().flatten().map(|name| name.to_ascii_lowercase()));
         self.ingress_address =
-            args.ingress_address.or(self.ingress_address).filter(|address| !address.is_unspecified());
+            config.ingress_address.or(self.ingress_address).filter(|address| !address.is_unspecified());
         Ok(())
     }
 
@@ -222,10 +178,9 @@ mod tests {
     use super::*;
 
     fn changed(flags: &str, exists: bool, address: [u8; 4]) -> anyhow::Result<NetworkSpec> {
-        let command = NetworkArgs::augment_args(clap::Command::new("up")).no_binary_name(true);
-        let args = NetworkArgs::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace())?)?;
+        let config = crate::config::tests::from_flags(flags)?;
         let mut spec = NetworkSpec::default();
-        spec.change(&args, exists, address.into()).map(|()| spec)
+        spec.change(&config, exists, address.into()).map(|()| spec)
     }
 
     #[test]
@@ -254,6 +209,7 @@ mod tests {
             ("--pod-cidr 127.1.0.0/16", false, "cannot be routed"),
             ("--service-cidr 10.1.0.0/29", false, "/12 to /28"),
             ("--service-cidr 10.1.0.0/16", true, "cannot be changed"),
+            ("--load-balancer-pool 10.95.255.0-10.96.0.9", true, "overlaps the Service CIDR"),
             ("--tls-san https://api.example:6443", false, "without scheme"),
         ] {
             let error = changed(flags, exists, [10, 0, 0, 1]).expect_err(flags).to_string();

@@ -1,54 +1,44 @@
-//! The `--oidc-*` flags of `kubus up`, which are saved with the cluster and passed to its API servers.
+//! The `oidc-*` settings, which are saved with the cluster and passed to its API servers.
 
+use super::HostConfig;
+use super::field::Field;
+use super::value::Clearable;
 use crate::Home;
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::Path;
 
 /// The copy of `--oidc-ca-file` in `pki/`.
 pub const CA_FILE: &str = "oidc-ca.pem";
+/// The start of the settings' names.
+const PREFIX: &str = "oidc-";
 const ISSUER: &str = "issuer-url";
 const CLIENT_ID: &str = "client-id";
 /// The algorithms that the API server verifies.
 const ALGORITHMS: [&str; 8] = ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384"];
 
-/// kube-apiserver's flags for OpenID Connect. An empty value restores a flag's default.
-#[derive(clap::Args, Clone, Debug, Default, PartialEq)]
-pub struct OidcArgs {
-    /// https:// URL of an OpenID Connect provider whose ID tokens authenticate users; empty turns OIDC off
-    #[arg(long, value_name = "URL")]
-    oidc_issuer_url: Option<String>,
-    /// Client ID that ID tokens must be issued for
-    #[arg(long, value_name = "ID")]
-    oidc_client_id: Option<String>,
-    /// CA certificates of the provider, which are copied into the home [default: the system's]
-    #[arg(long, value_name = "FILE")]
-    oidc_ca_file: Option<String>,
-    /// Claim that holds the user name [default: sub]
-    #[arg(long, value_name = "CLAIM")]
-    oidc_username_claim: Option<String>,
-    /// Prefix of user names, or - for none [default: the issuer URL and #, or none for the email claim]
-    #[arg(long, value_name = "PREFIX")]
-    oidc_username_prefix: Option<String>,
-    /// Claim that holds the user's groups
-    #[arg(long, value_name = "CLAIM")]
-    oidc_groups_claim: Option<String>,
-    /// Prefix of group names
-    #[arg(long, value_name = "PREFIX")]
-    oidc_groups_prefix: Option<String>,
-    /// Claim that ID tokens must have, with this value; may be repeated
-    #[arg(long, value_name = "KEY=VALUE")]
-    oidc_required_claim: Vec<String>,
-    /// Accepted signature algorithms [default: RS256]
-    #[arg(long, value_name = "ALGORITHMS", value_delimiter = ',', value_parser = ALGORITHMS)]
-    oidc_signing_algs: Vec<String>,
+pub fn check_issuer(issuer: &str) -> anyhow::Result<()> {
+    let is_url = issuer.parse::<http::Uri>().is_ok_and(|uri| uri.host().is_some_and(|host| !host.is_empty()));
+    let is_valid = is_url && issuer.starts_with("https://") && !issuer.contains(['?', '#', '@']);
+    ensure!(is_valid || issuer.is_empty(), "must be an https:// URL without a query, fragment or user");
+    Ok(())
 }
 
-/// The saved flags.
+pub fn check_claims(claims: &[String]) -> anyhow::Result<()> {
+    ensure!(claims.iter().all(|claim| claim.contains('=')), "must be KEY=VALUE");
+    Ok(())
+}
+
+pub fn check_algorithms(names: &[String]) -> anyhow::Result<()> {
+    let is_known = |name: &String| ALGORITHMS.contains(&name.as_str());
+    ensure!(names.iter().all(is_known), "expected some of {}", ALGORITHMS.join(", "));
+    Ok(())
+}
+
+/// kube-apiserver's flags for OpenID Connect. An empty value restores a flag's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OidcSettings {
@@ -58,44 +48,9 @@ pub struct OidcSettings {
     pub ca: Option<String>,
 }
 
-impl OidcArgs {
-    /// Applies the flags that were given. An API server that cannot start takes the cluster down, so they are checked
-    /// here too.
-    pub fn apply(&self, saved: Option<OidcSettings>, is_control_plane: bool) -> anyhow::Result<Option<OidcSettings>> {
-        if *self == Self::default() {
-            return Ok(saved);
-        }
-        ensure!(is_control_plane, "this host is a worker; set the --oidc flags on the control planes");
-        if *self == (Self { oidc_issuer_url: Some(String::new()), ..Self::default() }) {
-            return Ok(None);
-        }
-        let mut settings = saved.unwrap_or_default();
-        for (name, values) in [
-            (ISSUER, self.oidc_issuer_url.as_slice()),
-            (CLIENT_ID, self.oidc_client_id.as_slice()),
-            ("username-claim", self.oidc_username_claim.as_slice()),
-            ("username-prefix", self.oidc_username_prefix.as_slice()),
-            ("groups-claim", self.oidc_groups_claim.as_slice()),
-            ("groups-prefix", self.oidc_groups_prefix.as_slice()),
-            ("required-claim", self.oidc_required_claim.as_slice()),
-            ("signing-algs", self.oidc_signing_algs.as_slice()),
-        ] {
-            if !values.is_empty() {
-                let values = values.iter().filter(|value| !value.is_empty()).cloned().collect();
-                settings.flags.insert(name.to_owned(), values);
-            }
-        }
-        if let Some(file) = &self.oidc_ca_file {
-            settings.ca = (!file.is_empty()).then(|| read_ca(file.into())).transpose()?;
-        }
-        settings.check()?;
-        Ok(Some(settings))
-    }
-}
-
-fn read_ca(file: PathBuf) -> anyhow::Result<String> {
+fn read_ca(file: &Path) -> anyhow::Result<String> {
     let pem =
-        std::fs::read_to_string(&file).with_context(|| format!("--oidc-ca-file: cannot read {}", file.display()))?;
+        std::fs::read_to_string(file).with_context(|| format!("--oidc-ca-file: cannot read {}", file.display()))?;
     let mut roots = rustls::RootCertStore::empty();
     let is_valid =
         CertificateDer::pem_slice_iter(pem.as_bytes()).all(|one| one.is_ok_and(|one| roots.add(one).is_ok()));
@@ -106,31 +61,50 @@ fn read_ca(file: PathBuf) -> anyhow::Result<String> {
 }
 
 impl OidcSettings {
-    fn values(&self, name: &str) -> &[String] {
-        self.flags.get(name).map(Vec::as_slice).unwrap_or_default()
-    }
-
-    fn check(&self) -> anyhow::Result<()> {
-        let ([issuer], [_]) = (self.values(ISSUER), self.values(CLIENT_ID)) else {
-            bail!("OIDC needs both --oidc-issuer-url and --oidc-client-id")
-        };
-        let is_url = issuer.parse::<http::Uri>().is_ok_and(|uri| uri.host().is_some_and(|host| !host.is_empty()));
-        ensure!(
-            is_url && issuer.starts_with("https://") && !issuer.contains(['?', '#', '@']),
-            "--oidc-issuer-url: {issuer:?} must be an https:// URL without a query, fragment or user"
-        );
-        if let Some(claim) = self.values("required-claim").iter().find(|claim| !claim.contains('=')) {
-            bail!("--oidc-required-claim: {claim:?} must be KEY=VALUE");
+    /// The `saved` settings with those that were given.
+    pub fn changed(saved: Option<Self>, config: &HostConfig) -> anyhow::Result<Option<Self>> {
+        let given = config.given().filter(|field| field.name.starts_with(PREFIX)).count();
+        if given == 0 {
+            return Ok(saved);
+        } else if given == 1 && config.oidc_issuer_url.as_deref() == Some("") {
+            return Ok(None);
         }
-        Ok(())
+        let mut settings = saved.unwrap_or_default();
+        let single = |value: &Option<String>| value.clone().map(|value| vec![value]);
+        for (name, values) in [
+            (ISSUER, single(&config.oidc_issuer_url)),
+            (CLIENT_ID, single(&config.oidc_client_id)),
+            ("username-claim", single(&config.oidc_username_claim)),
+            ("username-prefix", single(&config.oidc_username_prefix)),
+            ("groups-claim", single(&config.oidc_groups_claim)),
+            ("groups-prefix", single(&config.oidc_groups_prefix)),
+            ("required-claim", config.oidc_required_claim.clone()),
+            ("signing-algs", config.oidc_signing_algs.clone()),
+        ] {
+            if let Some(mut values) = values {
+                values.retain(|value| !value.is_empty());
+                settings.flags.insert(name.to_owned(), values);
+            }
+        }
+        if let Some(Clearable(file)) = &config.oidc_ca_file {
+            settings.ca = file.as_deref().map(read_ca).transpose()?;
+        }
+        let has = |name| settings.flags.get(name).is_some_and(|values| !values.is_empty());
+        ensure!(has(ISSUER) && has(CLIENT_ID), "OIDC needs both --oidc-issuer-url and --oidc-client-id");
+        Ok(Some(settings))
     }
 
-    /// The saved values by their flags' names, without the CA.
-    pub fn fields(&self) -> impl Iterator<Item = (String, Value)> {
-        let field = |(name, values): (&String, &Vec<String>)| {
-            (format!("oidc-{name}"), if values.len() > 1 { json!(values) } else { json!(values.first()) })
-        };
-        self.flags.iter().map(field)
+    /// The saved settings, with the home's copy of the CA file.
+    pub fn config(&self, home: &Home) -> HostConfig {
+        let ca_file = self.ca.as_ref().map(|_| home.pki(CA_FILE));
+        let mut config = HostConfig { oidc_ca_file: Clearable::from_saved(&ca_file), ..HostConfig::default() };
+        for (name, values) in self.flags.iter().filter(|(_, values)| !values.is_empty()) {
+            if let Some(field) = Field::find(&format!("{PREFIX}{name}")) {
+                // The values were checked before they were saved.
+                _ = field.set(&mut config, values);
+            }
+        }
+        config
     }
 
     /// The API server's arguments.
@@ -144,11 +118,9 @@ impl OidcSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::{Args, FromArgMatches};
 
     fn apply(saved: Option<OidcSettings>, flags: &str) -> anyhow::Result<Option<OidcSettings>> {
-        let command = OidcArgs::augment_args(clap::Command::new("up").no_binary_name(true));
-        OidcArgs::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace())?)?.apply(saved, true)
+        OidcSettings::changed(saved, &crate::config::tests::from_flags(flags)?)
     }
 
     #[test]

@@ -1,55 +1,11 @@
-//! The settings of this host that environment variables can also set, and the arguments that they become. They are
-//! saved in `cluster.json` under the variables' names.
+//! The settings that `cluster.json` has under the names of their environment variables, and the arguments that they
+//! become.
 
+use super::HostConfig;
+use super::value::Clearable;
+use kubus_proto::internal::address_range::AddressRange;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::path::PathBuf;
-
-/// The variables that [`Variables`] reads. Components do not inherit them, so that only the saved values count.
-pub const NAMES: [&str; 7] = [
-    "KUBUS_NODE_ARGUMENTS",
-    "KUBUS_SCHEDULER_CONFIG",
-    "KUBUS_LOAD_BALANCER_POOL",
-    "KUBUS_EVICTION_HARD",
-    "KUBUS_KUBELET_DIR",
-    "KUBUS_POD_LOGS_DIR",
-    "KUBUS_CGROUP_ROOT",
-];
-
-/// The flags that override those variables. An empty value clears a setting.
-#[derive(clap::Args, Clone, Debug, Default)]
-pub struct VariableArgs {
-    /// Flags for the node agents, separated by spaces
-    #[arg(long, value_name = "FLAGS")]
-    node_arguments: Option<String>,
-    /// KubeSchedulerConfiguration of this control plane
-    #[arg(long, value_name = "FILE")]
-    scheduler_config: Option<String>,
-    /// Addresses for LoadBalancer Services, separated by commas; must be the same on every control plane
-    #[arg(long, value_name = "CIDRS")]
-    load_balancer_pool: Option<String>,
-    /// Hard eviction thresholds, such as memory.available<100Mi; empty disables them
-    #[arg(long, value_name = "THRESHOLDS")]
-    eviction_hard: Option<String>,
-    /// Directory for mounted volumes and plugin sockets [default: /var/lib/kubelet]
-    #[arg(long, value_name = "DIR")]
-    kubelet_dir: Option<String>,
-    /// Parent of the pods and containers directories for log collectors [default: /var/log]
-    #[arg(long, value_name = "DIR")]
-    pod_logs_dir: Option<String>,
-    /// Parent of the kubepods cgroup [default: /]
-    #[arg(long, value_name = "CGROUP")]
-    cgroup_root: Option<String>,
-}
-
-impl VariableArgs {
-    /// Sets the kubelet directory and the parent of the log directories, unless a flag or a variable does.
-    pub fn default_directories(&mut self, [kubelet, logs]: [String; 2]) {
-        let unless_set = |name, default| std::env::var_os(name).is_none().then_some(default);
-        self.kubelet_dir = self.kubelet_dir.take().or(unless_set("KUBUS_KUBELET_DIR", kubelet));
-        self.pod_logs_dir = self.pod_logs_dir.take().or(unless_set("KUBUS_POD_LOGS_DIR", logs));
-    }
-}
 
 /// `None` leaves a setting to its component. Earlier releases read this as a map of strings, so it is never null.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +13,7 @@ pub struct Variables {
     #[serde(rename = "KUBUS_NODE_ARGUMENTS", skip_serializing_if = "Option::is_none")]
     node_arguments: Option<String>,
     #[serde(rename = "KUBUS_SCHEDULER_CONFIG", skip_serializing_if = "Option::is_none")]
-    scheduler_config: Option<PathBuf>,
+    pub scheduler_config: Option<PathBuf>,
     #[serde(rename = "KUBUS_LOAD_BALANCER_POOL", skip_serializing_if = "Option::is_none")]
     load_balancer_pool: Option<String>,
     /// Empty for no thresholds.
@@ -72,57 +28,46 @@ pub struct Variables {
 }
 
 impl Variables {
-    /// Saves the variables that are set. An empty one clears its saved value.
-    pub fn read_environment(&mut self) -> std::io::Result<()> {
-        self.apply(NAMES.map(|name| std::env::var(name).ok()))
-    }
-
     /// Those that joining hosts inherit. A controller manager without the pool would take the Services' addresses away.
     pub fn of_cluster(&self) -> Self {
         Self { load_balancer_pool: self.load_balancer_pool.clone(), ..Self::default() }
     }
 
-    /// Applies the flags that were given.
-    pub fn change(&mut self, args: &VariableArgs) -> std::io::Result<()> {
-        let values = [
-            &args.node_arguments,
-            &args.scheduler_config,
-            &args.load_balancer_pool,
-            &args.eviction_hard,
-            &args.kubelet_dir,
-            &args.pod_logs_dir,
-            &args.cgroup_root,
-        ];
-        self.apply(values.map(Option::clone))
+    /// Applies the settings that were given.
+    pub fn change(&mut self, config: &HostConfig) {
+        if let Some(arguments) = &config.node_arguments {
+            self.node_arguments = (!arguments.is_empty()).then(|| arguments.join(" "));
+        }
+        if let Some(pool) = &config.load_balancer_pool {
+            let ranges: Vec<String> = pool.iter().map(ToString::to_string).collect();
+            self.load_balancer_pool = (!ranges.is_empty()).then(|| ranges.join(","));
+        }
+        if let Some(thresholds) = &config.eviction_hard {
+            self.eviction_hard = Some(thresholds.join(","));
+        }
+        Clearable::apply(&config.scheduler_config, &mut self.scheduler_config);
+        Clearable::apply(&config.kubelet_dir, &mut self.kubelet_dir);
+        Clearable::apply(&config.pod_logs_dir, &mut self.pod_logs_dir);
+        Clearable::apply(&config.cgroup_root, &mut self.cgroup_root);
     }
 
-    /// The saved values by their flags' names.
-    pub fn fields(&self) -> impl Iterator<Item = (String, Value)> {
-        let saved = serde_json::json!(self).as_object().cloned().unwrap_or_default();
-        saved
-            .into_iter()
-            .map(|(name, value)| (name.trim_start_matches("KUBUS_").to_lowercase().replace('_', "-"), value))
+    /// The saved settings of the nodes.
+    pub fn node_config(&self) -> HostConfig {
+        let items = |text: &String| text.split_terminator(',').map(str::to_owned).collect();
+        HostConfig {
+            node_arguments: self.node_arguments.is_some().then(|| self.free_arguments().collect()),
+            eviction_hard: self.eviction_hard.as_ref().map(items),
+            kubelet_dir: Clearable::from_saved(&self.kubelet_dir),
+            pod_logs_dir: Clearable::from_saved(&self.pod_logs_dir),
+            cgroup_root: Clearable::from_saved(&self.cgroup_root),
+            ..HostConfig::default()
+        }
     }
 
-    /// `values` has the order of [`NAMES`].
-    fn apply(&mut self, values: [Option<String>; NAMES.len()]) -> std::io::Result<()> {
-        fn set<T: From<String>>(saved: &mut Option<T>, value: Option<String>) {
-            if let Some(value) = value {
-                *saved = (!value.is_empty()).then(|| value.into());
-            }
-        }
-        let [node_arguments, scheduler_config, pool, eviction_hard, kubelet_dir, pod_logs_dir, cgroup_root] = values;
-        set(&mut self.node_arguments, node_arguments);
-        set(&mut self.scheduler_config, scheduler_config);
-        set(&mut self.load_balancer_pool, pool);
-        set(&mut self.kubelet_dir, kubelet_dir);
-        set(&mut self.pod_logs_dir, pod_logs_dir);
-        set(&mut self.cgroup_root, cgroup_root);
-        self.eviction_hard = eviction_hard.or(self.eviction_hard.take());
-        for path in [&mut self.scheduler_config, &mut self.kubelet_dir, &mut self.pod_logs_dir].into_iter().flatten() {
-            *path = std::path::absolute(&*path)?;
-        }
-        Ok(())
+    /// The pool. Release 0.3.0 saved it unchecked, and a malformed range is left out.
+    pub fn pool(&self) -> Vec<AddressRange> {
+        let ranges = self.load_balancer_pool.iter().flat_map(|pool| pool.split(','));
+        ranges.filter_map(|range| range.parse().ok()).collect()
     }
 
     pub fn scheduler_arguments(&self) -> Vec<String> {
@@ -142,26 +87,30 @@ impl Variables {
 
     /// The last arguments of a node agent, which override the others.
     pub fn node_arguments(&self) -> Vec<String> {
-        let words = self.node_arguments.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned);
-        self.eviction_hard.iter().map(|thresholds| format!("--eviction-hard={thresholds}")).chain(words).collect()
+        let eviction = self.eviction_hard.iter().map(|thresholds| format!("--eviction-hard={thresholds}"));
+        eviction.chain(self.free_arguments()).collect()
+    }
+
+    fn free_arguments(&self) -> impl Iterator<Item = String> {
+        self.node_arguments.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{Map, json};
+    use serde_json::{Value, json};
 
     #[test]
     fn variables_are_saved_under_their_names_and_cleared_when_empty() {
+        let value = |name: &str| if name.ends_with("POOL") { "192.0.2.0/28".to_owned() } else { format!("/{name}") };
         let mut variables = Variables::default();
-        variables.apply(NAMES.map(|name| Some(format!("/{name}")))).expect("absolute");
-        variables.apply(Default::default()).expect("nothing is set");
-        let saved: Value =
-            NAMES.iter().map(|name| ((*name).to_owned(), json!(format!("/{name}")))).collect::<Map<_, _>>().into();
+        variables.change(&HostConfig::from_variables(|name| Some(value(name))).expect("valid"));
+        variables.change(&HostConfig::default());
+        let saved: Value = HostConfig::variables().map(|name| (name, value(name))).collect();
         assert_eq!(json!(variables), saved);
         assert_eq!(serde_json::from_value::<Variables>(saved).expect("opens"), variables);
-        variables.apply(NAMES.map(|_| Some(String::new()))).expect("cleared");
+        variables.change(&HostConfig::from_variables(|_| Some(String::new())).expect("cleared"));
         assert_eq!(json!(variables), json!({"KUBUS_EVICTION_HARD": ""}));
         assert_eq!(variables.node_arguments(), ["--eviction-hard="]);
     }

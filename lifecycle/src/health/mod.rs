@@ -1,5 +1,6 @@
 //! Checks of a host and its cluster: `kubus status` and `kubus doctor`.
 
+pub mod agreement;
 pub mod clocks;
 pub mod preflight;
 pub mod quota;

@@ -2,8 +2,9 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use crate::health::quota;
+use crate::health::{agreement, quota};
 use crate::membership::members;
+use crate::processes::components;
 use crate::processes::{process, ready, supervise, up};
 use crate::progress::print_line;
 use jiff::Timestamp;
@@ -43,10 +44,17 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
         }
         // Without a leader, each read would wait for its deadline.
         let has_leader = |members: &[Member]| members.iter().any(|member| member.is_leader);
-        let bus = connected.ok().filter(|(members, _)| has_leader(members)).map(|(_, bus)| bus);
-        if let Some(bus) = &bus {
-            problems.extend(node_problem(&spec, bus).await);
+        let connected = connected.ok().filter(|(members, _)| has_leader(members));
+        if let Some((members, bus)) = &connected {
+            match list_nodes(bus).await {
+                Ok(list) => {
+                    problems.extend(node_problem(&spec, &list));
+                    problems.extend(agreement::problems(&spec, bus, members, &list).await);
+                }
+                Err(error) => problems.push(format!("cannot list the nodes: {error:#}")),
+            }
         }
+        let bus = connected.map(|(_, bus)| bus);
         storage(&spec, home, &mut problems);
         problems.extend(crate::processes::manifests::problem(&spec, home));
         problems.extend(crate::backup::offsite::status(&spec, home, bus.as_ref()).await);
@@ -60,7 +68,7 @@ fn processes(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> any
     let background = (!supervise::is_running(home)).then(|| supervise::BACKGROUND.to_owned());
     let mut stopped = Vec::new();
     print_line!("{:<32} {:<9} PID", "PROCESS", "STATE");
-    for name in up::processes(spec, home)?.into_iter().map(|process| process.name).chain(background) {
+    for name in components::all(spec, home)?.into_iter().map(|process| process.name).chain(background) {
         match process::running(home, &name) {
             Some(id) => print_line!("{name:<32} Running   {id}"),
             None => {
@@ -113,14 +121,12 @@ pub fn is_overdue(spec: &ClusterSpec, age_s: i64) -> bool {
     interval > 0 && age_s.unsigned_abs().saturating_sub(BACKUP_SLACK_S) / 2 > interval
 }
 
+async fn list_nodes(bus: &Bus) -> anyhow::Result<Value> {
+    Ok(codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?)?)
+}
+
 /// Names the nodes that are not Ready, except those that `kubus node stop` has stopped here.
-async fn node_problem(spec: &ClusterSpec, bus: &Bus) -> Option<String> {
-    let list =
-        async { anyhow::Ok(codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?)?) };
-    let list: Value = match list.await {
-        Ok(list) => list,
-        Err(error) => return Some(format!("cannot list the nodes: {error:#}")),
-    };
+fn node_problem(spec: &ClusterSpec, list: &Value) -> Option<String> {
     let unready = items(&list["items"]).filter(|object| node::is_ready(object) != Some(true));
     let is_stopped = |name: &String| spec.nodes.iter().any(|own| own.stopped && own.name == *name);
     let names = unready.map(|object| text(&object["metadata"]["name"]).to_owned());

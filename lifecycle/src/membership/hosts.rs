@@ -1,14 +1,16 @@
 //! `kubus join` and `leave`, and the cluster's list of control planes.
 
+use super::tokens::{JoinToken, content};
+use super::{api_address, members};
+use crate::config::options::{JoinOptions, Joining};
+use crate::config::ports::unused_or_ephemeral;
 use crate::config::spec::{ClusterSpec, ControlPlane, NodeSpec};
+use crate::config::validate;
 use crate::health::preflight;
-use crate::internal::JoinFlags;
-use crate::membership::tokens::{JoinToken, content};
-use crate::membership::{api_address, members};
-use crate::processes::{down, manifests, nats, up};
+use crate::processes::{down, nats, up};
 use crate::progress::step;
 use crate::security::pki;
-use crate::{Home, JoinArgs, LeaveArgs, UpArgs, home};
+use crate::{Home, LeaveArgs, home};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, BusError, Credentials};
 use kubus_proto::join::{
@@ -18,7 +20,7 @@ use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, subject};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// Timeout for a new cluster to create its system namespaces.
@@ -29,9 +31,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(25);
 
 /// This host's source address on the route to the cluster.
-fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
-    let server = servers.iter().find_map(|server| server.strip_prefix("tls://")?.parse::<SocketAddr>().ok());
-    let server = server.context("the token contains no control plane address")?;
+fn own_address(token: &JoinToken) -> anyhow::Result<IpAddr> {
+    let server = token.servers().next().context("the token contains no control plane address")?;
     let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
     // Connecting a UDP socket sends nothing; it only selects a route.
     socket.connect(server).with_context(|| format!("no route to {server}"))?;
@@ -39,14 +40,25 @@ fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
 }
 
 /// `kubus join`
-pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::Result<()> {
-    let token = JoinToken::read(&content(&args.join_token)?)?;
+pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
+    let Joining { token, no_node, mut start } = options.resolve()?;
+    let token = JoinToken::read(&content(&token)?)?;
     let is_control_plane = token.credentials.identity.starts_with(JOIN_CONTROL_PLANE);
     // A worker may join again for new credentials or addresses, and keeps its pods and volumes.
     let existing = ClusterSpec::load(home)?;
     if let Some(spec) = &existing {
+        if start.is_preparation
+            && spec.joined
+            && spec.is_control_plane()
+            && is_control_plane
+            && spec.id == token.cluster.0
+        {
+            // `host.sh join` is repeated, perhaps after it was interrupted.
+            return up::reconfigure(spec, start, home.clone()).await;
+        }
+        let config = &mut start.config;
         let name = spec.nodes.first().map(|node| node.name.clone());
-        let is_same_node = args.node_name.is_none() || args.node_name == name;
+        let is_same_node = config.node_name.is_none() || config.node_name == name;
         if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
             bail!(
                 "this host already belongs to cluster {:?}. Only a worker can join again, under its name and with a worker's \
@@ -54,45 +66,45 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
                 spec.id
             );
         }
-        (args.node_name, args.address) = (name, args.address.or(Some(spec.address)));
+        config.node_name = name;
+        config.address.get_or_insert(spec.address);
     }
     if is_control_plane {
         nats::find_server()?;
     }
-    let address = args.address.map_or_else(|| own_address(&token.credentials.servers), Ok)?;
-    let node = match args.no_node {
+    let address = start.config.address.take().map_or_else(|| own_address(&token), Ok)?;
+    let node = match no_node {
         true => None,
-        false => Some(args.node_name.clone().map_or_else(host_name, Ok)?),
+        false => Some(start.config.node_name.take().map_or_else(host_name, Ok)?),
     };
     if node.is_none() && !is_control_plane {
         bail!("--no-node: this is a worker token; create one with: kubus token create --control-plane");
     }
     let mut spec = ClusterSpec {
-        name: token.cluster.1,
-        runtime: token.runtime,
-        node_grace_ms: token.node_grace_ms,
-        network: token.network,
-        epoch: token.epoch,
-        settings: existing.as_ref().map_or(token.settings, |old| old.settings.clone()),
         address,
-        joined: true,
         awaits_vote: is_control_plane,
         // The cluster's response brings the id and the other control planes.
         control_planes: is_control_plane.then(|| ControlPlane::on_host(0, address)).into_iter().collect(),
         nodes: node.iter().map(|name| NodeSpec::new(name)).collect(),
-        ..ClusterSpec::new(token.cluster.0)
+        ..token.inherited_spec()
     };
-    spec.docker_socket = existing.as_ref().and_then(|old| old.docker_socket.clone());
-    spec.set_provider_id(existing.as_ref().and_then(|old| old.nodes.first()?.provider_id.clone()))?;
-    let own = UpArgs { supervise: args.supervise, ..*flags.0 };
+    if let Some(old) = &existing {
+        spec.settings = old.settings.clone();
+        spec.docker_socket.clone_from(&old.docker_socket);
+        spec.set_provider_id(old.nodes.first().and_then(|node| node.provider_id.clone()))?;
+    }
     // A wrong setting must not be found only after the cluster has added this host.
     let mut planned = spec.clone();
     planned.control_planes.push(ControlPlane::on_host(0, Ipv4Addr::UNSPECIFIED.into()));
-    planned.change(&own, up::free_port)?;
-    manifests::check(&planned)?;
+    planned.change(&start.config, unused_or_ephemeral)?;
+    validate::run(&spec, &planned, &start.config, home)?;
     api_address::check(&planned)?;
-    planned.offsite.iter().try_for_each(|offsite| offsite.test())?;
-    preflight::run(&spec, home, args.supervise)?;
+    if planned.api_address() != spec.api_address() {
+        planned.control_planes = token.servers().map(|peer| ControlPlane::on_host(0, peer.ip())).collect();
+        planned.control_planes.extend(spec.local());
+        api_address::check_unused(&planned)?;
+    }
+    preflight::run(&spec, home, start.supervise)?;
     if existing.is_none() {
         spec.adopt_docker_context()?;
     }
@@ -125,7 +137,7 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
         };
         pki::save_credentials(home, &credentials)?;
     }
-    spec.change(&own, up::free_port)?;
+    spec.change(&start.config, unused_or_ephemeral)?;
     spec.save(home)?;
     if existing.is_some() {
         down::stop_processes(home)?;
@@ -134,7 +146,7 @@ pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::
         "Joined as {}",
         response.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
     ));
-    up::start(own, home.clone()).await
+    up::start(start, home.clone()).await
 }
 
 pub fn host_name() -> anyhow::Result<String> {
@@ -196,9 +208,13 @@ pub async fn refresh_control_planes(spec: &mut ClusterSpec, home: &Home) -> anyh
     if spec.is_on_one_machine() || !spec.is_control_plane() {
         return Ok(());
     }
-    let bus = up::connect(home).await?.with_deadline(LIST_TIMEOUT);
-    refresh_control_planes_from(spec, &bus).await?;
+    look_up_control_planes(spec, home).await?;
     spec.save(home)
+}
+
+/// Like [`refresh_control_planes`], without saving.
+pub async fn look_up_control_planes(spec: &mut ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    refresh_control_planes_from(spec, &up::connect(home).await?.with_deadline(LIST_TIMEOUT)).await
 }
 
 /// Like [`refresh_control_planes`], over an open connection and without saving.

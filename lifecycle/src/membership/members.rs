@@ -1,11 +1,12 @@
 //! `kubus member`: lists, removes and repairs the members of the Raft cluster.
 
 use crate::backup::recover;
+use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
 use crate::membership::hosts;
 use crate::processes::{process, supervise, up};
 use crate::progress::{print_line, step};
-use crate::{Home, MemberArgs, MemberCommand, UpArgs};
+use crate::{Home, MemberArgs, MemberCommand};
 use anyhow::{Context, bail, ensure};
 use kubus_client::{Bus, BusError};
 use kubus_proto::join::MEMBERS_PATH;
@@ -122,5 +123,5 @@ async fn repair(home: &Home, id: u64) -> anyhow::Result<()> {
     spec.learners.push(id);
     recover::discard_stores(&spec, home, &[id])?;
     drop(paused);
-    up::launch(UpArgs::default(), home.clone(), held).await
+    up::launch(Request::default(), home.clone(), held).await
 }

@@ -19,6 +19,7 @@ use kubus_proto::credentials::{Owner, Registration};
 use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_NODE};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The content of a join token.
@@ -38,6 +39,38 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
+    /// A token with the settings of `spec` that a joining host inherits.
+    pub fn new(spec: ClusterSpec, credentials: Credentials) -> Self {
+        Self {
+            cluster: (spec.id, spec.name),
+            runtime: spec.runtime,
+            node_grace_ms: spec.node_grace_ms,
+            epoch: spec.epoch,
+            settings: spec.settings.inherited(),
+            network: NetworkSpec { ingress_address: None, ..spec.network },
+            credentials,
+        }
+    }
+
+    /// The spec of a host that joins with it, without an address, control planes and nodes.
+    pub fn inherited_spec(&self) -> ClusterSpec {
+        ClusterSpec {
+            name: self.cluster.1.clone(),
+            runtime: self.runtime,
+            node_grace_ms: self.node_grace_ms,
+            network: self.network.clone(),
+            epoch: self.epoch,
+            settings: self.settings.clone(),
+            joined: true,
+            ..ClusterSpec::new(self.cluster.0.clone())
+        }
+    }
+
+    /// The addresses of the control planes' NATS servers.
+    pub fn servers(&self) -> impl Iterator<Item = SocketAddr> {
+        self.credentials.servers.iter().filter_map(|server| server.strip_prefix("tls://")?.parse().ok())
+    }
+
     /// Reads a token, or the whole line that `kubus token create` prints.
     pub fn read(text: &str) -> anyhow::Result<Self> {
         let wrong = "invalid join token; create one on a control plane with: kubus token create";
@@ -128,15 +161,7 @@ async fn create(
         certificate_authority: std::fs::read_to_string(home.pki("ca.crt"))?,
         seed: pair.seed()?,
     };
-    let token = JoinToken {
-        cluster: (spec.id, spec.name),
-        runtime: spec.runtime,
-        node_grace_ms: spec.node_grace_ms,
-        epoch: spec.epoch,
-        settings: Settings { variables: spec.settings.variables.of_cluster(), ..spec.settings },
-        network: NetworkSpec { ingress_address: None, ..spec.network },
-        credentials,
-    };
+    let token = JoinToken::new(spec, credentials);
     print_line!("kubus join {}", URL_SAFE_NO_PAD.encode(codec::encode(&token)?));
     let what =
         if control_plane { "a control plane, which receives all of the cluster's keys" } else { "a worker node" };

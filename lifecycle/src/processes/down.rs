@@ -23,12 +23,14 @@ pub async fn run(args: DownArgs, home: Home) -> anyhow::Result<()> {
 /// Stops this machine's part of the cluster, and deletes it with `purge`. With `force`, it continues even if the
 /// containers cannot be removed, e.g. because the Docker daemon is down.
 pub fn stop(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
+    // Held through the purge: a waiting `kubus up` would otherwise start a cluster in a directory being removed.
+    let lock = home.spec().exists().then(|| up::lock(home));
+    // Read under the lock, whose previous holder may have changed or deleted the cluster.
     let Some(spec) = ClusterSpec::load(home)? else {
         eprintln!("No cluster in {}; nothing to stop", home.root().display());
         return Ok(());
     };
-    // Held through the purge: a waiting `kubus up` would otherwise start a cluster in a directory being removed.
-    let _lock = up::lock(home)?;
+    let _lock = lock.unwrap_or_else(|| up::lock(home))?;
     home.create()?;
     let _paused = supervise::pause(home)?;
     supervise::stop_background(home)?;

@@ -44,7 +44,7 @@ fn arguments(spec: &ClusterSpec, home: &Home, name: &str, port: u16) -> Vec<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::UpArgs;
+    use crate::config::HostConfig;
 
     #[test]
     fn a_hosts_only_api_server_runs_its_gateway_unless_a_flag_says_otherwise() {
@@ -60,7 +60,8 @@ mod tests {
             (None, Some(0), (true, 0)),
             (Some(3), None, (true, 0)),
         ] {
-            spec.change(&UpArgs { control_planes, gateways, ..UpArgs::default() }, |port| port).expect("is valid");
+            spec.change(&HostConfig { control_planes, gateways, ..HostConfig::default() }, |port| port)
+                .expect("is valid");
             assert_eq!((layout(&spec), spec.gateways[0]), (expected, 6443), "{control_planes:?} {gateways:?}");
         }
         spec.control_planes.remove(0);

@@ -1,11 +1,12 @@
 //! This machine's Ingress controller: its ports and its process.
 
 use crate::Home;
+use crate::Runtime;
+use crate::config::HostConfig;
 use crate::config::settings::BuiltIn;
 use crate::config::spec::ClusterSpec;
 use crate::processes::process::{Process, binary_path};
 use crate::processes::up;
-use crate::{Runtime, UpArgs};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
 use kubus_client::{Bus, Credentials, bus_token};
@@ -40,7 +41,7 @@ pub struct IngressPorts {
 /// free.
 pub fn ports(
     has: Option<IngressPorts>,
-    args: &UpArgs,
+    config: &HostConfig,
     free_port: &mut impl FnMut(u16) -> u16,
 ) -> anyhow::Result<IngressPorts> {
     let mut port = |flag: &str, asked: Option<u16>, has: Option<u16>, usual: u16, others: u16| match (asked, has) {
@@ -57,8 +58,8 @@ pub fn ports(
         }
     };
     Ok(IngressPorts {
-        http: port("ingress-http-port", args.ingress_http_port, has.map(|has| has.http), 80, 8_080)?,
-        https: port("ingress-https-port", args.ingress_https_port, has.map(|has| has.https), 443, 8_443)?,
+        http: port("ingress-http-port", config.ingress_http_port, has.map(|has| has.http), 80, 8_080)?,
+        https: port("ingress-https-port", config.ingress_https_port, has.map(|has| has.https), 443, 8_443)?,
     })
 }
 
@@ -72,19 +73,19 @@ impl ClusterSpec {
     /// simulated pods are not reachable at all.
     pub(crate) fn change_ingress(
         &mut self,
-        args: &UpArgs,
+        config: &HostConfig,
         free_port: &mut impl FnMut(u16) -> u16,
     ) -> anyhow::Result<()> {
         if self.settings.disabled.contains(&BuiltIn::Ingress) && self.is_control_plane() {
-            if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
+            if config.ingress_http_port.or(config.ingress_https_port).is_some_and(|port| port != 0) {
                 bail!("--ingress-http-port, --ingress-https-port: the Ingress controller is turned off; see --disable");
             }
             self.ingress = None;
         } else if self.is_control_plane() && self.runtime == Runtime::Docker && !self.nodes.is_empty() {
-            self.ingress = Some(ports(self.ingress, args, free_port)?);
-        } else if args.network.ingress_address.is_some() {
+            self.ingress = Some(ports(self.ingress, config, free_port)?);
+        } else if config.ingress_address.is_some() {
             bail!("--ingress-address: only a control plane with Docker nodes has this setting");
-        } else if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
+        } else if config.ingress_http_port.or(config.ingress_https_port).is_some_and(|port| port != 0) {
             bail!("--ingress-http-port, --ingress-https-port: only a control plane with Docker nodes has this setting");
         }
         Ok(())
@@ -166,34 +167,35 @@ mod tests {
 
     #[test]
     fn ports_are_the_usual_ones_or_free_and_stay() {
-        let args = |http, https| UpArgs { ingress_http_port: http, ingress_https_port: https, ..UpArgs::default() };
+        let config =
+            |http, https| HostConfig { ingress_http_port: http, ingress_https_port: https, ..HostConfig::default() };
         let some = |http, https| Some(IngressPorts { http, https });
         let mut all_free = |port| port;
         let mut few_free = |port| if port < 1_024 || port == 8_080 { 40_000 } else { port };
         for (has, asked, expected) in [
-            (None, args(None, None), some(80, 443)),
-            (None, args(Some(88), None), some(88, 443)),
-            (some(80, 8_443), args(None, None), some(80, 8_443)),
-            (some(80, 443), args(Some(0), Some(444)), some(80, 444)),
+            (None, config(None, None), some(80, 443)),
+            (None, config(Some(88), None), some(88, 443)),
+            (some(80, 8_443), config(None, None), some(80, 8_443)),
+            (some(80, 443), config(Some(0), Some(444)), some(80, 444)),
         ] {
             assert_eq!(ports(has, &asked, &mut all_free).ok(), expected);
         }
-        assert_eq!(ports(None, &args(None, None), &mut few_free).ok(), some(8_081, 8_443));
-        let any = ports(None, &args(Some(0), Some(0)), &mut few_free).expect("any port");
+        assert_eq!(ports(None, &config(None, None), &mut few_free).ok(), some(8_081, 8_443));
+        let any = ports(None, &config(Some(0), Some(0)), &mut few_free).expect("any port");
         assert!(QUIET_PORTS.contains(&any.http) && QUIET_PORTS.contains(&any.https));
-        let error = ports(None, &args(Some(80), None), &mut few_free).expect_err("taken").to_string();
+        let error = ports(None, &config(Some(80), None), &mut few_free).expect_err("taken").to_string();
         assert!(error.starts_with("--ingress-http-port: port 80 is in use"), "{error}");
     }
 
     #[test]
     fn only_machines_with_control_plane_and_pods_have_one() {
         let mut spec = ClusterSpec::new("x".into());
-        spec.change(&UpArgs::default(), |port| port).expect("new cluster");
+        spec.change(&HostConfig::default(), |port| port).expect("new cluster");
         assert_eq!(spec.ingress_name().expect("one").0, "ingress-1");
         let mut spec = ClusterSpec::new("y".into());
-        let args = UpArgs { runtime: Some(Runtime::Sim), ..UpArgs::default() };
-        spec.change(&args, |port| port).expect("new cluster");
+        let config = HostConfig { runtime: Some(Runtime::Sim), ..HostConfig::default() };
+        spec.change(&config, |port| port).expect("new cluster");
         assert!(spec.ingress_name().is_none());
-        assert!(spec.change(&UpArgs { ingress_http_port: Some(80), ..args }, |port| port).is_err());
+        assert!(spec.change(&HostConfig { ingress_http_port: Some(80), ..config }, |port| port).is_err());
     }
 }

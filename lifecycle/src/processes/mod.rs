@@ -1,6 +1,7 @@
 //! A host's processes: their command lines, and how they start, stop and stay running.
 
 pub mod apiserver;
+pub mod components;
 pub mod down;
 pub mod exits;
 pub mod gateway;
@@ -16,5 +17,6 @@ pub mod process;
 pub mod purge;
 pub mod ready;
 pub mod restart;
+pub mod startup;
 pub mod supervise;
 pub mod up;

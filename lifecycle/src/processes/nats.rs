@@ -124,7 +124,7 @@ fn version(text: &str) -> Option<[u32; 3]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::UpArgs;
+    use crate::config::HostConfig;
 
     #[test]
     fn versions_are_read() {
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn a_server_knows_its_cluster_and_lets_nobody_else_in() {
         let mut spec = ClusterSpec::new("c1".into());
-        let args = UpArgs { control_planes: Some(3), nodes: Some(2), ..UpArgs::default() };
+        let args = HostConfig { control_planes: Some(3), nodes: Some(2), ..HostConfig::default() };
         spec.change(&args, |p| p).expect("spec");
         let trust = Trust {
             operator: "OP".into(),

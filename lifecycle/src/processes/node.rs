@@ -1,6 +1,7 @@
 //! `kubus node`: adds, deletes, stops and starts the nodes of this machine.
 
 use crate::config::spec::ClusterSpec;
+use crate::processes::components;
 use crate::processes::process::{self, start};
 use crate::processes::{down, ready, up};
 use crate::progress::{print_line, step};
@@ -100,7 +101,7 @@ async fn objects(home: &Home) -> anyhow::Result<Value> {
 
 async fn start_agent(spec: &ClusterSpec, home: &Home, name: &str) -> anyhow::Result<()> {
     let progress = step(format!("Starting node {name}"));
-    start(home, &up::node_process(spec, home, name))?;
+    start(home, &components::node_agent(spec, home, name))?;
     let bus = up::connect(home).await?;
     let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {

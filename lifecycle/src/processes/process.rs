@@ -1,6 +1,7 @@
 //! Cluster processes: started detached, tracked by PID files and stopped gracefully.
 
 use crate::Home;
+use crate::config::HostConfig;
 use anyhow::{Context, anyhow, bail};
 use kubus_host::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
@@ -33,6 +34,18 @@ pub struct Process {
     pub program: PathBuf,
     /// Its arguments.
     pub arguments: Vec<String>,
+}
+
+impl Process {
+    /// Its command line. It does not inherit the variables that set fields, so that only the saved values count.
+    pub fn command(&self) -> Command {
+        let mut command = command(&self.program);
+        command.args(&self.arguments);
+        for name in HostConfig::variables() {
+            command.env_remove(name);
+        }
+        command
+    }
 }
 
 /// The path of one of our binaries beside this one, or its bare name if it is not there.
@@ -187,10 +200,8 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
         written => written.with_context(|| format!("cannot write {}", starting.display()))?,
     }
     // Use a separate process group, so that Ctrl-C in the terminal that ran `up` does not reach the cluster.
-    let mut child = crate::config::variables::NAMES
-        .iter()
-        .fold(&mut command(&process.program), |command, name| command.env_remove(name))
-        .args(&process.arguments)
+    let mut child = process
+        .command()
         // A fatal error must be the end of the log, not be followed by a backtrace. Panics keep their backtraces.
         .env("RUST_LIB_BACKTRACE", "0")
         .envs(process.name.starts_with("nats-").then(crate::processes::nats::environment).into_iter().flatten())
@@ -226,6 +237,11 @@ fn record_pid(home: &Home, name: &str, id: i32) -> anyhow::Result<()> {
 pub fn lock(path: &Path) -> anyhow::Result<Flock<File>> {
     let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
     Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| anyhow!("cannot lock {}: {error}", path.display()))
+}
+
+/// Locks a directory exclusively, which leaves no file behind. `None` if its file system cannot do that, as NFS.
+pub fn lock_directory(path: &Path) -> Option<Flock<File>> {
+    Flock::lock(File::open(path).ok()?, FlockArg::LockExclusive).ok()
 }
 
 /// Locks a file exclusively, unless it is already locked.

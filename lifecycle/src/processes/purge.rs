@@ -47,7 +47,7 @@ fn is_ours(directory: &str, name: &str) -> bool {
         }
         ("run", "pid" | "started" | "starting") => is_process(stem),
         ("run", "error" | "lock" | "upload") => ["manifests", "offsite"].contains(&stem),
-        ("run", "") => ["boot", "lock"].contains(&name),
+        ("run", "") => ["boot", "lock", super::startup::FILE].contains(&name),
         _ => false,
     }
 }

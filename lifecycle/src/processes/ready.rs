@@ -1,16 +1,20 @@
 //! Finishes startup once the processes run: promotes new Raft members, waits for the components, and bootstraps a new
 //! cluster.
 
-use crate::backup::offsite::{Record, takeover};
+use crate::backup::offsite::{self, Record, takeover};
+use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
+use crate::health::agreement;
 use crate::membership::{api_address, hosts, members};
+use crate::processes::components;
 use crate::processes::process;
-use crate::processes::up::{self, SIM_PROCESS, connect};
+use crate::processes::startup;
+use crate::processes::up::{self, connect};
 use crate::processes::{apiserver, manifests};
 use crate::progress::step;
 use crate::remote::Admin;
 use crate::security::credentials;
-use crate::{Home, Runtime, UpArgs};
+use crate::{Home, Runtime};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, Credentials};
 use kubus_proto::kinds::node;
@@ -42,7 +46,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Finishes startup, or fails with what is not ready. `is_locked` tells whether the caller holds the home's lock, and
 /// `started` is when the processes were started.
-pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Instant) -> anyhow::Result<()> {
+pub async fn complete(request: &Request, home: &Home, is_locked: bool, started: Instant) -> anyhow::Result<()> {
     let mut spec = ClusterSpec::existing(home)?;
     if spec.awaits_vote {
         for one in spec.local() {
@@ -50,7 +54,7 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
         }
         // Save immediately: a member that is removed later must not add itself again.
         spec = amend(home, is_locked, |spec| spec.awaits_vote = false).await?;
-        up::start_all(home, &up::processes(&spec, home)?)?;
+        up::start_all(home, &components::all(&spec, home)?)?;
     }
     while let Some(&id) = spec.learners.first() {
         members::add(home, id).await?;
@@ -64,10 +68,11 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
         let bus = tokio::time::timeout(NODES_TIMEOUT, Bus::connect_renewing(&Credentials::load(&file)?, &file)).await;
         let bus = bus.context("no control plane accepts this node; its agent keeps trying")?;
         wait_for_nodes(&spec, home, &bus).await?;
+        agreement::publish(&spec, home, &bus).await;
         eprintln!("Next, on a control plane:  kubus get nodes");
         return Ok(());
     }
-    control_plane(args, &spec, home).await?;
+    control_plane(request, &spec, home).await?;
     if spec.restore.is_some() {
         credentials::revoke_again(&spec, home).await.context("cannot repeat the revocations of keys")?;
         let starts_nodes = takeover::settle(&spec, home).await.context("cannot adapt the restored objects")?;
@@ -79,12 +84,12 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
         };
         spec = amend(home, is_locked, finish_restore).await?;
         if starts_nodes {
-            up::start_all(home, &up::processes(&spec, home)?)?;
-            control_plane(&UpArgs::default(), &spec, home).await?;
+            up::start_all(home, &components::all(&spec, home)?)?;
+            control_plane(&Request::default(), &spec, home).await?;
         }
         adopt_service_cidr(&spec, home, is_locked).await?;
     }
-    if args.settings.offsite.turns_off() {
+    if offsite::turns_off(&request.config) {
         Admin::run(home, |admin| Record::forget_uploads(&admin.as_controller()?)).await?;
     }
     api_address::wait(&spec, home).await;
@@ -94,9 +99,12 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
 }
 
 /// Retries [`complete`] until it succeeds, while the supervisor restarts processes that exit.
-pub async fn complete_with_retry(args: &UpArgs, home: &Home, started: Instant) {
+pub async fn complete_with_retry(request: &Request, home: &Home, started: Instant) {
     let mut printed = String::new();
-    while let Err(error) = complete(args, home, false, started).await {
+    loop {
+        let outcome = complete(request, home, false, started).await;
+        startup::record(home, &outcome);
+        let Err(error) = outcome else { return };
         let text = format!("{error:#}");
         if text != printed {
             eprintln!("The cluster is not ready yet, retrying: {text}");
@@ -126,10 +134,10 @@ async fn adopt_service_cidr(spec: &ClusterSpec, home: &Home, is_locked: bool) ->
     let Some(cidr) = stored.filter(|cidr| *cidr != spec.network.services()) else { return Ok(()) };
     eprintln!("Using the backup's Service CIDR {cidr} instead of {}", spec.network.services());
     let adopted = amend(home, is_locked, |spec| spec.network.service_cidr = Some(cidr)).await?;
-    let wanted = up::processes(&adopted, home)?;
-    up::stop_outdated(home, &up::processes(spec, home)?, &wanted)?;
+    let wanted = components::all(&adopted, home)?;
+    up::stop_outdated(home, &components::all(spec, home)?, &wanted)?;
     up::start_all(home, &wanted)?;
-    control_plane(&UpArgs::default(), &adopted, home).await
+    control_plane(&Request::default(), &adopted, home).await
 }
 
 /// Prints that the cluster is up, and suggests next steps.
@@ -160,11 +168,11 @@ pub fn own_node(spec: &ClusterSpec) -> anyhow::Result<String> {
 }
 
 /// Waits for this machine's control plane and nodes, and bootstraps the cluster.
-async fn control_plane(args: &UpArgs, spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+async fn control_plane(request: &Request, spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let bus = wait_for_leader(spec, home).await?;
     // The others may elect a leader before one member finds its store damaged.
     apiserver::wait_for_all(spec, home, &bus).await?;
-    if args.rotate_encryption_key {
+    if request.rotate_encryption_key {
         apiserver::rotate_encryption_key(spec, home, &bus).await?;
     }
     wait_for_gateways(spec, home).await?;
@@ -175,6 +183,7 @@ async fn control_plane(args: &UpArgs, spec: &ClusterSpec, home: &Home) -> anyhow
     if bus.with_deadline(ROLES_TIMEOUT).request_ok(has_roles).await.is_err() {
         eprintln!("Some default roles are missing; they are recreated at the next leader election");
     }
+    agreement::publish(spec, home, &bus).await;
     mark_control_plane(spec, &bus).await
 }
 
@@ -255,7 +264,7 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::R
                 }
             }
             Runtime::Sim if wanted.is_empty() => {}
-            Runtime::Sim => process::check(home, SIM_PROCESS)?,
+            Runtime::Sim => process::check(home, components::SIM_PROCESS)?,
         }
         let ready = match spec.is_control_plane() {
             true => ready_nodes(bus).await,

@@ -3,7 +3,9 @@
 //! `host.sh` go back.
 
 use crate::config::spec::ClusterSpec;
+use crate::config::{HostConfig, validate};
 use crate::membership::hosts;
+use crate::processes::components;
 use crate::processes::process::{self, Process};
 use crate::processes::{apiserver, ready, supervise, up};
 use crate::progress::step;
@@ -42,13 +44,16 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     // No lock may be held here, because the new supervisor starts by running `kubus up`.
     let is_supervised = supervise::upgrade(home)?;
     let _lock = up::lock(home)?;
-    let mut spec = ClusterSpec::existing(home)?;
-    spec.settings.variables.read_environment()?;
+    let saved = ClusterSpec::existing(home)?;
+    let mut spec = saved.clone();
+    let config = HostConfig::from_environment()?;
+    spec.settings.variables.change(&config);
+    validate::components(&saved, &spec, &config, home)?;
     spec.save(home)?;
     home.create()?;
     // New binaries may need different files.
     up::write_configuration(&spec, home)?;
-    let all = up::processes(&spec, home)?;
+    let all = components::all(&spec, home)?;
     supervise::stop_background(home)?;
     up::stop_outdated(home, &[], &all)?;
     supervise::start_background(home)?;

@@ -3,6 +3,7 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
+use crate::processes::components;
 use crate::processes::process::{self, Process};
 use crate::processes::{down, exits, maintenance, up};
 use anyhow::{Context, bail};
@@ -40,6 +41,8 @@ const SUCCESSOR_PAUSE: Duration = Duration::from_secs(5);
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Uptime after which a process's backoff is reset.
 const BACKOFF_RESET: Duration = Duration::from_secs(30);
+/// The kubelet's. Under memory pressure the kernel then kills pods first, whose lowest adjustment is -997.
+const OOM_SCORE_ADJUSTMENT: &str = "-999";
 
 /// The restart state of one process.
 struct Backoff {
@@ -64,7 +67,7 @@ impl Wanted {
         let Ok(file) = std::fs::read(home.spec()) else { return Ok(()) };
         if file != self.file {
             let spec = ClusterSpec::existing(home)?;
-            (self.processes, self.auto_restart) = (up::processes(&spec, home)?, spec.settings.auto_restart);
+            (self.processes, self.auto_restart) = (components::all(&spec, home)?, spec.settings.auto_restart);
             self.file = file;
         }
         Ok(())
@@ -200,6 +203,8 @@ pub fn register(home: &Home) -> anyhow::Result<Supervisor> {
 /// host is shutting down; then pods are terminated first.
 pub async fn run(home: &Home, mut supervisor: Supervisor) -> anyhow::Result<()> {
     let (mut restarter, maintenance) = (Restarter::default(), tokio::spawn(maintenance::run(home.clone())));
+    protect("self");
+    let mut protected = Vec::new();
     eprintln!("Supervising the processes; their logs are in {}", home.root().join("logs").display());
     loop {
         tokio::select! {
@@ -212,6 +217,11 @@ pub async fn run(home: &Home, mut supervisor: Supervisor) -> anyhow::Result<()> 
         if let Some(_unpaused) = process::try_lock(&pause_file(home)) {
             restarter.step(home, true);
         }
+        // A process that `kubus up` has started from a shell did not inherit the adjustment.
+        if let Some(alive) = restarter.alive.as_ref().filter(|alive| **alive != protected) {
+            alive.iter().for_each(protect);
+            protected.clone_from(alive);
+        }
     }
     maintenance.abort();
     if is_host_shutting_down() {
@@ -219,6 +229,11 @@ pub async fn run(home: &Home, mut supervisor: Supervisor) -> anyhow::Result<()> 
         process::power_off(home, &agents)?;
     }
     down::stop_processes(home)
+}
+
+/// Makes the OOM killer choose a process last. That needs a capability which users and some containers lack.
+fn protect(process: impl std::fmt::Display) {
+    _ = std::fs::write(format!("/proc/{process}/oom_score_adj"), OOM_SCORE_ADJUSTMENT);
 }
 
 /// Starts the background supervisor unless there is a supervisor already.

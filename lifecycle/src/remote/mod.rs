@@ -12,6 +12,7 @@ pub use serve::follow;
 use crate::backup::offsite;
 use crate::config::spec::ClusterSpec;
 use crate::membership::hosts;
+use crate::processes::components;
 use crate::processes::up;
 use crate::{Home, image, upgrade};
 use anyhow::Context;
@@ -87,7 +88,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
             serde_json::json!(Description {
                 nodes: spec.nodes.iter().map(|node| node.name.clone()).collect(),
                 runs_containers: spec.runs_containers(),
-                processes: up::processes(&spec, home)?.into_iter().map(|process| running(process.name)).collect(),
+                processes: components::all(&spec, home)?.into_iter().map(|process| running(process.name)).collect(),
                 upgrade: upgrade::host::state(&spec, home)?,
                 resumes_transfers: true,
             })

@@ -1,9 +1,11 @@
 //! `kubus rotate`: replaces keys that may have leaked.
 
+use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
+use crate::processes::components;
 use crate::processes::{down, supervise, up};
 use crate::security::pki;
-use crate::{Home, UpArgs, home};
+use crate::{Home, home};
 use anyhow::{Context, ensure};
 use kubus_client::certificate;
 use std::path::{Path, PathBuf};
@@ -50,10 +52,10 @@ impl RotateArgs {
             Target::Ca { from } => {
                 replace_authorities(&spec, &home, from.as_deref())?;
                 if spec.local().count() == spec.control_planes.len() {
-                    up::launch(UpArgs::default(), home.clone(), held).await?;
+                    up::launch(Request::default(), home.clone(), held).await?;
                 } else {
                     // There may be no quorum to wait for until the others follow.
-                    up::start_all(&home, &up::processes(&spec, &home)?)?;
+                    up::start_all(&home, &components::all(&spec, &home)?)?;
                     supervise::start_background(&home)?;
                     eprintln!(
                         "Next, on each remaining control plane, with a copy of {}:  kubus rotate ca --from DIR",

@@ -119,13 +119,15 @@ impl Prefix {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grammar::{self, Cli, Command};
+    use crate::grammar::{self, Grammar, Operation};
     use clap::FromArgMatches;
 
     fn filter(flags: &str) -> Filter {
         let line = format!("kubus proxy {flags}");
         let matches = grammar::command().try_get_matches_from(line.split_whitespace()).expect(flags);
-        let Command::Proxy(args) = Cli::from_arg_matches(&matches).expect(flags).command else { panic!("{flags}") };
+        let Operation::Proxy(args) = Grammar::from_arg_matches(&matches).expect(flags).command else {
+            panic!("{flags}")
+        };
         Filter::new(&args.filter).expect(flags).expect("a filter")
     }
 

@@ -17,7 +17,7 @@ pub use health::status;
 pub use record::Record;
 pub use restore::takeover;
 pub use schedule::follow;
-pub use settings::{Offsite, OffsiteArgs};
+pub use settings::{DEFAULT_REGION, Offsite, is_given, recipient, turns_off};
 pub use survey::summary;
 
 use crate::Home;
@@ -33,7 +33,7 @@ pub const DIRECTORY: &str = "offsite";
 /// The largest file of keys, credentials or certificates.
 const FILE_LIMIT_BYTES: u64 = 1 << 20;
 
-/// The subcommands of `kubus backup` for a bucket.
+// Not a doc comment, which clap would print as the summary of `kubus backup`.
 #[derive(clap::Subcommand, Clone, Debug)]
 pub enum OffsiteCommand {
     /// Create a recovery key for off-site backups, and print its public key
@@ -55,7 +55,7 @@ pub struct BucketArgs {
     #[arg(long, value_name = "URL")]
     bucket: Option<String>,
     /// Region of that bucket
-    #[arg(long, value_name = "NAME", requires = "bucket", default_value = settings::DEFAULT_REGION)]
+    #[arg(long, value_name = "NAME", requires = "bucket", default_value = DEFAULT_REGION)]
     region: String,
     /// File with AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=… for that bucket [default: those variables]
     #[arg(long, value_name = "FILE", requires = "bucket")]

@@ -7,7 +7,7 @@ use super::record::{self, Record};
 use super::survey::{LocalVolume, Presence, Survey, summary};
 use super::{Offsite, run_file};
 use crate::backup::local;
-use crate::config::config_file;
+use crate::config::effective;
 use crate::config::spec::ClusterSpec;
 use crate::home;
 use crate::progress::step;
@@ -160,7 +160,7 @@ impl Uploader<'_> {
             nodes: survey.nodes.iter().filter_map(|(name, node)| Some((name.clone(), node.address?))).collect(),
         };
         home::write_private(&directory.join(HOSTS_FILE), &serde_json::to_vec(&hosts)?)?;
-        home::write_private(&directory.join(CONFIG_FILE), config_file::effective(self.spec, home).as_bytes())?;
+        home::write_private(&directory.join(CONFIG_FILE), effective::file(self.spec, home).as_bytes())?;
         let write = |output: &mut dyn Write| {
             let mut archive = tar::Builder::new(output);
             for name in [CONFIG_FILE, HOSTS_FILE, OBJECTS_FILE] {

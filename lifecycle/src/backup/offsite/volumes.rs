@@ -2,8 +2,8 @@
 //! change.
 
 use crate::config::spec::ClusterSpec;
+use crate::processes::components::SIM_PROCESS;
 use crate::processes::pipe;
-use crate::processes::up::SIM_PROCESS;
 use crate::{Home, Runtime, home};
 use anyhow::{Context, ensure};
 use nix::fcntl::{Flock, FlockArg};

@@ -174,7 +174,7 @@ fn kernel(facts: &Facts) -> [Check; 3] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::UpArgs;
+    use crate::config::HostConfig;
     use kubus_host::internal::docker::ContextError;
 
     fn healthy() -> Facts {
@@ -199,7 +199,8 @@ mod tests {
     #[test]
     fn each_fault_gives_one_finding_with_its_remedy() {
         let mut spec = ClusterSpec::new("x".into());
-        spec.change(&UpArgs { address: Some([10, 0, 0, 1].into()), ..UpArgs::default() }, |port| port).expect("valid");
+        spec.change(&HostConfig { address: Some([10, 0, 0, 1].into()), ..HostConfig::default() }, |port| port)
+            .expect("valid");
         let remote = ContextError::Remote { name: "far".into(), host: "ssh://example.test".into() };
         for (facts, level, remedy) in [
             (Facts { context_error: Some(remote), ..healthy() }, Level::Error, "docker context ls"),

@@ -3,9 +3,10 @@
 mod checks;
 mod facts;
 
+use crate::Home;
+use crate::config::HostConfig;
+use crate::config::ports::unused_or_ephemeral;
 use crate::config::spec::ClusterSpec;
-use crate::processes::up;
-use crate::{Home, UpArgs};
 use anyhow::ensure;
 use checks::{Check, Level};
 use facts::Facts;
@@ -21,7 +22,7 @@ pub fn run(spec: &ClusterSpec, home: &Home, is_supervised: bool) -> anyhow::Resu
 /// Prints every check, for the cluster in `home` or else for a default one.
 pub fn doctor(home: &Home, print: impl Fn(&str)) -> anyhow::Result<()> {
     let mut spec = ClusterSpec::load(home)?.unwrap_or_else(|| ClusterSpec::new(String::new()));
-    spec.change(&UpArgs::default(), up::free_port)?;
+    spec.change(&HostConfig::default(), unused_or_ephemeral)?;
     let checks = checks::evaluate(&spec, &Facts::gather(&spec, home));
     checks.iter().for_each(|check| print(&check.to_string()));
     verdict(&checks)

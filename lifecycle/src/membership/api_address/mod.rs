@@ -3,6 +3,9 @@
 mod interface;
 mod lease;
 mod load;
+mod probe;
+
+pub use probe::check_unused;
 
 use crate::Home;
 use crate::config::spec::{ClusterSpec, GATEWAY_PORT};
@@ -43,13 +46,11 @@ impl ClusterSpec {
         self.network.api_address.filter(|_| self.is_control_plane()).map(|ip| SocketAddrV4::new(ip, GATEWAY_PORT))
     }
 
-    /// Applies `--api-address`, whose unspecified address turns it off.
+    /// Applies `--api-address`.
     pub(crate) fn change_api_address(&mut self, wanted: Option<Ipv4Addr>) -> anyhow::Result<()> {
-        let Some(ip) = wanted else { return Ok(()) };
-        self.network.api_address = (!ip.is_unspecified()).then_some(ip);
-        if self.network.api_address.is_some() {
+        self.network.api_address = wanted.filter(|ip| !ip.is_unspecified());
+        if let Some(ip) = self.network.api_address {
             ensure!(!self.is_on_one_machine(), "--api-address: a cluster without --address has only one host");
-            ensure!(self.is_control_plane(), "--api-address: this host is a worker; set it on the control planes");
             let is_free = self.control_planes.iter().all(|one| one.address != ip);
             ensure!(is_free, "--api-address: {ip} belongs to a control plane; choose an address that no host has");
         }

@@ -12,17 +12,20 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 pub type Fields = BTreeMap<String, Value>;
 
 /// The settings that belonged to the old host, and that the new one may not be able to have.
-const OF_OLD_HOST: [&str; 10] = [
+const OF_OLD_HOST: [&str; 13] = [
     "cgroup-root",
+    "cpus",
     "ingress-address",
     "ingress-http-port",
     "ingress-https-port",
     "kubelet-dir",
     "manifests-dir",
+    "memory-bytes",
     "merge-kubeconfig",
     "pod-logs-dir",
     "provider-id",
     "scheduler-config",
+    "static-pods-dir",
 ];
 /// The settings that the command sets itself.
 const OF_COMMAND: [&str; 5] =
@@ -30,6 +33,8 @@ const OF_COMMAND: [&str; 5] =
 const OF_BUCKET: [&str; 4] = ["backup-bucket", "backup-recipient", "backup-region", "backup-volumes"];
 /// The other settings that only one copy of a cluster may have.
 const OF_ADDRESSES: [&str; 3] = ["api-address", "gateway-port", "load-balancer-pool"];
+/// The start of the names of the settings that send logs and usage to a receiver.
+const EXPORT: &str = "export-";
 const NODE_ARGUMENTS: &str = "node-arguments";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +94,7 @@ pub struct Original {
 }
 
 impl Original {
-    /// Reads what [`crate::config::config_file::effective`] printed, whose values are JSON.
+    /// Reads what [`crate::config::effective::file`] printed, whose values are JSON.
     pub fn parse(config: &str, hosts: Hosts) -> anyhow::Result<Self> {
         let lines = config.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(':'));
         let fields = lines.map(|(name, value)| Ok((name.to_owned(), serde_json::from_str(value)?)));
@@ -133,7 +138,7 @@ impl Original {
         let is_taken = |name: &str| match name {
             "api-address" => is_replacement && host.can_hold_api_address,
             "gateway-port" => is_replacement && host.has_free_gateway_port,
-            _ if OF_ADDRESSES.contains(&name) => is_replacement,
+            _ if OF_ADDRESSES.contains(&name) || name.starts_with(EXPORT) => is_replacement,
             _ if OF_BUCKET.contains(&name) => is_replacement && !host.bucket.is_empty(),
             _ => !OF_OLD_HOST.contains(&name) && !OF_COMMAND.contains(&name),
         };
@@ -158,7 +163,8 @@ impl Original {
 /// Whether a drill lacks this setting of a replacement, and can still get it.
 pub fn is_added_by_replacement(name: &str) -> bool {
     let is_of_bucket = OF_BUCKET.contains(&name) || (name.starts_with("backup-") && OF_COMMAND.contains(&name));
-    is_of_bucket || name == NODE_ARGUMENTS || (OF_ADDRESSES.contains(&name) && name != "gateway-port")
+    let may_export = name == NODE_ARGUMENTS || name.starts_with(EXPORT);
+    is_of_bucket || may_export || (OF_ADDRESSES.contains(&name) && name != "gateway-port")
 }
 
 /// The node agent's arguments without the flags for export and their values.
@@ -188,6 +194,7 @@ backup-bucket: "https://old/b"
 backup-credentials: "/old"
 backup-interval: "60s"
 kubelet-dir: "/k"
+export-metrics: "http://m/w"
 node-arguments: "--export-metrics http://m/w --max-pods=9 --export-logs-otlp=http://l/v1"
 "#;
 
@@ -210,7 +217,7 @@ node-arguments: "--export-metrics http://m/w --max-pods=9 --export-logs-otlp=htt
         replacement.retain(|name, value| drill.get(name) != Some(value));
         assert_eq!(
             Vec::from_iter(replacement.keys()),
-            ["api-address", "backup-bucket", "load-balancer-pool", NODE_ARGUMENTS]
+            ["api-address", "backup-bucket", "export-metrics", "load-balancer-pool", NODE_ARGUMENTS]
         );
         assert_eq!(replacement["backup-bucket"], "https://new/b");
         assert!(replacement.keys().all(|name| is_added_by_replacement(name)));

@@ -1,0 +1,153 @@
+//! The command lines of `kubus up` and `kubus join`, and their merge with the file and the environment.
+
+use super::HostConfig;
+use super::field::Field;
+use super::file::{ConfigFile, Reader};
+use super::flags::{Flags, Selection};
+use anyhow::{Context, ensure};
+use clap::{Args, ValueEnum};
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+const CONFIG_HELP: &str = "YAML file whose fields are the settings below, without their dashes; a flag on the command line overrides its field";
+
+/// A part of a start, for `host.sh`, which starts the service in between.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Stage {
+    /// Check and save the settings, and leave the start to the service
+    Prepare,
+    /// Wait until the service has started the host
+    Wait,
+}
+
+/// The fields that `kubus up` has as flags.
+#[derive(Clone, Debug, Default)]
+pub struct OfUp;
+
+impl Selection for OfUp {
+    fn includes(_: &Field) -> bool {
+        true
+    }
+}
+
+/// The fields that `kubus join` has as flags. Its address and node name have other defaults, so it defines those itself.
+#[derive(Clone, Debug, Default)]
+pub struct OfJoin;
+
+impl Selection for OfJoin {
+    fn includes(field: &Field) -> bool {
+        !field.definition.is_of_first_host && !["address", "node_name"].contains(&field.id)
+    }
+}
+
+/// Start a cluster on this machine, or reconfigure the running one. Defaults apply to a new cluster; an existing one
+/// keeps the settings whose flags are omitted
+#[derive(Args, Clone, Debug, Default)]
+pub struct UpOptions {
+    #[arg(long = "config", value_name = "FILE", help = CONFIG_HELP)]
+    pub(crate) config_file: Option<PathBuf>,
+    /// Print this host's settings as a file for --config, with the other flags applied, and change nothing
+    #[arg(long)]
+    pub(crate) print_config: bool,
+    /// Start from a backup. The home directory must contain the original cluster's `pki/encryption.yaml`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) restore: Option<PathBuf>,
+    /// Run in the foreground and restart processes that exit; SIGTERM stops everything but the containers
+    #[arg(long)]
+    pub(crate) supervise: bool,
+    /// Re-encrypt Secrets with a new key; the API servers restart one at a time
+    #[arg(long, conflicts_with = "supervise")]
+    pub(crate) rotate_encryption_key: bool,
+    #[arg(long, hide = true)]
+    pub(crate) stage: Option<Stage>,
+    #[command(flatten)]
+    pub(crate) flags: Flags<OfUp>,
+}
+
+/// Join this host to an existing cluster, whose cluster settings it inherits
+#[derive(Args, Clone, Debug, Default)]
+pub struct JoinOptions {
+    /// Token from `kubus token create`. @FILE reads it from a file and - from stdin, which keeps it out of the process
+    /// list
+    #[arg(value_name = "TOKEN", required_unless_present = "config_file")]
+    pub(crate) join_token: Option<String>,
+    #[arg(long = "config", value_name = "FILE", help = CONFIG_HELP)]
+    pub(crate) config_file: Option<PathBuf>,
+    /// IP address at which other hosts reach this one [default: the source address of the route to the cluster]
+    #[arg(long, value_name = "IP")]
+    pub(crate) address: Option<IpAddr>,
+    /// Name of the node [default: the hostname]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) node_name: Option<String>,
+    /// Join as a control plane only, without running pods
+    #[arg(long)]
+    pub(crate) no_node: bool,
+    /// Run in the foreground and restart processes that exit
+    #[arg(long)]
+    pub(crate) supervise: bool,
+    #[arg(long, hide = true)]
+    pub(crate) stage: Option<Stage>,
+    #[command(flatten)]
+    pub(crate) flags: Flags<OfJoin>,
+}
+
+/// What a start is asked to do, from all sources. The default starts a host as it is.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    pub config: HostConfig,
+    pub restore: Option<PathBuf>,
+    pub supervise: bool,
+    pub rotate_encryption_key: bool,
+    /// See [`Stage::Prepare`].
+    pub is_preparation: bool,
+}
+
+impl Request {
+    /// A flag overrides its field in the file, which overrides its variable.
+    fn new(flags: HostConfig, file: &ConfigFile, supervise: bool, stage: Option<Stage>) -> anyhow::Result<Self> {
+        let config = flags.or(&file.config).or(&HostConfig::from_environment()?);
+        let is_preparation = stage == Some(Stage::Prepare);
+        let supervise = supervise || file.supervise;
+        ensure!(
+            config.auto_restart != Some(false) || !(supervise || is_preparation),
+            "--auto-restart=false: a supervised host, such as a service, always restarts its components"
+        );
+        Ok(Self { config, supervise: supervise && !is_preparation, is_preparation, ..Self::default() })
+    }
+}
+
+impl UpOptions {
+    /// Reads the file and the environment. `has_joined` tells whether this host has joined a cluster.
+    pub(crate) fn resolve(self, has_joined: bool) -> anyhow::Result<Request> {
+        let file = ConfigFile::read(self.config_file.as_deref(), Reader::Up)?;
+        ensure!(
+            has_joined || (file.token.is_none() && !file.no_node),
+            "the configuration file is for a host that joins a cluster; run: kubus join --config FILE"
+        );
+        let request = Request::new(*self.flags.config, &file, self.supervise, self.stage)?;
+        ensure!(!(request.supervise && self.rotate_encryption_key), "--rotate-encryption-key conflicts with supervise");
+        Ok(Request { restore: self.restore, rotate_encryption_key: self.rotate_encryption_key, ..request })
+    }
+}
+
+/// What a join is asked to do, from all sources.
+pub struct Joining {
+    /// The token, `@FILE` or `-`.
+    pub token: String,
+    pub no_node: bool,
+    pub start: Request,
+}
+
+impl JoinOptions {
+    /// Reads the file and the environment.
+    pub(crate) fn resolve(self) -> anyhow::Result<Joining> {
+        let file = ConfigFile::read(self.config_file.as_deref(), Reader::Join)?;
+        let flags = HostConfig { address: self.address, node_name: self.node_name, ..*self.flags.config };
+        let start = Request::new(flags, &file, self.supervise, self.stage)?;
+        let token = self.join_token.or(file.token).with_context(|| {
+            let path = self.config_file.unwrap_or_default();
+            format!("{} has no field \"token\"; add it, or pass the token on the command line", path.display())
+        })?;
+        Ok(Joining { token, no_node: self.no_node || file.no_node, start })
+    }
+}

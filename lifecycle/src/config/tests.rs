@@ -1,0 +1,191 @@
+//! Checks that every field is read, saved, printed and inherited as its definition says.
+
+use super::field::{Fallback, Scope};
+use super::file::{ConfigFile, Reader};
+use super::flags::Flags;
+use super::options::OfUp;
+use super::spec::{ClusterSpec, ControlPlane, NodeSpec};
+use super::{FIELDS, HostConfig, effective, validate};
+use crate::Home;
+use crate::health::agreement::Report;
+use crate::membership::tokens::JoinToken;
+use crate::processes::components;
+use clap::{Args, Command, FromArgMatches};
+use std::path::Path;
+
+/// A value for each field, except `control-planes` and `oidc-ca-file`. None is its field's default.
+const EVERY_SETTING: &str = "{address: 10.0.0.1, dual-stack: true, supervise: false, node-name: '007', nodes: 2,
+    runtime: docker, gateways: 2, gateway-port: 7443, ingress-http-port: 81, ingress-https-port: 444,
+    ingress-address: 10.0.0.1, node-grace-ms: 20000, tls-san: [a.test, b.test], pod-cidr: 10.42.0.0/16,
+    service-cidr: 10.43.0.0/16, network-backend: host-gw, remote-upgrade: false, merge-kubeconfig: true,
+    backup-bucket: 'https://s3.test/b', backup-region: r, backup-credentials: s3.env, backup-volumes: true,
+    backup-recipient: RECIPIENT, backup-virtual-hosted: true, backup-ca-file: ca.pem,
+    backup-interval: 0, backup-retention: 3, history-retention: 1d, history-size: 8Mi,
+    store-quota: 1Gi, credential-lifetime: 24h, auto-restart: no, provider-id: 'aws:///i', disable: [metrics],
+    seccomp-default: false, manifests-dir: manifests, oidc-issuer-url: 'https://id.test', oidc-client-id: c,
+    oidc-username-claim: a, oidc-username-prefix: b, oidc-groups-claim: c, oidc-groups-prefix: d,
+    oidc-required-claim: ['a=b,c', c=d], oidc-signing-algs: [ES256], node-arguments: [--max-pods=9, --cpus=1],
+    scheduler-config: scheduler.yaml, load-balancer-pool: [10.0.1.0/24, 10.0.0.20-10.0.0.30], eviction-hard: '',
+    kubelet-dir: /k, pod-logs-dir: /l, api-address: 10.0.0.9, cgroup-root: /c, labels: [a=b, c=d], max-pods: 8, cpus: 2,
+    memory-bytes: 9, system-reserved: [cpu=1], kube-reserved: cpu=2, allowed-unsafe-sysctls: [a.b],
+    eviction-soft: [memory.available<1Gi], eviction-soft-grace-period: [memory.available=1m],
+    eviction-max-pod-grace-period: 5, eviction-pressure-transition-period: 1m, image-gc-high-threshold: 90,
+    image-gc-low-threshold: 70, minimum-image-ttl-duration: 1m, image-pull-progress-deadline: 1m,
+    shutdown-grace-period: 9s, shutdown-grace-period-critical-pods: 3s, static-pods-dir: pods,
+    manifest-url: 'http://pods.test', deleted-volume-retention: 0, heartbeat-interval: 2s, kubelet-port: 0,
+    container-log-max-size: 2Mi, container-log-max-files: 3, log-retention: 0, log-disk-limit: 2Gi, usage-retention: 1d,
+    export-logs-otlp: 'http://a.test', export-logs-elasticsearch: 'http://b.test', export-logs-headers: logs,
+    export-metrics: 'http://c.test', export-metrics-headers: metrics}";
+
+fn every_setting() -> String {
+    EVERY_SETTING.replace("RECIPIENT", &age::pq::Identity::generate().to_public().to_string())
+}
+
+fn home() -> Home {
+    Home::at("/home".into())
+}
+
+pub fn from_flags(line: &str) -> anyhow::Result<HostConfig> {
+    let command = Flags::<OfUp>::augment_args(Command::new("up").no_binary_name(true));
+    Ok(*Flags::<OfUp>::from_arg_matches(&command.try_get_matches_from(line.split_whitespace())?)?.config)
+}
+
+fn from_file(file: &str) -> anyhow::Result<HostConfig> {
+    Ok(ConfigFile::parse(file.as_bytes(), Path::new("/etc/kubus"), Reader::Up)?.config)
+}
+
+/// The spec of a new cluster with this configuration file.
+pub fn spec_of(file: &str) -> anyhow::Result<ClusterSpec> {
+    let mut spec = ClusterSpec::new("c".to_owned());
+    spec.change(&from_file(file)?, |port| port).map(|()| spec)
+}
+
+/// The spec of a host that has joined the cluster of `first`.
+fn joined(first: &ClusterSpec, is_control_plane: bool) -> ClusterSpec {
+    let credentials =
+        serde_json::json!({"identity": "", "servers": [], "certificate_authority": "", "seed": "", "token": ""});
+    let token = JoinToken::new(first.clone(), serde_json::from_value(credentials).expect("credentials"));
+    let address = [10, 0, 0, 2].into();
+    let mut spec = ClusterSpec { address, nodes: vec![NodeSpec::new("second")], ..token.inherited_spec() };
+    spec.control_planes.clone_from(&first.control_planes);
+    spec.control_planes.extend(is_control_plane.then(|| ControlPlane::on_host(2, address)));
+    spec.change(&HostConfig::default(), |port| port).expect("valid");
+    spec
+}
+
+#[test]
+fn an_error_names_the_line_and_the_remedy() {
+    for (file, expected) in [
+        ("nodes: 1\n\ncontrolPlanes: 3", "line 3: unknown field \"controlPlanes\"; did you mean \"control-planes\"?"),
+        ("KUBUS_CGROUP_ROOT: /x", "did you mean \"cgroup-root\"?"),
+        ("# a\r\n'nodes': two\r\n", "line 2: nodes: invalid value \"two\""),
+        ("runtime: podman", "expected one of docker, sim"),
+        ("pod-cidr: 10.1.0.1/16", "did you mean 10.1.0.0/16?"),
+        ("node-name: 007", "line 1: node-name: YAML reads this as 7; put it in quotes"),
+        ("load-balancer-pool: [192.0.2.9-192.0.2.1]", "the first address is after the last"),
+        ("node-name: Web_1", "only lower-case letters"),
+        ("nodes: [1]", "expected a single value"),
+        ("address:", "has no value"),
+        ("node-arguments: [--a=b c]", "an item contains"),
+        ("nodes: 1\nnodes: 2", "line 2: key \"nodes\" already set"),
+        ("restore: backup", "pass --restore on the command line"),
+        ("nodes: 1\n---\nnodes: 2", "one YAML document"),
+    ] {
+        let error = format!("{:#}", spec_of(file).expect_err(file));
+        assert!(error.contains(expected), "{file}: {error}");
+    }
+}
+
+#[test]
+fn every_setting_is_saved_and_printed_as_it_was_given() {
+    let file = every_setting();
+    let spec = spec_of(&file).expect("valid");
+    assert_eq!(effective::config(&spec, &home()), from_file(&file).expect("valid"));
+    assert_eq!(spec.manifests_dir, Some("/etc/kubus/manifests".into()));
+    let printed = effective::file(&spec, &home());
+    assert_eq!(spec_of(&printed).expect(&printed), spec);
+    // A new field must be added to `EVERY_SETTING`.
+    let unset: Vec<&str> = printed.lines().filter_map(|line| line.strip_prefix("# ")?.split(':').next()).collect();
+    assert_eq!(unset, ["oidc-ca-file", "control-planes"]);
+    let plain = effective::file(&spec_of("").expect("empty"), &home());
+    assert_eq!(effective::file(&spec_of(&plain).expect(&plain), &home()), plain);
+}
+
+#[test]
+fn every_flag_means_the_same_as_its_field() {
+    let config = from_file(&every_setting()).expect("valid");
+    let mut flags = Vec::new();
+    for field in config.given() {
+        let value = field.value(&config).expect("given");
+        let values = value.as_array().cloned().unwrap_or_else(|| vec![value]);
+        flags.extend(values.iter().map(|value| format!("--{}={}", field.name, field.word(value))));
+    }
+    let command = Flags::<OfUp>::augment_args(Command::new("up").no_binary_name(true));
+    let parsed = Flags::<OfUp>::from_arg_matches(&command.get_matches_from(flags)).expect("valid");
+    assert_eq!(*parsed.config, config);
+}
+
+#[test]
+fn a_new_cluster_has_the_documented_defaults() {
+    let actual = effective::config(&spec_of("address: 10.0.0.1").expect("valid"), &home());
+    let defaults = HostConfig::defaults();
+    for field in actual.given().filter(|field| matches!(field.definition.default, Fallback::Value(_))) {
+        assert_eq!(field.value(&actual), field.value(&defaults), "{}", field.name);
+    }
+}
+
+#[test]
+fn a_later_file_turns_settings_off_and_keeps_those_that_it_omits() {
+    let mut spec = spec_of(&every_setting()).expect("valid");
+    let off =
+        "{merge-kubeconfig: false, disable: [], max-pods: '', labels: [], load-balancer-pool: [], store-quota: auto}";
+    let before = effective::config(&spec, &home());
+    spec.change(&from_file(off).expect("valid"), |port| port).expect("valid");
+    let after = effective::config(&spec, &home());
+    let changed = FIELDS.iter().filter(|field| field.value(&before) != field.value(&after));
+    let changed: Vec<&str> = changed.map(|field| field.name.as_str()).collect();
+    assert_eq!(changed, ["load-balancer-pool", "disable", "store-quota", "merge-kubeconfig", "labels", "max-pods"]);
+    let error = spec.change(&from_file("dual-stack: false").expect("valid"), |port| port).expect_err("refused");
+    assert!(error.to_string().contains("cannot be changed"), "{error}");
+}
+
+#[test]
+fn a_joining_control_plane_inherits_every_cluster_setting_and_none_of_the_agents() {
+    let first = spec_of(&every_setting()).expect("valid");
+    let second = joined(&first, true);
+    let settings = Report::new(&second, &home()).settings;
+    assert_eq!(settings, Report::new(&first, &home()).settings);
+    // All but `dual-stack`.
+    assert_eq!(settings.len() + 1, FIELDS.iter().filter(|field| field.definition.scope == Scope::Cluster).count());
+    assert_eq!(second.settings.node_config(), HostConfig::default());
+}
+
+#[test]
+fn a_worker_refuses_or_reports_each_setting_of_a_control_plane() {
+    let all = from_file(&every_setting()).expect("valid");
+    let worker = joined(&spec_of("address: 10.0.0.1").expect("valid"), false);
+    for field in all.given().filter(|field| field.definition.scope != Scope::Node && !field.definition.is_of_first_host)
+    {
+        let mut config = HostConfig::default();
+        (field.copy)(&mut config, &all);
+        let message = match worker.clone().change(&config, |port| port) {
+            Ok(()) => validate::warnings(&worker, &config).concat(),
+            Err(error) => error.to_string(),
+        };
+        assert!(message.contains(&format!("--{}", field.name)), "{}: {message}", field.name);
+    }
+    let printed = from_file(&effective::file(&worker, &home())).expect("valid");
+    worker.clone().change(&printed, |port| port).expect("its own settings");
+    assert!(validate::warnings(&worker, &printed).is_empty());
+}
+
+#[test]
+fn settings_reach_the_node_agent_and_free_arguments_override_them() {
+    let file = "{address: 10.0.0.1, network-backend: wireguard, labels: [a=b, c=d], max-pods: 8, node-arguments: --max-pods=9}";
+    let arguments = components::any_node_agent(&spec_of(file).expect("valid"), &home()).arguments.join(" ");
+    assert!(
+        arguments.ends_with("--network-backend=wireguard --labels=a=b,c=d --max-pods=8 --max-pods=9"),
+        "{arguments}"
+    );
+    assert!(spec_of("{address: 10.0.0.1, network-backend: wireguard, nodes: 2}").is_err());
+}

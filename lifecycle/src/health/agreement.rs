@@ -1,0 +1,152 @@
+//! Finds the hosts that disagree about a cluster setting. Each host publishes its values when it starts: a control plane
+//! in a ConfigMap, and a worker, which may write nothing else, on its Node.
+
+use crate::Home;
+use crate::backup::offsite::summary;
+use crate::config::field::Scope;
+use crate::config::spec::ClusterSpec;
+use crate::config::{FIELDS, HostConfig, effective};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kubus_client::{Bus, BusError};
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::kinds::node;
+use kubus_proto::request::Method;
+use kubus_proto::server_status::Member;
+use kubus_proto::{ApiRequest, Reason, codec};
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+/// Its keys are the IDs of the Raft members.
+const CONFIG_MAP: &str = "kubus-host-settings";
+const ANNOTATION: &str = "kubus.io/host-settings";
+/// The cluster settings that a worker uses, and that can be changed.
+const OF_WORKERS: [&str; 1] = ["network-backend"];
+/// Only the first host saves this one.
+const UNCOMPARED: &str = "dual-stack";
+
+/// A host's cluster settings.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    host: String,
+    /// Each setting that the host's release knows, as a flag's value. It is empty if the setting is not set.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl Report {
+    pub fn new(spec: &ClusterSpec, home: &Home) -> Self {
+        let config = effective::config(spec, home).or(&HostConfig::defaults());
+        let is_used = |name: &str| name != UNCOMPARED && (spec.is_control_plane() || OF_WORKERS.contains(&name));
+        let mut settings = BTreeMap::new();
+        for field in FIELDS.iter().filter(|field| field.definition.scope == Scope::Cluster && is_used(&field.name)) {
+            let mut value = (field.load)(&config).unwrap_or(json!(""));
+            // The order of a list does not matter.
+            if let Some(items) = value.as_array_mut() {
+                items.sort_by_key(Value::to_string);
+            }
+            settings.insert(field.name.clone(), field.word(&value));
+        }
+        // The file's path depends on the home; its content counts.
+        let ca = spec.settings.oidc.as_ref().and_then(|oidc| oidc.ca.as_ref());
+        if let Some((ca, value)) = ca.zip(settings.get_mut("oidc-ca-file")) {
+            *value = format!("sha256:{}", URL_SAFE_NO_PAD.encode(digest(&SHA256, ca.as_bytes())));
+        }
+        Self { host: spec.address.to_string(), settings }
+    }
+}
+
+/// Publishes this host's settings. The host works without that, so a failure is only a warning.
+pub async fn publish(spec: &ClusterSpec, home: &Home, bus: &Bus) {
+    if !spec.is_on_one_machine()
+        && let Err(error) = write(spec, json!(Report::new(spec, home)).to_string(), bus).await
+    {
+        eprintln!("Warning: `kubus status` cannot compare this host's settings with the others': {error:#}");
+    }
+}
+
+async fn write(spec: &ClusterSpec, report: String, bus: &Bus) -> anyhow::Result<()> {
+    let patch = |path: String, content_type: &str, body: Value| {
+        let body = codec::encode(&body)?.into();
+        anyhow::Ok(ApiRequest { body, content_type: content_type.to_owned(), ..ApiRequest::new(Method::Patch, path) })
+    };
+    let request = match (spec.local().next(), spec.nodes.first()) {
+        // Server-side apply creates the ConfigMap, and leaves the other members' keys alone.
+        (Some(member), _) => {
+            let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CONFIG_MAP},
+                "data": {member.id.to_string(): report}});
+            let apply = patch(format!("{CONFIG_MAPS}/{CONFIG_MAP}"), "application/apply-patch+yaml", object)?;
+            ApiRequest { query: format!("fieldManager=kubus-member-{}&force=true", member.id), ..apply }
+        }
+        (None, Some(node)) => {
+            let annotation = json!({"metadata": {"annotations": {ANNOTATION: report}}});
+            patch(format!("/api/v1/nodes/{}", node.name), "application/merge-patch+json", annotation)?
+        }
+        (None, None) => return Ok(()),
+    };
+    Ok(bus.request_ok(request).await.map(drop)?)
+}
+
+/// The settings about which the `members` and the Ready workers in the list of `nodes` disagree.
+pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: &Value) -> Vec<String> {
+    if spec.is_on_one_machine() {
+        return Vec::new();
+    }
+    let published: Value =
+        match bus.request_ok(ApiRequest::new(Method::Get, format!("{CONFIG_MAPS}/{CONFIG_MAP}"))).await {
+            Ok(body) => codec::decode(&body).unwrap_or_default(),
+            Err(BusError::Api(error)) if error.reason == Reason::NotFound => Value::Null,
+            Err(error) => return vec![format!("cannot compare the hosts' settings: {error}")],
+        };
+    let parse = |report: &Value| serde_json::from_str::<Report>(text(report)).ok();
+    let mut reports: Vec<Report> =
+        members.iter().filter_map(|member| parse(&published["data"][member.id.to_string()])).collect();
+    for object in items(&nodes["items"]).filter(|object| node::is_ready(object) == Some(true)) {
+        let Some(mut report) = parse(&object["metadata"]["annotations"][ANNOTATION]) else { continue };
+        // A worker writes this itself, and may have become a control plane since.
+        report.settings.retain(|name, _| OF_WORKERS.contains(&name.as_str()));
+        if reports.iter().all(|other| other.host != report.host) {
+            reports.push(Report { host: text(&object["metadata"]["name"]).to_owned(), ..report });
+        }
+    }
+    disagreements(&reports)
+}
+
+/// A setting that a host's release does not know is no disagreement.
+fn disagreements(reports: &[Report]) -> Vec<String> {
+    let mut hosts_by_value: BTreeMap<&str, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
+    for report in reports {
+        for (name, value) in &report.settings {
+            hosts_by_value.entry(name).or_default().entry(value).or_default().push(report.host.clone());
+        }
+    }
+    let describe = |(name, values): (&str, BTreeMap<&str, Vec<String>>)| {
+        let sides: Vec<String> =
+            values.iter().map(|(value, hosts)| format!("{value:?} on {}", summary(hosts))).collect();
+        format!(
+            "the hosts disagree about {name}: {}; on those that are wrong, run: kubus up --{name} VALUE",
+            sides.join(", but ")
+        )
+    };
+    hosts_by_value.into_iter().filter(|(_, values)| values.len() > 1).map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::tests::spec_of;
+
+    #[test]
+    fn only_different_values_of_a_cluster_setting_are_a_disagreement() {
+        let report = |file: &str| Report::new(&spec_of(file).expect(file), &Home::at("/home".into()));
+        let first = report("{address: 10.0.0.1, disable: [metrics, ingress], max-pods: 9}");
+        let mut earlier_release = report("{address: 10.0.0.2, disable: [ingress, metrics], history-retention: 168h}");
+        earlier_release.settings.remove("api-address");
+        let third = report("{address: 10.0.0.3, disable: [metrics, ingress], api-address: 10.0.0.9}");
+        let expected = "the hosts disagree about api-address: \"\" on 10.0.0.1, but \"10.0.0.9\" on 10.0.0.3; on those that \
+            are wrong, run: kubus up --api-address VALUE";
+        assert_eq!(disagreements(&[first, earlier_release, third]), [expected]);
+    }
+}
