@@ -1,7 +1,7 @@
 #!/bin/sh
 # Adds this machine to a Kubus cluster, or removes it. Needs root. Runs Kubus as a systemd service if systemd is present.
 #
-#   host.sh first [--address IP] [--node-name NAME]   creates a cluster; accepts the flags of `kubus up`
+#   host.sh first [--address IP] [--node-name NAME]   creates a cluster and waits until it serves; accepts the flags of `kubus up`
 #   host.sh join TOKEN [--node-name NAME]             joins a cluster; accepts the arguments of `kubus join`, such as @FILE, - or --config FILE
 #   host.sh restore --bucket URL --key FILE …         creates a cluster from a bucket; accepts the flags of `kubus backup restore`
 #   host.sh upgrade                                   installs the binaries next to this script and restarts one process at a time; goes back if that fails
@@ -19,8 +19,6 @@ is_packaged() { [ "$here" = /usr/bin ]; }
 programs=${KUBUS_PROGRAMS:-/usr/local/bin}
 if is_packaged; then programs=$here; fi
 PATH=$programs:$PATH
-begin=$KUBUS_HOME.begin
-token=$KUBUS_HOME.token
 
 has_systemd() { [ "${KUBUS_SYSTEMD:-yes}" = yes ] && [ -d /run/systemd/system ]; }
 
@@ -65,50 +63,48 @@ install_service() {
     systemctl daemon-reload
 }
 
+fail() { echo "$1" >&2; exit 1; }
+
+# Installs the binaries, unless the host has a cluster: then only a guarded upgrade may replace them.
+install_once() {
+    [ -n "$(binaries_in "$here")" ] || return 0
+    if [ -f "$KUBUS_HOME/cluster.json" ] && [ -f "$(installed kubus)" ]; then
+        cmp -s "$here/kubus" "$(installed kubus)" ||
+            fail "this machine already belongs to a cluster, with other binaries; to install these, run: $0 upgrade"
+        return
+    fi
+    mkdir -p "$programs"
+    [ -w "$programs" ] || fail "cannot write to $programs; run this as root"
+    cause=$(try_binaries "$here") || fail "$cause; nothing was changed"
+    install_binaries "$here"
+}
+
+# Starts the service, and waits until the host serves.
 start() {
+    # Flags such as --help and --dry-run create no cluster.
+    [ -f "$KUBUS_HOME/cluster.json" ] || exit 0
     if has_systemd; then
         is_packaged || install_service "$here" "$0"
         systemctl enable --now kubus.service
-        echo "Started. Follow the log with: journalctl -fu kubus"
+        log="journalctl -u kubus"
     else
-        setsid "$0" run >>"$KUBUS_HOME.log" 2>&1 </dev/null &
-        echo "Started, without systemd. Follow the log with: tail -f $KUBUS_HOME.log"
+        is_supervised || setsid "$0" run >>"$KUBUS_HOME.log" 2>&1 </dev/null &
+        log="tail $KUBUS_HOME.log"
     fi
+    kubus up --stage wait && return
+    $log 2>/dev/null | tail -n 5 >&2
+    fail "Fix the cause and run this again. For more of the service's log, run: $log"
 }
 
-fail() { echo "$1" >&2; exit 1; }
-
-# Saves a command's arguments, one per line, for the first `run`.
-save_command() {
-    [ ! -f "$KUBUS_HOME/cluster.json" ] || fail "this machine already belongs to a cluster; to leave it: $0 remove"
-    flag=
-    for word in "$@"; do
-        shift
-        case "$flag $word" in
-        "--restore "* | "--config "* | "--manifests-dir "*) word=$(absolute "$word") ;;
-        *" --restore="* | *" --config="* | *" --manifests-dir="*) word=${word%%=*}=$(absolute "${word#*=}") ;;
-        esac
-        flag=$word
-        set -- "$@" "$word"
-    done
-    mkdir -p "$(dirname "$KUBUS_HOME")"
-    (umask 077 && printf '%s\n' "$@" >"$begin")
-}
-
-# Prints the token, given as an argument, as @FILE or on stdin.
-read_token() {
-    case $1 in
-    '' | --*) fail "missing join token; create one on a control plane with: kubus token create" ;;
-    -) cat ;;
-    @*) cat "${1#@}" ;;
-    *) printf '%s\n' "$1" ;;
-    esac
-}
-
-# Prints a file's absolute path, because the service runs in another working directory.
-absolute() {
-    [ -r "$1" ] || fail "cannot read $1"
-    case $1 in /*) echo "$1" ;; *) echo "$PWD/$1" ;; esac
+# Prints the command for the next host: a control plane until there are three, and then a worker.
+print_next_command() {
+    # A worker cannot list the members, and a cluster on loopback creates no token.
+    members=$(query kubus member list 2>/dev/null) || return 0
+    role="a worker"
+    if [ "$(echo "$members" | sed 1d | wc -l)" -lt 3 ]; then role="a control plane" && set -- --control-plane; fi
+    command=$(query kubus token create "$@" 2>/dev/null) || return 0
+    echo "To add $role, run this as root on another host within an hour. Keep the token secret:"
+    echo "  $0 ${command#kubus }"
 }
 
 # The rest guards an upgrade. It is in this script because it must work when no binary does. `kubus upgrade` runs its own
@@ -436,45 +432,28 @@ switch() {
 }
 
 case ${1:-} in
-first)
-    shift
-    install_binaries "$here"
-    save_command up "$@"
+first | join)
+    if [ "$1" = first ]; then shift && set -- up "$@"; fi
+    install_once
+    # This checks and saves the settings here, where relative paths are right and an error reaches the user.
+    kubus "$@" --stage prepare
     start
-    ;;
-join)
-    shift
-    given=${1:-}
-    install_binaries "$here"
-    case $given in
-    --config | --config=*) save_command join "$@" ;;
-    *)
-        [ $# = 0 ] || shift
-        # Pass the token in a file, because every user on the machine can read command lines.
-        save_command join "@$token" "$@"
-        (umask 077 && rm -f "$token" && read_token "$given" >"$token")
-        ;;
-    esac
-    start
+    print_next_command
     ;;
 restore)
     shift
-    install_binaries "$here"
+    install_once
     kubus backup restore "$@"
-    case " $* " in *" --dry-run "*) ;; *) is_supervised || start ;; esac
+    case " $* " in *" --dry-run "*) ;; *) start ;; esac
     ;;
 run)
     if [ -f "$KUBUS_HOME/cluster.json" ]; then
-        rm -f "$begin" "$token"
         grep -qsF "$state/guard.sh" "$drop_in" || (recover) || :
-        exec kubus up --supervise
+    else
+        # After the package is installed, `systemctl start kubus` gives a single-host cluster.
+        is_packaged || fail "this machine is not configured yet; run: $0 first, or $0 join TOKEN"
     fi
-    # So that `systemctl start kubus` after the installation gives a single-host cluster.
-    if is_packaged && [ ! -f "$begin" ]; then save_command up; fi
-    [ -f "$begin" ] || fail "this machine is not configured yet; run: $0 first, or $0 join TOKEN"
-    set --
-    while IFS= read -r word; do set -- "$@" "$word"; done <"$begin"
-    exec kubus "$@" --supervise
+    exec kubus up --supervise
     ;;
 upgrade)
     [ "${2:-}" != --guarded ] || switch "$here" "$0"
@@ -508,7 +487,6 @@ remove)
         systemctl disable --now kubus.service
         rm -f /etc/systemd/system/kubus.service "$drop_in"
     fi
-    rm -f "$begin" "$token"
     ;;
 *) sed -n '2,9s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac

@@ -26,6 +26,7 @@ mod hostile_clients;
 mod hosts;
 mod in_cluster;
 mod ingress;
+mod installation;
 mod kubectl;
 mod kubernetes;
 mod kustomize;

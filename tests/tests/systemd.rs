@@ -67,7 +67,7 @@ impl Machine {
     }
 
     fn run(&self, words: &[&str]) -> anyhow::Result<String> {
-        output(Command::new("docker").args(["exec", "--env", "KUBUS_HOME=/var/lib/kubus", NAME]).args(words))
+        output(Command::new("docker").args(["exec", NAME]).args(words))
     }
 
     fn wait(&self, words: &[&str], is_so: impl Fn(&str) -> bool) {
@@ -130,7 +130,9 @@ fn systemd_keeps_a_host_running() {
     let nodes = ["kubus", "get", "nodes", "--no-headers"];
     let are_ready = |out: &str| out.matches(" Ready").count() == 2;
     machine.run(&["/release/host.sh", "first", "--runtime", "sim", "--nodes", "2"]).expect("a cluster begins");
-    machine.wait(&nodes, are_ready);
+    assert!(are_ready(&machine.run(&nodes).expect("the script has waited, and kubus finds the service's home")));
+    let policy = machine.run(&["systemctl", "show", "--property", "OOMPolicy", "kubus"]).expect("the unit");
+    assert_eq!(policy.trim(), "OOMPolicy=continue");
     machine.run(&["kubus", "create", "configmap", "kept"]).expect("a write");
 
     // Killed with all it runs, as when memory is short.
