@@ -4,6 +4,7 @@
 use crate::context::Context;
 use crate::discovery::{self, Resource};
 use crate::error::{CliError, Result};
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::{KIND_TABLE, KindRow, kinds};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -92,7 +93,7 @@ impl KnownKinds {
         let mut members: Vec<&'static KindRow> = built_in.collect();
         members.extend(custom.iter().filter(is_member).filter_map(|resource| resource.row().ok()));
         // Sort by group and name, the order in which kubectl gets them from discovery.
-        members.sort_by_key(|row| (row.group, row.plural));
+        members.shared_sort_by_key(|row| (row.group, row.plural));
         members
     }
 

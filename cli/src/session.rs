@@ -5,6 +5,7 @@ use crate::error::{CliError, Result};
 use crate::server::{Duplex, StreamWriter};
 use bytes::Bytes;
 use crossterm::terminal;
+use kubus_client::internal::task;
 use kubus_client::stream::Received;
 use kubus_proto::stream::{FRAME_BYTES, STREAM_ACCEPT, StreamTicket, channel};
 use kubus_proto::{ApiRequest, codec};
@@ -186,7 +187,7 @@ fn read_input(outgoing: mpsc::Sender<Outgoing>) {
 
 fn watch_size(outgoing: mpsc::Sender<Outgoing>) -> Result<()> {
     let mut signals = signal(SignalKind::window_change())?;
-    tokio::spawn(async move {
+    task::spawn(async move {
         while signals.recv().await.is_some() {
             if outgoing.send(Outgoing::Resize).await.is_err() {
                 return;

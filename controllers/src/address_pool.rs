@@ -5,6 +5,7 @@ use crate::object::{self, Key};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kubus_proto::internal::address_range::AddressRange;
+use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -59,7 +60,7 @@ impl Pool {
     pub fn choose(&self, service: &Service, all: &[Service], in_use: &InUse) -> Result<Vec<IpAddr>, String> {
         let key = Key::of(&service.metadata);
         let taken: BTreeSet<IpAddr> =
-            all.iter().filter(|other| Key::of(&other.metadata) != key).flat_map(assigned).collect();
+            all.iter().filter(|other| Key::of(&other.metadata) != key).flat_map(assigned).collect_by_insert();
         let is_in_pool = |address: &IpAddr| self.ranges.iter().any(|range| range.contains(*address));
         let spec = service.spec.as_ref();
         let families = spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_else(|| vec!["IPv4".to_owned()]);

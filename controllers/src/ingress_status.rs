@@ -11,6 +11,7 @@ use k8s_openapi::api::networking::v1::Ingress;
 use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::{Effect, unsupported};
 use kubus_proto::internal::INGRESS_ROLE;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{ingress, ingress_class, node};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -58,16 +59,16 @@ pub(crate) fn has_controller(node: &Node) -> bool {
 fn controller_addresses(caches: &Caches) -> BTreeSet<IpAddr> {
     let nodes = caches.nodes.all();
     let marked: BTreeSet<Ipv4Addr> =
-        nodes.iter().filter(|node| has_controller(node)).filter_map(|node| address(node)).collect();
+        nodes.iter().filter(|node| has_controller(node)).filter_map(|node| address(node)).collect_by_insert();
     let ready = nodes.iter().filter_map(|node| external_address(node));
-    ready.filter(|address| marked.contains(address)).map(IpAddr::V4).collect()
+    ready.filter(|address| marked.contains(address)).map(IpAddr::V4).collect_by_insert()
 }
 
 /// The addresses that an Ingress names.
 fn named(ingress: &Ingress) -> BTreeSet<IpAddr> {
     let balancer = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let ingress = balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten());
-    ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect()
+    ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect_by_insert()
 }
 
 /// The first served Ingress, if the Ingress controller listens on one of `ports`.

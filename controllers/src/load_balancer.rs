@@ -13,6 +13,7 @@ use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::internal::POOL_CONDITION;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{config_map, endpoint_slice, ingress, node, service};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -93,7 +94,7 @@ fn keys_of_service(caches: &Caches, change: &Change) -> Vec<Key> {
         return Vec::new();
     }
     let own = change.newest().map(|newest| Key::of(newest.metadata()));
-    own.into_iter().chain(all_balanced(caches)).collect::<BTreeSet<_>>().into_iter().collect()
+    own.into_iter().chain(all_balanced(caches)).collect_by_insert::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
@@ -239,7 +240,7 @@ fn assign_from_pool(o: &Observation<'_>, service: &Service, pool: &Pool) -> Plan
 
 fn tcp_ports(service: &Service) -> BTreeSet<i32> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    ports.filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP").map(|port| port.port).collect()
+    ports.filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP").map(|port| port.port).collect_by_insert()
 }
 
 /// The nodes with a ready endpoint of a Service.
@@ -250,13 +251,13 @@ fn hosts(caches: &Caches, key: &Key) -> BTreeSet<String> {
         .filter(|slice| slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_LABEL)) == Some(&key.name));
     let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten());
     let ready = endpoints.filter(|e| e.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true));
-    ready.filter_map(|endpoint| endpoint.node_name.clone()).collect()
+    ready.filter_map(|endpoint| endpoint.node_name.clone()).collect_by_insert()
 }
 
 /// Addresses of the nodes, of those with such names where these are given.
 fn of_nodes(nodes: &[Arc<Node>], hosts: Option<&BTreeSet<String>>) -> Vec<IpAddr> {
     let chosen = nodes.iter().filter(|node| hosts.is_none_or(|hosts| hosts.contains(object::name(&node.metadata))));
-    let addresses: BTreeSet<Ipv4Addr> = chosen.filter_map(|node| external_address(node)).collect();
+    let addresses: BTreeSet<Ipv4Addr> = chosen.filter_map(|node| external_address(node)).collect_by_insert();
     addresses.into_iter().take(NODES_LIMIT).map(IpAddr::from).collect()
 }
 
@@ -264,7 +265,7 @@ fn of_nodes(nodes: &[Arc<Node>], hosts: Option<&BTreeSet<String>>) -> Vec<IpAddr
 fn is_in_the_way(other: &Service, service: &Service) -> bool {
     let ports = |service: &Service| -> BTreeSet<(String, i32)> {
         let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-        ports.map(|port| (port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), port.port)).collect()
+        ports.map(|port| (port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), port.port)).collect_by_insert()
     };
     let is_same = Key::of(&other.metadata) == Key::of(&service.metadata);
     if is_same || !is_balanced(other) || ports(other).is_disjoint(&ports(service)) {

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use kubus_proto::KindRow;
+use kubus_proto::internal::collect::CollectByInsert;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -100,7 +101,7 @@ fn merge_patch(old: &Value, new: &Value) -> Value {
     let gone = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key.clone(), Value::Null));
     let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(*value));
     let changed = changed.map(|(key, value)| (key.clone(), merge_patch(old.get(key).unwrap_or(&Value::Null), value)));
-    Value::Object(changed.chain(gone).collect())
+    Value::Object(changed.chain(gone).collect_by_insert())
 }
 
 /// The creation time, or the Unix epoch if it is missing.

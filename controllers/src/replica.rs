@@ -11,6 +11,7 @@ use crate::table;
 use futures::FutureExt;
 use kubus_client::election::{Election, ElectionConfig};
 use kubus_client::internal::election::{Role, elected, standing_by};
+use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::{Bus, BusError, heartbeat};
 use std::sync::Arc;
 use tokio::sync::watch::channel;
@@ -94,16 +95,16 @@ impl Replica<'_> {
         let executor = Executor::new(api, leading.clone(), recorder, Arc::new(move || started.elapsed()));
         let runtime = Runtime::of(self.controllers, caches.clone(), executor, leading, self.settings.clone());
         // No list shows which nodes are alive, so a standby must know that when it takes over.
-        tasks.spawn(runtime.clone().receive_heartbeats(heartbeat::subscribe(bus).await?));
+        tasks.spawn_boxed(runtime.clone().receive_heartbeats(heartbeat::subscribe(bus).await?));
         if self.uses_disconnects {
-            tasks.spawn(runtime.clone().receive_disconnects(heartbeat::disconnects(bus).await?));
+            tasks.spawn_boxed(runtime.clone().receive_disconnects(heartbeat::disconnects(bus).await?));
         }
         if !start.await {
             return Err(ReplicaError::ElectionEnded);
         }
-        tasks.spawn(write_events(Arc::new(BusApi::new(bus.clone())), events));
+        tasks.spawn_boxed(write_events(Arc::new(BusApi::new(bus.clone())), events));
         let inform = election.inform(watch::spawn_all(tasks, bus, &caches, &runtime), informed);
-        tasks.spawn(synced(caches.clone()).then(|()| inform));
+        tasks.spawn_boxed(synced(caches.clone()).then(|()| inform));
         tracing::info!(identity = bus.identity(), "started the controller manager");
         tokio::select! {
             biased;

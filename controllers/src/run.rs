@@ -16,6 +16,7 @@ use crate::settings::Settings;
 use crate::table;
 use futures::{Stream, StreamExt};
 use kubus_client::internal::panics;
+use kubus_client::internal::task::SpawnBoxed;
 use kubus_proto::clock;
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::rng::{self, HashMap};
@@ -104,7 +105,7 @@ impl<A: ApiServer> Runtime<A> {
         for lane in 0..self.lanes.len() {
             for _ in 0..self.lanes[lane].controller.row.workers {
                 let runtime = self.clone();
-                workers.spawn(async move { runtime.work(lane).await });
+                workers.spawn_boxed(async move { runtime.work(lane).await });
             }
         }
         self.await_caches().await;

@@ -18,6 +18,7 @@ use crate::sync::{self, Pods};
 use crate::{static_pods, usage};
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
+use kubus_client::internal::task::{self, SpawnBoxed};
 use kubus_proto::storage::{LOCAL_DIRECTORY, LOCAL_SOURCE};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -131,28 +132,28 @@ impl Agent {
         let pods = Pods::new(context.mirrors.clone());
         let heartbeat =
             heartbeat::beat_every(managers.heartbeat_interval, api.clone(), config.node, health.clone(), left);
-        let heartbeat = tokio::spawn(heartbeat);
+        let heartbeat = task::spawn(heartbeat);
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
-        tasks.spawn(usage::sample(agent_context.clone(), newest));
+        tasks.spawn_boxed(usage::sample(agent_context.clone(), newest));
         let stats = Stats::new(context.clone(), pods.clone(), managers.operations.clone());
-        tasks.spawn(stats.clone().follow(samples.clone()));
+        tasks.spawn_boxed(stats.clone().follow(samples.clone()));
         let mut devices = watch::channel(Default::default()).1;
         if let Some(host) = &managers.host {
-            tasks.spawn(host.csi.clone().run(context.recorder.clone()));
+            tasks.spawn_boxed(host.csi.clone().run(context.recorder.clone()));
             // These return if device plugins are off.
-            tasks.spawn(host.devices.clone().run().then(|()| std::future::pending()));
-            tasks.spawn(host.devices.clone().serve_pod_resources(pods.clone()).then(|()| std::future::pending()));
+            tasks.spawn_boxed(host.devices.clone().run().then(|()| std::future::pending()));
+            tasks.spawn_boxed(host.devices.clone().serve_pod_resources(pods.clone()).then(|()| std::future::pending()));
             devices = host.devices.counts();
         }
-        tasks.spawn(collector::run(context.clone(), config.images));
-        tasks.spawn(local_volumes::clean_with(api.clone(), runtime.clone(), volumes, managers.volume_retention));
+        tasks.spawn_boxed(collector::run(context.clone(), config.images));
+        tasks.spawn_boxed(local_volumes::clean_with(api.clone(), runtime.clone(), volumes, managers.volume_retention));
         let evictor =
             Evictor { context: context.clone(), pods: pods.clone(), settings: config.eviction, images: config.images };
-        tasks.spawn(evictor.run(samples, health_sender.clone()));
-        tasks.spawn(images::follow(runtime.clone(), health_sender.clone()));
-        tasks.spawn(heartbeat::check(runtime, health_sender.clone()));
-        tasks.spawn(register::run_with(
+        tasks.spawn_boxed(evictor.run(samples, health_sender.clone()));
+        tasks.spawn_boxed(images::follow(runtime.clone(), health_sender.clone()));
+        tasks.spawn_boxed(heartbeat::check(runtime, health_sender.clone()));
+        tasks.spawn_boxed(register::run_with(
             api,
             facts,
             managers.registration.clone(),
@@ -164,10 +165,10 @@ impl Agent {
             context.api.watch_pods()
         } else {
             let (sender, mut changes) = mpsc::channel(CHANGES_LIMIT);
-            tasks.spawn(static_pods::run(context.clone(), pods.clone(), config.sources, sender));
+            tasks.spawn_boxed(static_pods::run(context.clone(), pods.clone(), config.sources, sender));
             stream::poll_fn(move |task| changes.poll_recv(task)).boxed()
         };
-        tasks.spawn(sync::follow(agent_context.clone(), pods.clone(), changes));
+        tasks.spawn_boxed(sync::follow(agent_context.clone(), pods.clone(), changes));
         Ok(Self { context, pods, stats, tasks, leaving, heartbeat, health: health_sender })
     }
 

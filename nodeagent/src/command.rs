@@ -28,6 +28,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Parser;
 use futures::stream::{FuturesUnordered, StreamExt};
 use kubus_client::credentials::follow_servers;
+use kubus_client::internal::task;
 use kubus_client::secondary_connection::SecondaryConnection;
 use kubus_client::{Bus, Credentials, metrics};
 use std::os::unix::fs::DirBuilderExt;
@@ -194,7 +195,7 @@ async fn start(
             (policy.lacks_app_armor, policy.lacks_se_linux) =
                 (!docker.settings().has_app_armor, !docker.settings().has_se_linux);
             network.own_address = docker.settings().node_address;
-            tokio::spawn(docker.clone().exit_with_node_network());
+            task::spawn(docker.clone().exit_with_node_network());
             listening_runtime = Some(docker.clone());
             Arc::new(docker)
         }
@@ -210,7 +211,7 @@ async fn start(
     let bus = Bus::connect_node(&credentials, &file, options.heartbeat_interval.unwrap_or_default()).await;
     let witness = SecondaryConnection::start(bus.clone(), file.clone());
     if !credentials.names_all_servers() {
-        tokio::spawn(follow_servers(bus.clone(), file));
+        task::spawn(follow_servers(bus.clone(), file));
     }
     let api = KubeApi::new(bus.clone(), &node, witness);
     let api = Arc::new(match arguments.runtime {
@@ -287,14 +288,14 @@ async fn start(
         agent.context().recorder.record_node(&node, true, "MountsUnavailable", problem);
     }
     telemetry.start(&bus, &agent);
-    tokio::spawn(metrics::serve(bus.clone(), agent.stats().registry()));
-    tokio::spawn(kubelet_api::serve(
+    task::spawn(metrics::serve(bus.clone(), agent.stats().registry()));
+    task::spawn(kubelet_api::serve(
         listeners,
         credentials.certificate_authority,
         agent.context().clone(),
         agent.stats(),
     ));
-    tokio::spawn(streams::serve_with(bus, node, agent.pods().clone(), runtime, Some(agent.stats())));
+    task::spawn(streams::serve_with(bus, node, agent.pods().clone(), runtime, Some(agent.stats())));
     Ok(agent)
 }
 

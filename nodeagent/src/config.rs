@@ -7,6 +7,7 @@ use crate::node::allocatable::Amounts;
 use crate::shutdown::Periods;
 use clap::{Parser, ValueEnum};
 use jiff::SignedDuration;
+use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeMap;
 use std::net::{SocketAddrV4, UdpSocket};
 use std::path::PathBuf;
@@ -159,7 +160,7 @@ impl Arguments {
 
     /// The labels as a map.
     pub fn label_map(&self) -> BTreeMap<String, String> {
-        self.labels.iter().cloned().collect()
+        self.labels.iter().cloned().collect_by_insert()
     }
 }
 

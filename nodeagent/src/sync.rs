@@ -15,7 +15,9 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::pod::is_finished;
+use kubus_proto::internal::sort::SharedSort;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -178,7 +180,7 @@ impl Sync {
     async fn change(&mut self, change: Change<Pod>) {
         match change {
             Change::All(mut all) => {
-                let wanted: BTreeSet<String> = all.iter().map(uid).collect();
+                let wanted: BTreeSet<String> = all.iter().map(uid).collect_by_insert();
                 for gone in self.pods.uids().into_iter().filter(|uid| !wanted.contains(uid)) {
                     self.vanish(gone, None).await;
                 }
@@ -186,7 +188,9 @@ impl Sync {
                 all.iter()
                     .filter(|pod| has_started(pod) && !is_finished(pod))
                     .for_each(|pod| self.context.managers.allocations().adopt(pod));
-                all.sort_by_key(|pod| (!is_finished(pod), !has_started(pod), pod.metadata.creation_timestamp.clone()));
+                all.shared_sort_by_key(|pod| {
+                    (!is_finished(pod), !has_started(pod), pod.metadata.creation_timestamp.clone())
+                });
                 for pod in all {
                     self.apply(pod).await;
                 }
@@ -343,7 +347,7 @@ impl Sync {
 /// A pod as far as its containers' labels tell of it.
 fn remembered(observed: &[Observed]) -> Pod {
     let first = observed.first().map(|o| o.owner.clone()).unwrap_or_default();
-    let names: BTreeSet<String> = observed.iter().map(|o| o.name.clone()).filter(|n| n != SANDBOX).collect();
+    let names: BTreeSet<String> = observed.iter().map(|o| o.name.clone()).filter(|n| n != SANDBOX).collect_by_insert();
     let pod = Pod {
         metadata: ObjectMeta {
             name: Some(first.pod.clone()),

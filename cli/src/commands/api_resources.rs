@@ -7,6 +7,7 @@ use crate::fail;
 use crate::printer::Output;
 use crate::printer::tabwriter::TabWriter;
 use clap::Args;
+use kubus_proto::internal::sort::SharedSort;
 use serde_json::{Value, json};
 
 /// List the resource types that the API server serves
@@ -59,7 +60,7 @@ pub async fn run(args: ApiResourcesArgs, context: &Context) -> Result<()> {
             && all(&args.verbs, &resource.verbs)
             && all(&args.categories, &resource.categories)
     });
-    resources.sort_by(|a, b| (sort(a), &a.plural).cmp(&(sort(b), &b.plural)));
+    resources.shared_sort_by(|a, b| (sort(a), &a.plural).cmp(&(sort(b), &b.plural)));
     if output == "name" {
         resources.iter().for_each(|resource| context.console.line(&resource.qualified()));
         return Ok(());

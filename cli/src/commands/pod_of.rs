@@ -8,6 +8,7 @@ use crate::resource_args;
 use crate::selection::{CHUNK_SIZE, SelectorArgs, list_all};
 use crate::watching::{parse_duration, wait_for_any};
 use clap::Args;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::pod;
 use serde_json::Value;
 use std::time::Duration;
@@ -72,7 +73,7 @@ pub(super) async fn of_workload(
         fail!("timed out waiting for the condition: {word} has no pods");
     }
     // Prefer running pods.
-    pods.sort_by_key(|pod| (pod["status"]["phase"] != "Running", pod["metadata"]["name"].to_string()));
+    pods.shared_sort_by_key(|pod| (pod["status"]["phase"] != "Running", pod["metadata"]["name"].to_string()));
     Ok(pods)
 }
 

@@ -19,6 +19,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use kubus_client::Bus;
+use kubus_client::internal::task;
 use kubus_gateway::Gateway;
 use kubus_gateway::credentials::Peer;
 use kubus_gateway::tls::clients::ClientCertificate;
@@ -100,7 +101,7 @@ pub async fn run(args: ProxyArgs, global: &GlobalArgs, context: &Context) -> Res
         context.console.line(&format!("Starting to serve on {}", path.display()));
         let serving = async {
             while let Ok((stream, _)) = socket.accept().await {
-                tokio::spawn(proxy.clone().serve(stream, SocketAddr::from(([127, 0, 0, 1], 0))));
+                task::spawn(proxy.clone().serve(stream, SocketAddr::from(([127, 0, 0, 1], 0))));
             }
         };
         tokio::select! { () = serving => {}, _ = interrupted => {} }
@@ -113,7 +114,7 @@ pub async fn run(args: ProxyArgs, global: &GlobalArgs, context: &Context) -> Res
     let serving = async {
         while let Ok((stream, peer)) = socket.accept().await {
             let _ = stream.set_nodelay(true);
-            tokio::spawn(proxy.clone().serve(stream, peer));
+            task::spawn(proxy.clone().serve(stream, peer));
         }
     };
     tokio::select! { () = serving => {}, _ = interrupted => {} }

@@ -9,6 +9,7 @@ use crate::selection::{CHUNK_SIZE, list_all};
 use clap::Subcommand;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
 use kubus_proto::{KindRow, Reason};
@@ -117,7 +118,7 @@ async fn kept(selection: &Selection<'_>, context: &Context) -> Result<Vec<Kept>>
         }
     }
     all.retain(|kept| selection.includes(&kept.namespace, &kept.claim));
-    all.sort_by(|a, b| (&a.namespace, &a.claim, &a.until).cmp(&(&b.namespace, &b.claim, &b.until)));
+    all.shared_sort_by(|a, b| (&a.namespace, &a.claim, &a.until).cmp(&(&b.namespace, &b.claim, &b.until)));
     Ok(all)
 }
 

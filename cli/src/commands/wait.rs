@@ -11,6 +11,7 @@ use crate::resource_args::{ResourceArg, ResourceArgs};
 use crate::selection::{Selected, Selection, SelectorArgs, from_files, select};
 use crate::watching::{parse_duration, wait_for_any, wait_until};
 use clap::Args;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::{KindRow, Reason};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -107,7 +108,7 @@ pub async fn run(args: WaitArgs, context: &Context) -> Result<()> {
     let mut conditions: Vec<Condition> =
         args.conditions.iter().map(|text| Condition::parse(text)).collect::<Result<_>>()?;
     // Wait for creation first, since the other conditions need the object to exist.
-    conditions.sort_by_key(|condition| !matches!(condition, Condition::Create));
+    conditions.shared_sort_by_key(|condition| !matches!(condition, Condition::Create));
     // Validate the output format before waiting.
     args.output.parse()?;
     let change = ChangeArgs { output: args.output.clone(), ..ChangeArgs::default() };

@@ -16,6 +16,8 @@ use custom_columns::CustomColumns;
 use kubus_formats::go_template;
 use kubus_formats::yaml::{to_kyaml, to_yaml};
 use kubus_proto::go_format::{quoted, syntax};
+use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::{KindRow, kinds};
 use serde_json::Value;
 
@@ -175,8 +177,8 @@ pub fn sorted(value: &Value) -> Value {
     match value {
         Value::Object(map) => {
             let mut entries: Vec<_> = map.iter().collect();
-            entries.sort_by(|a, b| a.0.cmp(b.0));
-            Value::Object(entries.into_iter().map(|(k, v)| (k.clone(), sorted(v))).collect())
+            entries.shared_sort_by(|a, b| a.0.cmp(b.0));
+            Value::Object(entries.into_iter().map(|(k, v)| (k.clone(), sorted(v))).collect_by_insert())
         }
         Value::Array(items) => Value::Array(items.iter().map(sorted).collect()),
         other => other.clone(),

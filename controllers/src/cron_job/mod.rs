@@ -15,6 +15,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{cron_job, job};
 use schedule::{Schedule, ScheduleError};
 use serde_json::json;
@@ -60,7 +61,7 @@ pub fn plan(now: Now, cron_job: &CronJob, mut jobs: Vec<Arc<Job>>, in_flight: &I
     if !in_flight.is_empty() {
         return plan;
     }
-    jobs.sort_by_key(|job| (started(job), object::name(&job.metadata).to_owned()));
+    jobs.shared_sort_by_key(|job| (started(job), object::name(&job.metadata).to_owned()));
     let Some(status) = status(cron_job, &jobs, live, &mut plan) else {
         return plan;
     };

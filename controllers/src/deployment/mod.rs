@@ -19,6 +19,7 @@ use history::History;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_proto::Reason;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{deployment, pod, replica_set};
 use kubus_proto::selector::Selector;
 use rolling::Sizes;
@@ -278,7 +279,7 @@ fn roll_out(deployment: &Deployment, sizing: &Sizing, history: &History, observe
             apply_sizes(deployment, sizing, history, &down, plan);
             return;
         }
-        let old: BTreeSet<&str> = history.old.iter().map(|s| object::uid(&s.metadata)).collect();
+        let old: BTreeSet<&str> = history.old.iter().map(|s| object::uid(&s.metadata)).collect_by_insert();
         let is_old = |p: &Arc<Pod>| object::controller(&p.metadata).is_some_and(|o| old.contains(o.uid.as_str()));
         if observed.pods.iter().any(|p| is_old(p) && !pods::is_finished(p)) {
             return;

@@ -8,6 +8,7 @@ use crate::object::{self, Key};
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{endpoints, pod, service};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -108,9 +109,9 @@ fn subsets(service: &Service, pods: &[Arc<Pod>]) -> (Vec<EndpointSubset>, bool) 
     let reachable = pods.iter().filter(|p| publishes_all || !object::is_deleting(&p.metadata));
     let mut reachable: Vec<_> = reachable.filter_map(|p| Some((backends::address(p, family)?, p))).collect();
     let is_cut = reachable.len() > LIMIT;
-    reachable.sort_by_key(|(_, pod)| is_cut && !pods::is_ready(pod));
+    reachable.shared_sort_by_key(|(_, pod)| is_cut && !pods::is_ready(pod));
     reachable.truncate(LIMIT);
-    reachable.sort_by_key(|(ip, _)| ip.parse::<std::net::IpAddr>().ok());
+    reachable.shared_sort_by_key(|(ip, _)| ip.parse::<std::net::IpAddr>().ok());
     let mut by_ports: BTreeMap<String, EndpointSubset> = BTreeMap::new();
     for (ip, pod) in reachable {
         let address = EndpointAddress {
@@ -143,6 +144,6 @@ fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
         })
     });
     let mut ports: Vec<_> = ports.collect();
-    ports.sort_by(|a, b| (&a.name, a.port).cmp(&(&b.name, b.port)));
+    ports.shared_sort_by(|a, b| (&a.name, a.port).cmp(&(&b.name, b.port)));
     ports
 }

@@ -11,6 +11,7 @@ use crate::pods;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointHints, EndpointPort, ForNode, ForZone};
 use kubus_proto::endpoints::SERVICE_LABEL;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{endpoint_slice, node, pod, service};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +63,7 @@ fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
         let service = object::controller_of_kind(&slice.metadata, &service::ROW)?;
         Some(Key::new(object::namespace(&slice.metadata), service))
     });
-    keys.collect::<BTreeSet<_>>().into_iter().collect()
+    keys.collect_by_insert::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {

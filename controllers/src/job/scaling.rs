@@ -10,6 +10,7 @@ use crate::{object, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::Pod;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::job;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -145,7 +146,7 @@ fn pending(spec: &JobSpec, summary: &PodSummary, count: usize) -> Option<Vec<i32
         .pods
         .iter()
         .filter(|p| pods::is_active(p) || waits_for_end && !pods::is_finished(p) && object::is_deleting(&p.metadata));
-    let busy: BTreeSet<i32> = busy.filter_map(|p| indexes::of(p, spec)).collect();
+    let busy: BTreeSet<i32> = busy.filter_map(|p| indexes::of(p, spec)).collect_by_insert();
     let is_free = |index: &i32| {
         !busy.contains(index)
             && !summary.succeeded_indexes.0.contains(index)

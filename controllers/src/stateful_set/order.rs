@@ -7,6 +7,7 @@ use crate::{object, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::Pod;
+use kubus_proto::internal::sort::SharedSort;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ impl Members {
                 None => condemned.push((ordinal, pod.clone())),
             }
         }
-        condemned.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
+        condemned.shared_sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
         Self { wanted, condemned: condemned.into_iter().map(|(_, pod)| pod).collect() }
     }
 }

@@ -6,6 +6,7 @@ use crate::processes::ingress::IngressPorts;
 use crate::{Home, Runtime};
 use anyhow::{Context, bail};
 use kubus_host::internal::docker::{ContextError, context_socket};
+use kubus_proto::internal::sort::SharedSort;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -346,7 +347,7 @@ impl ClusterSpec {
         let mut all: Vec<&ControlPlane> = all.collect();
         if !self.is_on_one_machine() {
             // Prefer this host's own server.
-            all.sort_by_key(|one| one.address != self.address);
+            all.shared_sort_by_key(|one| one.address != self.address);
         }
         all.iter().map(|one| format!("tls://{}", std::net::SocketAddr::new(one.address, one.client))).collect()
     }

@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kubus_client::{Bus, BusError};
 use kubus_proto::internal::json::{items, text};
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::Member;
@@ -45,7 +46,7 @@ impl Report {
             let mut value = (field.load)(&config).unwrap_or(json!(""));
             // The order of a list does not matter.
             if let Some(items) = value.as_array_mut() {
-                items.sort_by_key(Value::to_string);
+                items.shared_sort_by_key(Value::to_string);
             }
             settings.insert(field.name.clone(), field.word(&value));
         }

@@ -13,6 +13,8 @@ use crate::security::pki;
 use crate::{Home, LeaveArgs, home};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, BusError, Credentials};
+use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::join::{
     CONTROL_PLANES, JOIN_CONTROL_PLANE, JOIN_PATH, JoinRequest, JoinResponse, JoiningNode, NEXT_ID,
 };
@@ -162,7 +164,7 @@ pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
         return Ok(());
     }
     let mut data: BTreeMap<String, String> =
-        spec.local().map(|one| (one.id.to_string(), one.address.to_string())).collect();
+        spec.local().map(|one| (one.id.to_string(), one.address.to_string())).collect_by_insert();
     let listed = list(bus, "").await?;
     if data.iter().any(|(id, address)| listed["data"].get(id).is_some_and(|old| old != address)) {
         let (body, content_type) =
@@ -234,7 +236,7 @@ fn control_planes(list: &Value) -> Vec<ControlPlane> {
     let all = list["data"].as_object().into_iter().flatten();
     let one = |(id, at): (&String, &Value)| Some(ControlPlane::on_host(id.parse().ok()?, at.as_str()?.parse().ok()?));
     let mut all: Vec<ControlPlane> = all.filter_map(one).collect();
-    all.sort_by_key(|one| one.id);
+    all.shared_sort_by_key(|one| one.id);
     all
 }
 

@@ -9,6 +9,7 @@ use crate::security::credentials;
 use crate::{Home, remote, upgrade};
 use jiff::Timestamp;
 use kubus_client::internal::panics;
+use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::{Bus, Credentials};
 use std::net::{IpAddr, SocketAddrV4};
 use std::time::Duration;
@@ -50,22 +51,22 @@ impl Tasks {
     fn update(&mut self, spec: &ClusterSpec, home: &Home) {
         self.manifests.try_join_next();
         if spec.manifests_dir.is_some() && self.manifests.is_empty() {
-            self.manifests.spawn(manifests::follow(home.clone()));
+            self.manifests.spawn_boxed(manifests::follow(home.clone()));
         }
         self.offsite.try_join_next();
         if spec.offsite.is_some() && self.offsite.is_empty() {
-            self.offsite.spawn(offsite::follow(home.clone()));
+            self.offsite.spawn_boxed(offsite::follow(home.clone()));
         }
         self.remote.try_join_next();
         if !spec.is_on_one_machine() && self.remote.is_empty() {
-            self.remote.spawn(remote::follow(home.clone()));
+            self.remote.spawn_boxed(remote::follow(home.clone()));
         }
         let ca = || std::fs::read(home.pki("ca.crt")).unwrap_or_default();
         let addresses = spec.api_address().filter(|_| !spec.awaits_vote).map(|own| (own, spec.address, ca()));
         if self.api_address.try_join_next().is_some() || addresses != self.addresses {
             (self.api_address, self.addresses) = (JoinSet::new(), addresses);
             if self.addresses.is_some() {
-                self.api_address.spawn(api_address::follow(spec.clone(), home.clone()));
+                self.api_address.spawn_boxed(api_address::follow(spec.clone(), home.clone()));
             }
         }
     }

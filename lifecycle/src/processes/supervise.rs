@@ -7,6 +7,7 @@ use crate::processes::components;
 use crate::processes::process::{self, Process};
 use crate::processes::{down, exits, maintenance, up};
 use anyhow::{Context, bail};
+use kubus_client::internal::task;
 use kubus_host::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
@@ -202,7 +203,7 @@ pub fn register(home: &Home) -> anyhow::Result<Supervisor> {
 /// Keeps the processes running until SIGTERM or Ctrl-C, then stops them gracefully. Containers keep running, unless the
 /// host is shutting down; then pods are terminated first.
 pub async fn run(home: &Home, mut supervisor: Supervisor) -> anyhow::Result<()> {
-    let (mut restarter, maintenance) = (Restarter::default(), tokio::spawn(maintenance::run(home.clone())));
+    let (mut restarter, maintenance) = (Restarter::default(), task::spawn(maintenance::run(home.clone())));
     protect("self");
     let mut protected = Vec::new();
     eprintln!("Supervising the processes; their logs are in {}", home.root().join("logs").display());
@@ -256,7 +257,7 @@ pub fn stop_background(home: &Home) -> anyhow::Result<()> {
 /// The background supervisor. It does nothing while a command holds the home's lock, and exits when the home is removed.
 pub async fn run_background(home: &Home) {
     let mut restarter = Restarter::default();
-    tokio::spawn(maintenance::run(home.clone()));
+    task::spawn(maintenance::run(home.clone()));
     while home.spec().exists() {
         if let Some(_lock) = up::try_lock(home) {
             // Nothing would restart this process. The panic is logged.

@@ -10,6 +10,7 @@ use crate::security::pki;
 use anyhow::Context;
 use futures::StreamExt;
 use kubus_client::identity::Role;
+use kubus_client::internal::task;
 use kubus_client::{Bus, Credentials, stream};
 use kubus_proto::stream::{OpenStream, Operation, StreamTicket};
 use kubus_proto::subject;
@@ -52,7 +53,7 @@ impl Requests {
         let finished = self.finished.clone();
         let Some(id) = invitation.transfer else {
             let slot = self.single.clone().try_acquire_owned().ok()?;
-            tokio::spawn(async move { serve(home, Transfer::single(stream.await?), slot, finished).await });
+            task::spawn(async move { serve(home, Transfer::single(stream.await?), slot, finished).await });
             return Some(());
         };
         self.transfers.retain(|_, streams| !streams.is_closed());
@@ -60,10 +61,10 @@ impl Requests {
             let slot = self.resumable.clone().try_acquire_owned().ok()?;
             let (sender, streams) = mpsc::channel(QUEUED_STREAMS_LIMIT);
             self.transfers.insert(id, sender);
-            tokio::spawn(async move { serve(home, Transfer::accept(streams).await?, slot, finished).await });
+            task::spawn(async move { serve(home, Transfer::accept(streams).await?, slot, finished).await });
         }
         let transfer = self.transfers.get(&id).cloned();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let halves = stream.await?;
             match transfer {
                 // If the queue is full, dropping the stream makes the administrator open another.

@@ -9,6 +9,7 @@ use crate::security::pki;
 use jiff::Timestamp;
 use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
 use kubus_proto::credentials::{Owner, Registry};
+use kubus_proto::internal::collect::CollectByInsert;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -95,7 +96,7 @@ pub fn keep(spec: &mut ClusterSpec, home: &Home, file: &Path, is_own_store: bool
     let restored = read(home, file)?;
     let later =
         (!is_own_store).then(|| newest(spec, home)).flatten().filter(|later| later.revision >= restored.revision);
-    let mut known: BTreeSet<String> = later.iter().flat_map(|later| later.keys.revoked()).cloned().collect();
+    let mut known: BTreeSet<String> = later.iter().flat_map(|later| later.keys.revoked()).cloned().collect_by_insert();
     for name in [REVOKED_FILE, REVOKED_KEYS_FILE].into_iter().filter(|name| home.pki(name).exists()) {
         known.extend(std::fs::read_to_string(home.pki(name))?.split_whitespace().map(str::to_owned));
     }
@@ -130,9 +131,9 @@ fn report(restored: &Access, later: Option<&Access>, revoked: &BTreeSet<String>,
     }
 
     if let Some(later) = later {
-        let now: BTreeMap<_, _> = later.objects.iter().map(|object| (object.key(), object)).collect();
+        let now: BTreeMap<_, _> = later.objects.iter().map(|object| (object.key(), object)).collect_by_insert();
         let remedy = |object: &Grantor| object.remedy(now.get(&object.key()).copied());
-        let remedies: BTreeSet<String> = restored.objects.iter().filter_map(remedy).collect();
+        let remedies: BTreeSet<String> = restored.objects.iter().filter_map(remedy).collect_by_insert();
         text += &match remedies.is_empty() {
             true => format!("No node, service account, role or binding was removed up to {}.\n", later.time),
             false => format!("To repeat those up to {}, run:\n{}", later.time, list(remedies)),

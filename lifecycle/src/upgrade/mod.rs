@@ -13,6 +13,7 @@ use crate::processes::ready;
 use crate::progress::step;
 use crate::remote::{Admin, Host, Request};
 use anyhow::{Context, anyhow, bail, ensure};
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::server_status::Health;
 use release::Release;
 use std::fs::File;
@@ -127,7 +128,7 @@ impl Upgrade<'_> {
         ensure!(!hosts.included.is_empty(), "no host takes part: {}", hosts.reasons.join("; "));
         let leader = retry(HEALTH_TIMEOUT, || self.admin.wait(ready::status(&self.admin.bus)))?.leader;
         // The leader last among the control planes, so that there is one election.
-        hosts.included.sort_by_key(|host| (!has_failed(host), host.member.is_none(), host.member == leader));
+        hosts.included.shared_sort_by_key(|host| (!has_failed(host), host.member.is_none(), host.member == leader));
         Ok(hosts)
     }
 

@@ -7,6 +7,7 @@ use crate::pod::state::{Role, containers};
 use crate::record_file;
 use crate::runtime::{self, BindMount, ContainerSpec, DeviceNode};
 use k8s_openapi::api::core::v1::{Container, Pod};
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::quantity::Quantity;
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -184,7 +185,7 @@ async fn choose(
         let request = PreferenceRequest { containers: vec![choice] };
         let preferred: IdsPerContainer =
             plugin.socket.call("/v1beta1.DevicePlugin/GetPreferredAllocation", request, QUERY_TIMEOUT).await?;
-        available[reused..].sort_by_key(|id| !preferred.containers.iter().any(|one| one.ids.contains(id)));
+        available[reused..].shared_sort_by_key(|id| !preferred.containers.iter().any(|one| one.ids.contains(id)));
     }
     available.truncate(count);
     Ok(available)

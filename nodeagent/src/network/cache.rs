@@ -11,6 +11,7 @@ use crate::api::Change;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::network_policy::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -136,7 +137,7 @@ impl Cache {
             let known = self.pods.get(&joined.uid).filter(|known| known.address == Some(*address));
             known.or(joined.pod.as_ref()).map(|member| (*address, member.clone()))
         };
-        let own: BTreeMap<Ipv4Addr, Member> = self.own.iter().filter_map(newest).collect();
+        let own: BTreeMap<Ipv4Addr, Member> = self.own.iter().filter_map(newest).collect_by_insert();
         let policies = policy::enforced(&self.policies, own.values());
         let policies: Vec<_> = policies.iter().map(AsRef::as_ref).collect();
         let own = own.iter().map(|(address, member)| (*address, member)).collect();

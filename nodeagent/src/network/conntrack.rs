@@ -2,6 +2,7 @@
 //! removed backend. Connections of other protocols close by themselves.
 
 use super::netlink::{self, HEADER, REQUEST, attributes, message, next_message};
+use kubus_proto::internal::collect::CollectByInsert;
 use socket2::Socket;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -45,7 +46,7 @@ struct Flow {
 pub fn delete_stale(wanted: &Backends, own_address: Option<Ipv4Addr>) -> io::Result<usize> {
     let interfaces =
         nix::ifaddrs::getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
-    let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect();
+    let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect_by_insert();
     let mut socket = netlink::open()?;
     let family = if wanted.keys().any(SocketAddr::is_ipv6) { number::IPV6 } else { number::IPV4 };
     let stale: Vec<Flow> =

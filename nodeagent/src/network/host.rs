@@ -7,6 +7,7 @@ use super::ruleset::{self, Ruleset};
 use super::status::{Fault, Status};
 use super::{rules, subnet, tunnel};
 use kubus_host::internal::facts::BRIDGE_NETFILTER;
+use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -146,7 +147,7 @@ pub async fn remove(cluster: &str, node: Option<&str>) {
     // A firewall reload may have removed the table and left the iptables rules, or the reverse.
     let rules = kernel::output("iptables", &["-w", "-S"]).await.unwrap_or_default();
     let tables = listed.lines().filter_map(|line| line.strip_prefix("table ip "));
-    let tables: BTreeSet<&str> = tables.chain(rules.split([' ', '"'])).collect();
+    let tables: BTreeSet<&str> = tables.chain(rules.split([' ', '"'])).collect_by_insert();
     for table in tables.into_iter().filter(|table| *table == wanted || (node.is_none() && table.starts_with(&wanted))) {
         let script = format!("delete table ip {table}\nadd table ip6 {table}\ndelete table ip6 {table}\n");
         let removed =

@@ -52,6 +52,7 @@ use draining::Drain;
 use firewall::Openings;
 use ipv6::Ipv6;
 use k8s_openapi::api::core::v1::{Pod, Service};
+use kubus_client::internal::task;
 use kubus_proto::network_policy::Member;
 use resolver::ResolvConf;
 use services::Services;
@@ -167,20 +168,20 @@ impl Network {
         status.report(Fault::HostSetupFailed, &host::prepare(&table).await);
         let names = Arc::new(DnsState::default());
         let (known, asks) = (names.clone(), api.clone());
-        tokio::spawn(async move { known.forwarder.follow(&*asks).await });
+        task::spawn(async move { known.forwarder.follow(&*asks).await });
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
         let (known, layout) = watch::channel((!config.has_own_range && !options.cluster_network).then(Layout::default));
         let (openings, wanted) = watch::channel(None::<Openings>);
-        tokio::spawn(host::maintain(table, wanted, status.clone()));
+        task::spawn(host::maintain(table, wanted, status.clone()));
         let shared = Shared { config, options, api, status: status.clone() };
-        tokio::spawn(subnet::run(shared.clone(), runtime, known, openings));
+        task::spawn(subnet::run(shared.clone(), runtime, known, openings));
         let (is_ipv6_loaded, has_ipv6_rules) = watch::channel(false);
         let ipv6 = Ipv6::start(shared.clone(), layout.clone(), is_ipv6_loaded);
         let services = Services::default();
         let (pool_addresses, served) = watch::channel(Default::default());
         let handover = data_dir.map(Handover::load).unwrap_or_default();
         let announcer = Announcer::start(served, has_ipv6_rules, handover, shared.api.clone(), status.clone());
-        tokio::spawn(controller::run(shared, services.clone(), received, layout.clone(), names, pool_addresses));
+        task::spawn(controller::run(shared, services.clone(), received, layout.clone(), names, pool_addresses));
         Self {
             notices: Some(notices),
             layout: Some(layout),

@@ -10,6 +10,7 @@ use super::protocol::Protocol;
 use super::rules::{self, HostPorts};
 use super::table::{Part, Table};
 use super::udp::UdpBackends;
+use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -58,7 +59,7 @@ impl ServiceSync {
     /// Updates the host addresses. Gateways count too, because the control plane may run on hosts without a node.
     fn update_hosts(&mut self, hosts: &BTreeSet<Ipv4Addr>, own: &BTreeSet<Ipv4Addr>, config: &NetworkConfig) {
         let all = hosts.iter().copied().chain(config.gateways.iter().map(|gateway| *gateway.ip()));
-        let others: BTreeSet<Ipv4Addr> = all.filter(|host| !own.contains(host)).collect();
+        let others: BTreeSet<Ipv4Addr> = all.filter(|host| !own.contains(host)).collect_by_insert();
         if self.host.others != others {
             self.stale.extend(self.outward.keys().cloned());
         }
@@ -72,7 +73,7 @@ impl ServiceSync {
             let served = cache.served(&key, config);
             (key, served)
         };
-        let mut all: BTreeMap<Key, Served> = std::mem::take(&mut self.stale).into_iter().map(look).collect();
+        let mut all: BTreeMap<Key, Served> = std::mem::take(&mut self.stale).into_iter().map(look).collect_by_insert();
         let mut is_outward = false;
         for (key, served) in &all {
             let ports = outward(&served.ports);
@@ -119,5 +120,5 @@ fn outward(ports: &[Port]) -> BTreeSet<(Protocol, u16)> {
         let outside = (!frontend.external_addresses.is_empty()).then_some(frontend.port);
         outside.into_iter().chain(frontend.node_ports.iter().copied()).map(move |port| (frontend.protocol, port))
     });
-    ports.collect()
+    ports.collect_by_insert()
 }

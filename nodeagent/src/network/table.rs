@@ -3,6 +3,7 @@
 
 use super::cache::Key;
 use super::content::Content;
+use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -120,7 +121,7 @@ impl Table {
             Item::Clients(name) => Some(name.as_str()),
             Item::Chain(_) | Item::Element(..) => None,
         });
-        names.collect()
+        names.collect_by_insert()
     }
 
     /// Records that the kernel has every change.
@@ -139,7 +140,7 @@ fn items(content: &Content) -> BTreeMap<Item, Box<str>> {
             (Item::Element(set, key.to_owned()), value.into())
         })
     });
-    chains.chain(clients).chain(elements).collect()
+    chains.chain(clients).chain(elements).collect_by_insert()
 }
 
 /// The reverse of [`items`].

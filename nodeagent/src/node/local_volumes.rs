@@ -14,6 +14,8 @@ use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubus_client::internal::task::SpawnBoxed;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX, UNDELETE};
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
 use serde_json::{Map, Value, json};
@@ -213,7 +215,7 @@ impl Reclaimer {
         if self.deleted.needs_sweep() {
             let deleted = self.deleted.clone();
             let runtime = self.runtime.clone();
-            self.sweep.spawn(async move {
+            self.sweep.spawn_boxed(async move {
                 if !deleted.sweep(runtime.as_ref()).await {
                     tokio::time::sleep(INTERVAL).await;
                 }
@@ -227,7 +229,8 @@ impl Reclaimer {
         let kept = if self.retention.is_zero() { Vec::new() } else { self.deleted.list() };
         let listing = deleted::listing(&kept, self.retention);
         let done = deleted::purge_requests(node).into_iter().filter(|uid| !self.deleted.has_files_of(uid));
-        let mut changes: Map<String, Value> = done.map(|uid| (format!("{PURGE_PREFIX}{uid}"), Value::Null)).collect();
+        let mut changes: Map<String, Value> =
+            done.map(|uid| (format!("{PURGE_PREFIX}{uid}"), Value::Null)).collect_by_insert();
         if deleted::listed(node) != listing.as_deref() {
             changes.insert(DELETED_VOLUMES.to_owned(), json!(listing));
         }

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +67,7 @@ pub fn labels(facts: &NodeFacts) -> BTreeMap<String, String> {
         ("kubernetes.io/os", "linux"),
     ];
     let own = own.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned()));
-    own.chain(facts.labels.clone()).collect()
+    own.chain(facts.labels.clone()).collect_by_insert()
 }
 
 /// A new Node object.

@@ -7,6 +7,7 @@ use crate::event::Recorder;
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{DaemonEndpoint, Node, NodeDaemonEndpoints};
+use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -171,10 +172,11 @@ async fn write(
     }
     let wanted = object::labels(facts);
     let have = known.and_then(|n| n.metadata.labels.clone()).unwrap_or_default();
-    let missing: std::collections::BTreeMap<_, _> = wanted.into_iter().filter(|(k, _)| !have.contains_key(k)).collect();
+    let missing: std::collections::BTreeMap<_, _> =
+        wanted.into_iter().filter(|(k, _)| !have.contains_key(k)).collect_by_insert();
     let have = known.and_then(|n| n.metadata.annotations.clone()).unwrap_or_default();
     let annotations: std::collections::BTreeMap<_, _> =
-        facts.annotations.iter().filter(|(key, value)| have.get(*key) != Some(*value)).collect();
+        facts.annotations.iter().filter(|(key, value)| have.get(*key) != Some(*value)).collect_by_insert();
     if !missing.is_empty() || !annotations.is_empty() {
         api.patch_node(json!({"metadata": {"labels": missing, "annotations": annotations}})).await?;
     }

@@ -27,6 +27,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use futures::{FutureExt, future};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubus_client::internal::task;
 use kubus_proto::internal::pod::is_terminal;
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,7 +125,7 @@ pub(crate) fn start(
     };
     // Each future that wraps this one would otherwise reserve room for its own copy of the task.
     let run = Box::new(task).run(pod, observed, reception).boxed();
-    tokio::spawn(async move {
+    task::spawn(async move {
         // One pod must not end the agent of every node that it is sent to. Its containers are left as they are.
         let Some(()) = kubus_client::internal::panics::contain(run).await else {
             return;

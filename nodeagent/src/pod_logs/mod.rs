@@ -10,6 +10,7 @@ use crate::managers::Managers;
 use crate::pod::state::{ContainerState, PodState, Run, container};
 use crate::runtime::Runtime;
 use copy::LogCopy;
+use kubus_client::internal::task;
 use kubus_telemetry::internal::PodInfo;
 use std::collections::BTreeMap;
 use std::fs;
@@ -124,7 +125,7 @@ impl LogCopies {
                     store: managers.log_store.clone(),
                     file,
                 };
-                self.tasks.insert(id.to_owned(), Some(AbortOnDropHandle::new(tokio::spawn(copy.run()))));
+                self.tasks.insert(id.to_owned(), Some(AbortOnDropHandle::new(task::spawn(copy.run()))));
             }
         }
     }

@@ -9,6 +9,7 @@ use crate::runtime::{Layer, Statistics};
 use crate::sync::Pods;
 use futures::future::{FutureExt, join_all};
 use k8s_openapi::api::core::v1::Pod;
+use kubus_client::internal::task;
 use kubus_proto::usage::DiskUsage;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -91,7 +92,7 @@ fn refresh<T: Send + 'static>(
     }
     measured.is_running = true;
     let shared = shared.clone();
-    Some(tokio::spawn(measure.map(move |(items, took)| {
+    Some(task::spawn(measure.map(move |(items, took)| {
         let due = Instant::now() + INTERVAL.max(took * PAUSE_FACTOR);
         *lock(&shared) = Measured { items, due, is_running: false };
     })))

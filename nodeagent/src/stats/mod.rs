@@ -20,6 +20,7 @@ use disks::{DiskReport, Disks};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
+use kubus_client::internal::task;
 use kubus_client::metrics::{self as exposition, Registry};
 use kubus_http::Body;
 use kubus_proto::usage::NodeUsage;
@@ -157,7 +158,7 @@ impl Stats {
                 })
             }
         });
-        tokio::spawn(
+        task::spawn(
             hyper::server::conn::http1::Builder::new().half_close(true).serve_connection(TokioIo::new(server), service),
         );
         Box::new(client)

@@ -6,6 +6,7 @@ use crate::stats::Stats;
 use crate::sync::Pods;
 use futures::StreamExt;
 use kubus_client::Bus;
+use kubus_client::internal::task;
 use kubus_client::metrics::Registry;
 use kubus_client::stream::{self, StreamReceiver, StreamSender};
 use kubus_proto::proxy::KUBELET_PORT;
@@ -138,7 +139,7 @@ impl Server {
             return;
         }
         let server = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let accepted = stream::accept(&server.bus, &open).await;
             let was_served = accepted.is_ok();
             match accepted {

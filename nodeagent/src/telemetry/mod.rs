@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use kubus_archive::internal::{LogLimits, LogStore, UsageStore};
 use kubus_client::Bus;
 use kubus_client::internal::panics::fatal;
+use kubus_client::internal::task;
 use kubus_export::internal::{Destinations, LogExport, UsageExport};
 use kubus_telemetry::internal::{
     Envelope, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, STORES_NO_LOGS, SocketQuery, Sockets, UsageQuery,
@@ -50,7 +51,7 @@ impl LazyLogStore {
         let (cell, directory, limits) = (self.store.clone(), self.directory.clone(), self.limits);
         let open = move || blocking(move || LogStore::open(&directory, limits).map(Arc::new));
         // In a task, since opening repairs files and must not be started twice if its caller is cancelled.
-        tokio::spawn(async move { cell.get_or_try_init(open).await.cloned() }).await?
+        task::spawn(async move { cell.get_or_try_init(open).await.cloned() }).await?
     }
 
     async fn maintain(self: Arc<Self>, mut export: Option<LogExport>) {
@@ -110,13 +111,13 @@ impl Telemetry {
         let node = context.node.name.clone();
         if let Some(logs) = &logs {
             let export = destinations.logs.map(|to| LogExport::new(to, &node, &directory));
-            tokio::spawn(fatal(logs.clone().maintain(export)));
+            task::spawn(fatal(logs.clone().maintain(export)));
         }
         if let Some(store) = &usage {
             if let Some(to) = destinations.usage {
                 UsageExport::new(to, &node, &directory).spawn(store.clone());
             }
-            tokio::spawn(fatal(usage::record(store.clone(), context.clone(), pods.clone(), agent.stats())));
+            task::spawn(fatal(usage::record(store.clone(), context.clone(), pods.clone(), agent.stats())));
         }
         let Some(nats) = bus.nats().cloned() else { return };
         let turns = Arc::new(Semaphore::new(QUERIES_IN_FLIGHT));
@@ -151,7 +152,7 @@ impl Telemetry {
             };
             served.boxed()
         };
-        tokio::spawn(fatal(serve_queries(nats, node, handler)));
+        task::spawn(fatal(serve_queries(nats, node, handler)));
     }
 }
 

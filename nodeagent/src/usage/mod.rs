@@ -3,6 +3,7 @@
 use crate::pod::context::{AgentContext, Context};
 use crate::runtime::{Counters, HostCounters, SANDBOX};
 use jiff::Timestamp;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::usage::{ContainerUsage, NodeUsage, PodUsage, USAGE_INTERVAL_MS, Usage};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -90,7 +91,7 @@ pub fn between(node: &str, before: &Sample, now: &Sample) -> NodeUsage {
         }
     }
     let pods = pods.into_iter().map(|(uid, mut containers)| {
-        containers.sort_by(|a, b| a.name.cmp(&b.name));
+        containers.shared_sort_by(|a, b| a.name.cmp(&b.name));
         PodUsage { uid: uid.to_owned(), containers }
     });
     NodeUsage {

@@ -1,6 +1,7 @@
 //! Streams local files as a tar archive.
 
 use bytes::Bytes;
+use kubus_proto::internal::sort::SharedSort;
 use std::io::{self, Write};
 use std::path::Path;
 use tar::{Builder, EntryType, Header};
@@ -25,7 +26,7 @@ fn add(archive: &mut Builder<impl Write>, source: &Path, name: &Path) -> io::Res
         archive.append_dir(name, source)?;
         let mut entries = std::fs::read_dir(source)?.collect::<io::Result<Vec<_>>>()?;
         // Sort, so that the archive is reproducible.
-        entries.sort_by_key(std::fs::DirEntry::file_name);
+        entries.shared_sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             add(archive, &entry.path(), &name.join(entry.file_name()))?;
         }

@@ -12,6 +12,7 @@ use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use kubus_client::insecure_tls;
+use kubus_client::internal::task;
 use kubus_client::stream::Received;
 use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
 use kubus_proto::request::Method;
@@ -120,7 +121,7 @@ where
     let (mut sender, driver) =
         http1::handshake(TokioIo::new(connection)).await.map_err(|error| unreachable_error(&error))?;
     // The connection task ends with the response body, which reports its errors.
-    tokio::spawn(async move {
+    task::spawn(async move {
         let _ = driver.await;
     });
     print(sender.send_request(request).await.map_err(|error| unreachable_error(&error))?, context).await

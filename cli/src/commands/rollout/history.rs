@@ -11,6 +11,8 @@ use crate::fail;
 use crate::printer::tabwriter::TabWriter;
 use crate::printer::{OutputArgs, full_name};
 use crate::selection::Selected;
+use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::deployment;
 use serde_json::{Map, Value, json};
 
@@ -45,7 +47,7 @@ async fn revisions(selected: &Selected, context: &Context) -> Result<Vec<(i64, V
     } else {
         revisions_of(&selected.object, context).await?.into_iter().map(|revision| with_template(&revision)).collect()
     };
-    all.sort_by_key(|(revision, _)| *revision);
+    all.shared_sort_by_key(|(revision, _)| *revision);
     Ok(all)
 }
 
@@ -162,7 +164,8 @@ pub(super) async fn undo(selected: &Selected, to_revision: i64, change: &ChangeA
 fn annotations(deployment: &Value, set: &Value) -> Map<String, Value> {
     let all = |object: &Value| object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
     let is_own = |key: &str| OWN_ANNOTATIONS.contains(&key);
-    let mut annotations: Map<String, Value> = all(deployment).into_iter().filter(|(key, _)| is_own(key)).collect();
+    let mut annotations: Map<String, Value> =
+        all(deployment).into_iter().filter(|(key, _)| is_own(key)).collect_by_insert();
     annotations.extend(all(set).into_iter().filter(|(key, _)| !is_own(key)));
     annotations
 }

@@ -8,6 +8,7 @@ use crate::printer::tabwriter::TabWriter;
 use crate::{fail, resource_args};
 use clap::Args;
 use kubus_proto::duration::human;
+use kubus_proto::internal::sort::SharedSort;
 use kubus_telemetry::internal::{Point, Series, SeriesKey, USAGE_PATH, UsageHistory};
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -191,7 +192,7 @@ fn sparkline(history: &UsageHistory, points: &[Point], value: fn(&Point) -> f32)
 /// The CPU request covers nine steps in ten. Memory covers the peak, since it cannot be throttled.
 fn suggestion(points: &[Point]) -> String {
     let mut cpu: Vec<f32> = points.iter().map(|point| point.cpu * 1e3).collect();
-    cpu.sort_by(f32::total_cmp);
+    cpu.shared_sort_by(f32::total_cmp);
     let usual = cpu.get((cpu.len() * 9).div_ceil(10).saturating_sub(1)).copied().unwrap_or(0.0);
     let memory = peak(points, |point| point.memory_peak) / MIB;
     let request = (memory * REQUEST_MARGIN).max(SMALLEST.1);

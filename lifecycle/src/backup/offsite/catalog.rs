@@ -4,6 +4,7 @@
 //! for the cluster, which appears last and so shows that the backup is finished. Release 0.3.0 wrote no manifest.
 
 use jiff::{SignedDuration, Timestamp};
+use kubus_proto::internal::sort::SharedSort;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
@@ -102,7 +103,7 @@ pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp)
     let is_own = |backup: &&Backup| backup.cluster == retention.cluster && backup.epoch <= Some(retention.epoch);
     let mut own: Vec<&Backup> = all.iter().rev().filter(is_own).collect();
     // Those from a clock that was ahead count as the oldest.
-    own.sort_by_key(|backup| backup.time.duration_since(now) > ABANDONED_AFTER);
+    own.shared_sort_by_key(|backup| backup.time.duration_since(now) > ABANDONED_AFTER);
     let mut complete = 0;
     let mut partial = 0;
     own.retain(|backup| match backup.state {

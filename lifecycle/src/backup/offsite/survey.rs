@@ -4,6 +4,7 @@ use super::record::unless;
 use super::volumes::Listing;
 use crate::remote::{Admin, Host, Request, UNKNOWN_REQUEST};
 use kubus_proto::Reason;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::local_data::LAST_BACKUP;
 use kubus_proto::kinds::node;
@@ -126,7 +127,7 @@ impl Survey {
     /// Also asks the hosts for the directories of the nodes that have volumes.
     pub fn take(admin: &Admin) -> anyhow::Result<Self> {
         let mut survey = Self { hosts: admin.hosts()?, ..Self::of_objects(admin)? };
-        let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect();
+        let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect_by_insert();
         survey.listings =
             nodes.into_iter().filter_map(|node| Some((node.clone(), survey.list(admin, &node)?))).collect();
         Ok(survey)

@@ -15,6 +15,7 @@ pub use handover::Handover;
 use super::cache::Cache;
 use super::status::{Fault, Status};
 use crate::api::{ApiFailure, NodeApi};
+use kubus_client::internal::task;
 use kubus_proto::internal::POOL_CONDITION;
 use kubus_proto::request::Method;
 use segment::Segment;
@@ -59,7 +60,7 @@ impl Announcer {
         status: Status,
     ) -> Self {
         let (stops, stop) = mpsc::channel(1);
-        tokio::spawn(run(served, has_ipv6_rules, handover, stop, api, status));
+        task::spawn(run(served, has_ipv6_rules, handover, stop, api, status));
         Self(Some(stops))
     }
 

@@ -4,6 +4,7 @@ use super::DnsState;
 use super::response::answer;
 use super::socket::Socket;
 use kubus_client::internal::panics::contain;
+use kubus_client::internal::task::{self, SpawnBoxed};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -28,8 +29,8 @@ pub async fn start(names: Arc<DnsState>) -> std::io::Result<u16> {
     let port = tcp.local_addr()?.port();
     let udp = Arc::new(Socket::bind(port).await?);
     let permits = Arc::new(Semaphore::new(QUERIES_LIMIT));
-    tokio::spawn(serve_datagrams(udp, names.clone(), permits.clone()));
-    tokio::spawn(serve_connections(tcp, names, permits));
+    task::spawn(serve_datagrams(udp, names.clone(), permits.clone()));
+    task::spawn(serve_connections(tcp, names, permits));
     Ok(port)
 }
 
@@ -40,7 +41,7 @@ async fn serve_datagrams(socket: Arc<Socket>, names: Arc<DnsState>, permits: Arc
         let Ok((length, client)) = socket.receive(&mut buffer).await else { continue };
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let (request, socket, names) = (buffer[..length].to_vec(), socket.clone(), names.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _permit = permit;
             if let Some(answer) = contain(answer(&request, &names, false)).await.flatten() {
                 let _ = socket.send(&answer, &client).await;
@@ -63,7 +64,7 @@ async fn serve_connections(listener: TcpListener, names: Arc<DnsState>, permits:
                     continue;
                 }
                 let (names, permits) = (names.clone(), permits.clone());
-                let connection = connections.spawn(async move {
+                let connection = connections.spawn_boxed(async move {
                     if let Err(error) = serve_connection(stream, &names, &permits).await {
                         tracing::debug!(%error, %client, "a DNS connection over TCP failed");
                     }

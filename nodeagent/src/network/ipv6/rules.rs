@@ -5,6 +5,7 @@ use crate::network::marks::{self, SERVICE};
 use crate::network::policy::PolicyChains;
 use crate::network::subnet::pod_cidrs;
 use ipnet::IpNet;
+use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::Ipv6Addr;
@@ -29,7 +30,7 @@ pub struct Wanted {
 
 /// The elements of a set or map, as it is declared.
 fn elements(all: impl IntoIterator<Item = String>) -> String {
-    let all: BTreeSet<String> = all.into_iter().collect();
+    let all: BTreeSet<String> = all.into_iter().collect_by_insert();
     let all: Vec<String> = all.into_iter().collect();
     if all.is_empty() { String::new() } else { format!(" elements = {{ {} }}", all.join(", ")) }
 }

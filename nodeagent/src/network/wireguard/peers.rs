@@ -8,6 +8,8 @@ use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
+use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::internal::sort::SharedSort;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
@@ -35,7 +37,7 @@ impl Keys {
     pub fn of<'a>(nodes: impl Iterator<Item = &'a Node>, own: &str) -> Self {
         let mut nodes: Vec<&Node> = nodes.collect();
         // A node that copies an older one's key does not get its traffic.
-        nodes.sort_by_key(|node| node.creation_timestamp());
+        nodes.shared_sort_by_key(|node| node.creation_timestamp());
         let mut keys = Self::default();
         for node in nodes {
             // The text goes into a configuration file.
@@ -71,7 +73,8 @@ pub fn configuration(peers: &Peers, applied: &Peers) -> String {
 pub fn route_script(listing: &str, wanted: &BTreeSet<IpNet>, device: Option<&str>, metric: u32) -> String {
     let suffix = format!("proto {PROTOCOL} metric {metric}\n");
     let own = listing.lines().filter(|line| format!("{line} ").contains(&format!(" metric {metric} ")));
-    let have: BTreeSet<IpNet> = own.filter_map(|line| line.split(' ').find_map(|word| word.parse().ok())).collect();
+    let have: BTreeSet<IpNet> =
+        own.filter_map(|line| line.split(' ').find_map(|word| word.parse().ok())).collect_by_insert();
     let gone = have.difference(wanted).map(|cidr| format!("route del {cidr} {suffix}"));
     let new = wanted.difference(&have).map(|cidr| match device {
         Some(device) => format!("route replace {cidr} dev {device} {suffix}"),

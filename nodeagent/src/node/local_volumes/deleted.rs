@@ -8,7 +8,9 @@ use crate::runtime::Runtime;
 use crate::weak_map::WeakMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
+use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::storage::directory_of;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -91,7 +93,7 @@ pub fn listing(kept: &[Kept], retention: Duration) -> Option<String> {
             json!({"volume": volume, "namespace": namespace, "claim": claim, "claimUid": claim_uid, "until": until});
         (kept.uid.clone(), entry)
     };
-    (!kept.is_empty()).then(|| Value::Object(kept.iter().map(entry).collect::<Map<_, _>>()).to_string())
+    (!kept.is_empty()).then(|| Value::Object(kept.iter().map(entry).collect_by_insert::<Map<_, _>>()).to_string())
 }
 
 /// The uids whose purge `node` requests.
@@ -137,7 +139,7 @@ impl Deleted {
             Some(Kept { uid, deleted, record })
         };
         let mut kept: Vec<Kept> = self.names().filter(|name| !name.ends_with(PURGING)).filter_map(read).collect();
-        kept.sort_by(|a, b| (a.deleted, &a.uid).cmp(&(b.deleted, &b.uid)));
+        kept.shared_sort_by(|a, b| (a.deleted, &a.uid).cmp(&(b.deleted, &b.uid)));
         kept
     }
 

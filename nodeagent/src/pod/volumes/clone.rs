@@ -6,6 +6,7 @@ use crate::node::local_volumes;
 use crate::pod::context::Context;
 use crate::weak_map::WeakMap;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use kubus_client::internal::task;
 use kubus_proto::storage::{CLONE_SOURCE, directory_of};
 use std::fs;
 use std::io;
@@ -39,7 +40,7 @@ pub async fn fill(context: &Context, volume: &PersistentVolume) -> Result<(), Ca
     let runtime = Arc::clone(&context.runtime);
     // The dot keeps it out of backups.
     let partial = own.join(format!(".cloning-{}", volume.metadata.uid.as_deref().unwrap_or_default()));
-    let copying = tokio::spawn(async move {
+    let copying = task::spawn(async move {
         helper::remove(runtime.as_ref(), &partial).await?;
         fs::create_dir(&partial)?;
         let pair = [source, partial.clone()];

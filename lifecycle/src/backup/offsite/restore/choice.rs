@@ -4,6 +4,7 @@ use crate::backup::offsite::catalog::{Backup, State};
 use crate::backup::offsite::manifest::{Manifest, fingerprint};
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
+use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeMap;
 
 /// What shows who wrote a backup.
@@ -83,7 +84,7 @@ fn ensure_one<'a>(
     flag: &str,
 ) -> anyhow::Result<()> {
     let newest: BTreeMap<&str, String> =
-        pool.iter().filter_map(|candidate| Some((key(candidate)?, candidate.backup.name()))).collect();
+        pool.iter().filter_map(|candidate| Some((key(candidate)?, candidate.backup.name()))).collect_by_insert();
     let choices: String =
         newest.iter().map(|(value, name)| format!("  --{flag} {value}    # newest: {name}\n")).collect();
     ensure!(

@@ -11,6 +11,7 @@ use crate::remote::{Admin, Request};
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use kubus_proto::Reason;
+use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
@@ -106,7 +107,7 @@ fn selected<'a>(survey: &'a Survey, args: &'a RestoreArgs) -> anyhow::Result<Vec
             )
         })
     };
-    args.claim.iter().collect::<BTreeSet<_>>().into_iter().map(find).collect()
+    args.claim.iter().collect_by_insert::<BTreeSet<_>>().into_iter().map(find).collect()
 }
 
 /// Whether a pod can, or may, reach the volume's data where it is.

@@ -3,6 +3,7 @@
 use crate::backup::offsite::upload::Hosts;
 use crate::config::spec::GATEWAY_PORT;
 use anyhow::{Context, ensure};
+use kubus_proto::internal::collect::CollectByInsert;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,7 +119,7 @@ impl Original {
         let uploader = (self.ip("address").unwrap_or(Ipv4Addr::LOCALHOST.into()), self.gateway_port());
         let others = self.hosts.control_planes.iter().copied().filter(|address| !address.is_loopback());
         let others = others.chain(self.ip("api-address")).map(|address| (address, GATEWAY_PORT));
-        others.chain([uploader]).map(SocketAddr::from).collect()
+        others.chain([uploader]).map(SocketAddr::from).collect_by_insert()
     }
 
     /// The name of the node whose place the host takes. With several control planes, the uploader's may still be in use.
