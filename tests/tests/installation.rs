@@ -103,11 +103,14 @@ fn the_script_reports_bad_settings_and_status_names_hosts_that_disagree() {
     }
     // The service has another working directory.
     std::fs::create_dir(first.folder.join("manifests")).unwrap();
-    create(&["--manifests-dir=manifests", "--history-retention=1d"]).unwrap();
+    create(&["--manifests-dir=manifests"]).unwrap();
     let printed = first.kubus(&["up", "--print-config"]).unwrap();
     assert!(printed.contains(&format!("manifests-dir: {:?}", first.folder.join("manifests"))), "{printed}");
 
-    testbed.join(second, first, true).unwrap();
+    // The setting changes after the token is created.
+    let token = first.kubus(&["token", "create", "--control-plane"]).unwrap();
+    first.kubus(&["up", "--history-retention=1d"]).unwrap();
+    second.deploy(&["join", token.trim(), "--node-name", &second.name]).unwrap();
     testbed.join(worker, first, false).unwrap();
     let wait_until_healthy = || testbed.wait("a healthy status", || first.kubus(&["status"]).map(|_| true)).unwrap();
     wait_until_healthy();

@@ -63,10 +63,11 @@ fn read_ca(file: &Path) -> anyhow::Result<String> {
 impl OidcSettings {
     /// The `saved` settings with those that were given.
     pub fn changed(saved: Option<Self>, config: &HostConfig) -> anyhow::Result<Option<Self>> {
-        let given = config.given().filter(|field| field.name.starts_with(PREFIX)).count();
-        if given == 0 {
+        if config.given().all(|field| !field.name.starts_with(PREFIX)) {
             return Ok(saved);
-        } else if given == 1 && config.oidc_issuer_url.as_deref() == Some("") {
+        }
+        let has_client = config.oidc_client_id.as_ref().is_some_and(|id| !id.is_empty());
+        if config.oidc_issuer_url.as_deref() == Some("") && !has_client {
             return Ok(None);
         }
         let mut settings = saved.unwrap_or_default();

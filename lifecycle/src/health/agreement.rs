@@ -3,7 +3,7 @@
 
 use crate::Home;
 use crate::backup::offsite::summary;
-use crate::config::field::Scope;
+use crate::config::field::{Field, Scope};
 use crate::config::spec::ClusterSpec;
 use crate::config::{FIELDS, HostConfig, effective};
 use base64::Engine;
@@ -19,6 +19,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 /// Its keys are the IDs of the Raft members.
@@ -28,13 +29,15 @@ const ANNOTATION: &str = "kubus.io/host-settings";
 const OF_WORKERS: [&str; 1] = ["network-backend"];
 /// Only the first host saves this one.
 const UNCOMPARED: &str = "dual-stack";
+/// A report has only this file's digest.
+const CA_FILE: &str = "oidc-ca-file";
 
 /// A host's cluster settings.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     host: String,
-    /// Each setting that the host's release knows, as a flag's value. It is empty if the setting is not set.
-    pub settings: BTreeMap<String, String>,
+    /// Each setting that the host's release knows, as a configuration file has it. It is empty if it is not set.
+    pub settings: BTreeMap<String, Value>,
 }
 
 impl Report {
@@ -43,17 +46,17 @@ impl Report {
         let is_used = |name: &str| name != UNCOMPARED && (spec.is_control_plane() || OF_WORKERS.contains(&name));
         let mut settings = BTreeMap::new();
         for field in FIELDS.iter().filter(|field| field.definition.scope == Scope::Cluster && is_used(&field.name)) {
-            let mut value = (field.load)(&config).unwrap_or(json!(""));
+            let mut value = (field.load)(&config).filter(|value| *value != json!([])).unwrap_or(json!(""));
             // The order of a list does not matter.
             if let Some(items) = value.as_array_mut() {
                 items.shared_sort_by_key(Value::to_string);
             }
-            settings.insert(field.name.clone(), field.word(&value));
+            settings.insert(field.name.clone(), value);
         }
         // The file's path depends on the home; its content counts.
         let ca = spec.settings.oidc.as_ref().and_then(|oidc| oidc.ca.as_ref());
-        if let Some((ca, value)) = ca.zip(settings.get_mut("oidc-ca-file")) {
-            *value = format!("sha256:{}", URL_SAFE_NO_PAD.encode(digest(&SHA256, ca.as_bytes())));
+        if let Some((ca, value)) = ca.zip(settings.get_mut(CA_FILE)) {
+            *value = json!(format!("sha256:{}", URL_SAFE_NO_PAD.encode(digest(&SHA256, ca.as_bytes()))));
         }
         Self { host: spec.address.to_string(), settings }
     }
@@ -90,20 +93,48 @@ async fn write(spec: &ClusterSpec, report: String, bus: &Bus) -> anyhow::Result<
     Ok(bus.request_ok(request).await.map(drop)?)
 }
 
+/// The reports of the control planes with these IDs.
+async fn published(bus: &Bus, ids: &[u64]) -> anyhow::Result<Vec<Report>> {
+    let stored: Value = match bus.request_ok(ApiRequest::new(Method::Get, format!("{CONFIG_MAPS}/{CONFIG_MAP}"))).await
+    {
+        Err(BusError::Api(error)) if error.reason == Reason::NotFound => Value::Null,
+        body => codec::decode(&body?)?,
+    };
+    Ok(ids.iter().filter_map(|id| parse(&stored["data"][id.to_string()])).collect())
+}
+
+fn parse(report: &Value) -> Option<Report> {
+    serde_json::from_str(text(report)).ok()
+}
+
+/// The cluster settings that have changed since the token of this joining control plane was created.
+pub async fn changes_since_token(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<HostConfig> {
+    let ids: Vec<u64> = spec.control_planes.iter().map(|member| member.id).collect();
+    agreed_changes(&Report::new(spec, home), &published(bus, &ids).await?)
+}
+
+/// The settings about which the `others` agree with each other, but not with the `joining` host.
+fn agreed_changes(joining: &Report, others: &[Report]) -> anyhow::Result<HostConfig> {
+    let mut changes = HostConfig::default();
+    for (name, inherited) in joining.settings.iter().filter(|(name, _)| *name != CA_FILE) {
+        let mut values = others.iter().filter_map(|report| report.settings.get(name));
+        let current = values.next().filter(|first| *first != inherited && values.all(|value| value == *first));
+        if let Some((field, value)) = Field::find(name).zip(current) {
+            field.set_from_file(&mut changes, value, Path::new("/"))?;
+        }
+    }
+    Ok(changes)
+}
+
 /// The settings about which the `members` and the Ready workers in the list of `nodes` disagree.
 pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: &Value) -> Vec<String> {
     if spec.is_on_one_machine() {
         return Vec::new();
     }
-    let published: Value =
-        match bus.request_ok(ApiRequest::new(Method::Get, format!("{CONFIG_MAPS}/{CONFIG_MAP}"))).await {
-            Ok(body) => codec::decode(&body).unwrap_or_default(),
-            Err(BusError::Api(error)) if error.reason == Reason::NotFound => Value::Null,
-            Err(error) => return vec![format!("cannot compare the hosts' settings: {error}")],
-        };
-    let parse = |report: &Value| serde_json::from_str::<Report>(text(report)).ok();
-    let mut reports: Vec<Report> =
-        members.iter().filter_map(|member| parse(&published["data"][member.id.to_string()])).collect();
+    let mut reports = match published(bus, &members.iter().map(|member| member.id).collect::<Vec<_>>()).await {
+        Ok(reports) => reports,
+        Err(error) => return vec![format!("cannot compare the hosts' settings: {error:#}")],
+    };
     for object in items(&nodes["items"]).filter(|object| node::is_ready(object) == Some(true)) {
         let Some(mut report) = parse(&object["metadata"]["annotations"][ANNOTATION]) else { continue };
         // A worker writes this itself, and may have become a control plane since.
@@ -117,15 +148,14 @@ pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: 
 
 /// A setting that a host's release does not know is no disagreement.
 fn disagreements(reports: &[Report]) -> Vec<String> {
-    let mut hosts_by_value: BTreeMap<&str, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
+    let mut hosts_by_value: BTreeMap<&str, BTreeMap<String, Vec<String>>> = BTreeMap::new();
     for report in reports {
         for (name, value) in &report.settings {
-            hosts_by_value.entry(name).or_default().entry(value).or_default().push(report.host.clone());
+            hosts_by_value.entry(name).or_default().entry(value.to_string()).or_default().push(report.host.clone());
         }
     }
-    let describe = |(name, values): (&str, BTreeMap<&str, Vec<String>>)| {
-        let sides: Vec<String> =
-            values.iter().map(|(value, hosts)| format!("{value:?} on {}", summary(hosts))).collect();
+    let describe = |(name, values): (&str, BTreeMap<String, Vec<String>>)| {
+        let sides: Vec<String> = values.iter().map(|(value, hosts)| format!("{value} on {}", summary(hosts))).collect();
         format!(
             "the hosts disagree about {name}: {}; on those that are wrong, run: kubus up --{name} VALUE",
             sides.join(", but ")
@@ -139,9 +169,23 @@ mod tests {
     use super::*;
     use crate::config::tests::spec_of;
 
+    fn report(file: &str) -> Report {
+        Report::new(&spec_of(file).expect(file), &Home::at("/home".into()))
+    }
+
+    #[test]
+    fn a_joining_host_takes_the_changes_that_all_control_planes_have() {
+        let oidc = "oidc-issuer-url: 'https://id.test', oidc-client-id: c, oidc-required-claim: [a=b, c=d]";
+        let token = format!("{{address: 10.0.0.1, load-balancer-pool: 10.0.0.8/30, disable: metrics, {oidc}}}");
+        let mut joining = spec_of(&token).expect("valid");
+        let current = "address: 10.0.0.2, load-balancer-pool: [10.0.0.16/30, 10.0.0.20/30], history-retention: 30d";
+        let others = [report(&format!("{{{current}}}")), report(&format!("{{{current}, store-quota: 1Gi}}"))];
+        joining.change(&agreed_changes(&report(&token), &others).expect("valid"), |port| port).expect("valid");
+        assert_eq!(Report::new(&joining, &Home::at("/home".into())).settings, others[0].settings);
+    }
+
     #[test]
     fn only_different_values_of_a_cluster_setting_are_a_disagreement() {
-        let report = |file: &str| Report::new(&spec_of(file).expect(file), &Home::at("/home".into()));
         let first = report("{address: 10.0.0.1, disable: [metrics, ingress], max-pods: 9}");
         let mut earlier_release = report("{address: 10.0.0.2, disable: [ingress, metrics], history-retention: 168h}");
         earlier_release.settings.remove("api-address");

@@ -6,7 +6,7 @@ use crate::config::options::{JoinOptions, Joining};
 use crate::config::ports::unused_or_ephemeral;
 use crate::config::spec::{ClusterSpec, ControlPlane, NodeSpec};
 use crate::config::validate;
-use crate::health::preflight;
+use crate::health::{agreement, preflight};
 use crate::processes::{down, nats, up};
 use crate::progress::step;
 use crate::security::pki;
@@ -139,6 +139,9 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
         };
         pki::save_credentials(home, &credentials)?;
     }
+    if is_control_plane && let Err(error) = take_current_settings(&mut spec, home).await {
+        eprintln!("Warning: using the cluster settings from when the token was created; see `kubus status`: {error:#}");
+    }
     spec.change(&start.config, unused_or_ephemeral)?;
     spec.save(home)?;
     if existing.is_some() {
@@ -149,6 +152,25 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
         response.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
     ));
     up::start(start, home.clone()).await
+}
+
+/// Applies the cluster settings that have changed since the token was created. A controller manager with an old pool
+/// would renumber the Services, and an API server with an old retention would delete history.
+async fn take_current_settings(spec: &mut ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    // The token's identity may only join, but a control plane now has the keys to issue itself the admin's.
+    pki::ensure(spec, home)?;
+    let mut credentials = Credentials::load(&home.credentials("admin"))?;
+    // This host's own NATS server comes first, and does not run yet.
+    credentials.servers.rotate_left(1);
+    let bus = Bus::connect(&credentials).await?.with_deadline(LIST_TIMEOUT);
+    let changes = agreement::changes_since_token(spec, home, &bus).await?;
+    let mut changed = spec.clone();
+    changed.change(&changes, unused_or_ephemeral)?;
+    // Only these: the ports must stay unchosen for the host's own settings.
+    spec.settings = changed.settings;
+    spec.network = changed.network;
+    spec.node_grace_ms = changed.node_grace_ms;
+    Ok(())
 }
 
 pub fn host_name() -> anyhow::Result<String> {
