@@ -55,6 +55,16 @@ pub fn all(arguments: &Arguments, options: &NodeOptions) -> anyhow::Result<()> {
     for (flag, amount) in [("--cpus", arguments.cpus), ("--memory-bytes", arguments.memory_bytes)] {
         ensure!(amount.is_none_or(i64::is_positive), "{flag} must be positive");
     }
+    let reserved = (arguments.system_reserved + arguments.kube_reserved).memory_bytes;
+    let memory = match (arguments.memory_bytes, arguments.runtime) {
+        (Some(bytes), _) => bytes,
+        (None, RuntimeKind::Sim) => crate::command::SIM_SIZE.1,
+        (None, RuntimeKind::Docker) => i64::try_from(nix::sys::sysinfo::sysinfo()?.ram_total())?,
+    };
+    ensure!(
+        reserved < memory,
+        "--system-reserved and --kube-reserved leave none of the {memory} bytes of memory for pods"
+    );
     Ok(())
 }
 

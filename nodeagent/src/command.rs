@@ -40,7 +40,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Prefix of a node's identity.
 const NODE_IDENTITY: &str = "node:";
 /// Default CPUs and memory (bytes) of a simulated node.
-const SIM_SIZE: (i64, i64) = (8, 32 << 30);
+pub(crate) const SIM_SIZE: (i64, i64) = (8, 32 << 30);
 /// Delay before reconnecting to the Docker daemon.
 const DOCKER_RETRY: Duration = Duration::from_secs(1);
 const EXAMPLES: &str = "Examples:

@@ -94,6 +94,7 @@ fn the_script_reports_bad_settings_and_status_names_hosts_that_disagree() {
     for (flag, cause) in [
         ("--config=typo.yaml", "unknown field \"api-adress\""),
         ("--eviction-soft=memory<1", "the node settings are invalid"),
+        ("--system-reserved=memory=9999Gi", "leave none"),
         ("--scheduler-config=typo.yaml", "--scheduler-config"),
         (&format!("--api-address={}", worker.address), "another machine"),
     ] {

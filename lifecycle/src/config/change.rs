@@ -72,6 +72,7 @@ impl ClusterSpec {
         for name in self.free_node_names().take(usize::from(nodes) - self.nodes.len()) {
             self.add_named_node(&name)?;
         }
+        self.check_heartbeat(config)?;
         self.network.check_capacity(self.nodes.len())?;
         self.set_provider_id(config.provider_id.clone())?;
         self.change_ingress(config, &mut free_port)
@@ -87,6 +88,20 @@ impl ClusterSpec {
             Some(field) => bail!("--{}: this host is a worker; set it on the control planes", field.name),
             None => Ok(()),
         }
+    }
+
+    /// Refuses a change after which every node would count as unreachable between its heartbeats.
+    fn check_heartbeat(&self, config: &HostConfig) -> anyhow::Result<()> {
+        let interval = self.settings.node_config().or(&HostConfig::defaults()).heartbeat_interval;
+        // The node agent reports a malformed one.
+        let interval_ms = interval.and_then(|interval| interval.duration()).unwrap_or_default().as_millis();
+        let is_changed = config.heartbeat_interval.is_some() || config.node_grace_ms.is_some();
+        let grace_ms = self.node_grace_ms;
+        ensure!(
+            !is_changed || interval_ms < grace_ms.into(),
+            "--heartbeat-interval ({interval_ms} ms) must be well below --node-grace-ms ({grace_ms}), or nodes turn NotReady"
+        );
+        Ok(())
     }
 
     fn change_ip_families(&mut self, config: &HostConfig, exists: bool) -> anyhow::Result<()> {

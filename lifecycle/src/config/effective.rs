@@ -34,7 +34,6 @@ pub fn config(spec: &ClusterSpec, home: &Home) -> HostConfig {
         service_cidr: Some(network.services()),
         // Clusters of release 0.1.0 have saved no backend.
         network_backend: has_other_hosts.then(|| network.backend.unwrap_or(PodBackend::HostGw)),
-        node_grace_ms: Some(spec.node_grace_ms),
         address: has_other_hosts.then_some(spec.address),
         node_name: node.map(|node| node.name.clone()),
         nodes: u16::try_from(spec.nodes.len()).ok(),
@@ -57,6 +56,7 @@ fn of_control_plane(spec: &ClusterSpec) -> HostConfig {
     let settings = &spec.settings;
     let gateways = if spec.gateway_member().is_some() { 0 } else { spec.gateways.len() };
     HostConfig {
+        node_grace_ms: Some(spec.node_grace_ms),
         api_address: Clearable::from_saved(&network.api_address),
         load_balancer_pool: Some(settings.variables.pool()).filter(|pool| !pool.is_empty()),
         disable: Some(settings.disabled.clone()),

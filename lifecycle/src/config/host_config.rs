@@ -1,7 +1,7 @@
 //! Every setting of a host, with its type, scope, default and check. Its comment is its help.
 
 use super::field::{Definition, Field, OnWorker, Scope, host_config};
-use super::network::{PodBackend, check_pod_cidr, check_service_cidr, check_subject_names};
+use super::network::{PodBackend, check_pod_cidr, check_pool, check_service_cidr, check_subject_names};
 use super::oidc::{check_algorithms, check_claims, check_issuer};
 use super::settings::{BuiltIn, check_history_size, check_lifetime};
 use super::value::{Amount, Bytes, Clearable, Quota, Seconds, Setting};
@@ -56,14 +56,15 @@ host_config! {
     /// encapsulated between subnets) or wireguard (encrypted, UDP port 51875). Workers need it too
     network_backend: PodBackend = cluster("BACKEND").of_first_host().default("vxlan");
     /// Time without a heartbeat after which a node is unreachable, in milliseconds
-    node_grace_ms: u64 = cluster("MS").of_first_host().derived("10000, or 50000 with more than 1000 --nodes");
+    node_grace_ms: u64 =
+        cluster("MS").of_first_host().on_worker(OnWorker::Warn).derived("10000, or 50000 with more than 1000 --nodes");
     /// Virtual IPv4 address of the API, which one ready control plane holds; it must be unused and in the control
     /// planes' subnet. Empty turns it off
     api_address: Clearable<Ipv4Addr> = cluster("IP");
-    /// Addresses for LoadBalancer Services, as CIDRs or as ranges such as 192.0.2.200-192.0.2.250. Without a pool,
-    /// Services get the nodes' addresses
+    /// Addresses for LoadBalancer Services, as CIDRs or as ranges such as 192.0.2.200-192.0.2.250. A Service whose
+    /// address leaves the pool gets another. Without a pool, Services get the nodes' addresses
     load_balancer_pool: Vec<AddressRange> =
-        cluster("RANGES").variable("KUBUS_LOAD_BALANCER_POOL").on_worker(OnWorker::Warn);
+        cluster("RANGES").variable("KUBUS_LOAD_BALANCER_POOL").on_worker(OnWorker::Warn), check check_pool;
     /// Built-ins to turn off, so that other software can replace them: load-balancer, ingress, local-storage, metrics
     disable: Vec<BuiltIn> = cluster("NAMES").repeatable().derived("none");
     /// How long to keep the history of objects, such as 30d; 0 turns it off and deletes it
@@ -96,9 +97,11 @@ host_config! {
     /// Number of API servers on one machine (1, 3 or 5), each with its own NATS server; can be increased later
     control_planes: u8 = control_plane("N").of_first_host().default("1");
     /// Number of separate processes that serve the HTTPS API; with 0, the API server does
-    gateways: u8 = control_plane("N").on_worker(OnWorker::Warn).derived("0, or 1 for several control planes on one machine");
-    /// Port of the first gateway; 0 picks a free port
-    gateway_port: u16 = control_plane("PORT").on_worker(OnWorker::Warn).derived("6443, or a free port if that is in use");
+    gateways: u8 =
+        control_plane("N").on_worker(OnWorker::Warn).derived("0, or 1 for several control planes on one machine");
+    /// Port of the first gateway; 0 picks a free port. It cannot be changed later
+    gateway_port: u16 =
+        control_plane("PORT").on_worker(OnWorker::Warn).derived("6443, or a free port if that is in use");
     /// Add a DNS name or IP address to the API's serving certificate; may be repeated. Earlier names stay
     tls_san: Vec<String> = control_plane("NAME").repeatable(), check check_subject_names;
     /// HTTP port of the Ingress controller; 0 picks a free port
@@ -156,7 +159,7 @@ host_config! {
     pod_logs_dir: Clearable<PathBuf> = node("DIR").variable("KUBUS_POD_LOGS_DIR").default("/var/log");
     /// Parent of the kubepods cgroup
     cgroup_root: Clearable<String> = node("CGROUP").variable("KUBUS_CGROUP_ROOT").default("/");
-    /// Labels to add to the node
+    /// Labels to add to the node. A label that is left out later stays on the Node
     labels: Vec<String> = agent("KEY=VALUE,…");
     /// Maximum number of pods on the node
     max_pods: Clearable<u64> = agent("N").default("110");
@@ -193,7 +196,7 @@ host_config! {
     shutdown_grace_period: Amount = agent("DURATION").default("30s");
     /// The part of --shutdown-grace-period that is reserved for critical pods, which terminate last
     shutdown_grace_period_critical_pods: Amount = agent("DURATION").default("10s");
-    /// Directory of static pod manifests
+    /// Directory of static pod manifests, which is created if it is missing
     static_pods_dir: Clearable<PathBuf> = agent("DIR").derived("manifests in the agent's data directory");
     /// URL of static pod manifests
     manifest_url: String = agent("URL");

@@ -4,6 +4,7 @@ use super::HostConfig;
 use anyhow::{bail, ensure};
 use clap::ValueEnum;
 use ipnet::{IpNet, Ipv4Net};
+use kubus_proto::internal::address_range::AddressRange;
 use kubus_proto::network::{DEFAULT_POD_CIDR, DEFAULT_SERVICE_CIDR, api_address, dns_address};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -41,9 +42,27 @@ pub fn check_service_cidr(cidr: &Ipv4Net) -> anyhow::Result<()> {
 fn check_cidr(cidr: Ipv4Net, prefixes: RangeInclusive<u8>) -> anyhow::Result<()> {
     ensure!(prefixes.contains(&cidr.prefix_len()), "the prefix must be /{} to /{}", prefixes.start(), prefixes.end());
     ensure!(cidr == cidr.trunc(), "host bits are set; did you mean {}?", cidr.trunc());
-    let is_reserved = matches!(cidr.addr().octets(), [0 | 127 | 224..=239, ..] | [169, 254, ..]);
-    ensure!(!is_reserved, "these addresses cannot be routed; choose a private range");
+    ensure!(is_routable(cidr.addr().into()), "these addresses cannot be routed; choose a private range");
     Ok(())
+}
+
+pub fn check_pool(ranges: &[AddressRange]) -> anyhow::Result<()> {
+    for range in ranges {
+        ensure!(is_routable(range.first()) && is_routable(range.last()), "the addresses {range} cannot be routed");
+    }
+    Ok(())
+}
+
+fn is_routable(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => !matches!(address.octets(), [0 | 127 | 224..=239, ..] | [169, 254, ..]),
+        IpAddr::V6(address) => {
+            !(address.is_unspecified()
+                || address.is_loopback()
+                || address.is_multicast()
+                || address.is_unicast_link_local())
+        }
+    }
 }
 
 pub fn check_subject_names(names: &[String]) -> anyhow::Result<()> {

@@ -60,6 +60,11 @@ pub(super) fn warnings(planned: &ClusterSpec, config: &HostConfig) -> Vec<String
         let unused = config.given().filter(|field| field.definition.on_worker == OnWorker::Warn);
         warnings.extend(unused.map(|field| format!("--{} has no effect on a worker", field.name)));
     }
+    // A host that has joined does not know whether its cluster is dual-stack.
+    let has_ipv6_range = config.load_balancer_pool.iter().flatten().any(|range| range.first().is_ipv6());
+    if has_ipv6_range && !planned.is_dual_stack && !planned.joined {
+        warnings.push("--load-balancer-pool: an IPv6 range has no effect in an IPv4-only cluster".to_owned());
+    }
     if let Some(name) = config.node_name.as_ref().filter(|name| planned.nodes.iter().all(|node| node.name != **name)) {
         warnings.push(format!("--node-name {name} has no effect, because a node cannot be renamed"));
     }

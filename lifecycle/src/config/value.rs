@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU16;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The smallest store quota, in bytes.
 const SMALLEST_QUOTA_BYTES: u64 = 1 << 20;
@@ -164,6 +165,12 @@ impl Scalar for Quota {
 /// A duration or a size of the node agent, which parses it itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amount(String);
+
+impl Amount {
+    pub fn duration(&self) -> Option<Duration> {
+        with_days(&self.0).ok()
+    }
+}
 
 impl Scalar for Amount {
     const SYNTAX: Syntax = Syntax::Literal;

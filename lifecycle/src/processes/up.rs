@@ -91,6 +91,7 @@ pub async fn start(request: Request, home: Home) -> anyhow::Result<()> {
 /// Like [`start`], for a caller that already holds the lock.
 pub async fn launch(request: Request, home: Home, held: Flock<File>) -> anyhow::Result<()> {
     let paused = supervise::pause(&home)?;
+    let before = std::fs::read(home.spec()).ok();
     // The ports stay reserved while the processes open them.
     let (all, _ports) = prepare(&request, &home)?;
     drop(paused);
@@ -106,6 +107,9 @@ pub async fn launch(request: Request, home: Home, held: Flock<File>) -> anyhow::
         supervise::start_background(&home)?;
         let outcome = ready::complete(&request, &home, true, started).await;
         startup::record(&home, &outcome);
+        if outcome.is_err() && before.is_some() && before != std::fs::read(home.spec()).ok() {
+            eprintln!("The new settings are saved, and apply once this host is up; see: kubus up --print-config");
+        }
         return outcome;
     }
     // The foreground supervisor must not fail here, or the running processes would stop with it.
