@@ -171,7 +171,7 @@ try_binaries() {
         code=0
         printed=$(query "$file" --version 2>&1) || code=$?
         [ $code != 0 ] || [ -z "$printed" ] || continue
-        echo "$name does not run on this host (exit status $code): $(echo "${printed:-it printed no version}" | head -n 1)"
+        echo "$name does not run on this host (exit status $code): $(echo "${printed:-it printed no version}" | head -n 1 | tr -cd '[:print:]')"
         return 1
     done
     [ ! -f "$1/host.sh" ] || sh -n "$1/host.sh" 2>&1
@@ -369,7 +369,8 @@ guard() {
     export KUBUS_PROGRAMS="$programs"
     [ -z "$(foreign_supervisor)" ] || fail "this host runs the binaries in $(foreign_supervisor), not in $programs; install a package, or set KUBUS_PROGRAMS"
     [ -z "$(binaries_in "$release")" ] || cause=$(try_binaries "$release") || fail "$cause; nothing was changed"
-    keep_fallback "$release" || fail "cannot keep the installed binaries in $state; nothing was changed"
+    # On a full disk, the part that was kept must not stay.
+    keep_fallback "$release" || { rm -rf "$fallback.new"; fail "cannot keep the installed binaries in $state; nothing was changed"; }
     is_same_file "$release" "$state/release" || rm -f "$state/staged" "$state/code"
     # A package has replaced the files already. The processes still run, and need no restart.
     if [ -z "$(binaries_in "$release")" ] && [ ! -f "$fallback/.started" ] && ! try_binaries "$programs" >"$fallback/.cause"; then

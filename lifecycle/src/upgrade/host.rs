@@ -118,14 +118,20 @@ pub fn stage(spec: &ClusterSpec, home: &Home, sha256: &str, input: &mut dyn Read
     // Only now, so that a transfer whose sender is gone does not block the next one.
     let _lock = lock(spec, home)?;
     ["staged", "code", "release"].iter().try_for_each(|name| home::remove(&path(home, name)))?;
+    // What was unpacked may have filled the disk.
+    unpack(home, sha256, archive).inspect_err(|_| _ = home::remove(&path(home, "release")))
+}
+
+fn unpack(home: &Home, sha256: &str, mut archive: std::fs::File) -> anyhow::Result<Release> {
     std::fs::create_dir(path(home, "release"))?;
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--gzip", "--strip-components=1", "--no-same-owner"]).current_dir(path(home, "release"));
     pipe::feed(tar, &mut archive)?;
     let is_release = ["release/kubus", "release/host.sh"].iter().all(|name| path(home, name).is_file());
     ensure!(is_release, "this is not a release archive: it lacks kubus or host.sh");
-    let release = Release::of(&path(home, "release/kubus"))
-        .context("the archive is for another architecture or a newer glibc, or is of release 0.2.0 or earlier")?;
+    let release = Release::of(&path(home, "release/kubus")).context(
+        "the archive is damaged, is for another architecture or a newer glibc, or is of release 0.2.0 or earlier",
+    )?;
     let mut trial = shell(home)?;
     trial.args([GUARD, "try", "release"]);
     pipe::drain(trial, &mut io::sink(), &[0]).context("the archive is damaged")?;
