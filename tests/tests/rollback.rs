@@ -49,4 +49,11 @@ fn transfer_resumes_and_a_host_whose_processes_exit_goes_back() {
     assert!(!first.programs.join("nats-server").exists());
     assert_eq!(worker.process("nodeagent-sim").unwrap(), agent);
     first.kubus(&["create", "configmap", "after"]).unwrap();
+
+    // This also shows that the failed command has released the Lease.
+    let lease = "{apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {name: kubus-upgrade}, spec: {holderIdentity: elsewhere}}";
+    std::fs::write(first.folder.join("lease.yaml"), format!("---\n{lease}")).unwrap();
+    first.kubus(&["create", "-n", "kube-system", "-f", "lease.yaml"]).unwrap();
+    let error = first.kubus(&["upgrade", "release.tar.gz"]).unwrap_err().to_string();
+    assert!(error.contains("nothing was changed: elsewhere is upgrading"), "{error}");
 }

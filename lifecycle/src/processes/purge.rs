@@ -46,7 +46,7 @@ fn is_ours(directory: &str, name: &str) -> bool {
                     .contains(&name)
         }
         ("run", "pid" | "started" | "starting") => is_process(stem),
-        ("run", "error" | "lock" | "upload") => ["manifests", "offsite"].contains(&stem),
+        ("run", "error" | "lock" | "upload") => ["manifests", "offsite", "upgrade"].contains(&stem),
         ("run", "") => ["boot", "lock", super::startup::FILE].contains(&name),
         _ => false,
     }

@@ -1,7 +1,8 @@
-//! `kubus upgrade`: installs a release archive on every host, one at a time. It keeps no state of its own, so running it
+//! `kubus upgrade`: installs a release archive on every host, one at a time. The hosts know what they run, so running it
 //! again continues where it stopped.
 
 pub mod host;
+mod lock;
 pub mod release;
 #[cfg(test)]
 mod script_tests;
@@ -15,6 +16,7 @@ use crate::remote::{Admin, Host, Request};
 use anyhow::{Context, anyhow, bail, ensure};
 use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::server_status::Health;
+use lock::UpgradeLock;
 use release::Release;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -85,14 +87,16 @@ impl Upgrade<'_> {
             }
             pending[1..].iter().try_for_each(|host| self.stage(host).map(drop)).context("nothing was changed")?;
             let backup = self.back_up().context("nothing was changed")?;
+            // After the backup, which must not bring the Lease back.
+            let _lock = UpgradeLock::take(self.admin).context("nothing was changed")?;
             let way_back = way_back(&installed.collect::<Vec<_>>(), &release, &backup);
             eprintln!("{way_back}");
             self.warn_of_outage(&hosts)?;
             for (index, host) in pending.iter().enumerate() {
                 let progress = step(format!("Upgrading {}, {} of {}", host.name, index + 1, pending.len()));
                 self.install(host).and_then(|()| self.check_health(&hosts, None)).map_err(|error| {
-                    let (name, left) = (&host.name, pending.len() - index - 1);
-                    anyhow!("stopped at {name}, before {left} more: {error:#}\nFix that and run this again. {way_back}")
+                    let place = format!("{}, host {} of {}", host.name, index + 1, pending.len());
+                    anyhow!("stopped at {place}: {error:#}\nFix that and run this again. {way_back}")
                 })?;
                 progress.done(format!("{} runs {} ({} of {})", host.name, release.version, index + 1, pending.len()));
             }

@@ -14,7 +14,7 @@ mod upload;
 pub mod volumes;
 
 pub use health::status;
-pub use record::Record;
+pub use record::{Record, unless};
 pub use restore::takeover;
 pub use schedule::follow;
 pub use settings::{DEFAULT_REGION, Offsite, is_given, recipient, turns_off};
