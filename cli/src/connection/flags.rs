@@ -166,7 +166,8 @@ impl ConnectionFlags {
         let identity = [
             ("--token", global.token.is_some()),
             ("--as", global.as_user.is_some()),
-            ("--server", self.has_server_flag && global.server.iter().any(|server| is_http(server))),
+            ("--server", self.has_server_flag),
+            ("--credentials", self.has_credentials_flag),
         ];
         let flag = self.first_of_kubeconfig(global).or(identity.iter().find(|flag| flag.1).map(|flag| flag.0));
         match flag {
