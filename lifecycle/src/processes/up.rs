@@ -55,7 +55,10 @@ pub async fn reconfigure(saved: &ClusterSpec, request: Request, home: Home) -> a
     if planned.api_address().is_some() && planned.api_address() != saved.api_address() {
         // Without a running cluster, no other control plane holds the address.
         _ = hosts::look_up_control_planes(&mut planned, &home).await;
-        api_address::check_unused(&planned)?;
+        match request.restore.is_some() || takeover::is_under_way(&home) {
+            true => api_address::wait_until_unused(&planned)?,
+            false => api_address::check_unused(&planned)?,
+        }
     }
     preflight::run(&planned, &home, request.supervise)?;
     // Before the home is created.

@@ -1,6 +1,7 @@
 //! Asks the subnet whether another machine has the API's address. <https://www.rfc-editor.org/rfc/rfc5227#section-2.1>
 
 use super::interface;
+use super::lease::HOLD_LIMIT;
 use crate::config::spec::ClusterSpec;
 use anyhow::{Context, bail};
 use kubus_host::internal::arp::{Interface, Mac, Packet};
@@ -17,6 +18,19 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(300);
 const POLL: Duration = Duration::from_millis(5);
 /// The start of a frame that is read.
 const FRAME_BYTES: usize = 64;
+
+/// Like [`check_unused`], for a restore. If only the original's processes have died, its kernel still has the address
+/// for a few seconds.
+pub fn wait_until_unused(spec: &ClusterSpec) -> anyhow::Result<()> {
+    let deadline = Instant::now() + HOLD_LIMIT;
+    loop {
+        let is_last = Instant::now() > deadline;
+        match check_unused(spec) {
+            Err(_) if !is_last => std::thread::sleep(PROBE_INTERVAL),
+            outcome => return outcome,
+        }
+    }
+}
 
 /// Fails if a machine other than the cluster's control planes has the address. It blocks for about a second.
 pub fn check_unused(spec: &ClusterSpec) -> anyhow::Result<()> {
