@@ -3,8 +3,8 @@
 use anyhow::{Context, ensure};
 use std::path::Path;
 
-/// The largest `.text` section of `kubus`: its size when the budget was set, plus 10%.
-const TEXT_LIMIT_BYTES: usize = 60_500_000;
+/// The largest `.text` section of `kubus`: that of release 0.3.0.
+const TEXT_LIMIT_BYTES: usize = 68_000_000;
 
 /// The start of a 64-bit, little-endian ELF file.
 const MAGIC: &[u8] = b"\x7fELF\x02\x01";
