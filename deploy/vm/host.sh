@@ -88,7 +88,8 @@ start() {
         systemctl enable --now kubus.service
         log="journalctl -u kubus"
     else
-        is_supervised || setsid "$0" run >>"$KUBUS_HOME.log" 2>&1 </dev/null &
+        # In the background, `||` would leave a shell that keeps the caller's output open.
+        if ! is_supervised; then setsid "$0" run >>"$KUBUS_HOME.log" 2>&1 </dev/null & fi
         log="tail $KUBUS_HOME.log"
     fi
     kubus up --stage wait && return
