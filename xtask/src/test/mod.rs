@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 /// See `docs/benchmarks.md`.
-const FIRST_BUILD: &str = "the first build takes up to 15 minutes on 2 cores";
+const FIRST_BUILD: &str = "the first build takes 15 to 25 minutes on 2 cores";
 
 /// The options for `--help`. [`Selection::parse`] reads them, because nextest's may stand between them.
 pub const OPTIONS: &str = "\

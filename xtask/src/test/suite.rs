@@ -46,9 +46,9 @@ impl Suite {
     pub fn description(self) -> &'static str {
         match self {
             Self::Short => "the short tier, about 10 minutes on 2 cores; --all adds the long scenarios",
-            Self::Long => "the long tier, about 20 minutes on 2 cores",
+            Self::Long => "the long tier, up to 30 minutes on 2 cores",
             Self::Nightly => "the nightly tier, about 10 minutes on 2 cores",
-            Self::All => "every tier; without a filter, about 40 minutes on 2 cores",
+            Self::All => "every tier; without a filter, about 50 minutes on 2 cores",
             Self::Quick => "those that need no cluster, Docker or root",
             Self::Ecosystem => "those with third-party software",
         }
