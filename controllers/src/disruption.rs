@@ -44,6 +44,8 @@ pub static CONTROLLER: Controller = Controller {
 #[derive(PartialEq)]
 struct PodView<'a> {
     labels: Option<&'a BTreeMap<String, String>>,
+    /// Its controller decides how many pods a budget expects.
+    controller: Option<&'a OwnerReference>,
     is_ready: bool,
     is_finished: bool,
     is_deleting: bool,
@@ -53,6 +55,7 @@ fn pod_view(object: &Object) -> Option<PodView<'_>> {
     let Object::Pod(pod) = object else { return None };
     Some(PodView {
         labels: pod.metadata.labels.as_ref(),
+        controller: object::controller(&pod.metadata),
         is_ready: pods::is_ready(pod),
         is_finished: pods::is_finished(pod),
         is_deleting: object::is_deleting(&pod.metadata),
@@ -70,9 +73,10 @@ fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
     budgets.iter().filter(is_about).map(|budget| Key::of(&budget.metadata)).collect()
 }
 
-/// A workload may have another size now, which its budgets may be a part of.
+/// A workload may have another size or owner now, which its budgets may be a part of.
 fn keys_of_owner(caches: &Caches, change: &Change) -> Vec<Key> {
-    let sizes = [&change.before, &change.after].map(|object| object.as_ref().and_then(replicas));
+    let sizes = [&change.before, &change.after]
+        .map(|object| object.as_ref().map(|workload| (replicas(workload), object::controller(workload.metadata()))));
     let Some(newest) = change.newest().filter(|_| sizes[0] != sizes[1]) else { return Vec::new() };
     let budgets =
         caches.pod_disruption_budgets.select(&Index::Namespace(object::namespace(newest.metadata()).to_owned()));
@@ -315,6 +319,30 @@ mod tests {
             "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}]},
         });
         Arc::new(serde_json::from_value(value).expect("pod"))
+    }
+
+    #[test]
+    fn budget_follows_a_change_of_owner() {
+        let mut cluster = Simulation::new(&["disruption"]);
+        let owner = |row: &'static KindRow, replicas: i32| {
+            let spec = json!({"replicas": replicas, "selector": {}, "template": {}});
+            let object = cluster.create(row, json!({"metadata": {"namespace": "ns", "name": "web"}, "spec": spec}));
+            json!({"metadata": {"ownerReferences": [{"apiVersion": "apps/v1", "kind": row.kind, "name": "web",
+                "uid": object["metadata"]["uid"], "controller": true}]}})
+        };
+        let of_set = owner(&replica_set::ROW, 3);
+        let of_deployment = owner(&deployment::ROW, 5);
+        let metadata = json!({"namespace": "ns", "name": "web"});
+        cluster.create(&pod::ROW, json!({"metadata": metadata}));
+        let spec = json!({"selector": {}, "maxUnavailable": 1});
+        cluster.create(&pod_disruption_budget::ROW, json!({"metadata": metadata, "spec": spec}));
+        cluster.settle();
+        for (row, adoption, expected) in [(&pod::ROW, of_set, 3), (&replica_set::ROW, of_deployment, 5)] {
+            cluster.patch(row, "ns", "web", adoption);
+            cluster.settle();
+            let budget = cluster.get(&pod_disruption_budget::ROW, "ns", "web").expect("a budget");
+            assert_eq!(budget["status"]["expectedPods"], expected, "{}", row.plural);
+        }
     }
 
     #[test]

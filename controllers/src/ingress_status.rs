@@ -189,6 +189,23 @@ mod tests {
     }
 
     #[test]
+    fn service_gets_the_port_of_an_ingress_that_changes_to_another_class() {
+        let mut simulation = cluster();
+        add(&simulation, "web", json!({}));
+        simulation.settle();
+        let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80, "protocol": "TCP"}]});
+        simulation.create(&service::ROW, json!({"metadata": {"namespace": "ns", "name": "late"}, "spec": spec}));
+        let has_address = |simulation: &mut Simulation| {
+            simulation.settle();
+            simulation.get(&service::ROW, "ns", "late").expect("a service")["status"]["loadBalancer"]["ingress"]
+                .is_array()
+        };
+        assert!(!has_address(&mut simulation));
+        simulation.patch(&ingress::ROW, "ns", "web", json!({"spec": {"ingressClassName": "other"}}));
+        assert!(has_address(&mut simulation));
+    }
+
+    #[test]
     fn a_port_is_the_first_ones_who_takes_it() {
         let mut simulation = cluster();
         let balanced = |name: &str, port: u16| {

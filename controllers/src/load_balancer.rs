@@ -12,9 +12,10 @@ use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use kubus_proto::endpoints::SERVICE_LABEL;
+use kubus_proto::ingress::is_served;
 use kubus_proto::internal::POOL_CONDITION;
 use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::kinds::{config_map, endpoint_slice, ingress, node, service};
+use kubus_proto::kinds::{config_map, endpoint_slice, ingress, ingress_class, node, service};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -44,6 +45,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch { row: Some(&node::ROW), keys: keys_of_node },
         Watch { row: Some(&endpoint_slice::ROW), keys: keys_of_slice },
         Watch { row: Some(&ingress::ROW), keys: keys_of_ingress },
+        Watch { row: Some(&ingress_class::ROW), keys: |caches, _| all_balanced(caches) },
         Watch { row: Some(&config_map::ROW), keys: keys_of_config_map },
     ],
     plan: |o, key| reconcile(o, key, &|service| assign(o, key, service, &Pool::from(o.settings))),
@@ -120,9 +122,12 @@ fn keys_of_slice(caches: &Caches, change: &Change) -> Vec<Key> {
     key.into_iter().filter(is_concerned).collect()
 }
 
-/// Services that may have a port which an Ingress has given up.
+/// Services that may have a port which an Ingress has given up, by its deletion or for another class.
 fn keys_of_ingress(caches: &Caches, change: &Change) -> Vec<Key> {
-    if change.after.is_some() { Vec::new() } else { all_balanced(caches) }
+    let classes = caches.ingress_classes.all();
+    let has_ports =
+        |state: &Option<Object>| matches!(state, Some(Object::Ingress(ingress)) if is_served(ingress, &classes));
+    if has_ports(&change.before) && !has_ports(&change.after) { all_balanced(caches) } else { Vec::new() }
 }
 
 fn is_local(service: &Service) -> bool {
