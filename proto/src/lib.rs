@@ -31,6 +31,7 @@ pub mod jsonpath;
 pub mod kinds;
 pub mod list_cache;
 mod local_data;
+mod local_snapshots;
 pub mod merge_keys;
 pub mod msgpack;
 pub mod names;
@@ -50,6 +51,7 @@ pub mod request;
 pub mod rng;
 pub mod selector;
 pub mod server_status;
+mod sized_volumes;
 mod sort;
 pub mod static_pod;
 pub mod status;
@@ -97,8 +99,14 @@ pub mod internal {
     pub mod local_data {
         pub use crate::local_data::*;
     }
+    pub mod local_snapshots {
+        pub use crate::local_snapshots::*;
+    }
     pub mod parts {
         pub use crate::parts::*;
+    }
+    pub mod sized_volumes {
+        pub use crate::sized_volumes::*;
     }
     pub mod sort {
         pub use crate::sort::SharedSort;

@@ -1,5 +1,9 @@
 //! The names by which the components share the state of local volumes and of their backups.
 
+use crate::node_affinity::Term;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use std::collections::BTreeMap;
+
 /// The annotation of a volume with the newest off-site backup that has its data. Events and `kubus why` quote it.
 pub const LAST_BACKUP: &str = "kubus.io/last-backup";
 /// The annotation of a volume that an undo has created again. Its node moves the directory back, and then removes this.
@@ -8,5 +12,19 @@ pub const UNDELETE: &str = "kubus.io/undelete";
 pub const DELETED_VOLUMES: &str = "kubus.io/deleted-volumes";
 /// With a uid from that list, the annotation of a Node that requests a purge. The agent removes it when it is done.
 pub const PURGE_PREFIX: &str = "purge.kubus.io/";
+/// The annotation with which `kubus volume move` keeps pods from a volume. Its first word is the target node. The command
+/// changes the rest every few seconds, and the volume's node removes a value that has stayed for [`MOVE_HOLD_TIMEOUT`].
+pub const MOVING_TO: &str = "kubus.io/moving-to";
+/// How long an interrupted move keeps pods from their volume.
+pub const MOVE_HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 /// The ConfigMap in `kube-system` with the state of the off-site backups.
 pub const OFFSITE_RECORD: &str = "kubus-offsite-backups";
+
+/// Whether the volume's node affinity lets pods on `node` use it.
+pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
+    let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
+    let no_labels = BTreeMap::new();
+    let labels = node.metadata.labels.as_ref().unwrap_or(&no_labels);
+    let holds = |term| Term::read(term).matches(node.metadata.name.as_deref().unwrap_or_default(), labels);
+    affinity.is_none_or(|selector| selector.node_selector_terms.iter().any(holds))
+}
