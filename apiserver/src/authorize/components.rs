@@ -77,7 +77,8 @@ static RULES: &[Rule] = &[
     rule(Role::Scheduler, "", &["persistentvolumes", "persistentvolumeclaims"], READ, Only::All),
     // Volume binding: the selected node of a claim and the claim reference of a volume.
     rule(Role::Scheduler, "", &["persistentvolumes", "persistentvolumeclaims"], UPDATE, Only::All),
-    rule(Role::Scheduler, "storage.k8s.io", &["storageclasses"], READ, Only::All),
+    rule(Role::Scheduler, "storage.k8s.io", &["storageclasses", "csidrivers", "csinodes"], READ, Only::All),
+    rule(Role::Scheduler, "storage.k8s.io", &["csistoragecapacities", "volumeattachments"], READ, Only::All),
     rule(Role::Scheduler, "apps", &["replicasets", "statefulsets", "deployments"], READ, Only::All),
     rule(Role::Scheduler, "policy", &["poddisruptionbudgets"], READ, Only::All),
     rule(Role::Scheduler, "", &["pods/binding"], &["create"], Only::All),
