@@ -15,6 +15,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("testbed", &[]),
     ("http", &[]),
     ("host", &[]),
+    ("volumes", &["proto", "host"]),
     ("client", &["proto", "host"]),
     ("formats", &["proto", "host", "manifest", "client"]),
     ("telemetry", &["proto", "client"]),
@@ -29,11 +30,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("runtime", &["proto", "host"]),
     ("archive", &["proto", "telemetry"]),
     ("export", &["telemetry", "archive"]),
-    ("nodeagent", &["proto", "host", "manifest", "client", "telemetry", "http", "runtime", "archive", "export"]),
+    (
+        "nodeagent",
+        &["proto", "host", "volumes", "manifest", "client", "telemetry", "http", "runtime", "archive", "export"],
+    ),
     ("gateway", &["proto", "manifest", "client", "formats", "http", "why"]),
     ("ingress", &["proto", "client", "http"]),
     // It starts the components as processes, and links none of them.
-    ("lifecycle", &["proto", "host", "manifest", "client", "formats"]),
+    ("lifecycle", &["proto", "host", "volumes", "manifest", "client", "formats"]),
     ("federation", &["proto", "manifest", "client", "formats", "lifecycle"]),
     // `kubus proxy` runs the gateway's own code.
     (

@@ -1,0 +1,38 @@
+//! Runs the host's storage tools.
+
+use kubus_host::internal::facts::find_tool;
+use kubus_host::internal::subprocess::{self, Group};
+use std::io;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// Timeout of a tool that changes only metadata. It may have to wait for a busy disk to flush.
+const TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// The command for a tool, which may be in an `sbin` directory that `PATH` lacks.
+pub fn tool(name: &str) -> io::Result<Command> {
+    let path = find_tool(name).ok_or_else(|| io::Error::other(format!("{name} is missing on the node; install it")))?;
+    Ok(Command::new(path))
+}
+
+/// Returns what the command prints. If it fails, the error holds its standard error.
+pub fn run(command: Command) -> io::Result<String> {
+    run_checked(command, TIMEOUT, || Ok(()))
+}
+
+/// The same for a long command, which is killed when the periodic `check` fails.
+pub fn run_checked(
+    mut command: Command,
+    timeout: Duration,
+    check: impl FnMut() -> io::Result<()> + Send,
+) -> io::Result<String> {
+    let name = command.get_program().display().to_string();
+    command.env("LC_ALL", "C").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let output = subprocess::wait(command, Group::Own, timeout, check)?;
+    if !output.status.success() {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let first = errors.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
+        return Err(io::Error::other(format!("{name} failed ({}): {first}", output.status)));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}

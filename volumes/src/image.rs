@@ -1,0 +1,205 @@
+//! The disk image of a sized volume, and its loop device. The caller holds the lock of the image's directory.
+
+use crate::command::{run, tool};
+use kubus_host::internal::facts::find_tool;
+use kubus_proto::internal::sized_volumes::Format;
+use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+/// The directory with a volume's files. Pods see neither the file system's top nor `lost+found`.
+pub const FILES: &str = "files";
+/// Beside an image: where its file system is mounted for a moment.
+const MOUNT_POINT: &str = "mnt";
+
+/// The formats that this host has the tools and the kernel support for.
+pub fn supported_formats() -> Vec<Format> {
+    // BusyBox would attach an image twice, and two file systems would then write to it.
+    let has_tool = |name: &&str| {
+        find_tool(name).and_then(|path| path.canonicalize().ok()).is_some_and(|path| !path.ends_with("busybox"))
+    };
+    let has_driver = |name: &str| {
+        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        let loaded = fs::read_to_string("/proc/filesystems").unwrap_or_default();
+        loaded.split_whitespace().any(|found| found == name)
+            || Path::new("/lib/modules").join(release.trim()).join("kernel/fs").join(name).is_dir()
+    };
+    let is_supported = |format: &Format| match format {
+        Format::Btrfs => ["mkfs.btrfs", "btrfs"].iter().all(has_tool) && has_driver("btrfs"),
+        Format::Ext4 => ["mkfs.ext4", "resize2fs"].iter().all(has_tool) && has_driver("ext4"),
+        Format::Block => true,
+    };
+    let has_loops = Path::new("/dev/loop-control").exists() && ["losetup", "mount"].iter().all(has_tool);
+    Format::ALL.into_iter().filter(|format| has_loops && is_supported(format)).collect()
+}
+
+/// An image, which need not exist yet.
+pub struct Image {
+    pub format: Format,
+    pub path: PathBuf,
+}
+
+impl Image {
+    pub fn new(directory: &Path, format: Format) -> Self {
+        Self { format, path: directory.join(format!("{}.img", format.name())) }
+    }
+
+    /// The image that `directory` has.
+    pub fn find(directory: &Path) -> Option<Self> {
+        let is_present = |image: &Self| image.path.symlink_metadata().is_ok_and(|metadata| metadata.is_file());
+        Format::ALL.into_iter().map(|format| Self::new(directory, format)).find(is_present)
+    }
+
+    /// The bytes that it occupies on the node's disk.
+    pub fn allocated_bytes(&self) -> u64 {
+        self.path.metadata().map_or(0, |metadata| (metadata.blocks() * 512).min(metadata.len()))
+    }
+
+    /// Gives it at least `bytes`, and takes all its blocks from the node's disk, so that a full disk cannot fail its writes.
+    pub fn allocate(&self, bytes: u64) -> io::Result<()> {
+        let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&self.path)?;
+        let earlier_bytes = file.metadata()?.len();
+        let bytes = bytes.max(earlier_bytes);
+        match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes) {
+            Ok(()) => {}
+            // ZFS cannot reserve blocks. The size still limits the volume.
+            Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(bytes)?,
+            Err(error) => {
+                // ext4 keeps what it could allocate, which would leave the disk full.
+                file.set_len(earlier_bytes)?;
+                return Err(io::Error::other(format!("cannot reserve {} MiB on the node: {error}", bytes >> 20)));
+            }
+        }
+        file.sync_all()
+    }
+
+    /// Creates an empty volume.
+    pub fn create(&self, bytes: u64) -> io::Result<()> {
+        self.allocate(bytes)?;
+        // A discard would give the reserved blocks back to the node.
+        let options: &[&str] = match self.format {
+            Format::Btrfs => &["--quiet", "--nodiscard", "--metadata=single"],
+            Format::Ext4 => &["-q", "-m0", "-b4096", "-Enodiscard,lazy_itable_init=0"],
+            Format::Block => return Ok(()),
+        };
+        let mut mkfs = tool(&format!("mkfs.{}", self.format.name()))?;
+        mkfs.args(options).arg(&self.path);
+        run(mkfs)?;
+        // mkfs may zero a range by punching a hole.
+        self.allocate(bytes)?;
+        let mounted = self.mount()?;
+        let files = mounted.top().join(FILES);
+        if self.format == Format::Btrfs {
+            btrfs(&["subvolume", "create"], &[&files])?;
+        } else {
+            fs::create_dir(&files)?;
+        }
+        // As for a plain volume, nothing else will set its owner.
+        fs::set_permissions(&files, fs::Permissions::from_mode(0o777))?;
+        mounted.sync()
+    }
+
+    /// Mounts its file system. If pods use it, this is one more mount of theirs. The loop device goes with the last mount.
+    pub fn mount(&self) -> io::Result<Mounted> {
+        let directory = self.path.parent().unwrap_or(&self.path);
+        unmount(directory)?;
+        let point = directory.join(MOUNT_POINT);
+        fs::create_dir_all(&point)?;
+        let mut mount = tool("mount")?;
+        mount.args(["-t", self.format.name(), "-o", "loop,nodiscard", "--"]).arg(&self.path).arg(&point);
+        let mounted = Mounted { directory: directory.to_owned() };
+        run(mount)?;
+        Ok(mounted)
+    }
+
+    /// Its loop device, if it has one.
+    pub fn device(&self) -> io::Result<Option<PathBuf>> {
+        let listing = losetup(&["--noheadings", "--output=NAME", "--associated"], &self.path)?;
+        Ok(listing.lines().next().map(|name| PathBuf::from(name.trim())))
+    }
+
+    /// Gives it a loop device that stays until [`Self::detach`], or returns the one that it has.
+    pub fn attach(&self) -> io::Result<PathBuf> {
+        losetup(&["--find", "--show", "--nooverlap"], &self.path).map(PathBuf::from)
+    }
+
+    /// Releases its loop device, as soon as no process has it open.
+    pub fn detach(&self) -> io::Result<()> {
+        self.device()?.map_or(Ok(()), |device| losetup(&["--detach"], &device).map(drop))
+    }
+
+    /// Keeps the node from caching its blocks a second time. Not every file system can do that.
+    pub fn bypass_cache(&self) {
+        if let Ok(Some(device)) = self.device() {
+            let _ = losetup(&["--direct-io=on"], &device);
+        }
+    }
+
+    /// Grows it and its file system, also while pods use it. It may be repeated.
+    pub fn grow(&self, bytes: u64) -> io::Result<()> {
+        self.allocate(bytes)?;
+        let mounted = if self.format == Format::Block { None } else { Some(self.mount()?) };
+        let Some(device) = self.device()? else { return Ok(()) };
+        losetup(&["--set-capacity"], &device)?;
+        let Some(mounted) = mounted else { return Ok(()) };
+        if self.format == Format::Btrfs {
+            btrfs(&["filesystem", "resize", "max"], &[&mounted.top()])?;
+        } else {
+            let mut resize = tool("resize2fs")?;
+            resize.arg(device);
+            run(resize)?;
+        }
+        mounted.sync()
+    }
+}
+
+/// The file system of an image, until this is dropped.
+pub struct Mounted {
+    directory: PathBuf,
+}
+
+impl Mounted {
+    /// Its top directory.
+    pub fn top(&self) -> PathBuf {
+        self.directory.join(MOUNT_POINT)
+    }
+
+    pub fn sync(&self) -> io::Result<()> {
+        Ok(nix::unistd::syncfs(File::open(self.top())?)?)
+    }
+}
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        if let Err(error) = unmount(&self.directory) {
+            tracing::warn!(directory = %self.directory.display(), %error, "cannot unmount a volume's image");
+        }
+    }
+}
+
+/// Removes the mount beside the image in `directory`. Files that are open on it stay usable.
+pub fn unmount(directory: &Path) -> io::Result<()> {
+    let point = directory.join(MOUNT_POINT);
+    if !point.exists() {
+        return Ok(());
+    }
+    match umount2(&point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+        Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn losetup(arguments: &[&str], path: &Path) -> io::Result<String> {
+    let mut command = tool("losetup")?;
+    command.args(arguments).arg(path);
+    run(command)
+}
+
+pub fn btrfs(arguments: &[&str], paths: &[&Path]) -> io::Result<()> {
+    let mut command = tool("btrfs")?;
+    command.args(arguments).args(paths);
+    run(command).map(drop)
+}

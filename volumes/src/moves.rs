@@ -1,0 +1,158 @@
+//! One node's part in the move of a volume. Until the last pass, all of it is in `.moves/NAME/`, where no pod looks.
+
+use crate::space::Space;
+use crate::staging::{lock, rename_durably, unlocked_entries};
+use crate::sync::{self, Index};
+use crate::view::descriptor_path;
+use crate::volume::{Size, Volume};
+use kubus_proto::internal::local_snapshots::is_id;
+use kubus_proto::internal::sized_volumes::{Format, SIZED_SUFFIX};
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+const DIRECTORY: &str = ".moves";
+/// The file that names the newest attempt. No other may put its copy in place.
+const CURRENT: &str = "current";
+/// In an attempt's directory: the number of the last pass that was completed, and the sender's index.
+const PASS: &str = "pass";
+const INDEX: &str = "index";
+/// There too, on the target.
+const COPY: &str = "copy";
+/// Where a node keeps the directories that a restore or a move has replaced.
+const REPLACED: &str = ".replaced";
+/// The longest name of a file.
+const NAME_LIMIT_BYTES: usize = 255;
+
+/// One pass of one attempt.
+#[derive(Clone, Copy, Debug)]
+pub struct Pass<'a> {
+    /// Tells attempts apart, so that two commands cannot mix their passes.
+    pub attempt: &'a str,
+    /// From 0, which starts afresh.
+    pub number: u32,
+}
+
+/// The move of the volume in a directory, which the target node does not have yet.
+pub struct Move {
+    volume: Volume,
+    state: PathBuf,
+}
+
+impl Move {
+    /// That of `volume`.
+    pub fn new(volume: Volume) -> Self {
+        let state = volume.root().join(DIRECTORY).join(volume.directory().file_name().unwrap_or_default());
+        Self { volume, state }
+    }
+
+    /// Runs `work` in the attempt's directory, if `pass` is its next one. A failure ends the attempt on this node.
+    fn run<T>(&self, pass: Pass<'_>, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+        if !is_id(pass.attempt) {
+            return Err(io::Error::other(format!("{:?} is not an attempt's ID", pass.attempt)));
+        }
+        let directory = self.state.join(pass.attempt);
+        if pass.number == 0 {
+            self.discard()?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+            fs::write(self.state.join(CURRENT), pass.attempt)?;
+        }
+        let _in_use = self.check_current(pass).and_then(|_| lock(&directory))?;
+        let previous = fs::read_to_string(directory.join(PASS)).ok().and_then(|number| number.parse().ok());
+        if previous != pass.number.checked_sub(1) {
+            return Err(io::Error::other("the passes are out of order"));
+        }
+        let result = work(&directory)
+            .and_then(|result| fs::write(directory.join(PASS), pass.number.to_string()).map(|()| result));
+        result.inspect_err(|_| remove_attempt(&directory))
+    }
+
+    /// Returns a lock, under which the attempt stays the newest.
+    fn check_current(&self, pass: Pass<'_>) -> io::Result<File> {
+        let is_current = |_: &File| fs::read_to_string(self.state.join(CURRENT)).is_ok_and(|id| id == pass.attempt);
+        let exclusive = lock(&self.state).ok().filter(is_current);
+        exclusive
+            .ok_or_else(|| io::Error::other("another command has begun to move the volume, or has given the move up"))
+    }
+
+    /// Ends all attempts, and removes what they have left on this node. A running pass removes its own when it fails.
+    pub fn discard(&self) -> io::Result<()> {
+        if !self.state.exists() {
+            return Ok(());
+        }
+        let _exclusive = lock(&self.state)?;
+        let _ = fs::remove_file(self.state.join(CURRENT));
+        unlocked_entries(&self.state).iter().for_each(|(directory, _lock)| remove_attempt(directory));
+        let _ = fs::remove_dir(&self.state);
+        Ok(())
+    }
+
+    /// On the source: writes what has changed since the last pass.
+    pub fn send(&self, pass: Pass<'_>, output: &mut dyn Write) -> io::Result<()> {
+        self.run(pass, |directory| {
+            let earlier = if pass.number == 0 { Index::default() } else { Index::load(&directory.join(INDEX))? };
+            let began = SystemTime::now();
+            let view = self.volume.view()?;
+            sync::send(&view.path(), began, earlier, output)?.save(&directory.join(INDEX))
+        })
+    }
+
+    /// On the target: applies a pass, and returns the bytes that it had. After the last one, `commit` gets the copy's path.
+    pub fn receive(
+        &self,
+        pass: Pass<'_>,
+        size: Option<Size>,
+        input: &mut dyn Read,
+        commit: Option<impl FnOnce(&Path) -> io::Result<()>>,
+    ) -> io::Result<u64> {
+        if size.is_some() == self.volume.is_plain() {
+            return Err(io::Error::other("the volume's format does not match its directory"));
+        }
+        self.run(pass, |directory| {
+            let name = format!("{COPY}{}", size.map_or("", |_| SIZED_SUFFIX));
+            let copy = Volume::within(self.volume.root(), &directory.join(name));
+            let bytes = write_copy(&copy, size, input)?;
+            if let Some(commit) = commit {
+                let _newest = self.check_current(pass)?;
+                commit(copy.directory())?;
+            }
+            Ok(bytes)
+        })
+    }
+}
+
+fn write_copy(copy: &Volume, size: Option<Size>, input: &mut dyn Read) -> io::Result<u64> {
+    if let Some(size) = size.filter(|size| size.format != Format::Block) {
+        if !copy.directory().exists() {
+            copy.create(size, |_| Ok(()))?;
+        }
+        let files = copy.with_files(|files| File::open(files))?;
+        return sync::receive(&descriptor_path(&files), input, || Ok(()));
+    }
+    fs::create_dir_all(copy.directory())?;
+    let bytes = sync::receive(copy.directory(), input, || Space::measure(copy.root())?.require(0))?;
+    size.map_or(Ok(()), |size| copy.check_block(size)).map(|()| bytes)
+}
+
+fn remove_attempt(directory: &Path) {
+    let unmounted = crate::image::unmount(&directory.join(format!("{COPY}{SIZED_SUFFIX}")));
+    if let Err(error) = unmounted.and_then(|()| fs::remove_dir_all(directory)) {
+        tracing::warn!(directory = %directory.display(), %error, "cannot remove what a move has left");
+    }
+}
+
+/// Moves a volume's directory to where no pod finds it, and returns its new path; `None` if there is no such directory.
+pub fn set_aside(directory: &Path) -> io::Result<Option<PathBuf>> {
+    if directory.symlink_metadata().is_err() {
+        return Ok(None);
+    }
+    let replaced = directory.with_file_name(REPLACED);
+    fs::create_dir_all(&replaced)?;
+    let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    let mut name = format!("{time}_{}", directory.file_name().unwrap_or_default().display());
+    name.truncate(name.floor_char_boundary(NAME_LIMIT_BYTES));
+    let aside = replaced.join(name);
+    rename_durably(directory, &aside).map(|()| Some(aside))
+}

@@ -1,0 +1,112 @@
+//! A node's snapshots. Each is a whole copy outside its volume, so it takes none of the volume's space and outlives it.
+
+use crate::image::{FILES, Image};
+use crate::space::Space;
+use crate::staging::Staging;
+use crate::volume::Volume;
+use kubus_proto::internal::local_snapshots::{DIRECTORY, SNAPSHOT_LIMIT, State};
+use kubus_proto::internal::sized_volumes::Format;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// The file with a snapshot's [`State`].
+const RECORD: &str = "snapshot.json";
+
+/// The snapshots on a node's disk.
+#[derive(Clone, Debug)]
+pub struct Snapshots {
+    /// The directory of the local volumes.
+    root: PathBuf,
+}
+
+impl Snapshots {
+    /// Those among the local volumes in `root`.
+    pub fn new(root: &Path) -> Self {
+        Self { root: root.to_owned() }
+    }
+
+    fn directory(&self, id: &str) -> PathBuf {
+        self.root.join(DIRECTORY).join(id)
+    }
+
+    /// The snapshots that are ready, by ID.
+    pub fn list(&self) -> BTreeMap<String, State> {
+        let mut ready = BTreeMap::new();
+        for entry in fs::read_dir(self.root.join(DIRECTORY)).into_iter().flatten().flatten() {
+            let record = fs::read(entry.path().join(RECORD)).unwrap_or_default();
+            if let (Ok(id), Ok(state)) = (entry.file_name().into_string(), serde_json::from_slice(&record)) {
+                ready.insert(id, state);
+            }
+        }
+        ready
+    }
+
+    /// Takes a snapshot of `source`, unless this one exists. If the volume's format has no point in time, `has_been_used`
+    /// must tell whether a pod has had the volume at any moment since this call began.
+    pub fn take(&self, id: &str, source: &Volume, has_been_used: impl Fn() -> bool + Sync) -> io::Result<()> {
+        if self.directory(id).exists() {
+            return Ok(());
+        }
+        if self.list().len() >= SNAPSHOT_LIMIT {
+            return Err(io::Error::other(format!("the node has {SNAPSHOT_LIMIT} snapshots; delete some")));
+        }
+        let inode = || source.directory().symlink_metadata().ok().filter(fs::Metadata::is_dir).map(|found| found.ino());
+        let Some(first_inode) = inode() else {
+            return Err(io::Error::other("the volume has no data on its node: no pod has used it yet, or it is lost"));
+        };
+        let view = source.view()?;
+        let time =
+            SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
+        let check = || {
+            if !view.is_stable() && has_been_used() {
+                return Err(io::Error::other(in_use_message(view.is_block())));
+            }
+            if !view.is_stable() && inode() != Some(first_inode) {
+                return Err(io::Error::other("the volume was deleted or replaced while it was copied"));
+            }
+            Space::measure(&self.root)?.require(0)
+        };
+        check()?;
+        let staging = Staging::new(&self.root)?;
+        if view.is_block() {
+            view.copy_to(&Image::new(staging.path(), Format::Block).path, check)?;
+        } else {
+            fs::create_dir(staging.path().join(FILES))?;
+            view.copy_to(&staging.path().join(FILES), check)?;
+        }
+        check()?;
+        fs::write(staging.path().join(RECORD), serde_json::to_vec(&State::Ready { time, block: view.is_block() })?)?;
+        drop(view);
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(self.root.join(DIRECTORY))?;
+        staging.commit(&self.directory(id))
+    }
+
+    /// Deletes a snapshot, after the copies that read it. A missing one is not an error.
+    pub fn delete(&self, id: &str) -> io::Result<()> {
+        let directory = self.directory(id);
+        if !directory.exists() {
+            return Ok(());
+        }
+        let _no_new_reader = crate::staging::lock(&directory)?;
+        let _no_reader =
+            File::open(directory.join(FILES)).ok().map(|files| files.lock().map(|()| files)).transpose()?;
+        // First, so that no part of it is ever listed. This needs no free space.
+        match fs::remove_file(directory.join(RECORD)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => fs::remove_dir_all(&directory),
+        }
+    }
+}
+
+fn in_use_message(is_block: bool) -> String {
+    let needs = if is_block {
+        "a node that keeps its local volumes on XFS or Btrfs"
+    } else {
+        "a StorageClass with the parameter enforceSize: \"true\" and the default fsType"
+    };
+    format!("a pod uses the volume, so a copy would not be one point in time; stop its pods, or use {needs}")
+}

@@ -1,0 +1,167 @@
+//! Reads a volume's data, whatever its format. No file system is frozen for that: the kernel takes a point in time in one
+//! call, so a process that dies cannot leave a pod paused.
+
+use crate::command::{run_checked, tool};
+use crate::image::{FILES, Image, Mounted, btrfs};
+use crate::staging::{Staging, lock, unlocked_entries};
+use crate::volume::Volume;
+use kubus_proto::internal::sized_volumes::Format;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The directory in a Btrfs image that has a directory for each view, with a read-only snapshot of the files.
+const VIEWS: &str = "views";
+const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// A volume's data, until this is dropped. It leaves no mount in the mount table.
+pub struct View {
+    /// The directory that has the data.
+    parent: File,
+    /// The data's name in it.
+    name: PathBuf,
+    is_block: bool,
+    is_stable: bool,
+    /// Dropped after `parent`, whose lock marks a Btrfs snapshot as in use.
+    _resource: Resource,
+}
+
+/// What a view holds on to.
+enum Resource {
+    Nothing,
+    /// A shared lock, which keeps data that never changes from being removed.
+    Reader {
+        _lock: File,
+    },
+    Reflink {
+        _copy: Staging,
+    },
+    Subvolume(Volume),
+}
+
+impl Drop for Resource {
+    fn drop(&mut self) {
+        // Mounting it removes the snapshots that are no longer locked.
+        if let Self::Subvolume(volume) = self
+            && let Err(error) = volume.with_files(|_| Ok(()))
+        {
+            tracing::warn!(volume = %volume.directory().display(), %error, "cannot remove a Btrfs snapshot");
+        }
+    }
+}
+
+impl View {
+    pub(crate) fn open(volume: &Volume) -> io::Result<Self> {
+        let directory = volume.directory();
+        if volume.is_plain() {
+            return Self::new(directory, ".".as_ref(), false, Resource::Nothing);
+        }
+        let _lock = lock(directory)?;
+        let Some(image) = volume.image() else {
+            let reader = File::open(directory.join(FILES))?;
+            reader.lock_shared()?;
+            return Self::new(directory, FILES.as_ref(), true, Resource::Reader { _lock: reader });
+        };
+        match image.format {
+            Format::Btrfs => Self::of_subvolume(volume, &image),
+            Format::Ext4 => Self::new(&image.mount()?.top(), FILES.as_ref(), false, Resource::Nothing),
+            Format::Block => Self::of_block(volume, &image),
+        }
+    }
+
+    fn new(parent: &Path, name: &Path, is_stable: bool, resource: Resource) -> io::Result<Self> {
+        Ok(Self { parent: File::open(parent)?, name: name.to_owned(), is_block: false, is_stable, _resource: resource })
+    }
+
+    fn of_subvolume(volume: &Volume, image: &Image) -> io::Result<Self> {
+        let mounted = image.mount()?;
+        remove_abandoned(&mounted);
+        let views = mounted.top().join(VIEWS);
+        fs::create_dir_all(&views)?;
+        let directory = tempfile::Builder::new().prefix("view").tempdir_in(&views)?.keep();
+        let parent = lock(&directory)?;
+        btrfs(&["subvolume", "snapshot", "-r"], &[&mounted.top().join(FILES), &directory.join(FILES)])?;
+        let resource = Resource::Subvolume(volume.clone());
+        Ok(Self { parent, name: FILES.into(), is_block: false, is_stable: true, _resource: resource })
+    }
+
+    fn of_block(volume: &Volume, image: &Image) -> io::Result<Self> {
+        if let Some(device) = image.device()? {
+            File::open(device)?.sync_all()?;
+        }
+        let name = Path::new(image.path.file_name().unwrap_or_default());
+        let staging = Staging::new(volume.root())?;
+        // XFS and Btrfs share the blocks in one atomic call. Other file systems refuse.
+        let view =
+            if rustix::fs::ioctl_ficlone(File::create(staging.path().join(name))?, File::open(&image.path)?).is_ok() {
+                let parent = staging.path().to_owned();
+                Self::new(&parent, name, true, Resource::Reflink { _copy: staging })?
+            } else {
+                Self::new(volume.directory(), name, false, Resource::Nothing)?
+            };
+        Ok(Self { is_block: true, ..view })
+    }
+
+    /// The directory of the files, or the block image. Child processes can use the path too.
+    pub fn path(&self) -> PathBuf {
+        descriptor_path(&self.parent).join(&self.name)
+    }
+
+    /// This process's descriptor of the directory that has the data.
+    pub fn descriptor(&self) -> i32 {
+        self.parent.as_raw_fd()
+    }
+
+    /// The data's name in that directory. For a sized volume, it is also its name in a backup.
+    pub fn name(&self) -> &Path {
+        &self.name
+    }
+
+    /// Whether it is a block volume's image.
+    pub fn is_block(&self) -> bool {
+        self.is_block
+    }
+
+    /// Whether it stays as it is while pods write to the volume.
+    pub fn is_stable(&self) -> bool {
+        self.is_stable
+    }
+
+    /// Copies it to a directory that exists, or to a block image. The copy stops when the periodic `check` fails.
+    ///
+    /// A pod that changes the files meanwhile can lead the copy to any path of the host. So unless this is a block image
+    /// or is stable, the caller must discard the result if a pod may have run.
+    pub fn copy_to(&self, target: &Path, check: impl FnMut() -> io::Result<()> + Send) -> io::Result<()> {
+        if !self.is_block {
+            return copy_exactly(&self.path(), target, check);
+        }
+        let mut copy = tool("cp")?;
+        copy.args(["--reflink=auto", "--sparse=always", "--"]).arg(self.path()).arg(target);
+        run_checked(copy, COPY_TIMEOUT, check).map(drop)
+    }
+}
+
+/// Copies a directory's contents and attributes into another, with owners, hard links, holes and extended attributes.
+pub fn copy_exactly(source: &Path, target: &Path, check: impl FnMut() -> io::Result<()> + Send) -> io::Result<()> {
+    let mut copy = tool("cp")?;
+    copy.args(["--archive", "--reflink=auto", "--"]).arg(source.join(".")).arg(target.join("."));
+    run_checked(copy, COPY_TIMEOUT, check).map(drop)
+}
+
+/// A path to an open directory, which works after its mount has left the mount table.
+pub fn descriptor_path(directory: &File) -> PathBuf {
+    format!("/proc/{}/fd/{}/.", std::process::id(), directory.as_raw_fd()).into()
+}
+
+/// Removes the Btrfs snapshots that no view uses. They would take more and more of the volume's space.
+pub fn remove_abandoned(mounted: &Mounted) {
+    for (directory, _lock) in unlocked_entries(&mounted.top().join(VIEWS)) {
+        let snapshot = directory.join(FILES);
+        let deleted = if snapshot.exists() { btrfs(&["subvolume", "delete"], &[&snapshot]) } else { Ok(()) };
+        if let Err(error) = deleted.and_then(|()| fs::remove_dir(&directory)) {
+            tracing::warn!(directory = %directory.display(), %error, "cannot remove a Btrfs snapshot");
+        }
+    }
+}

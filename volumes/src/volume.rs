@@ -1,0 +1,198 @@
+//! The directory of a local volume or of a snapshot, and what a node does with a sized volume.
+
+use crate::image::{FILES, Image};
+use crate::space::Space;
+use crate::staging::{Staging, lock, rename_durably};
+use crate::view::{self, View, descriptor_path};
+use kubus_proto::internal::local_snapshots;
+use kubus_proto::internal::sized_volumes::{Format, SIZED_SUFFIX};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// What a sized volume is to be.
+#[derive(Clone, Copy, Debug)]
+pub struct Size {
+    /// What its image holds.
+    pub format: Format,
+    /// The image's length.
+    pub bytes: u64,
+}
+
+/// A directory among a node's local volumes or snapshots. It need not exist.
+#[derive(Clone, Debug)]
+pub struct Volume {
+    root: PathBuf,
+    directory: PathBuf,
+}
+
+fn is_snapshot(directory: &Path) -> bool {
+    directory.parent().is_some_and(|parent| parent.ends_with(local_snapshots::DIRECTORY))
+}
+
+impl Volume {
+    /// The volume or snapshot in `directory`.
+    pub fn at(directory: &Path) -> Self {
+        let root = directory.ancestors().nth(if is_snapshot(directory) { 2 } else { 1 });
+        Self::within(root.unwrap_or(directory), directory)
+    }
+
+    pub(crate) fn within(root: &Path, directory: &Path) -> Self {
+        Self { root: root.to_owned(), directory: directory.to_owned() }
+    }
+
+    /// Where it is.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// The directory of the node's local volumes.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Whether pods write to the directory itself. Its name decides that, because its contents may be a pod's.
+    pub fn is_plain(&self) -> bool {
+        !is_snapshot(&self.directory)
+            && !self.directory.as_os_str().as_encoded_bytes().ends_with(SIZED_SUFFIX.as_bytes())
+    }
+
+    pub(crate) fn image(&self) -> Option<Image> {
+        Image::find(&self.directory).filter(|_| !self.is_plain())
+    }
+
+    /// The bytes that its image occupies on the node's disk.
+    pub fn allocated_bytes(&self) -> u64 {
+        self.image().map_or(0, |image| image.allocated_bytes())
+    }
+
+    /// The inode of its image. It changes when a restore replaces the volume.
+    pub fn image_inode(&self) -> Option<u64> {
+        Some(self.image()?.path.metadata().ok()?.ino())
+    }
+
+    /// Opens it for reading, at one point in time if its format allows that.
+    pub fn view(&self) -> io::Result<View> {
+        View::open(self)
+    }
+
+    /// Creates a sized volume. `fill` gets the empty directory of its files, or the path of its block image.
+    pub fn create(&self, size: Size, fill: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+        self.stage(size, fill)?.commit(&self.directory)
+    }
+
+    fn stage(&self, size: Size, fill: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<Staging> {
+        let staging = Staging::new(self.root())?;
+        let image = Image::new(staging.path(), size.format);
+        {
+            // Two volumes must not both be given the last space.
+            let _allocation = lock(self.root())?;
+            Space::measure(self.root())?.require(size.bytes)?;
+            image.allocate(size.bytes)?;
+        }
+        image.create(size.bytes)?;
+        if size.format == Format::Block {
+            fill(&image.path)?;
+            image.allocate(size.bytes)?;
+        } else {
+            let files = File::open(image.mount()?.top().join(FILES))?;
+            fill(&descriptor_path(&files))?;
+            nix::unistd::syncfs(&files)?;
+        }
+        Ok(staging)
+    }
+
+    /// Makes a sized volume usable: puts restored files into an image, and reserves the image's blocks.
+    pub fn prepare(&self, size: Size) -> io::Result<()> {
+        let _lock = lock(&self.directory)?;
+        let image = Image::new(&self.directory, size.format);
+        let restored = self.directory.join(FILES);
+        let has_files = restored.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
+        match self.image() {
+            Some(found) if found.format == size.format => {}
+            None if has_files && size.format != Format::Block => {
+                let staging = self.stage(size, |files| view::copy_exactly(&restored, files, || Ok(())))?;
+                let staged = Image::new(staging.path(), size.format);
+                File::open(&staged.path)?.sync_all()?;
+                rename_durably(&staged.path, &image.path)?;
+            }
+            _ => return Err(io::Error::new(io::ErrorKind::NotFound, format!("{} is missing", image.path.display()))),
+        }
+        // A backup may still be reading the restored files; the next pod then removes them.
+        if has_files && File::open(&restored)?.try_lock().is_ok() {
+            fs::remove_dir_all(&restored)?;
+        }
+        // A restore or a discard leaves holes, and a backup may be from before an expansion.
+        if image.path.metadata()?.len() < size.bytes {
+            self.grow_locked(&image, size.bytes)?;
+        } else if let Err(error) = self.reserve(&image, size.bytes) {
+            tracing::warn!(image = %image.path.display(), %error, "a volume's space is not fully reserved");
+        }
+        Ok(())
+    }
+
+    fn reserve(&self, image: &Image, bytes: u64) -> io::Result<()> {
+        let missing = bytes.saturating_sub(image.allocated_bytes());
+        if missing == 0 && image.path.metadata()?.len() >= bytes {
+            return Ok(());
+        }
+        let _allocation = lock(self.root())?;
+        Space::measure(self.root())?.require(missing)?;
+        image.allocate(bytes)
+    }
+
+    /// Checks that a directory from another node has a block image and nothing else, and reserves its blocks.
+    pub(crate) fn check_block(&self, size: Size) -> io::Result<()> {
+        let image = self.image().filter(|image| image.format == Format::Block);
+        match image {
+            Some(image) if fs::read_dir(&self.directory)?.count() == 1 => self.reserve(&image, size.bytes),
+            _ => Err(io::Error::other("the sender sent something other than a block image")),
+        }
+    }
+
+    /// Grows a sized volume, also while pods use it. One without an image yet gets its size when that is created.
+    pub fn grow(&self, bytes: u64) -> io::Result<()> {
+        if !self.directory.exists() {
+            return Ok(());
+        }
+        let _lock = lock(&self.directory)?;
+        self.image().map_or(Ok(()), |image| self.grow_locked(&image, bytes))
+    }
+
+    fn grow_locked(&self, image: &Image, bytes: u64) -> io::Result<()> {
+        self.reserve(image, bytes)?;
+        image.grow(bytes)
+    }
+
+    fn existing_image(&self) -> io::Result<Image> {
+        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{} has no image", self.directory.display()));
+        self.image().ok_or_else(missing)
+    }
+
+    /// Mounts a sized volume's file system while `bind` opens its files, or mounts them elsewhere.
+    pub fn with_files<T>(&self, bind: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+        let _lock = lock(&self.directory)?;
+        let image = self.existing_image()?;
+        let mounted = image.mount()?;
+        image.bypass_cache();
+        view::remove_abandoned(&mounted);
+        bind(&mounted.top().join(FILES))
+    }
+
+    /// The device of a block volume. Its number may change between the calls, so it must not be stored.
+    pub fn attach(&self) -> io::Result<PathBuf> {
+        let _lock = lock(&self.directory)?;
+        let image = self.existing_image()?;
+        let device = image.attach()?;
+        image.bypass_cache();
+        Ok(device)
+    }
+
+    /// Releases the device of a block volume unless it `is_used`, which is decided while no pod can attach it.
+    pub fn detach(&self, is_used: impl FnOnce() -> bool) -> io::Result<()> {
+        let Some(image) = self.image().filter(|image| image.format == Format::Block) else { return Ok(()) };
+        let _lock = lock(&self.directory)?;
+        if is_used() { Ok(()) } else { image.detach() }
+    }
+}
