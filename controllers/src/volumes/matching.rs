@@ -21,7 +21,7 @@ pub fn find(
     only_kept: bool,
 ) -> Option<Arc<PersistentVolume>> {
     // A `claimRef` overrides class and selector.
-    let kept = volumes.iter().find(|v| is_kept_for(v, claim) && obstacle(v, claim).is_none());
+    let kept = volumes.iter().find(|v| is_kept_for(v, claim) && obstacle(v, claim, false).is_none());
     let is_free = |v: &&Arc<PersistentVolume>| {
         v.spec.as_ref().is_some_and(|s| s.claim_ref.is_none())
             && v.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Available")
@@ -34,14 +34,21 @@ pub fn find(
 }
 
 /// Why a volume can never be the claim's, in Kubernetes' words; `None` where it can.
-fn obstacle(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+fn obstacle(volume: &PersistentVolume, claim: &PersistentVolumeClaim, compares_class: bool) -> Option<&'static str> {
     let (has, wants) = (volume.spec.as_ref()?, claim.spec.as_ref()?);
     let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".to_owned());
+    let attributes_class = |name: &Option<String>| name.clone().unwrap_or_default();
     let modes = has.access_modes.clone().unwrap_or_default();
     if object::is_deleting(&volume.metadata) {
         Some("the volume is marked for deletion")
     } else if size(volume) < requested(claim) {
         Some("requested PV is too small")
+    } else if compares_class && class_of_volume(volume) != class_of_claim(claim) {
+        Some("storageClassName does not match")
+    } else if attributes_class(&has.volume_attributes_class_name)
+        != attributes_class(&wants.volume_attributes_class_name)
+    {
+        Some("volumeAttributesClassName does not match")
     } else if mode(&has.volume_mode) != mode(&wants.volume_mode) {
         Some("incompatible volumeMode")
     } else if !wants.access_modes.iter().flatten().all(|wanted| modes.contains(wanted)) {
@@ -53,8 +60,7 @@ fn obstacle(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<
 
 /// Why a free volume cannot be the claim's, even if the claim names it.
 pub fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
-    let is_other = class_of_volume(volume) != class_of_claim(claim);
-    obstacle(volume, claim).or_else(|| is_other.then_some("storageClassName does not match"))
+    obstacle(volume, claim, true)
 }
 
 /// Whether a volume has the labels that the claim looks for.
