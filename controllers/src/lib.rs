@@ -49,6 +49,7 @@ mod service_cidrs;
 pub mod settings;
 #[cfg(test)]
 mod simulation;
+mod snapshots;
 pub mod stateful_set;
 pub mod table;
 pub mod taint_eviction;

@@ -4,7 +4,7 @@ use crate::controller::{Configured, Controller};
 use crate::{
     autoscaler, certificates, cluster_role_aggregation, control_planes, cron_job, daemon_set, deployment, disruption,
     endpoints, garbage, ingress_status, job, load_balancer, namespace, network_policies, node_ipam, node_lifecycle,
-    pod_gc, replicas, root_ca, service_account, service_cidrs, stateful_set, taint_eviction, token_secrets,
+    pod_gc, replicas, root_ca, service_account, service_cidrs, snapshots, stateful_set, taint_eviction, token_secrets,
     ttl_after_finished, volumes,
 };
 
@@ -23,6 +23,9 @@ pub static CONTROLLERS: &[&Controller] = &[
     &volumes::phases::CONTROLLER,
     &volumes::protection::CLAIMS,
     &volumes::protection::VOLUMES,
+    &snapshots::binding::CONTROLLER,
+    &snapshots::contents::CONTROLLER,
+    &snapshots::sources::CONTROLLER,
     &job::CONTROLLER,
     &job::orphans::CONTROLLER,
     &cron_job::CONTROLLER,

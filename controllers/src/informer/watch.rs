@@ -132,7 +132,7 @@ where
 }
 
 /// Drops `managedFields`, which no controller reads.
-fn whole<K: Resource>(mut object: K) -> K {
+pub(super) fn whole<K: Resource>(mut object: K) -> K {
     object.meta_mut().managed_fields = None;
     object
 }

@@ -2,16 +2,17 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume-attachment-v1/>
 
 use super::annotation;
+use super::local_data::{keys_of_claim, keys_of_pod};
 use super::protection::claims_of;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
-use crate::informer::{Caches, Change, Object};
+use crate::informer::{Caches, Change};
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolume, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::kinds::{csi_driver, node, persistent_volume, pod, volume_attachment};
+use kubus_proto::kinds::{csi_driver, node, persistent_volume, persistent_volume_claim, pod, volume_attachment};
 use kubus_proto::storage::{attachment_name, unique_volume_name};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -34,9 +35,10 @@ pub static CONTROLLER: Controller = Controller {
         Watch { row: Some(&persistent_volume::ROW), keys: own_key },
         Watch { row: Some(&pod::ROW), keys: keys_of_pod },
         Watch { row: Some(&node::ROW), keys: keys_of_node },
+        Watch { row: Some(&persistent_volume_claim::ROW), keys: keys_of_claim },
         Watch {
             row: Some(&volume_attachment::ROW),
-            keys: |_, change| change.newest().and_then(|o| volume_of(o.metadata())).into_iter().collect(),
+            keys: |_, change| change.states().filter_map(|state| volume_of(state.metadata())).collect(),
         },
     ],
     plan: reconcile,
@@ -51,13 +53,6 @@ fn volume_of(attachment: &ObjectMeta) -> Option<Key> {
 fn attachments(caches: &Caches, key: &str, value: &str) -> Vec<ObjectMeta> {
     let all = caches.others.get(volume_attachment::ROW.plural).map(|store| store.all()).unwrap_or_default();
     all.iter().filter(|one| annotation(&one.metadata, key) == Some(value)).map(|one| one.metadata.clone()).collect()
-}
-
-fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
-    let Some(Object::Pod(pod)) = change.newest() else { return Vec::new() };
-    let claims = claims_of(pod)
-        .filter_map(|name| caches.persistent_volume_claims.get(&Key::new(object::namespace(&pod.metadata), name)));
-    claims.filter_map(|claim| Some(Key::new("", claim.spec.as_ref()?.volume_name.clone()?))).collect()
 }
 
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {

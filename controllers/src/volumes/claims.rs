@@ -2,20 +2,26 @@
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#lifecycle-of-a-volume-and-claim>
 
 use super::matching::{find, misfit};
-use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, COMPONENT, SELECTED_NODE, annotation, is_kept_for};
-use super::{clones, local_path};
+use super::provisioning;
+use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, annotation, claim_event, claim_phase};
+use super::{changes_labels, is_kept_for, is_local_path, referenced_claims, volume_name};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Object};
 use crate::object::{self, Key};
-use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Severity, Step, Target};
+use crate::plan::{Action, EventDraft, Live, Plan, Severity, Target};
+use crate::snapshots::restores;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatus};
 use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, storage_class};
-use kubus_proto::storage::{CLASS_ANNOTATION, CLONE_SOURCE, LOCAL_PROVISIONER, class_of_claim, class_of_volume};
+use kubus_proto::storage::{CLASS_ANNOTATION, LOCAL_PROVISIONER, class_of_claim, class_of_volume};
 use serde_json::json;
 use std::cmp::Reverse;
 use std::sync::Arc;
+
+/// On a CSI volume that has grown while its file system has not: the size of the file system.
+const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 /// Row of the controllers table.
 pub static CONTROLLER: Controller = Controller {
@@ -25,6 +31,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch { row: Some(&persistent_volume::ROW), keys: keys_of_volume },
         Watch { row: Some(&storage_class::ROW), keys: keys_of_class },
         Watch { row: Some(&node::ROW), keys: keys_of_node },
+        Watch { row: None, keys: restores::keys_of_waiting_claims },
     ],
     plan: reconcile,
     workers: 4,
@@ -38,15 +45,20 @@ fn unbound(caches: &Caches, concerned: impl Fn(&PersistentVolumeClaim) -> bool) 
     waiting.map(|c| Key::of(&c.metadata)).collect()
 }
 
-/// The claim a volume is kept for; a free one may be what others wait for.
+/// The claims that a volume is and was kept for. A free one may be what others wait for.
 fn keys_of_volume(caches: &Caches, change: &Change) -> Vec<Key> {
-    let Some(Object::PersistentVolume(volume)) = change.newest() else { return Vec::new() };
-    match volume.spec.as_ref().and_then(|s| s.claim_ref.as_ref()) {
-        Some(kept) => {
-            vec![Key::new(kept.namespace.clone().unwrap_or_default(), kept.name.clone().unwrap_or_default())]
-        }
-        None => unbound(caches, |claim| class_of_claim(claim) == class_of_volume(volume)),
+    let mut keys = referenced_claims(change);
+    if let Some(Object::PersistentVolume(volume)) = change.newest()
+        && volume.spec.as_ref().is_none_or(|spec| spec.claim_ref.is_none())
+    {
+        let is_candidate = |claim: &&Arc<PersistentVolumeClaim>| match volume_name(claim) {
+            Some(name) => name == object::name(&volume.metadata),
+            None => class_of_claim(claim) == class_of_volume(volume),
+        };
+        let claims = caches.persistent_volume_claims.all();
+        keys.extend(claims.iter().filter(is_candidate).map(|claim| Key::of(&claim.metadata)));
     }
+    keys
 }
 
 /// Claims of the class, and those of none: it may be the default from now on.
@@ -68,10 +80,10 @@ fn default_class(classes: Vec<Arc<StorageClass>>) -> Option<Arc<StorageClass>> {
     defaults.min_by_key(|class| (Reverse(object::created(&class.metadata)), object::name(&class.metadata).to_owned()))
 }
 
-/// Unbound claims whose selected node appeared or changed its annotations.
+/// Unbound claims whose selected node appeared or changed its annotations or labels.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     let annotations = |o: &Option<Object>| o.as_ref().map(|o| o.metadata().annotations.clone());
-    if annotations(&change.before) == annotations(&change.after) {
+    if annotations(&change.before) == annotations(&change.after) && !changes_labels(change) {
         return Vec::new();
     }
     let name = change.newest().map(|node| object::name(node.metadata()).to_owned());
@@ -105,24 +117,36 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         live: o.live,
         in_flight: o.in_flight,
     };
-    plan(&claim, &observed)
+    plan_with_snapshot(&claim, &observed, &|| restores::source(o.caches, &claim))
 }
 
-/// What must be done next for a claim.
+/// What must be done next for a claim, in a cluster without snapshots.
 pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed<'_>) -> Plan {
+    plan_with_snapshot(claim, observed, &|| restores::source(&Caches::default(), claim))
+}
+
+/// Finds the snapshot that a claim is to be restored from. Only claims of the local provisioner need it.
+type FindSnapshot<'a> = &'a dyn Fn() -> Result<Option<restores::Source>, String>;
+
+fn plan_with_snapshot(claim: &PersistentVolumeClaim, observed: &Observed<'_>, snapshot: FindSnapshot<'_>) -> Plan {
     let mut plan = Plan::nothing();
-    if !observed.in_flight.is_empty() || object::is_deleting(&claim.metadata) {
+    if !observed.in_flight.is_empty() {
         return plan;
     }
-    let wanted = claim.spec.as_ref().and_then(|s| s.volume_name.as_deref()).filter(|name| !name.is_empty());
+    let is_deleting = object::is_deleting(&claim.metadata);
+    let wanted = volume_name(claim);
     let named = wanted.and_then(|name| observed.volumes.iter().find(|v| object::name(&v.metadata) == name));
     let is_free = |v: &PersistentVolume| v.spec.as_ref().is_some_and(|s| s.claim_ref.is_none());
     if annotation(&claim.metadata, BIND_COMPLETED).is_some() {
         match named {
             Some(volume) if is_kept_for(volume, claim) => write_status(claim, bound(claim, volume), &mut plan),
+            Some(volume) if is_free(volume) && is_deleting => {}
             Some(volume) if is_free(volume) => bind(claim, volume, &mut plan),
             _ => lose(claim, wanted.is_some(), named.is_some(), &mut plan),
         }
+        return plan;
+    }
+    if is_deleting {
         return plan;
     }
     let may_have = |v: &PersistentVolume| is_kept_for(v, claim) || is_free(v) && misfit(v, claim).is_none();
@@ -133,26 +157,17 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed<'_>) -> Plan {
                 Some(why) => ("VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}")),
                 None => ("FailedBinding", format!("volume {name:?} already bound to a different claim.")),
             };
-            plan.events.push(new_event(claim, Severity::Warning, reason, message));
+            plan.events.push(claim_event(claim, Severity::Warning, reason, message));
             pend(claim, &mut plan);
         }
         (Some(_), None) => pend(claim, &mut plan),
-        (None, _) => seek(claim, observed, &mut plan),
+        (None, _) => seek(claim, observed, snapshot, &mut plan),
     }
     plan
 }
 
-fn new_event(
-    claim: &PersistentVolumeClaim,
-    severity: Severity,
-    reason: &'static str,
-    message: impl Into<String>,
-) -> EventDraft {
-    EventDraft::new(COMPONENT, (&persistent_volume_claim::ROW, &claim.metadata), severity, reason, message)
-}
-
 /// Binds an existing volume or requests a new one.
-fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan) {
+fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, snapshot: FindSnapshot<'_>, plan: &mut Plan) {
     let class = observed.class.as_deref();
     let waits = class.and_then(|c| c.volume_binding_mode.as_deref()) == Some("WaitForFirstConsumer");
     let selected = annotation(&claim.metadata, SELECTED_NODE);
@@ -166,11 +181,10 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan)
     }
     pend(claim, plan);
     let (severity, reason, message) = match class {
-        Some(_) if waits && selected.is_none() => {
-            let message = "waiting for first consumer to be created before binding";
-            (Severity::Normal, "WaitForFirstConsumer", message.to_owned())
+        Some(class) if class.provisioner == LOCAL_PROVISIONER => {
+            return provisioning::provision(claim, class, snapshot(), observed, plan);
         }
-        Some(class) if class.provisioner == LOCAL_PROVISIONER => return provision(claim, class, observed, plan),
+        Some(_) if waits && selected.is_none() => return plan.events.push(waiting_for_consumer(claim)),
         Some(class) if class.provisioner != "kubernetes.io/no-provisioner" => {
             let message = format!(
                 "Waiting for a volume to be created either by the external provisioner '{}' or manually by the system \
@@ -190,7 +204,12 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan)
             (Severity::Normal, "FailedBinding", message.to_owned())
         }
     };
-    plan.events.push(new_event(claim, severity, reason, message));
+    plan.events.push(claim_event(claim, severity, reason, message));
+}
+
+pub(super) fn waiting_for_consumer(claim: &PersistentVolumeClaim) -> EventDraft {
+    let message = "waiting for first consumer to be created before binding";
+    claim_event(claim, Severity::Normal, "WaitForFirstConsumer", message)
 }
 
 /// Sets the annotations by which an external provisioner finds its claims.
@@ -202,58 +221,7 @@ fn request_provisioning(claim: &PersistentVolumeClaim, provisioner: &str, plan: 
     }
 }
 
-fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, observed: &Observed<'_>, plan: &mut Plan) {
-    let failed = |message: &str| new_event(claim, Severity::Warning, "ProvisioningFailed", message);
-    if let Some(why) = claim.spec.as_ref().and_then(local_path::refusal) {
-        plan.events.push(failed(why));
-        return;
-    }
-    let Some(selected) = annotation(&claim.metadata, SELECTED_NODE) else {
-        let message = "volumes of this provisioner are on a node's own disk: the class needs volumeBindingMode \
-                       WaitForFirstConsumer";
-        plan.events.push(failed(message));
-        return;
-    };
-    let Some(node) = observed.node.as_deref() else {
-        // Only the API knows whether it is gone or the cache lags.
-        let lookup = Lookup::Object { row: &node::ROW, namespace: String::new(), name: selected.to_owned() };
-        match observed.live.get(&lookup) {
-            None => plan.lookups.push(lookup),
-            Some(Found::Missing) => {
-                // The scheduler chooses another.
-                let patch = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
-                plan.act(Action::Patch { target: target(claim), subresource: "", patch });
-                plan.events.push(failed("the selected node no longer exists"));
-            }
-            Some(_) => {}
-        }
-        return;
-    };
-    let Some(mut action) = local_path::volume_for(claim, class, node) else {
-        plan.events
-            .push(failed("the selected node has no kubus.io/local-volumes annotation with its volume directory"));
-        return;
-    };
-    match (clones::source_directory(claim, &observed.volumes, node), &mut action) {
-        (Ok(Some(source)), Action::Create { object, .. }) => {
-            object["metadata"]["annotations"][CLONE_SOURCE] = json!(source)
-        }
-        (Ok(_), _) => {}
-        (Err(why), _) => return plan.events.push(failed(&why)),
-    }
-    if class.parameters.as_ref().is_some_and(|parameters| !parameters.is_empty()) {
-        let message = format!("{LOCAL_PROVISIONER} takes no parameters; those of the StorageClass have no effect");
-        plan.events.push(new_event(claim, Severity::Warning, "ParametersIgnored", message));
-    }
-    let message = format!("Successfully provisioned volume pvc-{}", object::uid(&claim.metadata));
-    plan.steps.push(Step {
-        action,
-        then: Some(new_event(claim, Severity::Normal, "ProvisioningSucceeded", message)),
-        otherwise: Some(failed("failed to provision volume: ")),
-    });
-}
-
-fn target(claim: &PersistentVolumeClaim) -> Target {
+pub(super) fn target(claim: &PersistentVolumeClaim) -> Target {
     Target::exact(&persistent_volume_claim::ROW, &claim.metadata)
 }
 
@@ -285,12 +253,24 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Pla
 
 fn bound(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> PersistentVolumeClaimStatus {
     let spec = volume.spec.clone().unwrap_or_default();
-    // The capacity of an expanded CSI volume is reported by its resizer or by the node, once the file system has grown.
-    let reported = claim.status.as_ref().and_then(|status| status.capacity.clone()).filter(|_| spec.csi.is_some());
+    let old = claim.status.clone().unwrap_or_default();
+    // After the binding, the resizer or the node reports the capacity, once the file system has grown.
+    let reported = old.capacity.filter(|_| spec.csi.is_some() || is_local_path(volume));
+    let mut capacity = spec.capacity;
+    if let Some(size) = annotation(&volume.metadata, PRE_RESIZE_CAPACITY).filter(|_| spec.csi.is_some())
+        && kubus_proto::quantity::Quantity::parse(size).is_ok()
+    {
+        capacity.get_or_insert_default().insert("storage".to_owned(), Quantity(size.to_owned()));
+    }
+    // The resizer also reports a later change of the attributes class.
+    let is_bound = claim_phase(claim) == "Bound";
+    let attributes_class =
+        if is_bound { old.current_volume_attributes_class_name } else { spec.volume_attributes_class_name };
     PersistentVolumeClaimStatus {
         phase: Some("Bound".to_owned()),
         access_modes: spec.access_modes,
-        capacity: reported.or(spec.capacity),
+        capacity: reported.or(capacity),
+        current_volume_attributes_class_name: attributes_class,
         ..PersistentVolumeClaimStatus::default()
     }
 }
@@ -306,20 +286,21 @@ fn lose(claim: &PersistentVolumeClaim, was_named: bool, is_there: bool, plan: &m
         (true, false) => ("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!"),
         _ => ("ClaimLost", "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!"),
     };
-    if claim.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Lost") {
-        plan.events.push(new_event(claim, Severity::Warning, reason, message));
+    if claim_phase(claim) != "Lost" {
+        plan.events.push(claim_event(claim, Severity::Warning, reason, message));
     }
     let status = PersistentVolumeClaimStatus { phase: Some("Lost".to_owned()), ..Default::default() };
     write_status(claim, status, plan);
 }
 
-/// Writes phase, modes and capacity; what else stands in the status is others'.
+/// Writes phase, modes, capacity and attributes class; what else stands in the status is others'.
 fn write_status(claim: &PersistentVolumeClaim, status: PersistentVolumeClaimStatus, plan: &mut Plan) {
     let old = claim.status.clone().unwrap_or_default();
     let wanted = PersistentVolumeClaimStatus {
         phase: status.phase,
         access_modes: status.access_modes,
         capacity: status.capacity,
+        current_volume_attributes_class_name: status.current_volume_attributes_class_name,
         ..old.clone()
     };
     if let Some(patch) = object::difference(&old, &wanted) {

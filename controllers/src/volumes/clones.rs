@@ -1,22 +1,22 @@
-//! The data source of a claim of the local provisioner. The node copies the directory before the clone's first use.
+//! The source of a clone of the local provisioner. The node copies the directory before the clone's first use.
 //! <https://kubernetes.io/docs/concepts/storage/volume-pvc-datasource/>
 
-use super::matching::{reaches, requested, size};
-use super::{PROVISIONED_BY, annotation};
+use super::is_local_path;
+use super::matching::reaches;
+use super::room::quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kubus_proto::internal::sized_volumes::reserved_bytes;
 use kubus_proto::storage::{LOCAL_PROVISIONER, cloned_claim, directory_of};
 use std::sync::Arc;
 
-/// The directory on `node` that the claim's volume starts as a copy of; `None` for a claim without a data source.
+/// The directory on `node` that the claim's volume of `bytes` starts as a copy of; `None` if it is not a clone.
 pub fn source_directory(
     claim: &PersistentVolumeClaim,
+    bytes: u64,
     volumes: &[Arc<PersistentVolume>],
     node: &Node,
 ) -> Result<Option<String>, String> {
-    if claim.spec.as_ref().is_none_or(|spec| spec.data_source.is_none() && spec.data_source_ref.is_none()) {
-        return Ok(None);
-    }
-    let name = cloned_claim(claim).ok_or("the data source must be a PersistentVolumeClaim in the same namespace")?;
+    let Some(name) = cloned_claim(claim) else { return Ok(None) };
     let is_source = |volume: &&Arc<PersistentVolume>| {
         let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
         reference.is_some_and(|r| r.namespace == claim.metadata.namespace && r.name.as_deref() == Some(name))
@@ -25,10 +25,16 @@ pub fn source_directory(
     };
     let source =
         volumes.iter().find(is_source).ok_or_else(|| format!("the source claim {name:?} is missing or not bound"))?;
-    match directory_of(source).filter(|_| annotation(&source.metadata, PROVISIONED_BY) == Some(LOCAL_PROVISIONER)) {
+    let source_mode = source.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem");
+    let mode = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem");
+    let source_bytes = reserved_bytes(source);
+    match directory_of(source).filter(|_| is_local_path(source)) {
         None => Err(format!("the source claim {name:?} was not provisioned by {LOCAL_PROVISIONER}")),
         Some(_) if !reaches(source, node) => Err(format!("the source claim {name:?} is on another node")),
-        Some(_) if requested(claim) < size(source) => Err(format!("a clone must be at least as large as {name:?}")),
+        Some(_) if mode != source_mode => Err(format!("a clone of {name:?} must have volumeMode {source_mode}")),
+        Some(_) if bytes < source_bytes => {
+            Err(format!("a clone must be at least as large as {name:?}, which has {}", quantity(source_bytes)))
+        }
         Some(directory) => Ok(Some(directory.to_owned())),
     }
 }

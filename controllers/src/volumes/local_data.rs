@@ -4,7 +4,7 @@
 use super::ephemeral::claim_name;
 use super::matching::reaches;
 use super::protection::claims_of;
-use super::{COMPONENT, annotation, is_kept_for, local_path::UNUSED};
+use super::{COMPONENT, annotation, changes_labels, is_kept_for, local_path::UNUSED, volume_name};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
 use crate::node_lifecycle::is_ready;
@@ -41,33 +41,43 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 fn volume_key(claim: &PersistentVolumeClaim) -> Option<Key> {
-    Some(Key::new("", claim.spec.as_ref()?.volume_name.as_deref()?))
+    volume_name(claim).map(|name| Key::new("", name))
 }
 
-fn keys_of_claim(_: &Caches, change: &Change) -> Vec<Key> {
+/// The volume of a claim. A claim never names a second one.
+pub(super) fn keys_of_claim(_: &Caches, change: &Change) -> Vec<Key> {
     let Some(Object::PersistentVolumeClaim(claim)) = change.newest() else { return Vec::new() };
     volume_key(claim).into_iter().collect()
 }
 
-fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
-    let Some(Object::Pod(pod)) = change.newest() else { return Vec::new() };
-    let claim = |name: String| caches.persistent_volume_claims.get(&Key::new(object::namespace(&pod.metadata), name));
-    claims_of(pod).filter_map(claim).filter_map(|claim| volume_key(&claim)).collect()
+/// The volumes that a pod uses, or has used until now.
+pub(super) fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
+    let mut keys = Vec::new();
+    for state in change.states() {
+        let Object::Pod(pod) = state else { continue };
+        let claim = |name| caches.persistent_volume_claims.get(&Key::new(object::namespace(&pod.metadata), name));
+        keys.extend(claims_of(pod).filter_map(claim).filter_map(|claim| volume_key(&claim)));
+    }
+    keys
 }
 
-/// The volumes of a node that has failed or was deleted.
+/// The volumes of a node that has failed, was deleted, or has other labels than those that its volumes select.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
-    let readiness = |state: &Option<Object>| match state {
-        Some(Object::Node(node)) => Some(is_ready(node)),
-        _ => None,
+    let has_failed = match (&change.before, &change.after) {
+        (Some(Object::Node(before)), Some(Object::Node(after))) => {
+            changes_labels(change) || is_ready(before) && !is_ready(after)
+        }
+        (None, Some(Object::Node(after))) => !is_ready(after),
+        _ => true,
     };
-    let after = readiness(&change.after);
-    let Some(Object::Node(node)) = change.newest() else { return Vec::new() };
-    if after == Some(true) || after == readiness(&change.before) {
+    if !has_failed {
         return Vec::new();
     }
+    let is_on_node = |volume: &PersistentVolume| {
+        change.states().any(|state| matches!(state, Object::Node(node) if reaches(volume, node)))
+    };
     let volumes = caches.persistent_volumes.all();
-    volumes.iter().filter(|v| is_local(v) && reaches(v, node)).map(|v| Key::of(&v.metadata)).collect()
+    volumes.iter().filter(|v| is_local(v) && is_on_node(v)).map(|v| Key::of(&v.metadata)).collect()
 }
 
 fn is_provisioned(volume: &PersistentVolume) -> bool {
@@ -105,7 +115,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     plan
 }
 
-/// Whether a container of the pod mounts the claim.
+/// Whether a container of the pod mounts the claim, or has it as a block device.
 fn mounts(pod: &Pod, claim: &str) -> bool {
     let Some(spec) = &pod.spec else { return false };
     let is_claim = |volume: &&Volume| match &volume.persistent_volume_claim {
@@ -113,7 +123,11 @@ fn mounts(pod: &Pod, claim: &str) -> bool {
         None => volume.ephemeral.is_some() && claim_name(pod, volume) == claim,
     };
     let mounted = || containers(spec).flat_map(|container| container.volume_mounts.iter().flatten());
-    spec.volumes.iter().flatten().filter(is_claim).any(|volume| mounted().any(|mount| mount.name == volume.name))
+    let devices = || containers(spec).flat_map(|container| container.volume_devices.iter().flatten());
+    let is_used = |volume: &Volume| {
+        mounted().any(|mount| mount.name == volume.name) || devices().any(|device| device.name == volume.name)
+    };
+    spec.volumes.iter().flatten().filter(is_claim).any(is_used)
 }
 
 fn has_started(pod: &Pod) -> bool {

@@ -1,10 +1,12 @@
 //! The provisioner `kubus.io/local-path`: a volume is a directory on the node selected for its first pod.
 
 use super::PROVISIONED_BY;
+use super::room::{capacity_for, quantity};
 use crate::object;
 use crate::plan::Action;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::api::storage::v1::StorageClass;
+use kubus_proto::internal::sized_volumes::{FORMAT, Format, SIZED_SUFFIX};
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
 use kubus_proto::storage::{
     CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, LOCAL_SOURCE, class_of_claim,
@@ -13,11 +15,18 @@ use serde_json::json;
 
 /// The value of [`CREATE_DIRECTORY`] on a new volume. Its node removes the annotation before a pod can write.
 pub(super) const UNUSED: &str = "unused";
+/// The longest name of a directory on Linux.
+const NAME_LIMIT: usize = 255;
 
 /// Why a directory cannot satisfy the claim, if so. A volume provisioned anyway would never be bound to it.
 pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
-    if spec.volume_mode.as_deref() == Some("Block") {
-        return Some("volumeMode Block is not supported: volumes of this provisioner are directories");
+    refusal_for(spec, None)
+}
+
+/// The same for a volume of this format.
+pub(super) fn refusal_for(spec: &PersistentVolumeClaimSpec, format: Option<Format>) -> Option<&'static str> {
+    if spec.volume_mode.as_deref() == Some("Block") && format.is_none() {
+        return Some("volumeMode Block needs a StorageClass with the parameter enforceSize: \"true\"");
     }
     if spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
         return Some("volumeAttributesClassName needs a CSI driver");
@@ -29,6 +38,16 @@ pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
 
 /// The volume for a claim on `node`; `None` if the node has not published its volume directory.
 pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Option<Action> {
+    new_volume(claim, class, node, None)
+}
+
+/// The same with an image of this format.
+pub(super) fn new_volume(
+    claim: &PersistentVolumeClaim,
+    class: &StorageClass,
+    node: &Node,
+    format: Option<Format>,
+) -> Option<Action> {
     let directory = super::annotation(&node.metadata, LOCAL_DIRECTORY)?.trim_end_matches('/');
     let (metadata, spec) = (&claim.metadata, claim.spec.clone().unwrap_or_default());
     let (namespace, claim_name, uid) = (object::namespace(metadata), object::name(metadata), object::uid(metadata));
@@ -50,7 +69,18 @@ pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &No
                 {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}]}},
         },
     });
-    let path = format!("{directory}/{namespace}_{claim_name}_{uid}");
+    if let Some(format) = format {
+        object["metadata"]["annotations"][FORMAT] = json!(format.name());
+        object["spec"]["capacity"] = json!({"storage": quantity(capacity_for(claim, Some(format)))});
+    }
+    if format == Some(Format::Block) {
+        object["spec"]["volumeMode"] = json!("Block");
+    }
+    let suffix = if format.is_some() { SIZED_SUFFIX } else { "" };
+    // The uid makes the name unique, so the claim's name can be cut.
+    let room = NAME_LIMIT.saturating_sub(namespace.len() + uid.len() + suffix.len() + "__".len());
+    let short_name = claim_name.get(..room).unwrap_or(claim_name);
+    let path = format!("{directory}/{namespace}_{short_name}_{uid}{suffix}");
     // File backup tools skip hostPath volumes, but an older node agent creates the directory of no other.
     if super::annotation(&node.metadata, LOCAL_SOURCE) == Some("local") {
         object["spec"]["local"] = json!({"path": path});

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#reclaiming>
 
 use super::matching::reaches;
-use super::{BOUND_BY_CONTROLLER, PROVISIONED_BY, annotation};
+use super::{BOUND_BY_CONTROLLER, annotation, changes_labels, is_kept_for, is_local_path, volume_name};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Object};
@@ -10,7 +10,7 @@ use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Now, Plan, Target};
 use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
-use kubus_proto::storage::{LOCAL_FINALIZER, LOCAL_PROVISIONER};
+use kubus_proto::storage::LOCAL_FINALIZER;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -29,20 +29,20 @@ pub static CONTROLLER: Controller = Controller {
 
 fn keys_of_claim(caches: &Caches, change: &Change) -> Vec<Key> {
     let Some(Object::PersistentVolumeClaim(claim)) = change.newest() else { return Vec::new() };
-    let named = claim.spec.as_ref().and_then(|s| s.volume_name.clone()).filter(|name| !name.is_empty());
-    match named {
-        Some(name) => vec![Key::new("", name)],
-        None if change.after.is_some() => Vec::new(),
-        // It may have gone before it could name the volume that was made for it.
-        None => {
-            let all = caches.persistent_volumes.all();
-            all.iter().filter(|v| super::is_kept_for(v, claim)).map(|v| Key::of(&v.metadata)).collect()
-        }
+    let named = volume_name(claim);
+    let mut keys: Vec<Key> = named.map(|name| Key::new("", name)).into_iter().collect();
+    // A volume may be kept for a claim that then names another, or that goes before it names any.
+    if let Some(Object::PersistentVolumeClaim(before)) = &change.before
+        && (change.after.is_none() || volume_name(before) != named)
+    {
+        let volumes = caches.persistent_volumes.all();
+        keys.extend(volumes.iter().filter(|volume| is_kept_for(volume, claim)).map(|volume| Key::of(&volume.metadata)));
     }
+    keys
 }
 
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
-    if change.after.is_some() {
+    if change.before.is_none() || !changes_labels(change) {
         return Vec::new();
     }
     let all = caches.persistent_volumes.all();
@@ -139,7 +139,7 @@ fn write_phase(now: Now, volume: &PersistentVolume, phase: &str, plan: &mut Plan
 
 /// Its claim has another volume.
 fn let_go(now: Now, volume: &PersistentVolume, plan: &mut Plan) {
-    if annotation(&volume.metadata, PROVISIONED_BY) == Some(LOCAL_PROVISIONER) {
+    if is_local_path(volume) {
         reclaim(now, volume, plan);
     } else if annotation(&volume.metadata, BOUND_BY_CONTROLLER).is_some() {
         let patch = json!({"metadata": {"annotations": {BOUND_BY_CONTROLLER: null}}, "spec": {"claimRef": null}});
@@ -150,7 +150,7 @@ fn let_go(now: Now, volume: &PersistentVolume, plan: &mut Plan) {
 /// The claim is gone. What others have provisioned they delete themselves.
 fn reclaim(now: Now, volume: &PersistentVolume, plan: &mut Plan) {
     let policy = volume.spec.as_ref().and_then(|s| s.persistent_volume_reclaim_policy.as_deref());
-    let is_ours = annotation(&volume.metadata, PROVISIONED_BY) == Some(LOCAL_PROVISIONER);
+    let is_ours = is_local_path(volume);
     let released = volume.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Released");
     if released && is_ours && policy == Some("Delete") && !object::is_deleting(&volume.metadata) {
         plan.act(Action::Delete { target: target(volume), grace_seconds: None, propagation: None });

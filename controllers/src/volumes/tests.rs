@@ -10,6 +10,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 const CONTROLLERS: [&str; 4] = ["persistentvolumeclaim", "persistentvolume", "pvcprotection", "pvprotection"];
+const ATTRIBUTES: &str = "volumeAttributesClassName";
 
 fn merged(mut object: Value, patch: &Value) -> Value {
     for (part, fields) in patch.as_object().into_iter().flatten() {
@@ -62,6 +63,16 @@ fn a_claim_gets_the_smallest_volume_that_is_all_it_asks_for() {
         ),
         (json!({"accessModes": ["ReadWriteMany"]}), vec![("once", json!({}))], None),
         (json!({"volumeMode": "Block"}), vec![("files", json!({}))], None),
+        (json!({ATTRIBUTES: "a"}), vec![("none", json!({})), ("other", spec(json!({ATTRIBUTES: "b"})))], None),
+        (json!({ATTRIBUTES: "a"}), vec![("same", spec(json!({ATTRIBUTES: "a"})))], Some("same")),
+        (json!({ATTRIBUTES: ""}), vec![("a", spec(json!({ATTRIBUTES: "a"}))), ("none", json!({}))], Some("none")),
+        (json!({ATTRIBUTES: "a", "volumeName": "none"}), vec![("none", json!({}))], None),
+        (json!({ATTRIBUTES: "a"}), vec![("kept", spec(json!({"claimRef": {"namespace": "ns", "name": "c"}})))], None),
+        (
+            json!({ATTRIBUTES: "a", "volumeName": "kept"}),
+            vec![("kept", spec(json!({"claimRef": {"namespace": "ns", "name": "c"}})))],
+            Some("kept"),
+        ),
         (
             json!({"selector": {"matchLabels": {"a": "b"}}}),
             vec![("plain", json!({})), ("labelled", json!({"metadata": {"labels": {"a": "b"}}}))],
@@ -144,6 +155,63 @@ fn a_retained_volume_is_released_and_a_lost_one_told() {
     let events = cluster.take_events();
     let said = "ClaimLost Bound claim has lost its PersistentVolume. Data on the volume is lost!";
     assert!(events.iter().any(|e| e == said), "{events:?}");
+}
+
+/// The expected statuses are those that kube-controller-manager 1.34 writes.
+#[test]
+fn claim_has_attributes_class_from_binding_until_its_volume_is_given_away() {
+    for is_deleted in [false, true] {
+        let mut cluster = Simulation::new(&["persistentvolumeclaim"]);
+        let annotations = json!({"volume.alpha.kubernetes.io/pre-resize-capacity": "1Gi"});
+        let spec =
+            json!({ATTRIBUTES: "a", "capacity": {"storage": "2Gi"}, "csi": {"driver": "d", "volumeHandle": "v"}});
+        cluster.create(
+            &persistent_volume::ROW,
+            volume("v", json!({"metadata": {"annotations": annotations}, "spec": spec})),
+        );
+        cluster
+            .create(&persistent_volume_claim::ROW, claim("c", json!({"spec": {ATTRIBUTES: "a", "volumeName": "v"}})));
+        cluster.settle();
+        cluster.patch(&persistent_volume::ROW, "", "v", json!({"spec": {ATTRIBUTES: "z"}}));
+        cluster.settle();
+        let status = |cluster: &Simulation| cluster.list(&persistent_volume_claim::ROW)[0]["status"].clone();
+        let bound = json!({"phase": "Bound", "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
+            "currentVolumeAttributesClassName": "a"});
+        assert_eq!(status(&cluster), bound);
+
+        if is_deleted {
+            cluster.delete(&persistent_volume_claim::ROW, "ns", "c", None);
+            cluster.settle();
+        }
+        cluster.patch(&persistent_volume::ROW, "", "v", json!({"spec": {"claimRef": {"name": "other", "uid": "x"}}}));
+        cluster.settle();
+        assert_eq!(status(&cluster), json!({"phase": "Lost"}));
+        assert!(cluster.take_events().iter().any(|event| event.starts_with("ClaimMisbound")));
+    }
+}
+
+#[test]
+fn volume_kept_for_a_claim_that_names_another_becomes_available() {
+    let mut cluster = Simulation::new(&["persistentvolume"]);
+    let claim = cluster.create(&persistent_volume_claim::ROW, claim("c", json!({})));
+    let reference = json!({"namespace": "ns", "name": "c", "uid": claim["metadata"]["uid"]});
+    let kept = json!({"metadata": {"annotations": {BOUND_BY_CONTROLLER: "yes"}}, "spec": {"claimRef": reference}});
+    cluster.create(&persistent_volume::ROW, volume("kept", kept));
+    cluster.settle();
+    cluster.patch(&persistent_volume_claim::ROW, "ns", "c", json!({"spec": {"volumeName": "other"}}));
+    cluster.settle();
+    assert_eq!(cluster.list(&persistent_volume::ROW)[0]["status"]["phase"], "Available");
+}
+
+#[test]
+fn block_device_of_a_started_pod_is_no_longer_marked_unused() {
+    let mut cluster = with_local_volume("unused");
+    let mut pod = mounting("block");
+    pod["spec"]["containers"] = json!([{"name": "c", "volumeDevices": [{"name": "d", "devicePath": "/dev/d"}]}]);
+    pod["status"] = json!({"phase": "Running"});
+    cluster.create(&pod::ROW, pod);
+    cluster.settle();
+    assert!(cluster.list(&persistent_volume::ROW)[0]["metadata"]["annotations"]["kubus.io/create-directory"].is_null());
 }
 
 #[test]

@@ -2,7 +2,9 @@
 
 use super::CustomResource;
 use crate::informer::Caches;
-use crate::informer::watch::{Listener, bare, follow};
+use crate::informer::watch::{Listener, bare, follow, whole};
+use crate::snapshots;
+use kube::core::DynamicObject;
 use kubus_client::Bus;
 use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::watch::Progress;
@@ -71,7 +73,13 @@ pub async fn follow_all<L: Listener>(bus: Bus, caches: Arc<Caches>, listener: Ar
                         while former.as_ref().is_some_and(|former| !former.is_finished()) {
                             tokio::task::yield_now().await;
                         }
-                        follow(&bus, Progress::default(), row, &caches, &kind.store, listener.as_ref(), bare).await;
+                        let progress = Progress::default();
+                        if row.group == snapshots::api::GROUP {
+                            let keep = whole::<DynamicObject>;
+                            follow(&bus, progress, row, &caches, &kind.store, listener.as_ref(), keep).await;
+                        } else {
+                            follow(&bus, progress, row, &caches, &kind.store, listener.as_ref(), bare).await;
+                        }
                     });
                     running.insert(name, (row, watch));
                 }

@@ -1,4 +1,5 @@
-//! The custom resources that CRDs currently define, each with a cache of its objects' metadata.
+//! The custom resources that CRDs currently define, each with a cache of its objects' metadata. Only the kinds of
+//! the snapshot API are cached in full.
 //! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/custom-resources/>
 
 pub mod follow;
@@ -165,6 +166,11 @@ impl CustomResources {
     /// All custom resources with their CRD names.
     pub fn all(&self) -> Vec<(String, CustomResource)> {
         self.read().iter().map(|(name, kind)| (name.clone(), kind.clone())).collect()
+    }
+
+    /// The custom resource that the CRD with this name defines.
+    pub(crate) fn get(&self, name: &str) -> Option<CustomResource> {
+        self.read().get(name).filter(|kind| kind.is_defined()).cloned()
     }
 
     /// The cache of a row's kind.
