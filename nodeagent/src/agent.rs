@@ -141,6 +141,7 @@ impl Agent {
         let mut devices = watch::channel(Default::default()).1;
         if let Some(host) = &managers.host {
             tasks.spawn_boxed(host.csi.clone().run(context.recorder.clone()));
+            tasks.spawn_boxed(crate::node::storage::run(api.clone(), context.node.data_dir.clone()));
             // These return if device plugins are off.
             tasks.spawn_boxed(host.devices.clone().run().then(|()| std::future::pending()));
             tasks.spawn_boxed(host.devices.clone().serve_pod_resources(pods.clone()).then(|()| std::future::pending()));

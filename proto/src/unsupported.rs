@@ -34,7 +34,6 @@ const fn ignored(path: &'static str, value: &'static str, advice: &'static str) 
 }
 
 const NO_DRA: &str = "use a device plugin instead of dynamic resource allocation";
-const NO_BLOCK: &str = "nodes mount file systems, not raw block devices";
 const LINUX: &str = "nodes run Linux";
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
@@ -68,7 +67,6 @@ pub const POD: &[Field] = &[
     refused("resourceClaims", "", NO_DRA),
     refused("resources.claims", "", NO_DRA),
     refused("containers.resources.claims", "", NO_DRA),
-    refused("containers.volumeDevices", "", NO_BLOCK),
     refused("containers.env.valueFrom.fileKeyRef", "", "read the file in the container's command"),
     refused("volumes.emptyDir.medium", "HugePages", "nodes do not offer huge pages"),
     refused("volumes.projected.sources.clusterTrustBundle", "", "use a ConfigMap"),
@@ -81,20 +79,15 @@ pub const POD: &[Field] = &[
 
 /// The unsupported fields of a PersistentVolume's spec.
 pub const VOLUME: &[Field] = &[
-    refused("volumeMode", "Block", NO_BLOCK),
-    ignored("local.fsType", "", "the path must be a directory"),
+    ignored("local.fsType", "", "the path must be a directory, or with volumeMode Block a device"),
     ignored("persistentVolumeReclaimPolicy", "Recycle", "the volume is retained"),
 ];
 
 /// The unsupported fields of a PersistentVolumeClaim's spec.
-pub const CLAIM: &[Field] = &[refused("volumeMode", "Block", NO_BLOCK)];
+pub const CLAIM: &[Field] = &[];
 
 /// The unsupported fields of a CSIDriver's spec.
-pub const CSI_DRIVER: &[Field] = &[
-    ignored("requiresRepublish", "true", "a volume is published once for each pod"),
-    ignored("seLinuxMount", "true", "volumes are mounted without a context option"),
-    ignored("storageCapacity", "true", "the scheduler does not read CSIStorageCapacity"),
-];
+pub const CSI_DRIVER: &[Field] = &[ignored("seLinuxMount", "true", "volumes are mounted without a context option")];
 
 /// An unsupported field that an object sets.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use crate::objects::{encode_for_store, name_of, namespace_of};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::local_data::{DELETED_VOLUMES, LAST_BACKUP, PURGE_PREFIX, UNDELETE};
+use kubus_proto::internal::sized_volumes::{FORMAT, Format};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::storage::{
     CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, VOLUME_PROTECTION,
@@ -260,11 +261,17 @@ fn kept_on(node: &Value, name: &str) -> Option<Value> {
 
 /// A deleted volume as it was provisioned. Busy controllers can push it out of history while its node still keeps it.
 fn from_listing(name: &str, claim: &Value, state: &State) -> Option<Value> {
-    let is_keeper =
-        |node: &Value| kept_on(node, name).is_some_and(|entry| entry["claimUid"] == claim["metadata"]["uid"]);
-    let node = all(state, &node::ROW.resource_key()).into_iter().find(is_keeper)?;
+    let with_entry = |node: Value| {
+        let entry = kept_on(&node, name).filter(|entry| entry["claimUid"] == claim["metadata"]["uid"])?;
+        Some((node, entry))
+    };
+    let (node, entry) = all(state, &node::ROW.resource_key()).into_iter().find_map(with_entry)?;
     let directory = node["metadata"]["annotations"][LOCAL_DIRECTORY].as_str()?.trim_end_matches('/');
-    let path = format!("{directory}/{}_{}_{}", namespace_of(claim), name_of(claim), name.strip_prefix("pvc-")?);
+    let path = match entry["directory"].as_str() {
+        Some(listed) if listed.contains('/') || listed.starts_with('.') => return None,
+        Some(listed) => format!("{directory}/{listed}"),
+        None => format!("{directory}/{}_{}_{}", namespace_of(claim), name_of(claim), name.strip_prefix("pvc-")?),
+    };
     let spec = &claim["spec"];
     let class_key = Key::new("storage.k8s.io/storageclasses", "", text(&spec["storageClassName"]));
     let mut volume = json!({
@@ -279,6 +286,11 @@ fn from_listing(name: &str, claim: &Value, state: &State) -> Option<Value> {
                 {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [name_of(&node)]}]}]}},
         },
     });
+    if let Some(format) = Format::from_name(text(&entry["format"])) {
+        volume["metadata"]["annotations"][FORMAT] = json!(format.name());
+        volume["spec"]["capacity"] = json!({"storage": entry["bytes"].as_u64()?.to_string()});
+        volume["spec"]["volumeMode"] = json!(if format == Format::Block { "Block" } else { "Filesystem" });
+    }
     if let Some(class) = stored(state, &class_key).filter(|class| class["mountOptions"].is_array()) {
         volume["spec"]["mountOptions"] = class["mountOptions"].clone();
     }

@@ -2,6 +2,7 @@
 
 use super::file_systems::{unmount, unmount_inside};
 use crate::directories::{entries, unless_missing};
+use kubus_volumes::internal::Volume;
 use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -105,8 +106,31 @@ impl KubeletDir {
         entries(&self.volume(uid, kind, "")).collect()
     }
 
+    /// The link to the directory of a sized block volume, whose loop device stays while a pod has such a link.
+    pub fn device_link(&self, uid: &str, name: &str) -> PathBuf {
+        self.pod(uid).join("volumeDevices").join(Kind::Local.directory()).join(name)
+    }
+
+    fn release_device(&self, link: &Path) -> io::Result<()> {
+        let directory = fs::read_link(link)?;
+        let is_shared = || {
+            let mut links = self.uids().into_iter().flat_map(|uid| entries(&self.device_link(&uid, "")));
+            links.any(|other| other != link && fs::read_link(other).is_ok_and(|target| target == directory))
+        };
+        Volume::at(&directory).detach(|| {
+            let is_shared = is_shared();
+            if is_shared {
+                // Under the volume's lock, or two pods that end together would each leave the device to the other.
+                let _ = fs::remove_file(link);
+            }
+            is_shared
+        })?;
+        unless_missing(fs::remove_file(link))
+    }
+
     /// Unmounts a pod's volumes, except those of CSI drivers. Blocks.
     pub fn unmount(&self, uid: &str) -> io::Result<()> {
+        entries(&self.device_link(uid, "")).try_for_each(|link| self.release_device(&link))?;
         for kind in Kind::FILES.into_iter().chain(Kind::STORAGE) {
             for volume in self.volumes(uid, kind) {
                 unmount(&volume)?;

@@ -2,6 +2,7 @@
 //! the deletion is undone, and purged after a while.
 
 mod deleted;
+mod holds;
 
 use crate::api::{ApiFailure, Change, NodeApi};
 use crate::eviction::signal::Signal;
@@ -11,13 +12,16 @@ use crate::runtime::Runtime;
 use crate::runtime::sim::{SimConfig, SimRuntime};
 use deleted::Deleted;
 use futures::StreamExt;
+use holds::Holds;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_client::internal::task::SpawnBoxed;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX, UNDELETE};
+use kubus_proto::internal::sized_volumes::is_sized;
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
+use kubus_volumes::internal::Users;
 use serde_json::{Map, Value, json};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -55,6 +59,7 @@ pub(crate) async fn clean_with(
         deleted: Deleted::new(&directory),
         directory,
         retention: retention.unwrap_or(DEFAULT_RETENTION),
+        holds: Holds::default(),
         pending: None,
         node: None,
         sweep: JoinSet::new(),
@@ -70,13 +75,25 @@ pub(crate) async fn clean_with(
                 None => return,
             },
             change = volume_changes.next() => match change {
-                Some(change) => reclaimer.note(change),
+                Some(change) => apply(reclaimer.pending.get_or_insert_default(), change),
                 None => return,
             },
             Some(_) = reclaimer.sweep.join_next() => {}
             () = tokio::time::sleep(INTERVAL), if !is_idle => {}
         }
         is_idle = reclaimer.step().await;
+    }
+}
+
+/// Updates a list of volumes with a change from their watch.
+pub(super) fn apply(volumes: &mut Vec<PersistentVolume>, change: Change<PersistentVolume>) {
+    match change {
+        Change::All(all) => *volumes = all,
+        Change::Applied(volume) => {
+            volumes.retain(|known| known.metadata.name != volume.metadata.name);
+            volumes.push(volume);
+        }
+        Change::Deleted(volume) => volumes.retain(|known| known.metadata.name != volume.metadata.name),
     }
 }
 
@@ -87,6 +104,7 @@ struct Reclaimer {
     directory: PathBuf,
     deleted: Deleted,
     retention: Duration,
+    holds: Holds,
     /// The volumes that may need a step; `None` before the first list.
     pending: Option<Vec<PersistentVolume>>,
     node: Option<Node>,
@@ -95,18 +113,6 @@ struct Reclaimer {
 }
 
 impl Reclaimer {
-    fn note(&mut self, change: Change<PersistentVolume>) {
-        let pending = self.pending.get_or_insert_default();
-        match change {
-            Change::All(all) => *pending = all,
-            Change::Applied(volume) => {
-                pending.retain(|known| known.metadata.name != volume.metadata.name);
-                pending.push(volume);
-            }
-            Change::Deleted(volume) => pending.retain(|known| known.metadata.name != volume.metadata.name),
-        }
-    }
-
     /// Does what is due. Returns whether only a change can make more work.
     async fn step(&mut self) -> bool {
         for uid in self.node.iter().flat_map(deleted::purge_requests) {
@@ -139,7 +145,15 @@ impl Reclaimer {
     /// Takes the next step for a volume. Returns whether it needs no other.
     async fn tend(&mut self, volume: &PersistentVolume) -> Result<bool, Cause> {
         if is_removable(volume) {
+            // The containers of a pod that was deleted by force may still have the image's device.
+            let users = Users::new(self.directory.parent().unwrap_or(&self.directory));
+            if is_sized(volume) && directory_of(volume).is_some_and(|path| users.is_used(Path::new(path))) {
+                return Ok(false);
+            }
             return self.release(volume).await.map(|()| true);
+        }
+        if !self.holds.expire(self.api.as_ref(), volume).await.map_err(Cause::Api)? {
+            return Ok(false);
         }
         let is_present = || directory_of(volume).is_some_and(|path| Path::new(path).is_dir());
         let is_marked_unused = annotation(&volume.metadata, CREATE_DIRECTORY).is_some();
@@ -268,6 +282,11 @@ pub(crate) async fn relieve(runtime: &dyn Runtime, data_dir: &Path, threshold: T
         has_purged |= deleted.sweep(runtime).await;
     }
     has_purged
+}
+
+/// The bytes of the deleted sized volumes in `directory`.
+pub(super) fn deleted_image_bytes(directory: &Path) -> u64 {
+    Deleted::new(directory).list().iter().map(deleted::Kept::image_bytes).sum()
 }
 
 /// Whether the deleted volumes in `directory` have the data of `volume`.

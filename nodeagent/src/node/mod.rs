@@ -6,6 +6,7 @@ pub mod images;
 pub mod local_volumes;
 pub mod object;
 pub mod register;
+pub(crate) mod storage;
 
 #[doc(hidden)]
 pub use crate::compat::node::*;

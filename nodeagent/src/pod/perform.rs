@@ -317,10 +317,17 @@ async fn try_start(
         Entry::Missing => return Err(create(format!("the image's /etc/passwd has no user {name:?}; set runAsUser"))),
         Entry::Unknown => {}
     }
-    let devices = match &context.managers.host {
+    let mut devices = match &context.managers.host {
         Some(host) => host.devices.allocate(pod, container, &mut spec).await.map_err(config)?,
         None => Devices::default(),
     };
+    if container.volume_devices.is_some() {
+        let directory = pod_directory(context, pod);
+        let pod = pod.clone();
+        let container = container.clone();
+        let attach = move || volumes::devices(&pod, &container, &directory).map_err(|error| error.to_string());
+        devices.nodes.extend(blocking(attach).await.map_err(config)?);
+    }
     let Ok(_permit) = context.starts.acquire().await else {
         return Err(config("the agent is stopping".to_owned()));
     };

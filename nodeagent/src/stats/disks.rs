@@ -11,6 +11,7 @@ use futures::future::{FutureExt, join_all};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_client::internal::task;
 use kubus_proto::usage::DiskUsage;
+use kubus_volumes::internal::Volume;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -201,7 +202,8 @@ fn measure_volumes(pod: &Pod, pod_directory: &Path) -> Vec<VolumeUsage> {
 
 /// A directory's file system and the bytes that it uses. Only one that shares its file system is walked.
 fn measure_directory(link: &Path) -> Option<(DiskUsage, u64)> {
-    let path = link.canonicalize().ok()?;
+    // A block volume has no usage that the node could know.
+    let path = link.canonicalize().ok().filter(|path| path.is_dir() && Volume::at(path).is_plain())?;
     let stat = nix::sys::statvfs::statvfs(&path).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
     let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).ok();

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
+use kubus_proto::internal::sized_volumes::{Format, is_sized, reserved_bytes};
 use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::storage::directory_of;
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,9 @@ struct Record {
     namespace: String,
     claim: String,
     claim_uid: String,
+    /// For a sized volume, its format and its size.
+    format: Option<String>,
+    bytes: Option<u64>,
 }
 
 /// A deleted volume that is kept.
@@ -61,6 +65,10 @@ impl Kept {
     pub fn belongs_to(&self, volume: &PersistentVolume) -> bool {
         volume.metadata.name.as_ref() == Some(&self.record.volume)
             && directory_of(volume).map(Path::new) == Some(&self.record.path)
+    }
+
+    pub fn image_bytes(&self) -> u64 {
+        self.record.bytes.unwrap_or(0)
     }
 
     fn expiry(&self, retention: Duration) -> Timestamp {
@@ -87,10 +95,19 @@ pub fn expired(kept: &[Kept], retention: Duration, now: Timestamp) -> Vec<String
 /// The value of [`DELETED_VOLUMES`]; `None` if nothing is kept.
 pub fn listing(kept: &[Kept], retention: Duration) -> Option<String> {
     let entry = |kept: &Kept| {
-        let Record { volume, namespace, claim, claim_uid, .. } = &kept.record;
+        let Record { volume, namespace, claim, claim_uid, path, format, bytes } = &kept.record;
         let until = format!("{:.0}", kept.expiry(retention));
-        let entry =
+        let mut entry =
             json!({"volume": volume, "namespace": namespace, "claim": claim, "claimUid": claim_uid, "until": until});
+        // An undo derives the volume from this once history no longer has it.
+        let directory = path.file_name().unwrap_or_default().to_string_lossy();
+        if directory != format!("{namespace}_{claim}_{}", volume.trim_start_matches("pvc-")) {
+            entry["directory"] = json!(directory);
+        }
+        if format.is_some() {
+            entry["format"] = json!(format);
+            entry["bytes"] = json!(bytes);
+        }
         (kept.uid.clone(), entry)
     };
     (!kept.is_empty()).then(|| Value::Object(kept.iter().map(entry).collect_by_insert::<Map<_, _>>()).to_string())
@@ -155,6 +172,8 @@ impl Deleted {
             namespace: claim.namespace.unwrap_or_default(),
             claim: claim.name.unwrap_or_default(),
             claim_uid: claim.uid.unwrap_or_default(),
+            format: Format::from_volume(volume).map(|format| format.name().to_owned()),
+            bytes: is_sized(volume).then(|| reserved_bytes(volume)),
         };
         let entry = self.entry(volume.metadata.uid.as_deref().unwrap_or(&record.volume));
         let prepared = entry.clone();

@@ -5,6 +5,7 @@ use crate::pod::context::{AgentContext, Context};
 use crate::pod::message::{Event, Record};
 use crate::pod::volumes;
 use k8s_openapi::api::core::v1::Pod;
+use kubus_volumes::internal::Users;
 use std::path::Path;
 
 /// Removes a sandbox; its address may be another pod's from then on. With the last one of a pod its emptyDir volumes go.
@@ -49,9 +50,11 @@ pub(crate) async fn tear_down_pod(context: &AgentContext<'_>, pod: &Pod) -> Even
 
 /// Frees the devices of a pod whose containers have exited for good, and unmounts its volumes.
 async fn release(context: &AgentContext<'_>, pod: &Pod) -> Result<(), String> {
-    let Some(host) = &context.managers.host else { return Ok(()) };
-    host.devices.release(uid(pod)).await;
-    volumes::setup::tear_down(host, uid(pod)).await.map_err(|error| report_unmount(context, pod, error))
+    if let Some(host) = &context.managers.host {
+        host.devices.release(uid(pod)).await;
+        volumes::setup::tear_down(host, uid(pod)).await.map_err(|error| report_unmount(context, pod, error))?;
+    }
+    Users::new(&context.node.data_dir).leave(uid(pod)).map_err(|error| report_unmount(context, pod, error))
 }
 
 async fn remove_directory(context: &Context, pod: &Pod, directory: &Path) -> Result<(), String> {

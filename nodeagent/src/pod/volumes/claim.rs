@@ -51,6 +51,11 @@ pub fn is_local(volume: &PersistentVolume) -> bool {
         || volume.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == LOCAL_FINALIZER)
 }
 
+/// Whether a volume is a raw block device.
+pub fn is_block(volume: &PersistentVolume) -> bool {
+    volume.spec.as_ref().is_some_and(|spec| spec.volume_mode.as_deref() == Some("Block"))
+}
+
 /// The backing of the pod's volume `in_pod`. An fsGroup applies only to a local volume that the pod may write to.
 pub fn backing(in_pod: &Volume, claim: &str, sources: &Sources) -> Result<Backing, ClaimError> {
     let found = sources.claims.get(claim).and_then(Option::as_ref);

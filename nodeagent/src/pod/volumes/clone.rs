@@ -1,13 +1,14 @@
-//! Fills the directory of a cloned claim with a copy of its source, before its first use.
+//! Gives a new volume its first content: a copy of its data source, or an empty image.
 
 use super::error::{Cause, blocking};
-use super::helper;
+use super::{helper, sized};
 use crate::node::local_volumes;
 use crate::pod::context::Context;
 use crate::weak_map::WeakMap;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubus_client::internal::task;
 use kubus_proto::storage::{CLONE_SOURCE, directory_of};
+use kubus_volumes::internal::Volume;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown, symlink};
@@ -20,22 +21,36 @@ const DEPTH_LIMIT: usize = 256;
 /// One copy at a time for each target.
 static COPIES: LazyLock<WeakMap<tokio::sync::Mutex<()>>> = LazyLock::new(WeakMap::default);
 
-/// Copies the source of `volume`, if it is a clone whose directory does not exist yet.
-pub async fn fill(context: &Context, volume: &PersistentVolume) -> Result<(), Cause> {
-    let source = volume.metadata.annotations.as_ref().and_then(|all| all.get(CLONE_SOURCE)).map(PathBuf::from);
-    let target = directory_of(volume).map(PathBuf::from);
-    let Some((source, target)) = source.zip(target) else { return Ok(()) };
+/// The directory that `volume` starts as a copy of.
+pub fn source(volume: &PersistentVolume) -> Option<PathBuf> {
+    local_volumes::annotation(&volume.metadata, CLONE_SOURCE).map(PathBuf::from)
+}
+
+/// Creates `volume`, unless it exists or is to be an empty directory.
+pub async fn fill(context: &Context, volume: &PersistentVolume, source: Option<PathBuf>) -> Result<(), Cause> {
+    let Some(target) = directory_of(volume).map(PathBuf::from) else { return Ok(()) };
+    let size = sized::size(volume)?;
     let lock = COPIES.get(&target.to_string_lossy(), Default::default).lock_owned().await;
-    if target.exists() {
+    if target.exists() || (source.is_none() && size.is_none()) {
         return Ok(());
     }
     let own = local_volumes::directory(&context.node.data_dir);
-    if [&source, &target].iter().any(|path| path.parent() != Some(&own) || path.file_name().is_none()) {
-        return Err(Cause::ForeignCloneSource(source));
+    let is_foreign = |path: &&PathBuf| Volume::at(path).root() != own || path.file_name().is_none();
+    if let Some(foreign) = source.iter().chain([&target]).find(is_foreign) {
+        return Err(Cause::ForeignCloneSource(foreign.clone()));
     }
-    if !source.is_dir() {
-        return Err(Cause::NoCloneSource(source));
-    }
+    let source = match source {
+        Some(source) if !source.is_dir() => return Err(Cause::NoCloneSource(source)),
+        Some(source) if size.is_none() && Volume::at(&source).is_plain() => source,
+        _ if helper::is_needed() => return Err(Cause::NeedsRoot),
+        source => {
+            let create = move || {
+                let _lock = lock;
+                sized::create(&Volume::at(&target), size, source.as_deref().map(Volume::at).as_ref())
+            };
+            return blocking(create).await.map_err(|cause| Cause::Create(Box::new(cause)));
+        }
+    };
     // A task of its own keeps the lock until the copy is over, even if the pod is deleted meanwhile.
     let runtime = Arc::clone(&context.runtime);
     // The dot keeps it out of backups.

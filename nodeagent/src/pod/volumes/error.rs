@@ -18,6 +18,8 @@ pub enum SetupError {
     #[error(transparent)]
     Volume(#[from] VolumeError),
     #[error(transparent)]
+    Access(#[from] super::access::Refusal),
+    #[error(transparent)]
     Other(#[from] Cause),
 }
 
@@ -62,7 +64,7 @@ pub enum Cause {
     HostPathMismatch { path: PathBuf, expected: &'static str },
     #[error("applyFSGroup failed for vol {}: {error}", path.display())]
     FsGroup { path: PathBuf, error: io::Error },
-    #[error("the clone source {} is not a volume of this node", .0.display())]
+    #[error("{} is not among the volumes of this node", .0.display())]
     ForeignCloneSource(PathBuf),
     #[error("the clone source {} was deleted or lost, or no pod has used it yet", .0.display())]
     NoCloneSource(PathBuf),
@@ -70,6 +72,12 @@ pub enum Cause {
     Lost(String),
     #[error("the deletion of the volume was undone, and the node is moving its directory back")]
     Undeleting,
+    #[error("volume uses the ReadWriteOncePod access mode and is already in use by another pod")]
+    Exclusive,
+    #[error("the volume is being moved to node {0}")]
+    Moving(String),
+    #[error("cannot create the volume: {0}")]
+    Create(Box<Cause>),
     #[error("cannot record the volume's first use: {0}")]
     FirstUse(ApiFailure),
     #[error(transparent)]

@@ -1,8 +1,10 @@
 //! Plans a pod's volumes and creates them in the agent's data directory.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/>
 
+mod access;
 mod claim;
 mod clone;
+mod devices;
 mod error;
 pub(crate) mod helper;
 mod host_path;
@@ -13,11 +15,13 @@ mod ownership;
 mod payload;
 mod presence;
 pub(crate) mod setup;
+mod sized;
 mod write;
 
 pub(crate) use claim::name as claim_name;
 pub use claim::{Claimed, bound};
-pub(crate) use error::Cause;
+pub(crate) use devices::devices;
+pub(crate) use error::{Cause, blocking};
 pub use kubus_runtime::{disk_usage as size, host::pod_directory};
 pub(crate) use layout::Layout;
 pub use mounts::{MountError, mounts};

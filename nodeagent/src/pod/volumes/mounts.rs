@@ -50,10 +50,14 @@ pub fn mounts(
     pod_dir: &Path,
     env: &[(String, String)],
 ) -> Result<(Vec<BindMount>, Vec<MemoryMount>), MountError> {
+    // The result has no place for one.
+    if let Some(device) = container.volume_devices.iter().flatten().next() {
+        return Err(MountError::Device(device.name.clone()));
+    }
     mounts_with(pod, container, pod_dir, env, false)
 }
 
-/// The same for a runtime that may have recursive read-only mounts.
+/// The same for a runtime that may have recursive read-only mounts, and a caller that adds the devices.
 pub(crate) fn mounts_with(
     pod: &Pod,
     container: &Container,
@@ -61,9 +65,6 @@ pub(crate) fn mounts_with(
     env: &[(String, String)],
     has_recursive: bool,
 ) -> Result<(Vec<BindMount>, Vec<MemoryMount>), MountError> {
-    if let Some(device) = container.volume_devices.iter().flatten().next() {
-        return Err(MountError::Device(device.name.clone()));
-    }
     let layout = Layout::of(pod_dir);
     let memory = if layout.is_kubelet() { Vec::new() } else { in_memory(pod) };
     let (mut binds, mut in_memory) = (Vec::new(), Vec::new());

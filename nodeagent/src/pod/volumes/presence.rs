@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolume, PersistentVo
 use kubus_proto::internal::local_data::{LAST_BACKUP, UNDELETE};
 use kubus_proto::internal::pod as rules;
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
+use kubus_volumes::internal::Volume;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -66,8 +67,8 @@ pub async fn establish(context: &Context, pod: &Pod, claimed: &Claimed, path: &P
     }
     if !path.is_dir() {
         match replacement(pod, &claimed.claim, volume) {
-            Replacement::Initial => clone::fill(context, volume).await?,
-            Replacement::Empty => {}
+            Replacement::Initial => clone::fill(context, volume, clone::source(volume)).await?,
+            Replacement::Empty => clone::fill(context, volume, None).await?,
             Replacement::Nothing => {
                 // A reinstalled node is about to overwrite the status that shows the earlier use.
                 if is_marked_unused && has_started(pod) {
@@ -113,14 +114,26 @@ fn source_link(pod_dir: &Path, volume: &str) -> PathBuf {
     pod_dir.join("claims").join(volume)
 }
 
+/// For a sized volume, the link whose text is the inode of the image that the pod has.
+fn image_link(pod_dir: &Path, volume: &str) -> PathBuf {
+    pod_dir.join("images").join(volume)
+}
+
 /// Records the directory behind a pod's volume, so that a container's restart can check it without the API server.
 pub fn record_source(pod_dir: &Path, volume: &str, path: &Path) -> io::Result<()> {
+    if let Some(inode) = Volume::at(path).image_inode() {
+        write::link(&image_link(pod_dir, volume), inode.to_string().as_ref())?;
+    }
     write::link(&source_link(pod_dir, volume), path)
 }
 
 /// Whether the directory behind a pod's volume was removed or replaced since the volume was set up.
 pub fn is_stale(pod_dir: &Path, volume: &str) -> bool {
     let source = source_link(pod_dir, volume);
+    if let Ok(recorded) = std::fs::read_link(image_link(pod_dir, volume)) {
+        let current = std::fs::read_link(&source).ok().and_then(|path| Volume::at(&path).image_inode());
+        return current.is_none_or(|inode| recorded.as_os_str() != inode.to_string().as_str());
+    }
     source.is_symlink()
         && !(source.is_dir() && crate::mounts::is_same_file(&source, &volume_directory(pod_dir, volume)))
 }

@@ -1,7 +1,8 @@
 //! Sets up and tears down all volumes of a pod. Those that are mounted elsewhere are linked from the pod's directory.
 
 use super::error::{Cause, SetupError, blocking};
-use super::{Backing, Claimed, Layout, claim, has_files, helper, host_path, presence, volume_directory, write};
+use super::{Backing, Claimed, Layout, has_files, volume_directory};
+use super::{access, claim, helper, host_path, presence, sized, write};
 use crate::csi;
 use crate::managers::HostManagers;
 use crate::mounts::{self, Kind};
@@ -41,6 +42,7 @@ pub fn create_directories(context: &AgentContext<'_>, pod: &Pod) -> io::Result<L
 
 fn is_mounted_by(container: &Container, volume: &Volume) -> bool {
     container.volume_mounts.iter().flatten().any(|mount| mount.name == volume.name)
+        || container.volume_devices.iter().flatten().any(|device| device.name == volume.name)
 }
 
 fn is_needed(pod: &Pod, volume: &Volume) -> bool {
@@ -79,6 +81,12 @@ async fn set_up_volumes(context: &AgentContext<'_>, pod: &Pod, volumes: &[&Volum
     let mut all = Vec::new();
     for volume in volumes {
         all.push(Setup { context, host, layout, pod, volume, claimed: claimed(pod, volume, &sources) });
+    }
+    for setup in &all {
+        if let Some(persistent) = setup.persistent_volume() {
+            access::check_mode(pod, &setup.volume.name, persistent)?;
+            access::grant(context, pod, persistent).await?;
+        }
     }
     let is_plain = |volume: &Volume| all.iter().any(|one| one.volume.name == volume.name && !one.is_external());
     let downward = context.downward_values(&SandboxInfo::default());
@@ -121,9 +129,13 @@ impl Setup<'_> {
         self.volume.csi.is_some() || self.persistent().is_some_and(|spec| spec.csi.is_some())
     }
 
-    /// Whether the volume comes from a server, a driver or an image, and so has no [`Backing`].
+    fn is_block(&self) -> bool {
+        self.persistent_volume().is_some_and(claim::is_block)
+    }
+
+    /// Whether the volume is a device or comes from a server, a driver or an image, and so has no [`Backing`].
     fn is_external(&self) -> bool {
-        self.nfs().is_some() || self.has_csi_driver() || self.volume.image.is_some()
+        self.is_block() || self.nfs().is_some() || self.has_csi_driver() || self.volume.image.is_some()
     }
 
     fn mount_options(&self) -> Vec<String> {
@@ -187,6 +199,7 @@ impl Setup<'_> {
                 None => return Ok(()),
             },
             Some(_) => return Ok(()),
+            None if self.is_block() && !self.has_csi_driver() => self.prepare_device(pod_dir).await?,
             None => self.mount_shared().await?,
         };
         Ok(write::link(&link, &target)?)
@@ -197,6 +210,12 @@ impl Setup<'_> {
         let Some(claimed @ Claimed { volume: Some(volume), .. }) = self.claimed else { return Ok(()) };
         if claim::is_local(volume) {
             presence::establish(self.context, self.pod, claimed, path).await?;
+        }
+        if let Some(size) = sized::size(volume)? {
+            let target = self.mount_point(Kind::Local)?;
+            sized::prepare(path, size).await?;
+            sized::mount(path, target.clone(), self.mount_options()).await?;
+            return Ok(presence::record_source(pod_dir, &self.volume.name, &std::mem::replace(path, target))?);
         }
         if kind == "Directory" {
             presence::record_source(pod_dir, &self.volume.name, path)?;
@@ -209,6 +228,24 @@ impl Setup<'_> {
             blocking(move || mounts::bind(&source, &target, &options)).await?;
         }
         Ok(())
+    }
+
+    /// Checks a `local` block volume, and returns its device, or its directory if it is a sized one.
+    async fn prepare_device(&self, pod_dir: &Path) -> Result<PathBuf, Cause> {
+        let local = self.persistent().and_then(|spec| spec.local.as_ref());
+        let (Some(claimed @ Claimed { volume: Some(volume), .. }), Some(local)) = (self.claimed, local) else {
+            return Err(Cause::UnsupportedType);
+        };
+        let path = PathBuf::from(&local.path);
+        let Some(size) = sized::size(volume)? else {
+            return host_path::check(&path, "BlockDevice", false).map(|()| path);
+        };
+        let host = self.host.ok_or(Cause::NeedsRoot)?;
+        presence::establish(self.context, self.pod, claimed, &path).await?;
+        sized::prepare(&path, size).await?;
+        write::link(&host.kubelet_dir.device_link(uid(self.pod), &self.directory_name()), &path)?;
+        presence::record_source(pod_dir, &self.volume.name, &path)?;
+        Ok(path)
     }
 
     /// Where projected files are in the kubelet directory; `None` if they stay in the data directory.
