@@ -9,6 +9,7 @@ use super::workload::{immutable, without_empties};
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use kubus_proto::defaulting::{object, object_or_new, put, put_filled};
+use kubus_proto::internal::local_data::MOVING_TO;
 use kubus_proto::status::Cause;
 use kubus_proto::storage::VOLUME_PROTECTION;
 use kubus_schema::causes::{forbidden, not_supported, required};
@@ -200,12 +201,21 @@ fn validate_csi_secrets(volume: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
+/// Whether this is the last step of `kubus volume move`. It changes the node and the path in one write, so that no
+/// interruption leaves the claim without a volume.
+fn ends_move(new: &Value, old: &Value) -> bool {
+    let is_held = |volume: &Value| volume["metadata"]["annotations"][MOVING_TO].is_string();
+    let has_both = |source: &&str| old["spec"][*source].is_object() && new["spec"][*source].is_object();
+    is_held(old) && !is_held(new) && ["local", "hostPath"].iter().any(has_both)
+}
+
 fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let source = |spec: &Value| -> Value {
         SOURCES.iter().filter(|key| !spec[**key].is_null()).map(|key| (key.to_string(), spec[*key].clone())).collect()
     };
     let (is, was) = (source(&new["spec"]), source(&old["spec"]));
-    if without_empties(&is) != without_empties(&was) {
+    let is_moved = ends_move(new, old);
+    if !is_moved && without_empties(&is) != without_empties(&was) {
         let mut lines = Vec::new();
         differences("spec", &was, &is, &mut lines);
         let detail = format!("spec.persistentvolumesource is immutable after creation\n{}", lines.join("\n"));
@@ -213,7 +223,7 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     }
     immutable(&new["spec"]["volumeMode"], &old["spec"]["volumeMode"], &FieldPath::root("volumeMode"), causes);
     let affinity = &old["spec"]["nodeAffinity"];
-    if !affinity.is_null() {
+    if !is_moved && !affinity.is_null() {
         let path = FieldPath::root("spec");
         immutable(&new["spec"]["nodeAffinity"], affinity, &path.field("nodeAffinity"), causes);
     }
@@ -222,6 +232,19 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_end_of_a_move_changes_the_path() {
+        let volume = |path: &str, is_held: bool| {
+            let annotations = if is_held { json!({MOVING_TO: "b"}) } else { json!({}) };
+            json!({"metadata": {"annotations": annotations}, "spec": {"local": {"path": path}}})
+        };
+        for (was_held, is_held, is_allowed) in [(true, false, true), (true, true, false), (false, false, false)] {
+            let mut causes = Vec::new();
+            update_rules(&volume("/b", is_held), &volume("/a", was_held), &mut causes);
+            assert_eq!(causes.is_empty(), is_allowed, "{was_held} {is_held}");
+        }
+    }
 
     #[test]
     fn a_volume_has_one_immutable_source() {
