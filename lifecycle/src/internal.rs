@@ -13,6 +13,7 @@ pub use crate::config::clusters::{SYSTEM_HOME, default_home, home_of as named_ho
 pub use crate::config::kubeconfig::ApiAddresses;
 pub use crate::processes::hub::enable as enable_hub;
 pub use crate::upgrade::release::{FLAG as RELEASE_FLAG, Release};
+pub use crate::volume_move::{MoveOptions, run as move_volumes};
 
 // Not a doc comment, which clap would print as the CLI's summary. These commands work on a home directory.
 #[derive(clap::Subcommand, Clone, Debug)]

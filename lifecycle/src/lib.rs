@@ -29,6 +29,7 @@ mod progress;
 mod remote;
 mod security;
 mod upgrade;
+mod volume_move;
 
 pub use backup::recover::RecoverArgs;
 pub use compat::{

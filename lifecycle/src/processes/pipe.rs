@@ -3,13 +3,18 @@
 use anyhow::{Context, ensure};
 use std::io::{self, Read, Seek, Write};
 use std::process::{Child, Command, Stdio};
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, RwLockReadGuard};
 
 /// How much of a command's messages is kept.
 const MESSAGES_LIMIT_BYTES: u64 = 16 << 10;
 
 /// Held for reading while a command's exit status is awaited. The supervisor's reaping would take that away.
 pub static WAITING: RwLock<()> = RwLock::const_new(());
+
+/// Keeps the supervisor from reaping the commands that blocking code runs.
+pub fn waiting() -> RwLockReadGuard<'static, ()> {
+    futures::executor::block_on(WAITING.read())
+}
 
 /// Writes `input` to the command, and returns what it printed.
 pub fn feed(mut command: Command, input: &mut dyn Read) -> anyhow::Result<String> {
@@ -36,7 +41,8 @@ fn run(
     codes: &[i32],
     copy: impl FnOnce(&mut Child) -> io::Result<()>,
 ) -> anyhow::Result<String> {
-    let (name, _waiting) = (command.get_program().display().to_string(), futures::executor::block_on(WAITING.read()));
+    let name = command.get_program().display().to_string();
+    let _waiting = waiting();
     let mut child = command.stderr(messages.try_clone()?).spawn().with_context(|| format!("cannot run {name}"))?;
     let copied = copy(&mut child).inspect_err(|_| _ = child.kill());
     let (status, mut text) = (child.wait()?, Vec::new());

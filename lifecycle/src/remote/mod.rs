@@ -14,6 +14,7 @@ use crate::config::spec::ClusterSpec;
 use crate::membership::hosts;
 use crate::processes::components;
 use crate::processes::up;
+use crate::volume_move::host::{self as moves, PassRequest};
 use crate::{Home, image, upgrade};
 use anyhow::Context;
 use futures::StreamExt;
@@ -65,6 +66,12 @@ pub enum Request {
     ListVolumes { node: String },
     /// Unpacks some volumes of an archive, in place of those that the node has.
     RestoreVolumes { node: String },
+    /// Returns one pass of a volume's move.
+    SendVolume(PassRequest),
+    /// Applies the pass that follows.
+    ReceiveVolume(PassRequest),
+    /// Removes what the moves of a volume have left on a node.
+    EndMove { node: String, directory: String, sets_aside: bool },
 }
 
 /// The state of a host.
@@ -101,6 +108,11 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::ListVolumes { node } => serde_json::json!(offsite::volumes::list(&spec, home, &node)?),
         Request::RestoreVolumes { node } => {
             serde_json::json!(offsite::volumes::write_selected(&spec, home, &node, input)?)
+        }
+        Request::SendVolume(pass) => return moves::send(&spec, home, &pass, output),
+        Request::ReceiveVolume(pass) => moves::receive(&spec, home, &pass, input)?.into(),
+        Request::EndMove { node, directory, sets_aside } => {
+            serde_json::json!(moves::end(&spec, home, &node, &directory, sets_aside)?)
         }
     };
     Ok(output.write_all(response.to_string().as_bytes())?)

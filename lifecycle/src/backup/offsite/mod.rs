@@ -9,13 +9,13 @@ mod record;
 mod restore;
 mod schedule;
 mod settings;
-mod survey;
+pub mod survey;
 mod upload;
 pub mod volumes;
 
 pub use health::status;
 pub use record::{Record, unless};
-pub use restore::takeover;
+pub use restore::{release_pods, takeover};
 pub use schedule::follow;
 pub use settings::{DEFAULT_REGION, Offsite, is_given, recipient, turns_off};
 pub use survey::summary;

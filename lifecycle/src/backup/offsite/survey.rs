@@ -7,6 +7,7 @@ use kubus_proto::Reason;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::local_data::LAST_BACKUP;
+use kubus_proto::internal::sized_volumes::{CAPACITY, SIZED_SUFFIX};
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER};
@@ -70,10 +71,32 @@ impl LocalVolume {
         self.object["metadata"]["annotations"][CREATE_DIRECTORY].is_null()
     }
 
+    /// The pods that are on a node, have not ended, and use its claim.
+    pub fn pods(&self, admin: &Admin) -> anyhow::Result<Vec<Value>> {
+        let namespace = text(&self.object["spec"]["claimRef"]["namespace"]);
+        let pods = admin.api(Method::Get, &format!("/api/v1/namespaces/{namespace}/pods"), &Value::Null)?;
+        let is_user = |pod: &&Value| {
+            let has_ended = matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed");
+            pod["spec"]["nodeName"].is_string() && !has_ended && uses_claim(pod, self)
+        };
+        Ok(items(&pods["items"]).filter(is_user).cloned().collect())
+    }
+
     pub fn set_last_backup(&self, admin: &Admin, backup: &str) -> anyhow::Result<()> {
         let patch = json!({"metadata": {"annotations": {LAST_BACKUP: backup}}});
         unless(Reason::NotFound, admin.api(Method::Patch, &format!("{VOLUMES_PATH}/{}", self.name()), &patch)).map(drop)
     }
+}
+
+/// Whether one of the pod's volumes is the claim of `volume`.
+pub fn uses_claim(pod: &Value, volume: &LocalVolume) -> bool {
+    let claim = &volume.object["spec"]["claimRef"];
+    let ephemeral = |source: &Value| format!("{}-{}", text(&pod["metadata"]["name"]), text(&source["name"]));
+    let is_claim = |source: &Value| {
+        source["persistentVolumeClaim"]["claimName"] == text(&claim["name"])
+            || (source["ephemeral"].is_object() && claim["name"] == ephemeral(source))
+    };
+    pod["metadata"]["namespace"] == claim["namespace"] && items(&pod["spec"]["volumes"]).any(is_claim)
 }
 
 #[derive(Clone, Debug)]
@@ -81,6 +104,7 @@ pub struct NodeFacts {
     /// The label that volumes select it by.
     pub hostname: String,
     pub is_ready: bool,
+    pub has_sized_volumes: bool,
     pub address: Option<std::net::IpAddr>,
 }
 
@@ -115,7 +139,9 @@ impl Survey {
             let hostname = node["metadata"]["labels"][HOSTNAME].as_str().unwrap_or(name).to_owned();
             let internal = items(&node["status"]["addresses"]).find(|address| address["type"] == "InternalIP");
             let address = internal.and_then(|internal| text(&internal["address"]).parse().ok());
-            (name.to_owned(), NodeFacts { hostname, is_ready: node::is_ready(node) == Some(true), address })
+            let is_ready = node::is_ready(node) == Some(true);
+            let has_sized_volumes = node["metadata"]["annotations"][CAPACITY].is_string();
+            (name.to_owned(), NodeFacts { hostname, is_ready, has_sized_volumes, address })
         };
         let nodes = items(&admin.api(Method::Get, "/api/v1/nodes", &Value::Null)?["items"]).map(facts).collect();
         let list = admin.api(Method::Get, VOLUMES_PATH, &Value::Null)?;
@@ -161,13 +187,16 @@ impl Survey {
         }
     }
 
-    /// Forgets the directories that a node no longer has.
-    pub fn drop_vanished(&mut self, admin: &Admin, node: &str) {
-        if let Some(Some(now)) = self.list(admin, node)
-            && let Some(Some(listing)) = self.listings.get_mut(node)
-        {
-            listing.names.retain(|name| now.names.contains(name));
-        }
+    /// Forgets the directories that a node no longer has, and returns those that its last archive lacks, with the causes.
+    pub fn drop_vanished(&mut self, admin: &Admin, node: &str) -> BTreeMap<String, String> {
+        let Some((Some(now), Some(listing))) = self.list(admin, node).zip(self.listings.get_mut(node)) else {
+            let is_sized = |volume: &&LocalVolume| volume.directory().ends_with(SIZED_SUFFIX);
+            let unconfirmed =
+                |volume: &LocalVolume| (volume.directory().to_owned(), "its host no longer responds".to_owned());
+            return self.volumes_of(node).filter(is_sized).map(unconfirmed).collect_by_insert();
+        };
+        listing.names.retain(|name| now.names.contains(name));
+        now.unreadable
     }
 
     /// The directories that no volume of their node has, as `NODE:PATH`.
@@ -230,8 +259,11 @@ mod tests {
 
     #[test]
     fn a_used_volume_without_a_directory_is_a_gap() {
-        let nodes =
-            [("a".to_owned(), NodeFacts { hostname: "label".to_owned(), is_ready: true, address: None })].into();
+        let nodes = [(
+            "a".to_owned(),
+            NodeFacts { hostname: "label".to_owned(), is_ready: true, has_sized_volumes: true, address: None },
+        )]
+        .into();
         let volume = |name: &str, hostname: &str, more: Value| {
             let mut object = json!({"metadata": more, "spec": {"local": {"path": format!("/v/{name}")},
                 "claimRef": {"namespace": "shop", "name": name},
@@ -247,7 +279,12 @@ mod tests {
             volume("of-old-release", "b", json!({})),
             volume("of-deleted-node", "c", json!({})),
         ];
-        let listing = Listing { directory: "/v".into(), names: ["present".to_owned()].into(), deleted: [].into() };
+        let listing = Listing {
+            directory: "/v".into(),
+            names: ["present".to_owned()].into(),
+            deleted: [].into(),
+            unreadable: [].into(),
+        };
         let listings = [("a".to_owned(), Some(listing)), ("b".to_owned(), None)].into();
         let survey = Survey { volumes: volumes.into_iter().flatten().collect(), listings, ..Survey::default() };
         assert_eq!(

@@ -134,9 +134,17 @@ impl Uploader<'_> {
                     }
                 };
                 // Only a directory that was there before and after is certainly in the archive.
-                survey.drop_vanished(self.admin, node);
-                let is_archived =
-                    |volume: &&LocalVolume| matches!(survey.presence(volume), Presence::Present | Presence::Unknown);
+                let unreadable = survey.drop_vanished(self.admin, node);
+                for volume in survey.volumes_of(node) {
+                    let cause = unreadable.get(volume.directory());
+                    failures.extend(
+                        cause.map(|cause| format!("the claim {}, which cannot be read: {cause}", volume.claim())),
+                    );
+                }
+                let is_archived = |volume: &&LocalVolume| {
+                    matches!(survey.presence(volume), Presence::Present | Presence::Unknown)
+                        && !unreadable.contains_key(volume.directory())
+                };
                 let archived = survey.volumes_of(node).filter(is_archived);
                 manifest.volumes.extend(archived.map(|volume| (fingerprint(volume.directory()), node.clone())));
                 progress.done(format!("Uploaded the volumes of {node}"));

@@ -6,9 +6,10 @@ use crate::processes::components::SIM_PROCESS;
 use crate::processes::pipe;
 use crate::{Home, Runtime, home};
 use anyhow::{Context, ensure};
+use kubus_volumes::internal::{Volume, set_aside};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -18,10 +19,10 @@ use std::process::Command;
 const CHANGED: i32 = 1;
 /// The prefix of the directory that an archive is unpacked in. No volume's name starts with a dot.
 const RESTORING: &str = ".restoring";
-/// Where the directories that a restore has replaced are kept.
-const REPLACED: &str = ".replaced";
 /// Where the node agent keeps deleted volumes.
 const DELETED: &str = ".deleted";
+/// The file with [`Listing::unreadable`].
+const UNREADABLE: &str = ".unreadable.json";
 const SELECTION_LIMIT_BYTES: u64 = 4 << 20;
 
 /// The result of [`list`].
@@ -31,6 +32,9 @@ pub struct Listing {
     pub names: BTreeSet<String>,
     /// The names of deleted volumes that the node agent keeps, and moves back if their objects exist.
     pub deleted: BTreeSet<String>,
+    /// The volumes that the last archive lacks, each with the cause.
+    #[serde(default)]
+    pub unreadable: BTreeMap<String, String>,
 }
 
 /// The result of [`write`].
@@ -53,13 +57,18 @@ pub struct Selection {
     pub is_listed: bool,
 }
 
-fn directory(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<PathBuf> {
-    ensure!(spec.nodes.iter().any(|own| own.name == node), "this host has no node {node:?}");
-    let data = match spec.runtime {
+/// The data directory of a node's agent.
+pub fn data_directory(spec: &ClusterSpec, home: &Home, node: &str) -> PathBuf {
+    match spec.runtime {
         Runtime::Docker => home.data(&format!("nodeagent-{node}")),
         Runtime::Sim => home.data(SIM_PROCESS).join(node),
-    };
-    let directory = data.join("local-volumes");
+    }
+}
+
+/// The directory of a node's local volumes.
+pub fn directory(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<PathBuf> {
+    ensure!(spec.nodes.iter().any(|own| own.name == node), "this host has no node {node:?}");
+    let directory = data_directory(spec, home, node).join("local-volumes");
     std::fs::create_dir_all(&directory)?;
     Ok(directory.canonicalize()?)
 }
@@ -88,11 +97,46 @@ pub fn list(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<Listi
     };
     // First, so that a directory that moves back meanwhile is in one of the two.
     let deleted = home::names(&directory.join(DELETED))?.iter().filter_map(deleted_name).collect();
-    Ok(Listing { names: volume_names(&directory)?, deleted, directory })
+    let unreadable =
+        serde_json::from_slice(&std::fs::read(directory.join(UNREADABLE)).unwrap_or_default()).unwrap_or_default();
+    Ok(Listing { names: volume_names(&directory)?, deleted, unreadable, directory })
 }
 
+/// A sized volume is archived as `NAME/files/` or `NAME/block.img`, from one point in time where its format has one.
 pub fn read(spec: &ClusterSpec, home: &Home, node: &str, output: &mut dyn Write) -> anyhow::Result<()> {
-    let tar = tar(&directory(spec, home, node)?, &["--create", "--sparse", "--anchored", "--exclude=./.*", "."]);
+    let directory = directory(spec, home, node)?;
+    let mut tar = tar(&directory, &["--create", "--sparse", "--anchored", "--exclude=./.*"]);
+    let _waiting = pipe::waiting();
+    let mut views = Vec::new();
+    let mut unreadable = BTreeMap::new();
+    for name in volume_names(&directory)? {
+        let volume = Volume::at(&directory.join(&name));
+        // The name becomes part of a pattern and of a replacement.
+        let is_literal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        if volume.is_plain() || !is_literal {
+            continue;
+        }
+        tar.arg(format!("--exclude=./{name}"));
+        match volume.view() {
+            Ok(view) => {
+                // `S` leaves the targets of symbolic links alone.
+                tar.arg(format!("--transform=s,^{}/,./{name}/,S", view.descriptor()));
+                views.push(view);
+            }
+            // One damaged file system must not cost the node's other volumes their backup.
+            Err(error) => _ = unreadable.insert(name, error.to_string()),
+        }
+    }
+    if unreadable.is_empty() {
+        home::remove(&directory.join(UNREADABLE))?;
+    } else {
+        std::fs::write(directory.join(UNREADABLE), serde_json::to_vec(&unreadable)?)?;
+    }
+    tar.arg(".");
+    if !views.is_empty() {
+        tar.arg(format!("--directory=/proc/{}/fd", std::process::id()));
+    }
+    tar.args(views.iter().map(|view| Path::new(&view.descriptor().to_string()).join(view.name())));
     pipe::drain(tar, output, &[0, CHANGED])
 }
 
@@ -148,11 +192,7 @@ fn unpack(directory: PathBuf, selection: Option<&Selection>, input: &mut dyn Rea
                 written.kept.push(name);
                 continue;
             }
-            let aside = written.directory.join(REPLACED);
-            std::fs::create_dir_all(&aside)?;
-            let aside = aside.join(format!("{}_{name}", jiff::Timestamp::now().as_millisecond()));
-            std::fs::rename(&target, &aside)?;
-            written.replaced.push(aside);
+            written.replaced.extend(set_aside(&target)?);
         }
         std::fs::rename(unpacked.path().join(&name), target)?;
         written.restored.push(name);
@@ -165,6 +205,26 @@ fn unpack(directory: PathBuf, selection: Option<&Selection>, input: &mut dyn Rea
 mod tests {
     use super::*;
     use crate::config::spec::NodeSpec;
+
+    #[test]
+    fn a_sized_volume_is_archived_by_its_files_or_listed_as_unreadable() {
+        let root = tempfile::tempdir().expect("a directory");
+        let home = Home::at(root.path().to_owned());
+        let spec = ClusterSpec { nodes: vec![NodeSpec::new("n")], ..ClusterSpec::new("c".to_owned()) };
+        let volumes = directory(&spec, &home, "n").expect("creates");
+        for name in ["restored.sized/files/inner", "damaged.sized", "plain/inner.sized"] {
+            std::fs::create_dir_all(volumes.join(name)).expect("creates");
+        }
+        let mut archive = Vec::new();
+        read(&spec, &home, "n", &mut archive).expect("archives");
+        assert_eq!(Vec::from_iter(list(&spec, &home, "n").expect("lists").unreadable.into_keys()), ["damaged.sized"]);
+        home::remove(&volumes).expect("removes");
+        assert_eq!(
+            write(&spec, &home, "n", &mut &archive[..]).expect("restores").restored,
+            ["plain", "restored.sized"]
+        );
+        assert!(volumes.join("restored.sized/files/inner").is_dir() && volumes.join("plain/inner.sized").is_dir());
+    }
 
     #[test]
     fn a_selection_restores_only_its_volumes_and_keeps_what_it_replaces() {

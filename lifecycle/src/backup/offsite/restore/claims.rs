@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use kubus_proto::Reason;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
+use kubus_proto::internal::sized_volumes::SIZED_SUFFIX;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -161,29 +162,19 @@ fn plan<'a>(
         survey.host_of(target).is_some(),
         "no host with the node {target} responds; choose a node with --to-node NODE"
     );
+    // An older agent would give the pod the directory of the image.
+    let is_sized = volume.directory().ends_with(SIZED_SUFFIX);
+    ensure!(
+        !is_sized || survey.nodes.get(target).is_some_and(|node| node.has_sized_volumes),
+        "{target} cannot hold sized volumes; it needs a current agent that runs as root"
+    );
     if has_data(survey, volume) {
         let pods: Vec<String> =
-            pods_of(admin, volume)?.iter().map(|pod| text(&pod["metadata"]["name"]).to_owned()).collect();
+            volume.pods(admin)?.iter().map(|pod| text(&pod["metadata"]["name"]).to_owned()).collect();
         ensure!(pods.is_empty(), "first stop the pods that use it: {}", summary(&pods));
     }
     let (from, holder) = backup()?;
     Ok(Transfer { from, holder, target, volumes: vec![volume] })
-}
-
-/// The pods that are on a node, have not ended, and use the volume's claim.
-fn pods_of(admin: &Admin, volume: &LocalVolume) -> anyhow::Result<Vec<Value>> {
-    let [namespace, claim] = ["namespace", "name"].map(|field| text(&volume.object["spec"]["claimRef"][field]));
-    let pods = admin.api(Method::Get, &format!("/api/v1/namespaces/{namespace}/pods"), &Value::Null)?;
-    let is_user = |pod: &&Value| {
-        let ephemeral = |source: &Value| format!("{}-{}", text(&pod["metadata"]["name"]), text(&source["name"]));
-        let is_claim = |source: &Value| {
-            source["persistentVolumeClaim"]["claimName"] == claim
-                || (source["ephemeral"].is_object() && ephemeral(source) == claim)
-        };
-        let has_ended = matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed");
-        pod["spec"]["nodeName"].is_string() && !has_ended && items(&pod["spec"]["volumes"]).any(is_claim)
-    };
-    Ok(items(&pods["items"]).filter(is_user).cloned().collect())
 }
 
 /// The error of a transfer of the archive of `node`.
@@ -266,8 +257,8 @@ pub fn correct_paths(admin: &Admin, survey: &Survey, volumes: &[&LocalVolume]) -
 }
 
 /// Deletes the pods that wait for the volume on another node, if their controllers create them again.
-fn release_pods(admin: &Admin, volume: &LocalVolume, target: &str) -> anyhow::Result<()> {
-    for pod in pods_of(admin, volume)?.iter().filter(|pod| pod["spec"]["nodeName"] != target) {
+pub fn release_pods(admin: &Admin, volume: &LocalVolume, target: &str) -> anyhow::Result<()> {
+    for pod in volume.pods(admin)?.iter().filter(|pod| pod["spec"]["nodeName"] != target) {
         let [namespace, name] = ["namespace", "name"].map(|field| text(&pod["metadata"][field]));
         if items(&pod["metadata"]["ownerReferences"]).any(|owner| owner["controller"] == true) {
             let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");

@@ -9,6 +9,7 @@ mod relocate;
 mod source;
 pub mod takeover;
 
+pub use claims::release_pods;
 pub use progress::Progress;
 pub use source::is_damaged;
 
