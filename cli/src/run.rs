@@ -173,7 +173,7 @@ async fn dispatch(cli: Grammar, context: &Context) -> Result<()> {
         Operation::Delete(args) => commands::delete::run(args, context).await,
         Operation::Describe(args) => commands::describe::run(args, context).await,
         Operation::Diff(args) => commands::diff::run(args, context).await,
-        Operation::Drain(args) => commands::drain::run(args, context).await,
+        Operation::Drain(args) => commands::drain::run_with_flags(args, Some(&global), context).await,
         Operation::Edit(args) => commands::edit::run(args, context).await,
         Operation::Events(args) => commands::events::run(args, context).await,
         Operation::Exec(args) => commands::exec::run(args, context).await,
@@ -201,7 +201,7 @@ async fn dispatch(cli: Grammar, context: &Context) -> Result<()> {
         Operation::Uncordon(args) => commands::cordon::run(args, false, context).await,
         Operation::Undo(args) => commands::undo::run(args, context).await,
         Operation::Version(args) => commands::version::run(args, context).await,
-        Operation::Volume(command) => commands::volume::run(command, context).await,
+        Operation::Volume(command) => commands::volume::run(command, &global, context).await,
         Operation::Wait(args) => commands::wait::run(args, context).await,
         Operation::Why(args) => commands::why::run(args, context).await,
     }

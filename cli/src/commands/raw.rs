@@ -13,6 +13,9 @@ use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
 use serde_json::Value;
 
+/// The longest document that [`get_proxied`] reads.
+const PROXIED_LIMIT_BYTES: usize = 16 << 20;
+
 /// Sends a `GET` for `address`, a path with an optional query, and prints the response.
 pub async fn get(address: &str, context: &Context) -> Result<()> {
     let (path, query) = checked(address)?;
@@ -59,11 +62,27 @@ pub async fn send_file(
     send(method, address, documents.pop(), context).await
 }
 
+/// Gets a JSON document from a path of a proxy subresource.
+pub(crate) async fn get_proxied(path: &str, context: &Context) -> Result<Value> {
+    let Some(cut) = ProxyPath::cut(path) else { fail!("{path} is not a proxy path") };
+    let mut body = Vec::new();
+    let mut collect = |data: &[u8]| {
+        body.extend_from_slice(data);
+        body.len() <= PROXIED_LIMIT_BYTES
+    };
+    streams::proxy(Method::Get, &cut, "", None, &mut collect, context).await?;
+    serde_json::from_slice(&body).map_err(|error| CliError::message(format!("cannot decode {path}: {error}")))
+}
+
 /// Sends a request and prints the response.
 pub async fn send(method: Method, address: &str, body: Option<Value>, context: &Context) -> Result<()> {
     let (path, query) = checked(address)?;
     if let Some(cut) = ProxyPath::cut(path) {
-        return streams::proxy(method, &cut, query, body.as_ref(), context).await;
+        let mut print = |data: &[u8]| {
+            context.console.write(data);
+            !context.console.is_closed()
+        };
+        return streams::proxy(method, &cut, query, body.as_ref(), &mut print, context).await;
     }
     let mut request = ApiRequest::new(method, path);
     request.query = query.to_owned();

@@ -40,17 +40,21 @@ pub(super) async fn log(request: ApiRequest, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Sends a request through the proxy subresource and prints the response.
+/// Receives a response's body as it arrives, and returns whether it wants more.
+pub(super) type Sink<'a> = &'a mut (dyn FnMut(&[u8]) -> bool + Send);
+
+/// Sends a request through the proxy subresource.
 pub(super) async fn proxy(
     method: Method,
     cut: &ProxyPath<'_>,
     query: &str,
     body: Option<&Value>,
+    sink: Sink<'_>,
     context: &Context,
 ) -> Result<()> {
     if let Some(Client::Https(server)) = connection::client(context)? {
         let request = build_request(method, cut.resource, cut, query, body)?;
-        return print(server.send(request.map(kubus_http::full)).await?, context).await;
+        return read(server.send(request.map(kubus_http::full)).await?, sink).await;
     }
     let is_node = cut.resource.starts_with("/api/v1/nodes/");
     let Some(target) = ProxyTarget::parse(&cut.name) else { fail!("invalid proxy request {:?}", cut.name) };
@@ -65,9 +69,9 @@ pub(super) async fn proxy(
     let exchange = async {
         if target.https {
             let connection = insecure_tls::connect(near).await.map_err(|error| unreachable_error(&error))?;
-            send(connection, request, context).await
+            send(connection, request, sink).await
         } else {
-            send(near, request, context).await
+            send(near, request, sink).await
         }
     };
     let done = tokio::select! {
@@ -113,8 +117,8 @@ fn stream_error(error: CliError) -> CliError {
     }
 }
 
-/// Sends one HTTP request over a connection and prints the response body.
-async fn send<C>(connection: C, request: Request<String>, context: &Context) -> Result<()>
+/// Sends one HTTP request over a connection.
+async fn send<C>(connection: C, request: Request<String>, sink: Sink<'_>) -> Result<()>
 where
     C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -124,22 +128,23 @@ where
     task::spawn(async move {
         let _ = driver.await;
     });
-    print(sender.send_request(request).await.map_err(|error| unreachable_error(&error))?, context).await
+    read(sender.send_request(request).await.map_err(|error| unreachable_error(&error))?, sink).await
 }
 
-/// Prints a successful response's body as it arrives.
-async fn print(response: Response<Incoming>, context: &Context) -> Result<()> {
+/// Passes a successful response's body to `sink`.
+async fn read(response: Response<Incoming>, sink: Sink<'_>) -> Result<()> {
     let (head, mut body) = response.into_parts();
     let mut error_body = Vec::new();
     while let Some(frame) = poll_fn(|task| Pin::new(&mut body).poll_frame(task)).await {
         // Skip trailers.
         let Ok(data) = frame.map_err(|error| unreachable_error(&error))?.into_data() else { continue };
-        if head.status.is_success() {
-            context.console.write(&data);
+        let wants_more = if head.status.is_success() {
+            sink(&data)
         } else {
             error_body.extend_from_slice(&data[..data.len().min(ERROR_BODY_BYTES - error_body.len())]);
-        }
-        if context.console.is_closed() || error_body.len() == ERROR_BODY_BYTES {
+            error_body.len() < ERROR_BODY_BYTES
+        };
+        if !wants_more {
             break;
         }
     }

@@ -1,9 +1,15 @@
-//! `kubus volume`: lists and purges the deleted local volumes that nodes keep, and gives up the data of a lost one.
+//! `kubus volume`: lists and moves local volumes, purges the deleted ones that nodes keep, and gives up the data of a lost one.
+
+mod list;
+mod moving;
+
+pub(super) use moving::{Destination, move_claims_of};
 
 use super::dry_run::DryRunArgs;
 use crate::context::{Context, PatchKind, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
+use crate::grammar::GlobalArgs;
 use crate::printer::tabwriter::TabWriter;
 use crate::selection::{CHUNK_SIZE, list_all};
 use clap::Subcommand;
@@ -24,6 +30,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
+    /// List the local claims with their nodes, usage and newest backups
+    List {
+        /// List those of all namespaces
+        #[arg(short = 'A', long)]
+        all_namespaces: bool,
+    },
+    /// Move local claims to another node, and restart their pods there; run it on a control plane
+    Move {
+        /// Names of the claims
+        #[arg(value_name = "CLAIM", required = true)]
+        claims: Vec<String>,
+        /// Node that they go to
+        #[arg(long, value_name = "NODE")]
+        to_node: String,
+        /// Also delete pods that no controller creates again
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        dry_run: DryRunArgs,
+    },
     /// List the deleted local volumes that nodes keep for `kubus undo`
     Deleted {
         /// List those of all namespaces
@@ -79,9 +105,14 @@ struct Kept {
     request: String,
 }
 
-pub(crate) async fn run(command: Command, context: &Context) -> Result<()> {
+pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context) -> Result<()> {
     let namespace = |is_all: bool| (!is_all).then(|| context.namespace());
     match command {
+        Command::List { all_namespaces } => list::run(namespace(all_namespaces), context).await,
+        Command::Move { claims, to_node, force, dry_run } => {
+            let destination = Destination { home: global.home()?, node: &to_node, force, dry_run: &dry_run };
+            moving::move_claims(&claims, destination, context).await
+        }
         Command::Deleted { all_namespaces } => {
             print(&Selection { namespace: namespace(all_namespaces), claims: &[] }, context).await
         }
