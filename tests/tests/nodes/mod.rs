@@ -5,6 +5,7 @@ mod applications;
 mod logs;
 mod plugins;
 mod pod_spec;
+mod sized_volumes;
 mod volumes;
 
 use kubus_tests::{Cluster, images};

@@ -3,6 +3,7 @@
 
 pub mod bucket;
 mod model;
+mod moves;
 mod site;
 
 use bucket::Fault;

@@ -37,8 +37,15 @@ enum Step {
     BackUp,
     SetFault(Fault),
     LoseWorker,
-    ReplaceWorker { deletes_node: bool },
-    RestoreClaim { application: usize, to_worker: bool },
+    ReplaceWorker {
+        deletes_node: bool,
+    },
+    RestoreClaim {
+        application: usize,
+        to_worker: bool,
+    },
+    /// To the other of the two nodes.
+    Move(usize),
     Delete(usize),
     Undo(usize),
     Drill,
@@ -48,8 +55,8 @@ enum Step {
 
 impl Step {
     fn can_be_killed(self) -> bool {
-        use Step::{BackUp, Drill, ReplaceControlPlane, RestoreClaim, Undo, Upgrade};
-        matches!(self, BackUp | RestoreClaim { .. } | Undo(_) | Drill | ReplaceControlPlane | Upgrade(_))
+        use Step::{BackUp, Drill, Move, ReplaceControlPlane, RestoreClaim, Undo, Upgrade};
+        matches!(self, BackUp | RestoreClaim { .. } | Move(_) | Undo(_) | Drill | ReplaceControlPlane | Upgrade(_))
     }
 }
 
@@ -102,7 +109,8 @@ impl Model {
             match (application.is_deleted, application.data) {
                 (true, _) if is_reachable => steps.extend([Step::Undo(number); 2]),
                 (false, Some(_)) => {
-                    steps.push(if random.random_bool(0.6) { Step::Write(number) } else { Step::Delete(number) })
+                    steps.push(if random.random_bool(0.6) { Step::Write(number) } else { Step::Delete(number) });
+                    steps.extend((!self.is_worker_down).then_some(Step::Move(number)));
                 }
                 (false, None) if is_readable && self.last_copies[number].is_some() => {
                     let to_worker = !self.is_worker_down && random.random();
@@ -177,6 +185,13 @@ impl Sequence {
                 self.model.is_node_deleted = false;
             }
             Step::RestoreClaim { application, to_worker } => self.restore_claim(application, to_worker)?,
+            Step::Move(application) => {
+                let to_worker = !self.model.applications[application].is_on_worker;
+                let target = if to_worker { self.site.worker().name.as_str() } else { self.site.control_node() };
+                let line = format!("volume move {CLAIM} -n app{application} --to-node={target}");
+                self.operate(self.site.control(), &line, false)?;
+                self.model.applications[application].is_on_worker = to_worker;
+            }
             Step::Delete(application) => {
                 self.site.kubus(&format!("delete namespace app{application}"))?;
                 let is_gone = || Ok(!self.site.kubus("get pv")?.contains(&format!("app{application}/")));

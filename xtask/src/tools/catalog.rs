@@ -139,6 +139,7 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
     &debian("git", &["git"], "fetches and serves the remote bases of kustomizations"),
     &debian("ufw", &["ufw"], "a firewall that nodes are tested behind, enabled only inside a sandbox"),
     &debian("chromium-driver fonts-liberation", &["chromedriver"], "the browser that the dashboard is tested in"),
+    &debian("btrfs-progs", &["mkfs.btrfs"], "formats sized volumes"),
     &debian("sshfs", &["sshfs"], "the shared storage behind a CSI driver"),
     &Tool {
         name: "sftp-server",

@@ -1,0 +1,250 @@
+//! Local volumes with enforced sizes, their snapshots and backups, and their moves.
+
+use super::*;
+use crate::offsite::bucket::Bucket;
+use kubus_tests::testbed::command::output;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const SECOND: &str = "first-m02";
+
+/// Gives each node a disk of its own for local volumes, so that the machine's free space does not matter.
+struct Disks(Vec<PathBuf>);
+
+impl Drop for Disks {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|disk| _ = Command::new("umount").arg("--lazy").arg(disk).status());
+    }
+}
+
+/// The disks must be dropped first.
+fn cluster_with_disks(nodes: &[&str], flags: &[&str]) -> (Cluster, Disks) {
+    images::ensure();
+    let mut disks = Vec::new();
+    let mount = |home: &Path| {
+        for node in nodes {
+            let disk = home.join(format!("data/nodeagent-{node}/local-volumes"));
+            std::fs::create_dir_all(&disk).unwrap();
+            output(Command::new("mount").args(["-t", "tmpfs", "-o", "size=1500M", "tmpfs"]).arg(&disk)).unwrap();
+            disks.push(disk);
+        }
+    };
+    let count = format!("--nodes={}", nodes.len());
+    let cluster = Cluster::up_prepared(mount, &[&["--node-name=first", &count], flags].concat());
+    cluster.wait_for("kubus get serviceaccount default", LIMIT, |_| true);
+    for (name, fs_type) in [("sized", "btrfs"), ("ext4", "ext4")] {
+        let class = json!({"metadata": {"name": name}, "parameters": {"enforceSize": "true", "fsType": fs_type}});
+        create(&cluster, &merged(cluster.json("kubus get storageclass standard"), class));
+    }
+    (cluster, Disks(disks))
+}
+
+fn sized_claim(name: &str, class: &str, size: &str, more: Value) -> Value {
+    claim(name, merged(json!({"storageClassName": class, "resources": {"requests": {"storage": size}}}), more))
+}
+
+fn expand(cluster: &Cluster, claim: &str, size: &str) {
+    cluster.run(&format!(
+        r#"kubus patch pvc {claim} -p '{{"spec":{{"resources":{{"requests":{{"storage":"{size}"}}}}}}}}'"#
+    ));
+}
+
+fn device_pod(name: &str, script: &str, source: Value) -> Value {
+    let container = container("c", script, json!({"volumeDevices": [{"name": "v", "devicePath": "/dev/disk"}]}));
+    pod(name, &[container], json!({"volumes": [{"name": "v", "persistentVolumeClaim": source}]}))
+}
+
+fn has_no_loop_device(cluster: &Cluster) {
+    let home = cluster.home().to_str().unwrap();
+    let is_released = || !output(Command::new("losetup").arg("--list")).unwrap().contains(home);
+    cluster.wait("the release of the loop devices", LIMIT, || is_released().then_some(()));
+}
+
+#[test]
+fn a_sized_claim_holds_its_size_grows_online_and_is_placed_where_it_fits() {
+    let (cluster, _disks) = cluster_with_disks(&["first"], &[]);
+    let write = |pod: &str, mebibytes: u32| {
+        let command = format!("busybox dd if=/dev/zero of=/v/file bs=1M count={mebibytes} conv=fsync");
+        cluster.kubus(&["exec", pod, "--", "sh", "-c", &command])
+    };
+    create(&cluster, &sized_claim("full", "sized", "256Mi", json!({"accessModes": ["ReadWriteOncePod"]})));
+    create(&cluster, &sized_claim("neighbour", "ext4", "32Mi", json!({})));
+    for name in ["full", "neighbour"] {
+        let context = json!({"securityContext": {"runAsUser": 5, "fsGroup": 6}});
+        create(&cluster, &pod_with_volume(name, IDLE, claimed(name), context));
+        reaches(&cluster, name, "Running");
+    }
+    assert_eq!(cluster.run("kubus exec neighbour -- ls -A /v"), "");
+    assert!(kubus_tests::cluster::text(&write("full", 300).stderr).contains("No space left"));
+    assert!(write("neighbour", 20).status.success() && !write("neighbour", 40).status.success());
+
+    expand(&cluster, "full", "10Gi");
+    shows(&cluster, "pvc/full", ".status.conditions[*].type", "Error");
+    expand(&cluster, "full", "600Mi");
+    shows(&cluster, "pvc/full", ".status.capacity.storage", "600Mi");
+    assert!(write("full", 300).status.success());
+    cluster.wait_for("kubus volume list", LIMIT, |list| list.contains("btrfs") && list.contains("600Mi"));
+
+    create(&cluster, &sized_claim("large", "sized", "1Gi", json!({})));
+    create(&cluster, &pod_with_volume("large", IDLE, claimed("large"), json!({})));
+    shows(&cluster, "pod/large", ".status.conditions[*].message", "enough free storage");
+
+    create(&cluster, &pod_with_volume("second", "ls /v", claimed("full"), json!({"nodeName": "first"})));
+    shows(&cluster, "events", ".items[*].message", "ReadWriteOncePod access mode and is already in use");
+    cluster.run("kubus delete pod full large neighbour");
+    reaches(&cluster, "second", "Succeeded");
+    assert_eq!(cluster.run("kubus logs second"), "file\n");
+
+    cluster.run("kubus delete pod second");
+    cluster.run("kubus delete pvc full");
+    cluster.wait_for("kubus volume deleted", LIMIT, |list| list.contains("full"));
+    cluster.run("kubus undo pvc/full");
+    assert_eq!(output_of(&cluster, &pod_with_volume("undone", "ls /v", claimed("full"), json!({}))), "file\n");
+    has_no_loop_device(&cluster);
+}
+
+#[test]
+fn a_block_claim_is_a_device_that_grows_and_is_copied_only_at_rest() {
+    let (cluster, _disks) = cluster_with_disks(&["first", SECOND], &[]);
+    install_snapshot_api(&cluster);
+    create(&cluster, &sized_claim("disk", "sized", "8Mi", json!({"volumeMode": "Block"})));
+    create(&cluster, &device_pod("writer", IDLE, json!({"claimName": "disk"})));
+    reaches(&cluster, "writer", "Running");
+    cluster.run("kubus exec writer -- sh -c 'echo data >/dev/disk'");
+    expand(&cluster, "disk", "16Mi");
+    shows(&cluster, "pvc/disk", ".status.capacity.storage", "16Mi");
+    assert_eq!(cluster.run("kubus exec writer -- sh -c 'cat /dev/disk | busybox wc -c'"), "16777216\n");
+    let read = "busybox head -c5 /dev/disk; (echo lost >/dev/disk) 2>/dev/null || echo read-only";
+    let reader = device_pod("reader", read, json!({"claimName": "disk", "readOnly": true}));
+    assert_eq!(output_of(&cluster, &reader), "data\nread-only\n");
+    create(&cluster, &pod_with_volume("mounter", IDLE, claimed("disk"), json!({})));
+    shows(&cluster, "events", ".items[*].message", "volume v has volumeMode Block, but is specified in volumeMounts");
+
+    request_snapshot(&cluster, "snapshot", "disk");
+    shows(&cluster, "volumesnapshot/snapshot", ".status.error.message", "would not be one point in time");
+    cluster.run("kubus delete pod writer mounter");
+    shows(&cluster, "volumesnapshot/snapshot", ".status.readyToUse", "true");
+    let source = json!({"volumeMode": "Block", "dataSource": snapshot_source("snapshot")});
+    create(&cluster, &sized_claim("restored", "sized", "16Mi", source));
+    let read = |name: &str| {
+        output_of(&cluster, &device_pod(name, "busybox head -c5 /dev/disk", json!({"claimName": "restored"})))
+    };
+    assert_eq!(read("restored"), "data\n");
+
+    let source = cluster.run("kubus get pod restored -o 'jsonpath={.spec.nodeName}'");
+    let target = if source.trim() == SECOND { "first" } else { SECOND };
+    cluster.run(&format!("kubus volume move restored --to-node {target}"));
+    assert_eq!(read("moved"), "data\n");
+    shows(&cluster, "pod/moved", ".spec.nodeName", target);
+    has_no_loop_device(&cluster);
+}
+
+fn install_snapshot_api(cluster: &Cluster) {
+    cluster.run(&format!("kubus create -f {}", cluster.manifest("crds.yaml", include_str!("snapshot_crds.yaml"))));
+    cluster.run("kubus wait --for=condition=Established crd --all");
+    let class = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshotClass",
+        "metadata": {"name": "local"}, "driver": "kubus.io/local-path", "deletionPolicy": "Delete"});
+    create(cluster, &class);
+}
+
+fn request_snapshot(cluster: &Cluster, name: &str, claim: &str) {
+    let snapshot = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": {"name": name},
+        "spec": {"volumeSnapshotClassName": "local", "source": {"persistentVolumeClaimName": claim}}});
+    create(cluster, &snapshot);
+}
+
+fn snapshot_source(name: &str) -> Value {
+    json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": name})
+}
+
+/// A pod that runs `database.py` with the machine's Python.
+fn database_pod(name: &str, mode: &str, claim: &str) -> Value {
+    let mut volumes = vec![merged(json!({"name": "v"}), claimed(claim))];
+    let mut mounts = vec![json!({"name": "v", "mountPath": "/v"})];
+    let acknowledged = sandbox_path("TMPDIR").join("acknowledged");
+    std::fs::create_dir_all(&acknowledged).unwrap();
+    let paths = ["usr", "lib", "lib64"].map(|name| (name, Path::new("/").join(name)));
+    for (name, path) in paths.into_iter().chain([("acknowledged", acknowledged)]).filter(|(_, path)| path.exists()) {
+        volumes.push(json!({"name": name, "hostPath": {"path": path}}));
+        mounts.push(json!({"name": name, "mountPath": format!("/{name}"), "readOnly": name != "acknowledged"}));
+    }
+    let more = json!({"command": ["/usr/bin/python3", "-c", include_str!("database.py"), mode], "volumeMounts": mounts,
+        "env": [{"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}]});
+    pod(name, &[container("c", "", more)], json!({"volumes": volumes}))
+}
+
+/// The transactions that the writer has committed on a node.
+fn acknowledged(node: &str) -> Vec<u64> {
+    let text = std::fs::read_to_string(sandbox_path("TMPDIR").join("acknowledged").join(node)).unwrap_or_default();
+    text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.parse().ok()).collect()
+}
+
+/// Waits for another commit on a node, and returns its number.
+fn next_commit(cluster: &Cluster, node: &str) -> u64 {
+    let earlier = acknowledged(node).pop();
+    cluster.wait("a commit", LIMIT, || acknowledged(node).pop().filter(|newest| Some(*newest) != earlier))
+}
+
+/// Checks that a claim has an intact database with every transaction up to `committed`.
+fn check_database(cluster: &Cluster, claim: &str, committed: u64) {
+    let report = output_of(cluster, &database_pod("check", "check", claim));
+    let newest = report.strip_prefix("ok 0 True ").and_then(|newest| newest.trim().parse::<u64>().ok());
+    assert!(newest >= Some(committed), "{claim} lacks {committed}: {report}");
+    cluster.run("kubus delete pod check");
+}
+
+#[test]
+fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_move() {
+    let (cluster, _disks) = cluster_with_disks(&["first", SECOND], &[]);
+    install_snapshot_api(&cluster);
+    cluster.run(&format!("kubus cordon {SECOND}"));
+    create(&cluster, &sized_claim("data", "sized", "256Mi", json!({})));
+    let mut template = database_pod("", "write", "data");
+    template["spec"]["restartPolicy"] = json!("Always");
+    let labels = json!({"app": "bank"});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": template["spec"]}});
+    create(
+        &cluster,
+        &json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "bank"}, "spec": spec}),
+    );
+
+    let committed = next_commit(&cluster, "first");
+    request_snapshot(&cluster, "snapshot", "data");
+    create(&cluster, &sized_claim("restored", "standard", "256Mi", json!({"dataSource": snapshot_source("snapshot")})));
+    check_database(&cluster, "restored", committed);
+    cluster.run("kubus delete volumesnapshot snapshot");
+    let snapshots = cluster.home().join("data/nodeagent-first/local-volumes/.snapshots");
+    cluster.wait("the snapshot's removal", LIMIT, || snapshots.read_dir().unwrap().next().is_none().then_some(()));
+
+    let committed = next_commit(&cluster, "first");
+    let source = json!({"dataSource": {"kind": "PersistentVolumeClaim", "name": "data"}});
+    create(&cluster, &sized_claim("clone", "ext4", "256Mi", source));
+    check_database(&cluster, "clone", committed);
+
+    let bucket = Bucket::start([127, 0, 0, 1].into());
+    let key = cluster.home().join("recovery.key").display().to_string();
+    let credentials = cluster.manifest("s3.env", "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n");
+    let recipient = cluster.run(&format!("kubus backup key {key}"));
+    cluster.run(&format!(
+        "kubus up --backup-bucket={} --backup-credentials={credentials} --backup-volumes=true --backup-interval=0 \
+         --backup-recipient={}",
+        bucket.url,
+        recipient.trim()
+    ));
+    let backed_up = next_commit(&cluster, "first");
+    cluster.run("kubus backup upload");
+
+    assert!(cluster.fails(&format!("kubus volume move data --to-node {SECOND}")).contains("cordoned"));
+    cluster.run(&format!("kubus uncordon {SECOND}"));
+    cluster.run(&format!("kubus drain first --move-volumes-to {SECOND}"));
+    next_commit(&cluster, SECOND);
+    // The old pod may have been stopped between a commit and its acknowledgement.
+    let gap = acknowledged(SECOND)[0].checked_sub(acknowledged("first").pop().unwrap());
+    assert!(matches!(gap, Some(1 | 2)), "{gap:?}");
+    cluster.run("kubus delete deployment bank --cascade=foreground");
+    check_database(&cluster, "data", acknowledged(SECOND).pop().unwrap());
+
+    cluster.run(&format!("kubus backup restore --key {key} --claim default/data --overwrite"));
+    check_database(&cluster, "data", backed_up);
+    has_no_loop_device(&cluster);
+}
