@@ -26,7 +26,7 @@ pub enum ClusterEvent<'a> {
     },
     /// A pod was bound to a node, or a bound pod's labels changed.
     PodPlaced(&'a PodInfo),
-    /// A claim, a volume, a storage class or a namespace changed.
+    /// A claim, a volume, a storage class, a namespace or a limit of a node's volumes changed.
     SurroundingsChanged,
 }
 

@@ -1,7 +1,7 @@
 //! Reads scheduling profiles from a KubeSchedulerConfiguration:
 //! <https://kubernetes.io/docs/reference/scheduling/config/>.
 
-use crate::plugins::PLUGINS;
+use crate::plugins::TABLE;
 use crate::pod::SCHEDULER_NAME;
 use crate::profile::Profile;
 use serde::Deserialize;
@@ -162,12 +162,12 @@ fn read(entry: ProfileEntry, field: &str) -> Result<Profile, ConfigurationError>
 
 fn positions(name: &str, field: &str) -> Result<Vec<usize>, ConfigurationError> {
     if name == EVERY {
-        return Ok((0..PLUGINS.len()).collect());
+        return Ok((0..TABLE.len()).collect());
     }
-    match PLUGINS.iter().position(|plugin| plugin.name == name) {
+    match TABLE.iter().position(|plugin| plugin.name == name) {
         Some(position) => Ok(vec![position]),
         None => {
-            let names: Vec<&str> = PLUGINS.iter().map(|plugin| plugin.name).collect();
+            let names: Vec<&str> = TABLE.iter().map(|plugin| plugin.name).collect();
             Err(wrong(field.to_owned(), format!("unknown plugin {name:?}; supported plugins: {}", names.join(", "))))
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::fit_error::FitError;
 use crate::node::NodeInfo;
-use crate::plugins::{CycleContext, CycleState, NODE_AFFINITY, PLUGINS, Rejection, VolumeStep};
+use crate::plugins::{CycleContext, CycleState, NODE_AFFINITY, Rejection, TABLE, VolumeStep};
 use crate::preemption::DryRun;
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ pub fn schedule(context: &CycleContext<'_>, start: usize, seed: u64) -> Result<P
         }
         let absent = nodes.len() - examined;
         if absent > 0 {
-            let reason = format!("node(s) didn't satisfy plugin(s) [{}]", PLUGINS[NODE_AFFINITY].name);
+            let reason = format!("node(s) didn't satisfy plugin(s) [{}]", TABLE[NODE_AFFINITY].name);
             *error.reasons.entry(reason.into()).or_default() += absent;
             error.plugins.insert(NODE_AFFINITY);
         }
@@ -118,7 +118,7 @@ fn best(context: &CycleContext<'_>, feasible: &[usize], seed: u64) -> Option<usi
     }
     let mut totals = vec![0i64; feasible.len()];
     let mut scores = vec![0i64; feasible.len()];
-    for (position, plugin) in PLUGINS.iter().enumerate() {
+    for (position, plugin) in TABLE.iter().enumerate() {
         let weight = context.profile.weight(position);
         if let Some(score) = plugin.score.filter(|_| weight != 0)
             && (score.score)(context, feasible, &mut scores)

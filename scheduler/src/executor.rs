@@ -9,6 +9,7 @@ use crate::pod::PodInfo;
 use crate::profile::Profile;
 use crate::recorder::{EventKind, EventWrite, Recorder, reference};
 use crate::scheduler::{Decision, NodeChange, Outcome, PodChange, Scheduler};
+use crate::storage_cache::StorageChange;
 use futures::StreamExt;
 use kubus_client::BusError;
 use kubus_client::internal::task::SpawnBoxed;
@@ -19,6 +20,9 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+
+#[doc(hidden)]
+pub use crate::compat::executor::*;
 
 /// The capacity of the input queue. Watches block when it is full.
 pub const INPUT_LIMIT: usize = 1_024;
@@ -41,13 +45,11 @@ const _: () = assert!(DECISIONS_PER_TURN <= BATCH_LIMIT);
 
 /// A change of the cluster.
 #[derive(Clone, Debug)]
-pub enum Input {
-    /// Of a pod.
+pub(crate) enum Update {
     Pod(PodChange),
-    /// Of a node.
     Node(NodeChange),
-    /// Of another object that scheduling depends on.
-    Surroundings(CacheChange),
+    Object(CacheChange),
+    Storage(StorageChange),
 }
 
 /// The executor failed.
@@ -76,7 +78,7 @@ pub struct Executor<C> {
     cluster: C,
     scheduler: Scheduler,
     recorder: Recorder,
-    inputs: mpsc::Receiver<Input>,
+    inputs: mpsc::Receiver<Update>,
     leader: watch::Receiver<bool>,
     leading: bool,
     reports: mpsc::Sender<Report>,
@@ -90,11 +92,11 @@ pub struct Executor<C> {
 impl<C: Cluster> Executor<C> {
     /// Creates the replica `instance`, which schedules pods of `profiles` while `leader` is `true`. Must be called
     /// inside a Tokio runtime.
-    pub fn new(
+    pub(crate) fn from_updates(
         cluster: C,
         instance: &str,
         profiles: Vec<Profile>,
-        inputs: mpsc::Receiver<Input>,
+        inputs: mpsc::Receiver<Update>,
         leader: watch::Receiver<bool>,
     ) -> Self {
         let (reports, waiting) = mpsc::channel(REPORT_LIMIT);
@@ -224,12 +226,13 @@ impl<C: Cluster> Executor<C> {
         }
     }
 
-    fn apply(&mut self, input: Input) {
+    fn apply(&mut self, input: Update) {
         let now_ms = self.now_ms();
         match input {
-            Input::Pod(change) => self.scheduler.observe_pod(change, now_ms),
-            Input::Node(change) => self.scheduler.observe_node(change, now_ms),
-            Input::Surroundings(change) => self.scheduler.observe_object(change, now_ms),
+            Update::Pod(change) => self.scheduler.observe_pod(change, now_ms),
+            Update::Node(change) => self.scheduler.observe_node(change, now_ms),
+            Update::Object(change) => self.scheduler.observe_object(change, now_ms),
+            Update::Storage(change) => self.scheduler.observe_storage(change, now_ms),
         }
     }
 

@@ -19,6 +19,7 @@ pub mod cycle;
 pub mod decision;
 pub mod equivalence;
 pub mod executor;
+mod explain;
 pub mod fit_error;
 pub mod node;
 pub mod nominations;
@@ -36,6 +37,7 @@ pub mod resources;
 pub mod scheduler;
 pub mod snapshot;
 pub mod spread_rule;
+mod storage_cache;
 pub mod topology;
 pub mod volume;
 pub mod volume_wait;
@@ -44,9 +46,19 @@ pub mod why;
 
 #[cfg(test)]
 mod fixtures;
+#[cfg(test)]
+mod storage_tests;
 
 pub use command::main;
 pub use kubus_proto::host_port;
 
 #[doc(hidden)]
 pub use compat::root::*;
+
+/// Items for the other crates of Kubus. They are not API.
+#[doc(hidden)]
+pub mod internal {
+    pub mod explain {
+        pub use crate::explain::{CSI_KINDS, Explainer};
+    }
+}

@@ -50,8 +50,13 @@ impl<T: PartialEq> Store<T> {
         self.objects.iter()
     }
 
+    /// Whether the first list has completed.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.listing.is_complete()
+    }
+
     /// Applies a change and returns whether it changed anything.
-    fn observe(&mut self, change: ObjectChange<T>) -> bool {
+    pub(crate) fn observe(&mut self, change: ObjectChange<T>) -> bool {
         match change {
             Change::Relist => self.listing.restart(),
             Change::Seen((key, object)) => {

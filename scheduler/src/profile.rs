@@ -1,7 +1,7 @@
 //! Scheduling profiles, which pods select with `spec.schedulerName`.
 //! <https://kubernetes.io/docs/reference/scheduling/config/#multiple-profiles>
 
-use crate::plugins::{PLUGINS, PluginSet};
+use crate::plugins::{PluginSet, TABLE};
 use crate::pod::SCHEDULER_NAME;
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ pub struct Profile {
     pub name: Arc<str>,
     filters: PluginSet,
     /// By the plugins' positions; 0 for those that do not score.
-    weights: [i64; PLUGINS.len()],
+    weights: [i64; TABLE.len()],
     /// Whether to prefer fuller nodes (`MostAllocated`).
     pub packs: bool,
 }
@@ -26,7 +26,7 @@ impl Default for Profile {
 impl Profile {
     /// A profile with all plugins and Kubernetes' default weights.
     pub fn named(name: &str) -> Self {
-        let weights = std::array::from_fn(|at| PLUGINS[at].score.map_or(0, |score| score.weight));
+        let weights = std::array::from_fn(|at| TABLE[at].score.map_or(0, |score| score.weight));
         Self { name: name.into(), filters: PluginSet::ALL, weights, packs: false }
     }
 
@@ -47,7 +47,7 @@ impl Profile {
 
     /// Sets the score weight of the plugin at `position`; `None` restores its default.
     pub fn set_weight(&mut self, position: usize, weight: Option<i64>) {
-        let usual = PLUGINS[position].score.map_or(0, |score| score.weight);
+        let usual = TABLE[position].score.map_or(0, |score| score.weight);
         self.weights[position] = if usual == 0 { 0 } else { weight.unwrap_or(usual) };
     }
 }

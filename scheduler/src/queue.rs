@@ -298,11 +298,11 @@ impl Queue {
 mod tests {
     use super::*;
     use crate::fixtures::{node, pod};
-    use crate::plugins::PLUGINS;
+    use crate::plugins::TABLE;
 
     fn failing(name: &str) -> PluginSet {
         let mut set = PluginSet::default();
-        set.insert(PLUGINS.iter().position(|p| p.name == name).expect("plugin"));
+        set.insert(TABLE.iter().position(|p| p.name == name).expect("plugin"));
         set
     }
 

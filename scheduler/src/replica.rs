@@ -54,13 +54,13 @@ pub(crate) async fn run_as(
 async fn lead(role: Role, bus: &Bus, election: &Election, profiles: Vec<Profile>) -> Result<(), ExecutorError> {
     let ((sender, inputs), (informed, leading)) = (mpsc::channel(INPUT_LIMIT), channel(false));
     let mut tasks = JoinSet::new();
-    let progress = watch::spawn_all(&mut tasks, bus, &sender);
+    let progress = watch::spawn_watches(&mut tasks, bus, &sender);
     tasks.spawn_boxed(election.inform(progress, informed));
     drop(sender);
     let cluster = BusCluster::new(bus, election.fencing_token());
     tokio::select! {
         biased;
-        ended = Executor::new(cluster, bus.identity(), profiles, inputs, leading).run() => ended,
+        ended = Executor::from_updates(cluster, bus.identity(), profiles, inputs, leading).run() => ended,
         _ = tasks.join_next() => Err(ExecutorError::WatchesEnded),
         () = standing_by(election), if role != Role::Sole => Ok(()),
     }

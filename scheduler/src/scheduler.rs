@@ -1,6 +1,8 @@
 //! The scheduler's state machine. It does no I/O, takes time and seeds as arguments, and returns decisions for the
 //! executor.
 
+mod eviction;
+
 use crate::change::Listing;
 use crate::cluster_event::ClusterEvent;
 use crate::cycle::{self, Placement};
@@ -10,10 +12,11 @@ use crate::node::NodeSpec;
 use crate::object_cache::CacheChange;
 use crate::plugins::{CLUSTER_WIDE, CycleContext};
 use crate::pod::{ObservedPod, PodInfo, PodState};
-use crate::preemption::{self, Eviction};
+use crate::preemption;
 use crate::profile::Profile;
 use crate::queue::Queue;
 use crate::snapshot::{Freed, Snapshot};
+use crate::storage_cache::StorageChange;
 use crate::volume_wait::VolumeWaits;
 use kubus_proto::Reason;
 use std::sync::Arc;
@@ -96,7 +99,8 @@ impl Scheduler {
 
     /// Whether all initial lists have completed. No decision is made before.
     pub fn ready(&self) -> bool {
-        self.pods.is_complete() && self.nodes.is_complete() && self.snapshot.object_cache().is_complete()
+        let has_objects = self.snapshot.object_cache().is_complete() && self.snapshot.storage_cache().is_complete();
+        self.pods.is_complete() && self.nodes.is_complete() && has_objects
     }
 
     /// Applies a pod change.
@@ -151,6 +155,12 @@ impl Scheduler {
                 self.release(&pod, now_ms);
                 self.queue.retry(&pod.uid, now_ms);
             }
+        }
+    }
+
+    pub(crate) fn observe_storage(&mut self, change: StorageChange, now_ms: u64) {
+        if self.snapshot.observe_storage(change) {
+            self.queue.notice(&ClusterEvent::SurroundingsChanged, now_ms);
         }
     }
 
@@ -319,40 +329,6 @@ impl Scheduler {
         Decision::Refuse { pod: pod.clone(), reason: UNSCHEDULABLE, message: error.to_string(), nominated }
     }
 
-    fn evict(
-        &mut self,
-        pod: &Arc<PodInfo>,
-        eviction: Eviction,
-        error: &FitError,
-        now_ms: u64,
-        decisions: &mut Vec<Decision>,
-    ) {
-        let Eviction { node, victims, .. } = eviction;
-        // Lower-priority pods lose their nomination to this node.
-        let passed_over: Vec<_> = self.snapshot.nominations().below(&node, pod).cloned().collect();
-        for other in passed_over {
-            let kept = self.snapshot.remove_nomination(&other.uid);
-            self.queue.requeue(&other.uid, now_ms);
-            // The preemptor may need less than was reserved for them.
-            self.notice_room(kept, now_ms);
-        }
-        victims.iter().for_each(|victim| self.snapshot.mark_victim(victim.uid.clone()));
-        let kept = self.snapshot.remove_nomination(&pod.uid).filter(|kept| kept.node != node);
-        self.notice_room(kept, now_ms);
-        self.snapshot.nominate(pod.clone(), node.clone());
-        self.queue.refuse(&pod.uid, error.plugins, now_ms);
-        let nominated = Some(node.clone());
-        decisions.push(Decision::Refuse {
-            pod: pod.clone(),
-            reason: UNSCHEDULABLE,
-            message: error.to_string(),
-            nominated,
-        });
-        if !victims.is_empty() {
-            decisions.push(Decision::Evict { pod: pod.clone(), node, victims });
-        }
-    }
-
     /// Applies the outcome of a binding. Returns the failure to report, if any.
     pub fn settle(&mut self, pod: &Arc<PodInfo>, outcome: Outcome, now_ms: u64) -> Option<Decision> {
         match outcome {
@@ -381,16 +357,6 @@ impl Scheduler {
                 }
                 self.fail(&pod.uid, format!("{step}: {}", error.message), now_ms)
             }
-        }
-    }
-
-    /// Applies the outcome of [`Decision::Evict`]. Victims that were not deleted may be chosen again.
-    pub fn settle_eviction(&mut self, pod: &PodInfo, victims: &[Arc<PodInfo>], carried_out: bool, now_ms: u64) {
-        if !carried_out {
-            victims.iter().for_each(|victim| self.snapshot.unmark_victim(&victim.uid));
-            let kept = self.snapshot.remove_nomination(&pod.uid);
-            self.notice_room(kept, now_ms);
-            self.queue.requeue(&pod.uid, now_ms);
         }
     }
 

@@ -6,6 +6,7 @@ use crate::node::{NodeInfo, NodeSpec, Usage};
 use crate::nominations::Nominations;
 use crate::object_cache::{CacheChange, ObjectCache};
 use crate::pod::PodInfo;
+use crate::storage_cache::{StorageCache, StorageChange};
 use crate::topology::{Domains, Topologies};
 use kubus_proto::rng::{HashMap, HashSet};
 use kubus_proto::toleration::Effect;
@@ -49,6 +50,7 @@ pub struct Snapshot {
     /// Preemption victims whose deletion may not be visible yet.
     victims: HashSet<Arc<str>>,
     object_cache: ObjectCache,
+    storage_cache: StorageCache,
     generation: u64,
 }
 
@@ -106,6 +108,17 @@ impl Snapshot {
     /// Applies a change to the object cache and returns whether it changed anything.
     pub fn observe(&mut self, change: CacheChange) -> bool {
         let changed = self.object_cache.observe(change);
+        self.generation += u64::from(changed);
+        changed
+    }
+
+    pub(crate) fn storage_cache(&self) -> &StorageCache {
+        &self.storage_cache
+    }
+
+    /// Applies a change to the storage cache and returns whether it changed anything.
+    pub(crate) fn observe_storage(&mut self, change: StorageChange) -> bool {
+        let changed = self.storage_cache.observe(change);
         self.generation += u64::from(changed);
         changed
     }
@@ -264,6 +277,11 @@ impl Snapshot {
     /// Whether the pod is assumed but not confirmed.
     pub fn is_assumed(&self, uid: &str) -> bool {
         self.placed.get(uid).is_some_and(|placed| placed.assumed_until_ms.is_some())
+    }
+
+    /// The assumed pods with their nodes.
+    pub(crate) fn assumed_pods(&self) -> impl Iterator<Item = (&PodInfo, &str)> {
+        self.assumed.iter().filter_map(|(_, uid)| self.placed.get(uid)).map(|placed| (&*placed.pod, &*placed.node))
     }
 
     /// Removes and returns the assumed pods that were not confirmed in time.

@@ -5,10 +5,13 @@ use crate::node::NodeSpec;
 use crate::pod_affinity::Labels;
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::api::storage::v1::StorageClass;
+use kubus_proto::internal::local_data::MOVING_TO;
+use kubus_proto::internal::local_snapshots::SOURCE_NODE;
+use kubus_proto::internal::sized_volumes::{self, Format};
 use kubus_proto::node_affinity::Term;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::selector::Selector;
-use kubus_proto::storage::{class_of_claim, class_of_volume, cloned_claim};
+use kubus_proto::storage::{HOSTNAME, LOCAL_PROVISIONER, class_of_claim, class_of_volume, cloned_claim};
 use std::sync::Arc;
 
 /// The claim annotation with the node selected for its first pod.
@@ -21,6 +24,8 @@ const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 const ONE_POD: &str = "ReadWriteOncePod";
 /// Volume mode of raw devices.
 const BLOCK: &str = "Block";
+/// The API group of VolumeSnapshots.
+const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
 
 /// A PersistentVolumeClaim.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,12 +50,27 @@ pub struct Claim {
     pub terminating: bool,
     /// Uid of the controller that it belongs to, which for a claim of an ephemeral volume is the pod.
     pub owner: Option<Box<str>>,
-    bytes: i64,
+    pub(crate) bytes: i64,
+    /// Its volume was deleted.
+    pub(crate) is_lost: bool,
     modes: Vec<String>,
     is_block: bool,
+    /// Its VolumeAttributesClass; empty for none.
+    attributes_class: Box<str>,
     selector: Option<Selector>,
     /// The name of the claim that this one is a clone of.
     pub(crate) source: Option<Box<str>>,
+    /// The name of the VolumeSnapshot that it restores.
+    pub(crate) snapshot: Option<Box<str>>,
+    /// The node that has that snapshot, if it is a local one.
+    pub(crate) source_node: Option<Box<str>>,
+}
+
+fn restored_snapshot(spec: &api::PersistentVolumeClaimSpec) -> Option<&str> {
+    let reference = spec.data_source_ref.as_ref().map(|source| (&source.api_group, &source.kind, &source.name));
+    let source = spec.data_source.as_ref().map(|source| (&source.api_group, &source.kind, &source.name));
+    let (group, kind, name) = reference.or(source)?;
+    (group.as_deref() == Some(SNAPSHOT_GROUP) && kind == "VolumeSnapshot").then_some(name)
 }
 
 fn bytes(list: Option<&crate::resources::ResourceList>) -> i64 {
@@ -86,6 +106,10 @@ impl Claim {
             is_block: spec.volume_mode.as_deref() == Some(BLOCK),
             selector: spec.selector.as_ref().and_then(|s| Selector::from_label_selector(s).ok()),
             source: cloned_claim(claim).map(Into::into),
+            is_lost: phase == Some("Lost"),
+            attributes_class: text(spec.volume_attributes_class_name.as_ref()),
+            snapshot: restored_snapshot(spec).map(Into::into),
+            source_node: note(SOURCE_NODE).filter(|node| !node.is_empty()).map(|node| node.as_str().into()),
         };
         Some((read.key().into(), read))
     }
@@ -98,6 +122,40 @@ impl Claim {
     /// Whether only one pod at a time may use it.
     pub fn is_for_one_pod(&self) -> bool {
         self.modes.iter().any(|mode| mode == ONE_POD)
+    }
+}
+
+/// The identity of a CSI volume. Several PersistentVolumes can have the same.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct CsiVolume {
+    pub(crate) driver: Arc<str>,
+    pub(crate) handle: Arc<str>,
+    /// If not, `handle` is the key of the claim that waits for it.
+    pub(crate) is_provisioned: bool,
+}
+
+/// The space that a sized local volume takes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SizedVolume {
+    /// The [`HOSTNAME`] label of its node.
+    pub(crate) hostname: Box<str>,
+    /// The name of the node that it is being copied to.
+    pub(crate) moving_to: Option<Box<str>>,
+    pub(crate) bytes: u64,
+}
+
+impl SizedVolume {
+    fn read(volume: &api::PersistentVolume) -> Option<Self> {
+        let spec = volume.spec.as_ref().filter(|_| sized_volumes::is_sized(volume))?;
+        let terms = &spec.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms;
+        let mut expressions = terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
+        let hostname = expressions.find(|expression| expression.key == HOSTNAME)?.values.as_ref()?.first()?;
+        let moving_to = volume.metadata.annotations.as_ref().and_then(|all| all.get(MOVING_TO));
+        Some(Self {
+            hostname: hostname.as_str().into(),
+            moving_to: moving_to.map(|node| node.as_str().into()),
+            bytes: sized_volumes::reserved_bytes(volume),
+        })
     }
 }
 
@@ -118,7 +176,13 @@ pub struct Volume {
     is_block: bool,
     /// The `namespace/name` of its `claimRef`.
     kept_for: Option<Box<str>>,
+    /// The uid of its `claimRef`.
+    pub(crate) claim_uid: Option<Arc<str>>,
     free: bool,
+    /// Its VolumeAttributesClass; empty for none.
+    attributes_class: Box<str>,
+    pub(crate) csi: Option<CsiVolume>,
+    pub(crate) sized: Option<SizedVolume>,
 }
 
 impl Volume {
@@ -140,6 +204,14 @@ impl Volume {
             is_block: spec.volume_mode.as_deref() == Some(BLOCK),
             kept_for: claim.map(|c| format!("{}/{}", text(c.namespace.as_ref()), text(c.name.as_ref())).into()),
             free: metadata.deletion_timestamp.is_none() && matches!(phase, None | Some("Available" | "Pending")),
+            claim_uid: claim.and_then(|claim| claim.uid.as_deref()).map(Into::into),
+            attributes_class: text(spec.volume_attributes_class_name.as_ref()),
+            csi: spec.csi.as_ref().map(|csi| CsiVolume {
+                driver: csi.driver.as_str().into(),
+                handle: csi.volume_handle.as_str().into(),
+                is_provisioned: true,
+            }),
+            sized: SizedVolume::read(volume),
         };
         Some((name.into(), read))
     }
@@ -168,6 +240,7 @@ impl Volume {
             && is_chosen
             && self.bytes >= claim.bytes
             && self.is_block == claim.is_block
+            && self.attributes_class == claim.attributes_class
             && claim.modes.iter().all(|mode| self.modes.contains(mode))
     }
 }
@@ -181,6 +254,9 @@ pub struct Class {
     pub makes_volumes: bool,
     /// `allowedTopologies`, of which a node must match one; empty allows every node.
     topologies: Vec<Vec<(String, Vec<String>)>>,
+    pub(crate) provisioner: Arc<str>,
+    /// The format of its volumes with the mode `Filesystem`, if it enforces their size.
+    sized_format: Option<Format>,
 }
 
 impl Class {
@@ -194,8 +270,21 @@ impl Class {
             waits_for_pod: class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"),
             makes_volumes: class.provisioner != NO_PROVISIONER,
             topologies: topologies.collect(),
+            provisioner: class.provisioner.as_str().into(),
+            // The provisioner reports wrong parameters, and creates nothing.
+            sized_format: sized_volumes::format_for(class, &api::PersistentVolumeClaim::default()).ok().flatten(),
         };
         Some((class.metadata.name.as_deref()?.into(), read))
+    }
+
+    /// Whether its volumes are on the nodes' own disks.
+    pub(crate) fn is_local(&self) -> bool {
+        &*self.provisioner == LOCAL_PROVISIONER
+    }
+
+    /// The format of the sized volume that it gives to `claim`.
+    pub(crate) fn format_for(&self, claim: &Claim) -> Option<Format> {
+        self.sized_format.map(|format| if claim.is_block { Format::Block } else { format })
     }
 
     /// Whether a volume can be provisioned for `node`.

@@ -2,27 +2,38 @@
 
 use crate::budget::Budget;
 use crate::change::Change;
-use crate::executor::Input;
+use crate::executor::Update;
+use crate::explain::namespace_labels;
 use crate::node::NodeSpec;
 use crate::object_cache::{CacheChange, ObjectChange};
 use crate::pod::ObservedPod;
+use crate::storage_cache::{Attachment, Driver, Pool, StorageChange, VolumeLimits};
 use crate::volume::{Claim, Class, Volume};
 use futures::{StreamExt, pin_mut};
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use kube::Resource;
 use kube::runtime::watcher::Event;
-use kubus_client::Bus;
 use kubus_client::internal::task::SpawnBoxed;
-use kubus_client::watch::{Progress, objects_without_managed_fields};
+use kubus_client::watch::{Progress, WatchError, objects_without_managed_fields};
+use kubus_client::{Bus, BusError};
+use kubus_proto::Reason;
+use kubus_proto::internal::sized_volumes::Capacity;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Spawns all watches in `tasks`, sending their changes to `inputs`. Returns the progress of each.
-pub fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Input>) -> Vec<Progress> {
+#[doc(hidden)]
+pub use crate::compat::watch::*;
+
+/// Spawns all watches in `tasks`, sending their changes to `inputs`, which must be empty. Returns the progress of those
+/// that a new leader waits for.
+pub(crate) fn spawn_watches(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Update>) -> Vec<Progress> {
+    // First, so that no pod is scheduled before the limits are known.
+    let _ = inputs.try_send(Update::Storage(StorageChange::Readable(true)));
+    tasks.spawn_boxed(csi_objects(bus.clone(), inputs.clone()));
     let all: [Progress; 7] = std::array::from_fn(|_| Progress::default());
     let [of_nodes, of_pods, beside @ ..] = all.clone();
     tasks.spawn_boxed(nodes(bus.clone(), inputs.clone(), of_nodes));
@@ -32,28 +43,83 @@ pub fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Input
 }
 
 /// Watches pods until `inputs` is closed.
-async fn pods(bus: Bus, inputs: mpsc::Sender<Input>, progress: Progress) {
+async fn pods(bus: Bus, inputs: mpsc::Sender<Update>, progress: Progress) {
     let key = |pod: &Pod| pod.metadata.uid.as_deref().map(Arc::from);
-    follow::<Pod>(&bus, progress, inputs, |event| change(event, ObservedPod::read, key).map(Input::Pod)).await;
+    follow(&bus, progress, inputs, |event| change(event, ObservedPod::read, key).map(Update::Pod), report).await;
 }
 
 /// Watches nodes until `inputs` is closed.
-async fn nodes(bus: Bus, inputs: mpsc::Sender<Input>, progress: Progress) {
+async fn nodes(bus: Bus, inputs: mpsc::Sender<Update>, progress: Progress) {
     let key = |node: &Node| node.metadata.name.as_deref().map(Arc::from);
-    follow::<Node>(&bus, progress, inputs, |event| change(event, NodeSpec::read, key).map(Input::Node)).await;
+    let updates = |event: Event<Node>| {
+        let capacity = local_capacity(&event).map(|change| Update::Storage(StorageChange::LocalCapacity(change)));
+        capacity.into_iter().chain(change(event, NodeSpec::read, key).map(Update::Node))
+    };
+    follow(&bus, progress, inputs, updates, report).await;
+}
+
+fn local_capacity(event: &Event<Node>) -> Option<ObjectChange<Capacity>> {
+    Some(match event {
+        Event::Init => Change::Relist,
+        Event::InitApply(node) | Event::Apply(node) => {
+            let name: Arc<str> = node.metadata.name.as_deref()?.into();
+            match Capacity::from_node(node) {
+                Some(capacity) => Change::Seen((name, capacity)),
+                None => Change::Gone(name),
+            }
+        }
+        Event::Delete(node) => Change::Gone(node.metadata.name.as_deref()?.into()),
+        Event::InitDone => Change::Listed,
+    })
+}
+
+/// Watches the CSI kinds until `inputs` is closed. A new leader does not wait for their progress, which a forbidden watch
+/// never makes.
+async fn csi_objects(bus: Bus, inputs: mpsc::Sender<Update>) {
+    tokio::join!(
+        keep_if_allowed::<CSIDriver, _>(&bus, &inputs, Driver::read, StorageChange::Driver),
+        keep_if_allowed::<CSINode, _>(&bus, &inputs, VolumeLimits::read, StorageChange::Limits),
+        keep_if_allowed::<VolumeAttachment, _>(&bus, &inputs, Attachment::read, StorageChange::Attachment),
+        keep_if_allowed::<CSIStorageCapacity, _>(&bus, &inputs, Pool::read, StorageChange::Pool),
+    );
+}
+
+async fn keep_if_allowed<O, T>(
+    bus: &Bus,
+    inputs: &mpsc::Sender<Update>,
+    read: impl Fn(&O) -> Option<(Arc<str>, T)>,
+    wrap: impl Fn(ObjectChange<T>) -> StorageChange,
+) where
+    O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
+{
+    let key = |object: &O| read(object).map(|(key, _)| key);
+    let update = |event| change(event, &read, key).map(|change| Update::Storage(wrap(change)));
+    let mut was_forbidden = false;
+    let on_error = |kind: &str, error: &WatchError| {
+        if !matches!(error, WatchError::Bus(BusError::Api(error)) if error.reason == Reason::Forbidden) {
+            return report(kind, error);
+        }
+        if !std::mem::replace(&mut was_forbidden, true) {
+            tracing::warn!(%error, kind, "scheduling without this kind until the API servers are upgraded");
+        }
+        Some(Update::Storage(StorageChange::Readable(false)))
+    };
+    follow(bus, Progress::default(), inputs.clone(), update, on_error).await;
+}
+
+fn report(kind: &str, error: &WatchError) -> Option<Update> {
+    tracing::warn!(%error, kind, "watch failed; retrying");
+    None
 }
 
 /// Watches the kinds of the object cache until `inputs` is closed.
-async fn object_cache(bus: Bus, inputs: mpsc::Sender<Input>, progress: [Progress; 5]) {
-    let namespace = |namespace: &Namespace| {
-        Some((namespace.metadata.name.as_deref()?.into(), namespace.metadata.labels.clone().unwrap_or_default()))
-    };
+async fn object_cache(bus: Bus, inputs: mpsc::Sender<Update>, progress: [Progress; 5]) {
     let [claims, volumes, classes, namespaces, budgets] = progress;
     tokio::join!(
         keep::<PersistentVolumeClaim, _>(&bus, claims, &inputs, Claim::read, CacheChange::Claim),
         keep::<PersistentVolume, _>(&bus, volumes, &inputs, Volume::read, CacheChange::Volume),
         keep::<StorageClass, _>(&bus, classes, &inputs, Class::read, CacheChange::Class),
-        keep::<Namespace, _>(&bus, namespaces, &inputs, namespace, CacheChange::Namespace),
+        keep::<Namespace, _>(&bus, namespaces, &inputs, namespace_labels, CacheChange::Namespace),
         keep::<PodDisruptionBudget, _>(&bus, budgets, &inputs, Budget::read, CacheChange::Budget),
     );
 }
@@ -61,15 +127,15 @@ async fn object_cache(bus: Bus, inputs: mpsc::Sender<Input>, progress: [Progress
 async fn keep<O, T>(
     bus: &Bus,
     progress: Progress,
-    inputs: &mpsc::Sender<Input>,
+    inputs: &mpsc::Sender<Update>,
     read: impl Fn(&O) -> Option<(Arc<str>, T)>,
     wrap: impl Fn(ObjectChange<T>) -> CacheChange,
 ) where
     O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
 {
     let key = |object: &O| read(object).map(|(key, _)| key);
-    let input = |event| change(event, &read, key).map(|change| Input::Surroundings(wrap(change)));
-    follow::<O>(bus, progress, inputs.clone(), input).await;
+    let input = |event| change(event, &read, key).map(|change| Update::Object(wrap(change)));
+    follow(bus, progress, inputs.clone(), input, report).await;
 }
 
 fn change<O, K, T>(
@@ -85,24 +151,27 @@ fn change<O, K, T>(
     }
 }
 
-async fn follow<O>(bus: &Bus, progress: Progress, inputs: mpsc::Sender<Input>, read: impl Fn(Event<O>) -> Option<Input>)
-where
+async fn follow<O, U>(
+    bus: &Bus,
+    progress: Progress,
+    inputs: mpsc::Sender<Update>,
+    read: impl Fn(Event<O>) -> U,
+    mut on_error: impl FnMut(&str, &WatchError) -> Option<Update>,
+) where
     O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
+    U: IntoIterator<Item = Update>,
 {
     let events = objects_without_managed_fields::<O>(bus, &O::url_path(&(), None), progress);
     pin_mut!(events);
     while let Some(event) = events.next().await {
-        let input = match event {
-            Ok(event) => read(event),
-            Err(error) => {
-                tracing::warn!(%error, kind = &*O::kind(&()), "watch failed; retrying");
-                None
-            }
+        let updates: Vec<Update> = match event {
+            Ok(event) => read(event).into_iter().collect(),
+            Err(error) => on_error(&O::kind(&()), &error).into_iter().collect(),
         };
-        if let Some(input) = input
-            && inputs.send(input).await.is_err()
-        {
-            return;
+        for update in updates {
+            if inputs.send(update).await.is_err() {
+                return;
+            }
         }
     }
 }

@@ -5,7 +5,8 @@ use crate::report::{ObjectRef, group_of};
 use kubus_proto::KIND_TABLE;
 use kubus_proto::internal::json::{entries, items, text};
 use kubus_proto::path::encode;
-use kubus_scheduler::why::{Cluster, NodeVerdict};
+use kubus_scheduler::internal::explain::Explainer;
+use kubus_scheduler::why::NodeVerdict;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -143,7 +144,7 @@ pub struct Cache {
     /// `None` for one that is not served or not allowed, and an error for one beyond the limits of a run.
     pub documents: HashMap<Document, Result<Option<Value>, String>>,
     /// The scheduler's view of the cached objects, decoded on first use.
-    pub cluster: OnceLock<Cluster>,
+    pub cluster: OnceLock<Explainer>,
     /// The results of the scheduler's filters, by the pod's uid. Each costs a pass over all pods.
     pub verdicts: Mutex<HashMap<String, Vec<NodeVerdict>>>,
 }

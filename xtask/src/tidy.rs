@@ -10,9 +10,10 @@ const LONG_FILE_LINES: usize = 450;
 /// How many source files may be longer than that.
 const LONG_FILES: usize = 12;
 /// The released types that have a successor, by the directory of their crate's sources. Only `compat.rs` may use them.
-const SUPERSEDED: [(&str, &[&str]); 2] = [
+const SUPERSEDED: [(&str, &[&str]); 3] = [
     ("lifecycle/src", &["UpArgs", "SettingsArgs", "NetworkArgs", "Backend", "JoinArgs", "BackupArgs", "BackupCommand"]),
     ("cli/src", &["Cli", "UpArgs", "JoinArgs", "BackupArgs"]),
+    ("scheduler/src", &["Input", "PLUGINS"]),
 ];
 
 /// Fails with every finding.

@@ -114,7 +114,7 @@ impl Cluster for Fake {
 
 struct Testbed {
     fake: Fake,
-    inputs: mpsc::Sender<Input>,
+    inputs: mpsc::Sender<Update>,
     leader: watch::Sender<bool>,
 }
 
@@ -133,30 +133,32 @@ impl Testbed {
         let fake = Fake { state: Arc::new(Mutex::new(state)), changed: Arc::default() };
         let (inputs, receiver) = mpsc::channel(INPUT_LIMIT);
         let (leader, leads) = watch::channel(leading);
-        tokio::spawn(Executor::new(fake.clone(), "scheduler-1", vec![Profile::default()], receiver, leads).run());
+        tokio::spawn(
+            Executor::from_updates(fake.clone(), "scheduler-1", vec![Profile::default()], receiver, leads).run(),
+        );
         let bed = Self { fake, inputs, leader };
         for nothing in ObjectCache::nothing() {
-            bed.send(Input::Surroundings(nothing)).await;
+            bed.send(Update::Object(nothing)).await;
         }
-        bed.send(Input::Node(Change::Relist)).await;
+        bed.send(Update::Node(Change::Relist)).await;
         for i in 0..nodes {
-            bed.send(Input::Node(Change::Seen(node(&format!("n{i}")).cpu("1").build()))).await;
+            bed.send(Update::Node(Change::Seen(node(&format!("n{i}")).cpu("1").build()))).await;
         }
-        bed.send(Input::Node(Change::Listed)).await;
-        bed.send(Input::Pod(Change::Relist)).await;
+        bed.send(Update::Node(Change::Listed)).await;
+        bed.send(Update::Pod(Change::Relist)).await;
         for pod in pods {
             bed.see(pod).await;
         }
-        bed.send(Input::Pod(Change::Listed)).await;
+        bed.send(Update::Pod(Change::Listed)).await;
         bed
     }
 
-    async fn send(&self, input: Input) {
+    async fn send(&self, input: Update) {
         self.inputs.send(input).await.expect("the executor runs");
     }
 
     async fn see(&self, pod: PodFixture) {
-        self.send(Input::Pod(Change::Seen(pod.observed()))).await;
+        self.send(Update::Pod(Change::Seen(pod.observed()))).await;
     }
 
     fn mood(&self, mood: Mood) {
@@ -201,7 +203,7 @@ async fn a_pod_that_fits_nowhere_is_told_once_and_bound_when_there_is_room() {
         assert_eq!(state.conditions.len(), 1, "the pod says so already");
     });
     let old = pod("old").arc().uid.clone();
-    bed.send(Input::Pod(Change::Gone(old))).await;
+    bed.send(Update::Pod(Change::Gone(old))).await;
     bed.fake.until("binding", |state| state.bound.contains_key("new")).await;
 }
 
@@ -214,7 +216,7 @@ async fn a_more_important_pod_gets_the_room_of_another() {
     let condition = bed.fake.with(|state| state.conditions[0].patch());
     assert_eq!(condition["status"]["nominatedNodeName"], "n0");
     bed.see(pod("late").cpu("1")).await;
-    bed.send(Input::Pod(Change::Gone("uid-old".into()))).await;
+    bed.send(Update::Pod(Change::Gone("uid-old".into()))).await;
     bed.fake.until("binding", |state| state.bound.contains_key("new")).await;
     assert!(bed.fake.with(|state| state.bound.len() == 1), "the room was kept for it");
 }
@@ -284,11 +286,11 @@ async fn it_ends_when_election_or_watches_do() {
     let (leader, leads) = watch::channel(false);
     let bed = Testbed::start(false, 0, vec![]).await;
     drop(leader);
-    let ended = Executor::new(bed.fake.clone(), "scheduler-1", vec![], inputs, leads).run().await;
+    let ended = Executor::from_updates(bed.fake.clone(), "scheduler-1", vec![], inputs, leads).run().await;
     assert!(matches!(ended, Err(ExecutorError::ElectionEnded)));
     let (_keep, leads) = watch::channel(false);
     let (sender, inputs) = mpsc::channel(1);
     drop(sender);
-    let ended = Executor::new(bed.fake.clone(), "scheduler-1", vec![], inputs, leads).run().await;
+    let ended = Executor::from_updates(bed.fake.clone(), "scheduler-1", vec![], inputs, leads).run().await;
     assert!(matches!(ended, Err(ExecutorError::WatchesEnded)));
 }

@@ -3,12 +3,14 @@
 
 mod image_locality;
 mod inter_pod_affinity;
+mod local_space;
 mod node_affinity;
 mod node_name;
 mod node_ports;
 mod node_resources_balanced_allocation;
 mod node_resources_fit;
 mod node_unschedulable;
+mod node_volume_limits;
 mod pod_topology_spread;
 mod taint_toleration;
 mod volume_binding;
@@ -40,7 +42,7 @@ pub struct CycleContext<'a> {
     pub profile: &'a Profile,
 }
 
-/// One plugin. As in kube-scheduler, filters run in table order and stop at the first rejection.
+/// One plugin. As in kube-scheduler, filters run in a fixed order and stop at the first rejection.
 pub struct Plugin {
     /// Its name in Kubernetes.
     pub name: &'static str,
@@ -83,13 +85,14 @@ pub struct CycleState {
     spread: Vec<pod_topology_spread::Spread>,
     volumes: Option<volume_binding::Volumes>,
     exclusive: Option<volume_restrictions::Exclusive>,
+    volume_counts: Option<node_volume_limits::Counts>,
 }
 
 impl CycleState {
     /// Runs all PreFilter steps. An error holds the position of the plugin that rejected all nodes.
     pub fn new(context: &CycleContext<'_>) -> Result<Self, (usize, Rejection)> {
         let mut state = Self::default();
-        for (position, plugin) in PLUGINS.iter().enumerate() {
+        for (position, plugin) in TABLE.iter().enumerate() {
             if let Some(prepare) = plugin.prepare.filter(|_| context.profile.filters(position)) {
                 prepare(context, &mut state).map_err(|rejection| (position, rejection))?;
             }
@@ -99,8 +102,8 @@ impl CycleState {
 
     /// Runs all filters on a node.
     pub fn filter(&self, context: &CycleContext<'_>, node: &NodeInfo) -> Result<(), (usize, Rejection)> {
-        for (position, plugin) in PLUGINS.iter().enumerate() {
-            if let Some(filter) = plugin.filter.filter(|_| context.profile.filters(position)) {
+        for position in FILTER_ORDER {
+            if let Some(filter) = TABLE[position].filter.filter(|_| context.profile.filters(position)) {
                 filter(self, context.pod, node).map_err(|rejection| (position, rejection))?;
             }
         }
@@ -109,7 +112,7 @@ impl CycleState {
 
     /// Adds `change` pods like `other` to a node, for a dry run.
     pub fn displace(&mut self, context: &CycleContext<'_>, other: &PodInfo, node: &NodeInfo, change: i64) {
-        for displace in PLUGINS.iter().filter_map(|plugin| plugin.displace) {
+        for displace in TABLE.iter().filter_map(|plugin| plugin.displace) {
             displace(self, context, other, node, change);
         }
     }
@@ -153,8 +156,8 @@ impl Rejection {
     }
 }
 
-/// Every plugin.
-pub static PLUGINS: [Plugin; 12] = [
+/// Every plugin. Their positions are API, so a new one goes last.
+pub(crate) static TABLE: [Plugin; 13] = [
     node_unschedulable::PLUGIN,
     node_name::PLUGIN,
     taint_toleration::PLUGIN,
@@ -167,22 +170,26 @@ pub static PLUGINS: [Plugin; 12] = [
     inter_pod_affinity::PLUGIN,
     node_resources_balanced_allocation::PLUGIN,
     image_locality::PLUGIN,
+    node_volume_limits::PLUGIN,
 ];
 
-/// Position in [`PLUGINS`] of the plugin that limits a pod to named nodes.
+/// The positions of the filters in kube-scheduler's order, which decides the reason that is given for a node.
+pub(crate) const FILTER_ORDER: [usize; 11] = [0, 1, 2, 3, 4, 5, 6, 12, 7, 8, 9];
+
+/// Position in the table of the plugin that limits a pod to named nodes.
 pub const NODE_AFFINITY: usize = 3;
 /// The plugins whose result depends on more than the pod and the node.
-pub const CLUSTER_WIDE: PluginSet = PluginSet(1 << 6 | 1 << 7 | 1 << 8 | 1 << 9);
+pub const CLUSTER_WIDE: PluginSet = PluginSet(1 << 6 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 12);
 /// The plugins whose rejections the binding of another pod may resolve.
 pub const AFFECTED_BY_BINDINGS: PluginSet = PluginSet(1 << 8 | 1 << 9);
 
-/// A set of plugins, by their positions in [`PLUGINS`].
+/// A set of plugins, by their positions in the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PluginSet(u32);
 
 impl PluginSet {
     /// Every plugin.
-    pub const ALL: Self = Self((1 << PLUGINS.len()) - 1);
+    pub const ALL: Self = Self((1 << TABLE.len()) - 1);
 
     /// Adds the plugin at `position`.
     pub fn insert(&mut self, position: usize) {
@@ -211,7 +218,7 @@ impl PluginSet {
 
     /// The plugins in it.
     pub fn iter(self) -> impl Iterator<Item = &'static Plugin> {
-        PLUGINS.iter().enumerate().filter(move |(position, _)| self.contains(*position)).map(|(_, plugin)| plugin)
+        TABLE.iter().enumerate().filter(move |(position, _)| self.contains(*position)).map(|(_, plugin)| plugin)
     }
 
     /// Whether `event` may help `pod`, which these plugins rejected. An empty set returns `true`.
@@ -262,17 +269,18 @@ mod tests {
 
     #[test]
     fn the_table_is_consistent() {
-        assert_eq!(PLUGINS[NODE_AFFINITY].name, "NodeAffinity");
+        assert_eq!(TABLE[NODE_AFFINITY].name, "NodeAffinity");
         let names = |set: PluginSet| set.iter().map(|plugin| plugin.name).collect::<Vec<_>>();
         assert_eq!(
             names(CLUSTER_WIDE),
-            ["VolumeRestrictions", "VolumeBinding", "PodTopologySpread", "InterPodAffinity"]
+            ["VolumeRestrictions", "VolumeBinding", "PodTopologySpread", "InterPodAffinity", "NodeVolumeLimits"]
         );
+        assert!((0..TABLE.len()).all(|position| TABLE[position].filter.is_some() == FILTER_ORDER.contains(&position)));
         assert_eq!(names(AFFECTED_BY_BINDINGS), ["PodTopologySpread", "InterPodAffinity"]);
-        let mut names: Vec<_> = PLUGINS.iter().map(|p| p.name).collect();
+        let mut names: Vec<_> = TABLE.iter().map(|p| p.name).collect();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names.len(), PLUGINS.len());
-        assert!(PLUGINS.iter().all(|p| p.filter.is_some() || p.score.is_some()));
+        assert_eq!(names.len(), TABLE.len());
+        assert!(TABLE.iter().all(|p| p.filter.is_some() || p.score.is_some()));
     }
 }

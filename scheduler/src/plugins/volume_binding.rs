@@ -1,17 +1,21 @@
 //! VolumeBinding: restricts a pod to nodes that can reach its volumes, and binds or provisions `WaitForFirstConsumer`
 //! claims. <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>
 
+use super::local_space::{Image, LocalSpace};
 use super::{CycleContext, CycleState, PLAIN, Plugin, Rejection};
 use crate::cluster_event::ClusterEvent;
 use crate::node::NodeInfo;
 use crate::pod::{PodClaim, PodInfo};
+use crate::storage_cache::Pool;
 use crate::volume::{Claim, Class, Volume};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 const UNBOUND: &str = "pod has unbound immediate PersistentVolumeClaims";
 const UNMADE: &str = "waiting for ephemeral volume controller to create the persistentvolumeclaim";
-const ELSEWHERE: &str = "node(s) had volume node affinity conflict";
+const ELSEWHERE: &str = "node(s) didn't match PersistentVolume's node affinity";
 const NONE_TO_BIND: &str = "node(s) didn't find available persistent volumes to bind";
+pub(super) const NO_SPACE: &str = "node(s) did not have enough free storage";
 
 pub(super) const PLUGIN: Plugin =
     Plugin { name: "VolumeBinding", prepare: Some(prepare), filter: Some(filter), helps, ..PLAIN };
@@ -42,6 +46,10 @@ struct Waiting {
     settled: Option<Box<str>>,
     /// Available volumes that match it, smallest first.
     free: Vec<Arc<Volume>>,
+    /// The pools with room for it, if its CSI driver publishes their capacity.
+    pools: Option<Vec<Arc<Pool>>>,
+    /// What a node would create for it, if its size is enforced.
+    image: Option<Image>,
 }
 
 /// The volumes of a pod with claims.
@@ -49,16 +57,21 @@ struct Waiting {
 pub(super) struct Volumes {
     bound: Vec<Arc<Volume>>,
     waiting: Vec<Waiting>,
+    /// The nodes that have the snapshots that its claims restore.
+    source_nodes: Vec<Box<str>>,
+    /// Empty unless a waiting claim has an image.
+    local_space: LocalSpace,
 }
 
 impl Volumes {
-    /// How each waiting claim gets a volume on `node`; `None` where one cannot.
-    fn choose(&self, node: &NodeInfo) -> Option<Vec<VolumeStep>> {
+    /// How each waiting claim gets a volume on `node`; an error says why one cannot.
+    fn choose(&self, node: &NodeInfo) -> Result<Vec<VolumeStep>, Cow<'static, str>> {
         let mut taken: Vec<&str> = Vec::new();
         let mut steps = Vec::new();
-        for Waiting { claim, class, settled, free } in &self.waiting {
+        let mut images = Vec::new();
+        for Waiting { claim, class, settled, free, pools, image } in &self.waiting {
             if settled.as_ref().is_some_and(|settled| **settled != *node.spec.name) {
-                return None;
+                return Err(NONE_TO_BIND.into());
             }
             let fits = |volume: &&Arc<Volume>| !taken.contains(&&*volume.name) && volume.reaches(&node.spec);
             let found = free.iter().find(fits).filter(|_| settled.is_none());
@@ -67,11 +80,17 @@ impl Volumes {
                     taken.push(&volume.name);
                     VolumeStep::Keep { volume: volume.clone(), claim: claim.clone() }
                 }
-                None if class.reaches(&node.spec) => VolumeStep::Make { claim: claim.clone() },
-                None => return None,
+                None if !class.reaches(&node.spec) => return Err(NONE_TO_BIND.into()),
+                None if pools.as_ref().is_some_and(|pools| !pools.iter().any(|pool| pool.reaches(&node.spec))) => {
+                    return Err(NO_SPACE.into());
+                }
+                None => {
+                    images.extend(image.filter(|_| !self.local_space.has_volume(claim)));
+                    VolumeStep::Make { claim: claim.clone() }
+                }
             });
         }
-        Some(steps)
+        self.local_space.shortage(&node.spec.name, &images).map_or(Ok(steps), |shortage| Err(shortage.into()))
     }
 
     /// The steps for a feasible node.
@@ -113,6 +132,18 @@ fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rej
         // A claim that names its volume would release any other volume reserved for it, endlessly.
         let class = object_cache.classes.get(&claim.class).filter(|class| class.waits_for_pod && !claim.is_promised);
         let Some(class) = class else { return Err(Rejection::unresolvable(UNBOUND)) };
+        // Two of a pod's volumes can name one claim, which needs only one volume.
+        if volumes.waiting.iter().any(|other| other.claim.name == claim.name) {
+            continue;
+        }
+        if let Some(source) = claim.snapshot.as_ref().filter(|_| class.is_local()) {
+            match &claim.source_node {
+                Some(node) => volumes.source_nodes.push(node.clone()),
+                None => {
+                    return refuse(&format!("restores the VolumeSnapshot \"{source}\", which is missing or not ready"));
+                }
+            }
+        }
         if let Some(source) = &claim.source {
             // A clone is created where its source is.
             let volume =
@@ -130,7 +161,12 @@ fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rej
         free.sort_by(|a, b| (a.bytes, &a.name).cmp(&(b.bytes, &b.name)));
         // A node that is gone no longer holds the claim.
         let settled = claim.selected_node.clone().filter(|node| snapshot.position(node).is_some());
-        volumes.waiting.push(Waiting { claim: claim.clone(), class: class.clone(), settled, free });
+        let pools = snapshot.storage_cache().pools_for(&class.provisioner, &claim.class, claim.bytes);
+        let image = Image::for_claim(snapshot, claim);
+        volumes.waiting.push(Waiting { claim: claim.clone(), class: class.clone(), settled, free, pools, image });
+    }
+    if volumes.waiting.iter().any(|waiting| waiting.image.is_some()) {
+        volumes.local_space = LocalSpace::new(snapshot, &pod.claim_keys().collect::<Vec<_>>());
     }
     state.volumes = Some(volumes);
     Ok(())
@@ -138,17 +174,21 @@ fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rej
 
 fn filter(state: &CycleState, _: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     let Some(volumes) = &state.volumes else { return Ok(()) };
-    if !volumes.bound.iter().all(|volume| volume.reaches(&node.spec)) {
-        return Err(Rejection::unresolvable(ELSEWHERE));
+    let has_data = volumes.bound.iter().all(|volume| volume.reaches(&node.spec))
+        && volumes.source_nodes.iter().all(|source| **source == *node.spec.name);
+    let mut reasons = (!has_data).then_some(Cow::Borrowed(ELSEWHERE)).into_iter().chain(volumes.choose(node).err());
+    match reasons.next() {
+        Some(first) => Err(Rejection { more: reasons.collect(), ..Rejection::unresolvable(first) }),
+        None => Ok(()),
     }
-    if !volumes.waiting.is_empty() && volumes.choose(node).is_none() {
-        return Err(Rejection::unresolvable(NONE_TO_BIND));
-    }
-    Ok(())
 }
 
 fn helps(_: &PodInfo, event: &ClusterEvent<'_>) -> bool {
-    matches!(event, ClusterEvent::SurroundingsChanged) || event.changes_topology()
+    match event {
+        // An assumed pod holds space for its claims.
+        ClusterEvent::PodRemoved { pod, .. } => !pod.rules.claims.is_empty(),
+        _ => matches!(event, ClusterEvent::SurroundingsChanged) || event.changes_topology(),
+    }
 }
 
 #[cfg(test)]
@@ -298,7 +338,7 @@ mod tests {
             let mut state = CycleState::default();
             prepare(&CycleContext { pod: &pod, snapshot: &snapshot, profile: &profile }, &mut state)
                 .expect("no refusal");
-            let steps = state.volumes.expect("claims").choose(&snapshot.nodes()[0])?;
+            let steps = state.volumes.expect("claims").choose(&snapshot.nodes()[0]).ok()?;
             let text = |step| match step {
                 VolumeStep::Make { claim } => format!("{}: new", claim.name),
                 VolumeStep::Keep { volume, claim } => format!("{}: {}", claim.name, volume.name),

@@ -3,15 +3,14 @@
 use super::config;
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::object::Object;
 use crate::report::ObjectRef;
 use crate::rules::{CONTROLLER_TIMEOUT_S, follow};
 use crate::text::{enumerate, labels_text};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::*;
-use kubus_client::stored::from_value;
-use kubus_scheduler::why::{Cluster, NodeVerdict};
-use serde::de::DeserializeOwned;
+use kubus_scheduler::internal::explain::{CSI_KINDS, Explainer};
+use kubus_scheduler::why::NodeVerdict;
+use serde_json::Value;
 use std::sync::PoisonError;
 
 /// The most nodes listed.
@@ -74,25 +73,33 @@ fn verdicts(view: &View, pod: Pod) -> Option<Vec<NodeVerdict>> {
     if known.len() >= FILTERED_PODS_LIMIT || known.contains_key(pod.uid()) {
         return known.get(pod.uid()).cloned();
     }
-    let lists = [NODE, POD, CLAIM, VOLUME, STORAGE_CLASS, NAMESPACE].map(|kind| view.list(kind, "", Filter::All));
-    let [Some(nodes), Some(pods), Some(claims), Some(volumes), Some(classes), Some(namespaces)] = lists else {
-        return None;
-    };
-    let cluster = view.cache.cluster.get_or_init(|| Cluster {
-        nodes: decoded(&nodes),
-        pods: decoded(&pods),
-        claims: decoded(&claims),
-        volumes: decoded(&volumes),
-        classes: decoded(&classes),
-        namespaces: decoded(&namespaces),
-    });
-    let verdicts = cluster.ask(pod.whole);
+    let common = lists(view, &[NODE, POD, CLAIM, VOLUME, STORAGE_CLASS, NAMESPACE]);
+    let csi_kinds = CSI_KINDS.map(|kind| (STORAGE_CLASS.0, kind));
+    let csi = if config::claims(pod).is_empty() { Some(Vec::new()) } else { lists(view, &csi_kinds) };
+    let (common, csi) = common.zip(csi)?;
+    let cluster = view.cache.cluster.get_or_init(|| with_lists(Explainer::default(), &common));
+    let verdicts = with_lists(cluster.clone(), &csi).ask(pod.whole);
     known.insert(pod.uid().to_owned(), verdicts.clone());
     Some(verdicts)
 }
 
-fn decoded<T: DeserializeOwned>(objects: &[&Object]) -> Vec<T> {
-    objects.iter().filter_map(|object| from_value(&object.json).ok()).collect()
+/// The name of a kind, and all its objects.
+type List<'a> = (&'static str, Vec<&'a Value>);
+
+/// `None` unless all kinds could be read.
+fn lists<'a>(view: &View<'a>, kinds: &[Kind<'static>]) -> Option<Vec<List<'a>>> {
+    let list = |kind: &Kind<'static>| {
+        let objects = view.list(*kind, "", Filter::All)?;
+        Some((kind.1, objects.into_iter().map(|object| &object.json).collect()))
+    };
+    // Every kind is tried, so that one round fetches them all.
+    let lists: Vec<List> = kinds.iter().filter_map(list).collect();
+    (lists.len() == kinds.len()).then_some(lists)
+}
+
+fn with_lists(mut explainer: Explainer, lists: &[List]) -> Explainer {
+    lists.iter().for_each(|(kind, objects)| explainer.add(kind, objects));
+    explainer
 }
 
 fn unschedulable(view: &View, pod: Pod, message: &str, mut verdicts: Vec<NodeVerdict>) -> Finding {
@@ -130,10 +137,19 @@ fn unschedulable(view: &View, pod: Pod, message: &str, mut verdicts: Vec<NodeVer
         lines.extend((!selector.is_empty()).then(|| format!("its nodeSelector is {selector}")));
         ("NoMatchingNode", "kubus get nodes --show-labels".to_owned())
     } else {
-        let reasons = [("Insufficient ", "InsufficientResources"), ("untolerated taint", "UntoleratedTaint")];
+        let reasons = [
+            ("Insufficient ", "InsufficientResources"),
+            ("untolerated taint", "UntoleratedTaint"),
+            ("enough free storage", "InsufficientStorage"),
+            ("max volume count", "VolumeLimitReached"),
+        ];
         let reason =
             reasons.iter().find(|(marker, _)| against.contains(marker)).map_or("Unschedulable", |found| found.1);
-        (reason, ObjectRef::new(NODE, "", &nearest.node).command("describe"))
+        if against.contains("kubus volume purge") {
+            (reason, "kubus volume deleted -A".to_owned())
+        } else {
+            (reason, ObjectRef::new(NODE, "", &nearest.node).command("describe"))
+        }
     };
     Finding::unhealthy(reason, summary).evidence(lines).next(next)
 }
