@@ -2,6 +2,7 @@
 //! <https://github.com/container-storage-interface/spec/blob/master/spec.md>
 
 use prost::Message;
+use serde::{Deserialize, Serialize};
 
 pub type Strings = std::collections::BTreeMap<String, String>;
 
@@ -67,15 +68,21 @@ pub struct CapabilityType {
     pub kind: i32,
 }
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub struct VolumeCapability {
+    /// Either this or `mount` is set.
+    #[prost(message, optional, tag = "1")]
+    pub block: Option<BlockVolume>,
     #[prost(message, optional, tag = "2")]
     pub mount: Option<MountVolume>,
     #[prost(message, optional, tag = "3")]
     pub access_mode: Option<AccessMode>,
 }
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
+pub struct BlockVolume {}
+
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub struct MountVolume {
     #[prost(string, tag = "1")]
     pub fs_type: String,
@@ -85,7 +92,7 @@ pub struct MountVolume {
     pub volume_mount_group: String,
 }
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub struct AccessMode {
     #[prost(int32, tag = "1")]
     pub mode: i32,
@@ -107,7 +114,9 @@ pub struct StageRequest {
     pub volume_context: Strings,
 }
 
-#[derive(Clone, PartialEq, Message)]
+/// It is saved in a volume's record, so the names of its fields and of theirs must stay.
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
+#[serde(default)]
 pub struct PublishRequest {
     #[prost(string, tag = "1")]
     pub volume_id: String,

@@ -1,6 +1,7 @@
 //! The node's side of the Container Storage Interface: it registers drivers, and has them stage, publish and expand volumes.
 //! <https://kubernetes-csi.github.io/docs/deploying.html>
 
+mod block;
 mod error;
 mod expansion;
 mod messages;
@@ -8,6 +9,7 @@ mod plan;
 mod publish;
 mod records;
 mod registration;
+mod republish;
 
 pub use error::CsiError;
 pub use publish::Request;
@@ -73,7 +75,7 @@ impl Csi {
         }
     }
 
-    /// Follows the drivers' sockets and expands volumes until it is dropped.
+    /// Follows the drivers' sockets, and expands and republishes volumes, until it is dropped.
     pub async fn run(self: Arc<Self>, recorder: Recorder) {
         let register = async {
             let (mut sockets, mut published, mut due) =
@@ -97,7 +99,13 @@ impl Csi {
                 self.expand_all(&recorder).await;
             }
         };
-        tokio::join!(register, expand);
+        let republish = async {
+            loop {
+                tokio::time::sleep(republish::INTERVAL).await;
+                self.republish_all(&recorder).await;
+            }
+        };
+        tokio::join!(register, expand, republish);
     }
 
     async fn driver(&self, name: &str) -> Result<Driver, CsiError> {

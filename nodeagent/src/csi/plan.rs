@@ -2,8 +2,8 @@
 
 use super::Driver;
 use super::error::CsiError;
-use super::messages::{AccessMode, MountVolume, Strings, VolumeCapability, capability};
-use crate::pod::state::spec;
+use super::messages::{AccessMode, BlockVolume, MountVolume, Strings, VolumeCapability, capability};
+use super::records::PodIdentity;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, CSIVolumeSource, PersistentVolumeSpec, Pod, SecretReference,
 };
@@ -58,6 +58,10 @@ pub(super) fn volume_capability(
         _ if counts_writers => 7,
         _ => 1,
     };
+    let access_mode = Some(AccessMode { mode });
+    if is_block(volume) {
+        return VolumeCapability { block: Some(BlockVolume {}), mount: None, access_mode };
+    }
     let mount = MountVolume {
         fs_type: volume.csi.as_ref().and_then(|csi| csi.fs_type.clone()).unwrap_or_default(),
         mount_flags: volume.mount_options.clone().unwrap_or_default(),
@@ -66,25 +70,31 @@ pub(super) fn volume_capability(
             .map(|group| group.to_string())
             .unwrap_or_default(),
     };
-    VolumeCapability { mount: Some(mount), access_mode: Some(AccessMode { mode }) }
+    VolumeCapability { block: None, mount: Some(mount), access_mode }
+}
+
+/// Whether pods get the volume as a device instead of a file system.
+pub fn is_block(volume: &PersistentVolumeSpec) -> bool {
+    volume.volume_mode.as_deref() == Some("Block")
 }
 
 /// The entries that `podInfoOnMount` adds to the volume's attributes.
-pub fn pod_info(pod: &Pod, is_inline: bool) -> Strings {
+pub fn pod_info(pod: &PodIdentity, is_inline: bool) -> Strings {
     let rows = [
-        ("pod.name", pod.metadata.name.clone()),
-        ("pod.namespace", pod.metadata.namespace.clone()),
-        ("pod.uid", pod.metadata.uid.clone()),
-        ("serviceAccount.name", spec(pod).service_account_name.clone()),
-        ("ephemeral", Some(is_inline.to_string())),
+        ("pod.name", pod.name.clone()),
+        ("pod.namespace", pod.namespace.clone()),
+        ("pod.uid", pod.uid.clone()),
+        ("serviceAccount.name", pod.service_account.clone().unwrap_or_default()),
+        ("ephemeral", is_inline.to_string()),
     ];
-    rows.into_iter().map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value.unwrap_or_default())).collect()
+    rows.into_iter().map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value)).collect()
 }
 
 /// Whether the node applies a pod's fsGroup to the writable volume.
 pub fn applies_group(policy: &CSIDriverSpec, volume: &PersistentVolumeSpec) -> bool {
     let has_type = volume.csi.iter().flat_map(|csi| &csi.fs_type).any(|fs_type| !fs_type.is_empty());
     match policy.fs_group_policy.as_deref() {
+        _ if is_block(volume) => false,
         Some("File") => true,
         Some("None") => false,
         _ => has_type && volume.access_modes.iter().flatten().any(|mode| mode.starts_with("ReadWriteOnce")),

@@ -1,9 +1,10 @@
 //! Stages and publishes a volume for a pod, and undoes both.
 
+use super::block::{self, Device};
 use super::error::{CsiError, cannot};
 use super::messages::{PublishRequest, StageRequest, Strings, UnmountRequest, capability};
-use super::records::{self, Mounted, Record};
-use super::{Csi, plan};
+use super::records::{self, Mounted, PodIdentity, Publication, Record};
+use super::{Csi, Driver, plan};
 use crate::directories::unless_missing;
 use crate::grpc::OPERATION_TIMEOUT;
 use crate::pod::tokens::TokenNeed;
@@ -29,7 +30,7 @@ pub struct Request<'a> {
     pub pod: &'a Pod,
     pub volume: &'a Volume,
     pub claimed: Option<&'a Claimed>,
-    /// The directory for its record and its mount point.
+    /// The directory for its record and, unless it is a raw block volume, its mount point.
     pub directory: PathBuf,
     pub is_read_only: bool,
 }
@@ -38,7 +39,7 @@ pub(super) fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-fn boot_id() -> String {
+pub(super) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
@@ -48,32 +49,41 @@ fn remove_mount_point(path: &Path) -> Result<(), CsiError> {
 }
 
 impl Csi {
-    /// Makes the volume available, and returns its path. It may be repeated.
+    /// Makes the volume available, and returns the path of its directory or device. It may be repeated.
     pub async fn set_up(
         &self,
         Request { pod, volume: in_pod, claimed, directory, is_read_only }: Request<'_>,
     ) -> Result<PathBuf, CsiError> {
         let inline = in_pod.csi.as_ref().map(|source| plan::inline(pod, &in_pod.name, source));
-        let volume = inline.as_ref().or(claimed.and_then(|claimed| claimed.volume.as_ref()?.spec.as_ref()));
-        let (volume, source) =
-            volume.and_then(|volume| Some((volume, volume.csi.as_ref()?))).ok_or(CsiError::NotCsi)?;
-        let (uid, is_inline) = (pod.metadata.uid.clone().unwrap_or_default(), inline.is_some());
+        let is_inline = inline.is_some();
+        let persistent = claimed.and_then(|claimed| claimed.volume.as_ref());
+        let volume = inline.as_ref().or(persistent.and_then(|volume| volume.spec.as_ref())).ok_or(CsiError::NotCsi)?;
+        let source = volume.csi.as_ref().ok_or(CsiError::NotCsi)?;
+        let name = persistent.and_then(|volume| volume.metadata.name.as_ref()).unwrap_or(&in_pod.name);
+        let uid = pod.metadata.uid.clone().unwrap_or_default();
         let driver = self.driver(&source.driver).await?;
-        let policy = self.storage_object("csidrivers", &source.driver).await.map_err(cannot("read the CSIDriver"))?;
-        let policy: CSIDriverSpec = serde_json::from_value(policy["spec"].clone()).unwrap_or_default();
+        let policy = self.policy(&source.driver).await?;
         plan::check_mode(&policy, is_inline)?;
 
         let lock = self.operations.get(&unique_volume_name(&source.driver, &source.volume_handle), Default::default);
         let _operation = lock.lock().await;
-        let staging = self.directory.root().join("plugins/kubernetes.io/csi").join(&source.driver);
-        let staging = staging.join(format!("{:x}/globalmount", Sha256::digest(&source.volume_handle)));
+        let device = plan::is_block(volume).then(|| Device::new(&self.directory, name, &uid));
+        let staging = if device.is_some() {
+            block::staging_path(&self.directory, name)
+        } else {
+            let of_driver = self.directory.root().join("plugins/kubernetes.io/csi").join(&source.driver);
+            of_driver.join(format!("{:x}/globalmount", Sha256::digest(&source.volume_handle)))
+        };
+        let earlier = records::read(&directory)?;
         let record = Record {
             driver_name: source.driver.clone(),
             volume_handle: source.volume_handle.clone(),
             staging_path: (!is_inline && driver.can(capability::STAGE)).then_some(staging),
             claim: claimed
                 .and_then(|claimed| claimed.claim.metadata.namespace.clone().zip(claimed.claim.metadata.name.clone())),
-            published_in_boot: records::read(&directory)?.and_then(|record| record.published_in_boot),
+            published_in_boot: earlier.as_ref().and_then(|record| record.published_in_boot.clone()),
+            device,
+            publication: earlier.and_then(|record| record.publication),
         };
         let mut mounted = Mounted { uid, directory, record };
         mounted.save()?;
@@ -81,52 +91,30 @@ impl Csi {
         let publish_context = if needs_attachment { self.wait_for_attachment(source).await? } else { Strings::new() };
 
         let ownership = volumes::ownership(pod);
-        let volume_capability =
-            Some(plan::volume_capability(volume, &driver, ownership.map(|ownership| ownership.group)));
-        let mut request = PublishRequest {
+        let group = ownership.map(|ownership| ownership.group);
+        let request = PublishRequest {
             volume_id: source.volume_handle.clone(),
             publish_context,
             staging_target_path: mounted.record.staging_path.as_deref().map(text).unwrap_or_default(),
             target_path: text(&mounted.target()),
-            volume_capability,
+            volume_capability: Some(plan::volume_capability(volume, &driver, group)),
             readonly: is_read_only || source.read_only == Some(true),
-            secrets: self.secrets(source.node_publish_secret_ref.as_ref()).await?,
+            secrets: Strings::new(),
             volume_context: source.volume_attributes.clone().unwrap_or_default(),
         };
         if let Some(path) = &mounted.record.staging_path {
-            std::fs::create_dir_all(path)
-                .or_else(|error| if error.kind() == std::io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })?;
-            let PublishRequest {
-                volume_id,
-                publish_context,
-                staging_target_path,
-                volume_capability,
-                volume_context,
-                ..
-            } = request.clone();
-            let secrets = self.secrets(source.node_stage_secret_ref.as_ref()).await?;
-            let stage = StageRequest {
-                volume_id,
-                publish_context,
-                staging_target_path,
-                volume_capability,
-                secrets,
-                volume_context,
-            };
-            driver.socket.call::<()>("/csi.v1.Node/NodeStageVolume", stage, OPERATION_TIMEOUT).await?;
+            self.stage(&driver, path, source, request.clone()).await?;
         }
-        if policy.pod_info_on_mount == Some(true) {
-            request.volume_context.extend(plan::pod_info(pod, is_inline));
-        }
-        let tokens = self.tokens(pod, &policy).await?.map(|tokens| (TOKENS.to_owned(), tokens));
-        if policy.service_account_token_in_secrets == Some(true) {
-            &mut request.secrets
-        } else {
-            &mut request.volume_context
-        }
-        .extend(tokens);
+        mounted.record.device.as_ref().map(Device::prepare).transpose()?;
         let is_writable = !request.readonly;
-        driver.socket.call::<()>("/csi.v1.Node/NodePublishVolume", request, OPERATION_TIMEOUT).await?;
+        let publication = Publication {
+            pod: PodIdentity::from_pod(pod),
+            volume_name: name.clone(),
+            is_inline,
+            secret: source.node_publish_secret_ref.clone(),
+            request,
+        };
+        self.publish(&driver, &policy, &publication).await?;
 
         // After a restart of the agent, the pod is using its files.
         if mounted.record.published_in_boot != Some(boot_id()) {
@@ -136,10 +124,58 @@ impl Csi {
                 let applied = tokio::task::spawn_blocking(move || volumes::apply_ownership(&target, ownership)).await;
                 applied.map_err(std::io::Error::other).flatten().map_err(CsiError::FsGroup)?;
             }
-            mounted.record.published_in_boot = Some(boot_id());
-            mounted.save()?;
         }
+        mounted.record.published_in_boot = Some(boot_id());
+        mounted.record.publication = Some(publication);
+        mounted.save()?;
         Ok(mounted.target())
+    }
+
+    /// The spec of a CSIDriver; the defaults if there is none.
+    pub(super) async fn policy(&self, driver: &str) -> Result<CSIDriverSpec, CsiError> {
+        let object = self.storage_object("csidrivers", driver).await.map_err(cannot("read the CSIDriver"))?;
+        Ok(serde_json::from_value(object["spec"].clone()).unwrap_or_default())
+    }
+
+    async fn stage(
+        &self,
+        driver: &Driver,
+        path: &Path,
+        source: &CSIPersistentVolumeSource,
+        request: PublishRequest,
+    ) -> Result<(), CsiError> {
+        std::fs::create_dir_all(path)
+            .or_else(|error| if error.kind() == std::io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })?;
+        let stage = StageRequest {
+            volume_id: request.volume_id,
+            publish_context: request.publish_context,
+            staging_target_path: request.staging_target_path,
+            volume_capability: request.volume_capability,
+            secrets: self.secrets(source.node_stage_secret_ref.as_ref()).await?,
+            volume_context: request.volume_context,
+        };
+        Ok(driver.socket.call("/csi.v1.Node/NodeStageVolume", stage, OPERATION_TIMEOUT).await?)
+    }
+
+    /// Calls NodePublishVolume with the current secrets and new tokens. The caller holds the volume's lock.
+    pub(super) async fn publish(
+        &self,
+        driver: &Driver,
+        policy: &CSIDriverSpec,
+        publication: &Publication,
+    ) -> Result<(), CsiError> {
+        let mut request = publication.request.clone();
+        request.secrets = self.secrets(publication.secret.as_ref()).await?;
+        if policy.pod_info_on_mount == Some(true) {
+            request.volume_context.extend(plan::pod_info(&publication.pod, publication.is_inline));
+        }
+        let tokens = self.tokens(&publication.pod.to_pod(), policy).await?.map(|tokens| (TOKENS.to_owned(), tokens));
+        if policy.service_account_token_in_secrets == Some(true) {
+            request.secrets.extend(tokens);
+        } else {
+            request.volume_context.extend(tokens);
+        }
+        Ok(driver.socket.call("/csi.v1.Node/NodePublishVolume", request, OPERATION_TIMEOUT).await?)
     }
 
     /// Returns what the attacher passes on to the node.
@@ -194,26 +230,34 @@ impl Csi {
     pub async fn tear_down(&self, uid: &str) -> Result<(), CsiError> {
         let mut result = Ok(());
         for mounted in records::of_pod(&self.directory, uid)? {
-            result = result.and(self.unmount(&mounted).await);
+            result = result.and(self.unmount(mounted).await);
         }
         result
     }
 
-    async fn unmount(&self, mounted: &Mounted) -> Result<(), CsiError> {
+    async fn unmount(&self, mut mounted: Mounted) -> Result<(), CsiError> {
         let driver = self.driver(&mounted.record.driver_name).await?;
         let lock = self.operations.get(&mounted.record.unique_name(), Default::default);
         let _operation = lock.lock().await;
+        if mounted.record.publication.take().is_some() {
+            // Ends the republishing, even if a call below fails. A full disk must not prevent the teardown.
+            let _ = mounted.save();
+        }
         let request =
             |path: &Path| UnmountRequest { volume_id: mounted.record.volume_handle.clone(), path: text(path) };
         driver
             .socket
             .call::<()>("/csi.v1.Node/NodeUnpublishVolume", request(&mounted.target()), OPERATION_TIMEOUT)
             .await?;
-        remove_mount_point(&mounted.target())?;
+        match &mounted.record.device {
+            Some(device) => device.remove().map_err(|error| CsiError::InUse { path: mounted.target(), error })?,
+            None => remove_mount_point(&mounted.target())?,
+        }
         if let Some(path) = mounted.unshared_staging_path(&self.directory) {
             driver.socket.call::<()>("/csi.v1.Node/NodeUnstageVolume", request(path), OPERATION_TIMEOUT).await?;
             remove_mount_point(path)?;
-            let _ = path.parent().map(std::fs::remove_dir);
+            // The parent of a block volume's staging path is shared, and another volume may be about to use it.
+            let _ = path.parent().filter(|_| mounted.record.device.is_none()).map(std::fs::remove_dir);
         }
         mounted.remove();
         if let Err(error) = self.report_volumes_in_use().await {

@@ -124,13 +124,76 @@ impl SharedStorage {
 
 /// The calls that the driver on `host` has completed, without repetitions.
 fn calls(host: &Host) -> Vec<String> {
-    let mut calls: Vec<String> = std::fs::read_to_string(host.kubelet_dir().join("calls"))
-        .unwrap_or_default()
-        .lines()
-        .map(str::to_owned)
-        .collect();
-    calls.dedup();
-    calls
+    distinct_lines(&host.kubelet_dir().join("calls"))
+}
+
+fn distinct_lines(file: &Path) -> Vec<String> {
+    let mut lines: Vec<String> = std::fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect();
+    lines.dedup();
+    lines
+}
+
+/// The paths are those that the kubelet 1.34 gives to a driver.
+#[test]
+fn csi_block_volume_is_limited_expanded_and_republished_across_a_restart() {
+    let cluster = cluster(&["--auto-restart=true"]);
+    let kubelet_dir = sandbox_path("KUBUS_KUBELET_DIR");
+    let _driver = plugin(Command::new(tools::require("python3.12")), "csi_driver.py", &kubelet_dir);
+    let spec = json!({"attachRequired": false, "podInfoOnMount": true, "requiresRepublish": true,
+        "tokenRequests": [{"audience": ""}]});
+    let metadata = json!({"name": "sshfs.example.com"});
+    create(
+        &cluster,
+        &json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver", "metadata": metadata, "spec": spec}),
+    );
+    shows(&cluster, "csinode/first", ".spec.drivers[*].allocatable.count", "1");
+    let start = |name: &str| {
+        let image = kubelet_dir.join(name);
+        std::fs::File::create(&image).unwrap().set_len(1 << 20).unwrap();
+        let spec = json!({"capacity": {"storage": "1Mi"}, "accessModes": ["ReadWriteOnce"], "volumeMode": "Block",
+            "csi": {"driver": "sshfs.example.com", "volumeHandle": image}});
+        create(
+            &cluster,
+            &json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}),
+        );
+        create(&cluster, &claim(name, json!({"storageClassName": "", "volumeName": name, "volumeMode": "Block"})));
+        let devices = json!({"volumeDevices": [{"name": "v", "devicePath": "/dev/disk"}]});
+        let volumes = json!({"volumes": [merged(json!({"name": "v"}), claimed(name))]});
+        create(&cluster, &pod(name, &[container("c", IDLE, devices)], volumes));
+    };
+    start("a");
+    reaches(&cluster, "a", "Running");
+    let uid = cluster.run("kubus get pod a -o jsonpath={.metadata.uid}");
+    let devices = kubelet_dir.join("plugins/kubernetes.io/csi/volumeDevices");
+    let link = kubelet_dir.join(format!("pods/{uid}/volumeDevices/kubernetes.io~csi/a"));
+    assert_eq!(std::fs::read_link(&link).unwrap(), devices.join("publish/a").join(&uid));
+    start("b");
+    shows(&cluster, "pod/b", ".status.conditions[*].message", "1 node(s) exceed max volume count");
+    let explanation = cluster.run("kubus why pod/b");
+    assert!(explanation.contains("first  node(s) exceed max volume count"), "{explanation}");
+
+    std::fs::write(kubelet_dir.join("fail"), "").unwrap();
+    cluster.signal("nodeagent-first", Signal::SIGKILL);
+    // The driver's resizer would do this.
+    cluster.run(r#"kubus patch pv a -p '{"spec":{"capacity":{"storage":"2Mi"}}}'"#);
+    let pending = json!({"status": {"conditions": [{"type": "FileSystemResizePending", "status": "True"}]}});
+    cluster.run(&format!("kubus patch pvc a --subresource=status --type=merge -p '{pending}'"));
+    shows(&cluster, "pvc/a", ".status.capacity.storage", "2Mi");
+    cluster.wait_for("kubus get events", LIMIT, |events| events.contains("FailedMapVolume"));
+    assert!(distinct_lines(&kubelet_dir.join("tokens")).len() > 1, "the new agent sent a new token");
+    assert!(link.exists(), "the failure left the device in place");
+    cluster.run("kubus exec a -- sh -c 'echo written | dd of=/dev/disk conv=fsync'");
+    assert!(std::fs::read(kubelet_dir.join("a")).unwrap().starts_with(b"written\n"));
+
+    std::fs::remove_file(kubelet_dir.join("fail")).unwrap();
+    cluster.run("kubus delete pod a");
+    reaches(&cluster, "b", "Running");
+    cluster.wait("the unstaging", LIMIT, || (!devices.join("staging/a").exists()).then_some(()));
+    assert!(!devices.join("publish/a").exists());
+    let mut calls = distinct_lines(&kubelet_dir.join("calls"));
+    assert_eq!(calls.remove(0), format!("stage {}", devices.join("staging/a").display()));
+    calls.retain(|call| !call.starts_with("stage") && !call.starts_with("publish"));
+    assert_eq!(calls, ["expand 2097152", "unpublish", "unstage"]);
 }
 
 #[test]
