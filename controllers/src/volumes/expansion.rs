@@ -98,7 +98,7 @@ fn expand_image(
     must_grow: bool,
     caches: &Caches,
 ) -> Decision {
-    let request = |bytes: Option<u64>| json!({"metadata": {"annotations": {EXPAND_TO: bytes.map(|bytes| bytes.to_string()), EXPANSION: null}}});
+    let request = |bytes: Option<String>| json!({"metadata": {"annotations": {EXPAND_TO: bytes, EXPANSION: null}}});
     let current = u64::try_from(size(volume)).unwrap_or(0);
     let wanted = capacity_for(claim, Some(format));
     if let Some(pending) = expand_to(volume) {
@@ -124,7 +124,7 @@ fn expand_image(
     };
     match obstacle {
         Some(why) => (Progress::Infeasible(why), None),
-        None => (Progress::Running(None), Some(request(Some(wanted)))),
+        None => (Progress::Running(None), Some(request(Some(wanted.to_string())))),
     }
 }
 
