@@ -7,8 +7,9 @@ use crate::authenticate::service_accounts::{BOUND, ISSUER, Reference, TokenSpec}
 use crate::objects::decode_stored;
 use crate::pipeline::metadata::timestamp;
 use jiff::{Timestamp, ToSpan};
-use kubus_proto::kinds::{node, pod};
-use kubus_proto::{ApiError, ApiResponse, Reason, clock, rng};
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::kinds::{csi_driver, node, persistent_volume, persistent_volume_claim, pod};
+use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, clock, rng};
 use kubus_schema::causes;
 use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
@@ -155,7 +156,31 @@ fn has_token_for(pod: &Value, audience: &str) -> bool {
     tokens.any(|token| token["audience"].as_str().filter(|named| !named.is_empty()).unwrap_or(ISSUER) == audience)
 }
 
-/// A node gets only tokens that are bound to its own pods, for audiences in their specs. A compromised node must not be
+/// Whether the CSI driver of one of the pod's volumes requests tokens for `audience`.
+fn has_driver_for(pod: &Value, audience: &str, state: &State) -> bool {
+    let read = |row: &KindRow, namespace: &str, name: &str| {
+        let stored = state.get(&Key::new(row.resource_key(), namespace, name));
+        stored.and_then(|stored| decode_stored(stored).ok()).unwrap_or_default()
+    };
+    let driver_of = |volume: &Value| {
+        let ephemeral = volume["ephemeral"].is_object();
+        let ephemeral = ephemeral.then(|| format!("{}-{}", text(&pod["metadata"]["name"]), text(&volume["name"])));
+        let Some(claim) = volume["persistentVolumeClaim"]["claimName"].as_str().or(ephemeral.as_deref()) else {
+            return volume["csi"]["driver"].clone();
+        };
+        let claim = read(&persistent_volume_claim::ROW, text(&pod["metadata"]["namespace"]), claim);
+        read(&persistent_volume::ROW, "", text(&claim["spec"]["volumeName"]))["spec"]["csi"]["driver"].clone()
+    };
+    items(&pod["spec"]["volumes"]).any(|volume| {
+        let driver = read(&csi_driver::ROW, "", text(&driver_of(volume)));
+        let is_for_it = |request: &Value| {
+            request["audience"].as_str().filter(|named| !named.is_empty()).unwrap_or(ISSUER) == audience
+        };
+        items(&driver["spec"]["tokenRequests"]).any(is_for_it)
+    })
+}
+
+/// A node gets only tokens that are bound to its own pods, for audiences that their volumes need. A compromised node must not be
 /// able to use their accounts elsewhere.
 fn restrict_node(call: &Call, state: &State, request: &Request) -> Result<(), ApiError> {
     let Some(node) = call.caller.node() else { return Ok(()) };
@@ -172,7 +197,11 @@ fn restrict_node(call: &Call, state: &State, request: &Request) -> Result<(), Ap
         return refuse("node requested token bound to a pod scheduled on a different node");
     }
     let pod = decode_stored(pod)?;
-    match request.audiences.iter().find(|audience| !has_token_for(&pod, audience)) {
+    match request
+        .audiences
+        .iter()
+        .find(|audience| !has_token_for(&pod, audience) && !has_driver_for(&pod, audience, state))
+    {
         Some(audience) => refuse(&format!("audience {audience:?} not found in pod spec volume")),
         None => Ok(()),
     }

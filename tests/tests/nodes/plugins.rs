@@ -140,7 +140,7 @@ fn csi_block_volume_is_limited_expanded_and_republished_across_a_restart() {
     let kubelet_dir = sandbox_path("KUBUS_KUBELET_DIR");
     let _driver = plugin(Command::new(tools::require("python3.12")), "csi_driver.py", &kubelet_dir);
     let spec = json!({"attachRequired": false, "podInfoOnMount": true, "requiresRepublish": true,
-        "tokenRequests": [{"audience": ""}]});
+        "tokenRequests": [{"audience": "vault"}]});
     let metadata = json!({"name": "sshfs.example.com"});
     create(
         &cluster,
