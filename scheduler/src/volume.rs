@@ -153,7 +153,7 @@ impl SizedVolume {
         let moving_to = volume.metadata.annotations.as_ref().and_then(|all| all.get(MOVING_TO));
         Some(Self {
             hostname: hostname.as_str().into(),
-            moving_to: moving_to.map(|node| node.as_str().into()),
+            moving_to: moving_to.and_then(|hold| hold.split(' ').next()).map(Into::into),
             bytes: sized_volumes::reserved_bytes(volume),
         })
     }
@@ -183,6 +183,8 @@ pub struct Volume {
     attributes_class: Box<str>,
     pub(crate) csi: Option<CsiVolume>,
     pub(crate) sized: Option<SizedVolume>,
+    /// Whether a move is in its last step, after which the volume is on either of two nodes.
+    pub(crate) is_held: bool,
 }
 
 impl Volume {
@@ -206,6 +208,7 @@ impl Volume {
             free: metadata.deletion_timestamp.is_none() && matches!(phase, None | Some("Available" | "Pending")),
             claim_uid: claim.and_then(|claim| claim.uid.as_deref()).map(Into::into),
             attributes_class: text(spec.volume_attributes_class_name.as_ref()),
+            is_held: metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MOVING_TO)),
             csi: spec.csi.as_ref().map(|csi| CsiVolume {
                 driver: csi.driver.as_str().into(),
                 handle: csi.volume_handle.as_str().into(),

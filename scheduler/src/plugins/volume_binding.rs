@@ -124,6 +124,7 @@ fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rej
         }
         if let Some(bound) = &claim.volume {
             match object_cache.volumes.get(bound) {
+                Some(volume) if volume.is_held => return refuse("is being moved to another node"),
                 Some(volume) => volumes.bound.push(volume.clone()),
                 None => return refuse(&format!("bound to non-existent persistentvolume \"{bound}\"")),
             }
