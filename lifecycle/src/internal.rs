@@ -9,6 +9,7 @@ use crate::processes::{down, node, restart, supervise, up};
 use crate::{DownArgs, Home, LeaveArgs, MemberArgs, NodeArgs, RecoverArgs, RotateArgs, TokenArgs, image, upgrade};
 use std::path::PathBuf;
 
+pub use crate::backup::offsite::{ClaimRestore, restore_claim};
 pub use crate::config::clusters::{SYSTEM_HOME, default_home, home_of as named_home, home_of_context};
 pub use crate::config::kubeconfig::ApiAddresses;
 pub use crate::processes::hub::enable as enable_hub;

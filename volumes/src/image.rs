@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// The directory with a volume's files. Pods see neither the file system's top nor `lost+found`.
 pub const FILES: &str = "files";
 /// Beside an image: where its file system is mounted for a moment.
-const MOUNT_POINT: &str = "mnt";
+pub const MOUNT_POINT: &str = "mnt";
 
 /// The formats that this host has the tools and the kernel support for.
 pub fn supported_formats() -> Vec<Format> {

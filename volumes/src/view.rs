@@ -2,10 +2,11 @@
 //! call, so a process that dies cannot leave a pod paused.
 
 use crate::command::{run_checked, tool};
-use crate::image::{FILES, Image, Mounted, btrfs};
+use crate::image::{FILES, Image, MOUNT_POINT, Mounted, btrfs, unmount};
 use crate::staging::{Staging, lock, unlocked_entries};
 use crate::volume::Volume;
 use kubus_proto::internal::sized_volumes::Format;
+use nix::mount::{MsFlags, mount};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -14,6 +15,9 @@ use std::time::Duration;
 
 /// The directory in a Btrfs image that has a directory for each view, with a read-only snapshot of the files.
 const VIEWS: &str = "views";
+/// The directory among the local volumes in which they are mounted again for a moment.
+const CONFINED: &str = ".confined";
+const MS_NOSYMFOLLOW: nix::libc::c_ulong = 256;
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A volume's data, until this is dropped. It leaves no mount in the mount table.
@@ -53,8 +57,12 @@ impl Drop for Resource {
 }
 
 impl View {
-    pub(crate) fn open(volume: &Volume) -> io::Result<Self> {
+    /// With `is_confined`, no path in it follows a symbolic link, where the host allows that.
+    pub(crate) fn open(volume: &Volume, is_confined: bool) -> io::Result<Self> {
         let directory = volume.directory();
+        if volume.is_plain() && is_confined {
+            return Self::of_confined_directory(volume);
+        }
         if volume.is_plain() {
             return Self::new(directory, ".".as_ref(), false, Resource::Nothing);
         }
@@ -66,13 +74,38 @@ impl View {
         };
         match image.format {
             Format::Btrfs => Self::of_subvolume(volume, &image),
-            Format::Ext4 => Self::new(&image.mount()?.top(), FILES.as_ref(), false, Resource::Nothing),
+            Format::Ext4 => {
+                let mounted = image.mount()?;
+                if is_confined {
+                    confine(&mounted.top())?;
+                }
+                Self::new(&mounted.top(), FILES.as_ref(), false, Resource::Nothing)
+            }
             Format::Block => Self::of_block(volume, &image),
         }
     }
 
     fn new(parent: &Path, name: &Path, is_stable: bool, resource: Resource) -> io::Result<Self> {
         Ok(Self { parent: File::open(parent)?, name: name.to_owned(), is_block: false, is_stable, _resource: resource })
+    }
+
+    fn of_confined_directory(volume: &Volume) -> io::Result<Self> {
+        let name = Path::new(volume.directory().file_name().unwrap_or_default());
+        if !volume.directory().symlink_metadata()?.is_dir() {
+            return Err(io::ErrorKind::NotADirectory.into());
+        }
+        if !nix::unistd::geteuid().is_root() {
+            return Self::new(volume.root(), name, false, Resource::Nothing);
+        }
+        // Not among the directories that are ever removed with their contents.
+        let parent = volume.root().join(CONFINED);
+        let point = parent.join(MOUNT_POINT);
+        fs::create_dir_all(&point)?;
+        let _lock = lock(&parent)?;
+        unmount(&parent)?;
+        mount(Some(volume.root()), &point, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        let view = confine(&point).and_then(|()| Self::new(&point, name, false, Resource::Nothing));
+        unmount(&parent).and(view)
     }
 
     fn of_subvolume(volume: &Volume, image: &Image) -> io::Result<Self> {
@@ -109,6 +142,11 @@ impl View {
         descriptor_path(&self.parent).join(&self.name)
     }
 
+    /// The directory that has the data, for a child process.
+    pub fn parent(&self) -> PathBuf {
+        descriptor_path(&self.parent).components().collect()
+    }
+
     /// This process's descriptor of the directory that has the data.
     pub fn descriptor(&self) -> i32 {
         self.parent.as_raw_fd()
@@ -141,6 +179,12 @@ impl View {
         copy.args(["--reflink=auto", "--sparse=always", "--"]).arg(self.path()).arg(target);
         run_checked(copy, COPY_TIMEOUT, check).map(drop)
     }
+}
+
+/// Makes a mount read-only, and keeps paths from following its symbolic links. Linux before 5.10 ignores the latter.
+fn confine(point: &Path) -> io::Result<()> {
+    let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::from_bits_retain(MS_NOSYMFOLLOW);
+    Ok(mount(None::<&str>, point, None::<&str>, flags, None::<&str>)?)
 }
 
 /// Copies a directory's contents and attributes into another, with owners, hard links, holes and extended attributes.

@@ -74,7 +74,12 @@ impl Volume {
 
     /// Opens it for reading, at one point in time if its format allows that.
     pub fn view(&self) -> io::Result<View> {
-        View::open(self)
+        View::open(self, false)
+    }
+
+    /// The same for a program that opens files by their paths, and that a pod could otherwise lead out of the volume.
+    pub fn confined_view(&self) -> io::Result<View> {
+        View::open(self, true)
     }
 
     /// Creates a sized volume. `fill` gets the empty directory of its files, or the path of its block image.

@@ -138,6 +138,12 @@ host_config! {
     backup_recipient: String = control_plane("KEY"), check recipient;
     /// Whether uploads include the contents of all nodes' local volumes
     backup_volumes: bool = control_plane("BOOL").default("false");
+    /// Whether volumes are uploaded incrementally, in restic's format; every host needs the restic program
+    backup_incremental: bool = control_plane("BOOL").default("false");
+    /// Number of days for which the bucket also keeps the last backup of the day
+    backup_keep_daily: u16 = control_plane("N").default("0");
+    /// Number of weeks for which it keeps the last backup of the week
+    backup_keep_weekly: u16 = control_plane("N").default("0");
 
     /// IP address at which other hosts reach this one. Without it the cluster listens on loopback only
     address: IpAddr = node("IP");

@@ -1,6 +1,7 @@
 //! Requests of the administrator to the supervisors of the cluster's hosts. They are NATS streams on subjects that only
 //! the identity `admin` may publish on, so no RBAC permission can send one. Calls block.
 
+mod conversation;
 mod names;
 mod replay;
 mod serve;
@@ -10,6 +11,7 @@ mod transfer;
 pub use serve::follow;
 
 use crate::backup::offsite;
+use crate::backup::offsite::restic::host as restic;
 use crate::config::spec::ClusterSpec;
 use crate::membership::hosts;
 use crate::processes::components;
@@ -72,6 +74,10 @@ pub enum Request {
     ReceiveVolume(PassRequest),
     /// Removes what the moves of a volume have left on a node.
     EndMove { node: String, directory: String, sets_aside: bool },
+    /// Starts the conversation of an incremental backup.
+    BackUpVolume(restic::BackupRequest),
+    /// Starts that of its restore.
+    RestoreSnapshot(restic::RestoreRequest),
 }
 
 /// The state of a host.
@@ -109,6 +115,8 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::RestoreVolumes { node } => {
             serde_json::json!(offsite::volumes::write_selected(&spec, home, &node, input)?)
         }
+        Request::BackUpVolume(request) => return restic::back_up(&spec, home, &request, input, output),
+        Request::RestoreSnapshot(request) => return restic::restore(&spec, home, &request, input, output),
         Request::SendVolume(pass) => return moves::send(&spec, home, &pass, output),
         Request::ReceiveVolume(pass) => moves::receive(&spec, home, &pass, input)?.into(),
         Request::EndMove { node, directory, sets_aside } => {
@@ -177,6 +185,14 @@ impl Admin {
             request.body = codec::encode(body)?.into();
         }
         Ok(codec::decode(&self.wait(self.bus.request_ok(request))?)?)
+    }
+
+    /// Asks whether the API would create an object.
+    pub fn try_create(&self, path: &str, object: &Value) -> anyhow::Result<()> {
+        let mut request = ApiRequest::new(Method::Post, path);
+        "dryRun=All".clone_into(&mut request.query);
+        request.body = codec::encode(object)?.into();
+        Ok(self.wait(self.bus.request_ok(request)).map(drop)?)
     }
 
     /// All hosts, the control planes first.

@@ -1,10 +1,10 @@
 //! What a host's supervisor does for a move.
 
 use crate::Home;
-use crate::backup::offsite::volumes::{data_directory, directory};
+use crate::backup::offsite::volumes::{data_directory, volume};
 use crate::config::spec::ClusterSpec;
 use crate::processes::pipe;
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use kubus_proto::internal::sized_volumes::Format;
 use kubus_volumes::internal::{Move, Pass, Size, Users, Volume, rename_durably, set_aside};
 use serde::{Deserialize, Serialize};
@@ -46,11 +46,7 @@ struct Place {
 
 impl Place {
     fn find(spec: &ClusterSpec, home: &Home, node: &str, name: &str) -> anyhow::Result<Self> {
-        ensure!(
-            !name.is_empty() && !name.starts_with('.') && !name.contains('/'),
-            "{name:?} is not a volume's directory"
-        );
-        let volume = Volume::at(&directory(spec, home, node)?.join(name));
+        let volume = volume(spec, home, node, name)?;
         Ok(Self { volume, users: Users::new(&data_directory(spec, home, node)) })
     }
 

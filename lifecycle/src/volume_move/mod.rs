@@ -7,13 +7,15 @@ mod hold;
 pub mod host;
 mod plan;
 
+pub use hold::Hold;
+pub use plan::{choose_target, select};
+
 use crate::Home;
 use crate::backup::offsite::survey::{LocalVolume, Survey, summary};
 use crate::backup::offsite::{release_pods, unless};
 use crate::progress::step;
 use crate::remote::{Admin, Host, Request, UNKNOWN_REQUEST};
 use anyhow::{Context, anyhow, ensure};
-use hold::Hold;
 use host::PassRequest;
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;

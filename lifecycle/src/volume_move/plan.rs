@@ -44,6 +44,23 @@ impl<'a> Target<'a> {
             object: stored::from_value(&object)?,
         })
     }
+
+    /// Fails unless it takes new pods, and can hold a volume of this format.
+    fn check(&self, volume: &LocalVolume) -> anyhow::Result<()> {
+        let node = self.name;
+        ensure!(self.is_ready, "the node {node} is not ready; see: kubus why node/{node}");
+        let is_cordoned = self.object.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
+        ensure!(!is_cordoned, "the node {node} is cordoned; see: kubus uncordon {node}");
+        let annotations = &volume.object["metadata"]["annotations"];
+        let Some(format) = annotations[FORMAT].as_str() else { return Ok(()) };
+        let capacity = Capacity::from_node(&self.object).unwrap_or_default();
+        ensure!(
+            Format::from_name(format).is_some_and(|format| capacity.supports(format)),
+            "the node {} cannot hold {format} volumes; it needs an agent that runs as root, loop devices and that format's tools",
+            self.name
+        );
+        Ok(())
+    }
 }
 
 /// Why the scheduler would not put a pod like this on `node`, as far as the two objects show.
@@ -57,6 +74,24 @@ fn obstacle(pod: &Pod, node: &Node) -> Option<String> {
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).filter_map(Taint::read);
     let taint = taints.find(|taint| taint.effect.forbids() && !tolerated(&tolerations, taint))?;
     Some(format!("it does not tolerate the node's taint {}", taint.key))
+}
+
+/// The node for a volume whose own is lost: that of its pods' other volumes, or else the one with the most room.
+pub fn choose_target<'a>(admin: &Admin, survey: &'a Survey, volume: &LocalVolume) -> anyhow::Result<Target<'a>> {
+    let namespace = text(&volume.object["spec"]["claimRef"]["namespace"]);
+    let list = admin.api(Method::Get, &format!("/api/v1/namespaces/{namespace}/pods"), &Value::Null)?;
+    let users: Vec<&Value> = items(&list["items"]).filter(|pod| uses_claim(pod, volume)).collect();
+    let pods: Vec<Pod> = users.iter().map(|pod| stored::from_value(pod)).collect::<Result<_, _>>()?;
+    let fits = |target: &Target<'_>| {
+        target.check(volume).is_ok() && pods.iter().all(|pod| obstacle(pod, &target.object).is_none())
+    };
+    let rank = |target: &Target<'_>| {
+        let has_neighbour = survey.volumes_of(target.name).any(|other| users.iter().any(|pod| uses_claim(pod, other)));
+        let offered = Capacity::from_node(&target.object).map_or(0, |capacity| capacity.bytes);
+        (has_neighbour, offered.saturating_sub(survey.volumes_of(target.name).map(capacity_bytes).sum()))
+    };
+    let targets = survey.nodes.keys().filter_map(|name| Target::read(admin, survey, name).ok());
+    targets.filter(fits).max_by_key(rank).context("no other node is ready, suits its pods and supports its format")
 }
 
 /// The volumes with these names and claim uids.
@@ -163,9 +198,6 @@ impl Group<'_> {
     /// Refuses a move that would fail, or after which a pod could not run.
     pub fn check(&self, survey: &Survey, target: &Target<'_>, deletes_unmanaged_pods: bool) -> anyhow::Result<()> {
         let node = target.name;
-        ensure!(target.is_ready, "the node {node} is not ready; see: kubus why node/{node}");
-        let is_cordoned = target.object.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
-        ensure!(!is_cordoned, "the node {node} is cordoned; see: kubus uncordon {node}");
         self.volumes.iter().try_for_each(|volume| check_volume(survey, volume, target))?;
         for pod in &self.pods {
             let name = full_name(pod);
@@ -209,14 +241,7 @@ fn check_volume(survey: &Survey, volume: &LocalVolume, target: &Target<'_>) -> a
     }
     let annotations = &volume.object["metadata"]["annotations"];
     ensure!(annotations[EXPAND_TO].is_null(), "{claim} is being expanded; wait for that, or lower its request again");
-    let Some(format) = annotations[FORMAT].as_str() else { return Ok(()) };
-    let capacity = Capacity::from_node(&target.object).unwrap_or_default();
-    ensure!(
-        Format::from_name(format).is_some_and(|format| capacity.supports(format)),
-        "the node {} cannot hold {format} volumes; it needs an agent that runs as root, loop devices and that format's tools",
-        target.name
-    );
-    Ok(())
+    target.check(volume)
 }
 
 #[cfg(test)]
@@ -230,6 +255,7 @@ mod tests {
             object: json!({"spec": {"claimRef": {"namespace": "shop", "name": claim}}}),
             node: String::new(),
             path: PathBuf::new(),
+            policy: Default::default(),
         };
         let pod = |namespace: &str, claims: [&str; 2]| {
             let volumes = claims.map(|claim| json!({"persistentVolumeClaim": {"claimName": claim}}));

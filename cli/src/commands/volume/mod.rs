@@ -1,7 +1,8 @@
-//! `kubus volume`: lists and moves local volumes, purges the deleted ones that nodes keep, and gives up the data of a lost one.
+//! `kubus volume`: lists, moves and restores local volumes, purges the deleted ones that nodes keep, and gives up the data of a lost one.
 
 mod list;
 mod moving;
+mod restore;
 
 pub(super) use moving::{Destination, move_claims_of};
 
@@ -50,6 +51,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         dry_run: DryRunArgs,
     },
+    /// Restore a local claim from its off-site backups, in place or as a new claim; run it on a control plane
+    Restore(restore::RestoreArgs),
     /// List the deleted local volumes that nodes keep for `kubus undo`
     Deleted {
         /// List those of all namespaces
@@ -113,6 +116,7 @@ pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context
             let destination = Destination { home: global.home()?, node: &to_node, force, dry_run: &dry_run };
             moving::move_claims(&claims, destination, context).await
         }
+        Command::Restore(args) => restore::run(args, global.home()?, context).await,
         Command::Deleted { all_namespaces } => {
             print(&Selection { namespace: namespace(all_namespaces), claims: &[] }, context).await
         }

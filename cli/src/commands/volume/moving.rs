@@ -30,13 +30,26 @@ async fn local_volume(namespace: &str, name: &str, context: &Context) -> Result<
     Ok((is_provisioned(&volume) && volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"]).then_some(volume))
 }
 
+/// The same for a claim that the user has named.
+pub(super) async fn named_volume(name: &str, context: &Context) -> Result<Value> {
+    match local_volume(context.namespace(), name, context).await? {
+        Some(volume) => Ok(volume),
+        None => fail!("the claim {name:?} is not bound to a volume of kubus.io/local-path; see: kubus volume list"),
+    }
+}
+
+/// Returns the volume's name and its claim's uid. The hosts' work uses the home's credentials, but must not do more than the
+/// selected user may.
+pub(super) async fn authorize(volume: &Value, context: &Context) -> Result<(String, String)> {
+    let target = Target::object(&persistent_volume::ROW, volume);
+    context.patch(&target, PatchKind::Merge, &json!({}), Query::new().with("dryRun", "All")).await?;
+    Ok((text(&volume["metadata"]["name"]).to_owned(), text(&volume["spec"]["claimRef"]["uid"]).to_owned()))
+}
+
 pub async fn move_claims(claims: &[String], destination: Destination<'_>, context: &Context) -> Result<()> {
     let mut volumes = Vec::new();
     for name in claims {
-        let Some(volume) = local_volume(context.namespace(), name, context).await? else {
-            fail!("the claim {name:?} is not bound to a volume of kubus.io/local-path; see: kubus volume list");
-        };
-        volumes.push(volume);
+        volumes.push(named_volume(name, context).await?);
     }
     run(&volumes, destination, context).await
 }
@@ -58,16 +71,12 @@ pub async fn move_claims_of(pods: &[Value], destination: Destination<'_>, contex
 }
 
 async fn run(volumes: &[Value], destination: Destination<'_>, context: &Context) -> Result<()> {
-    // The move uses the home's credentials, but must not do more than the selected user may.
+    let mut authorized = Vec::new();
     for volume in volumes {
-        let target = Target::object(&persistent_volume::ROW, volume);
-        context.patch(&target, PatchKind::Merge, &json!({}), Query::new().with("dryRun", "All")).await?;
+        authorized.push(authorize(volume, context).await?);
     }
-    let identify = |volume: &Value| {
-        (text(&volume["metadata"]["name"]).to_owned(), text(&volume["spec"]["claimRef"]["uid"]).to_owned())
-    };
     let options = MoveOptions {
-        volumes: volumes.iter().map(identify).collect(),
+        volumes: authorized,
         to_node: destination.node.to_owned(),
         deletes_unmanaged_pods: destination.force,
         is_dry_run: destination.dry_run.is_dry(),

@@ -92,6 +92,9 @@ pub struct Retention<'a> {
     pub cluster: &'a str,
     pub epoch: u64,
     pub count: usize,
+    /// For how many days, and weeks, the last complete backup of each stays too.
+    pub daily: usize,
+    pub weekly: usize,
     /// The names of the backups that have the last copy of some volume.
     pub needed: &'a BTreeSet<String>,
 }
@@ -104,6 +107,8 @@ pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp)
     let mut own: Vec<&Backup> = all.iter().rev().filter(is_own).collect();
     // Those from a clock that was ahead count as the oldest.
     own.shared_sort_by_key(|backup| backup.time.duration_since(now) > ABANDONED_AFTER);
+    let mut kept = last_of_periods(&own, "%F", retention.daily);
+    kept.extend(last_of_periods(&own, "%G-%V", retention.weekly));
     let mut complete = 0;
     let mut partial = 0;
     own.retain(|backup| match backup.state {
@@ -117,8 +122,17 @@ pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp)
             complete > retention.count
         }
     });
-    own.retain(|backup| !retention.needed.contains(&backup.name()));
+    own.retain(|backup| !retention.needed.contains(&backup.name()) && !kept.contains(&backup.time));
     own
+}
+
+/// The time of the last complete backup in each of the newest periods that have one. `format` names a time's period, in UTC.
+fn last_of_periods(newest_first: &[&Backup], format: &str, count: usize) -> Vec<Timestamp> {
+    let complete = newest_first.iter().filter(|backup| backup.state == State::Complete);
+    let mut times: Vec<Timestamp> = complete.map(|backup| backup.time).collect();
+    times.dedup_by_key(|time| time.strftime(format).to_string());
+    times.truncate(count);
+    times
 }
 
 /// The newest backup that another copy of the cluster has uploaded since this copy's previous one.
@@ -164,10 +178,22 @@ mod tests {
         ]);
         assert_eq!(all.len(), 11);
         assert_eq!(all[5].manifest_object().as_deref(), Some("20300105T000000Z-own/manifest-7.json"));
-        let retention = Retention { cluster: "own", epoch: 7, count: 1, needed: &[all[1].name()].into() };
+        let retention =
+            Retention { cluster: "own", epoch: 7, count: 1, daily: 0, weekly: 0, needed: &[all[1].name()].into() };
         let now = "2030-01-09T01:00:00Z".parse().expect("a time");
         assert_eq!(days(&expired(&all, &retention, now)), [6, 4, 3, 2, 20]);
         assert_eq!(days(&expired(&all, &Retention { count: 3, ..retention }, now)), [3, 20]);
+    }
+
+    #[test]
+    fn the_last_complete_backups_of_days_and_weeks_stay() {
+        // The 7th and the 14th are Mondays.
+        let names = ["05", "06", "07", "12", "13", "14", "15", "16"].map(|day| format!("{day}-own"));
+        let all =
+            listed(&names.each_ref().map(|name| (name.as_str(), if name == "13-own" { "partial" } else { "cluster" })));
+        let retention = Retention { cluster: "own", epoch: 0, count: 1, daily: 2, weekly: 3, needed: &[].into() };
+        let now = "2030-01-16T01:00:00Z".parse().expect("a time");
+        assert_eq!(days(&expired(&all, &retention, now)), [14, 13, 7, 5]);
     }
 
     #[test]

@@ -43,6 +43,8 @@ pub async fn status(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>) -> Vec<S
     let others_error = record.error.as_ref().map(|error| format!("the last off-site backup failed: {error}"));
     let mut failures = Vec::from_iter(own_error.or(others_error));
     failures.extend(record.shortcomings());
+    failures
+        .extend(record.check_problems.iter().map(|problems| format!("{problems}; to check again: kubus backup check")));
     let is_late = record.last_complete.or(record.since).is_some_and(|time| is_overdue(spec, age_s(time)));
     if is_late && failures.is_empty() && spec.offsite.is_some() {
         failures.push(format!("the off-site backup is overdue; see {}", home.log("supervisor").display()));

@@ -29,6 +29,19 @@ pub struct Manifest {
     pub archives: BTreeMap<String, String>,
     /// The node whose archive has a volume, by the [`fingerprint`] of the name of the volume's directory.
     pub volumes: BTreeMap<String, String>,
+    /// In an incremental backup, each volume's data, by the same fingerprint.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub snapshots: BTreeMap<String, Snapshot>,
+}
+
+/// A restic snapshot. Its ID is its digest, and it has those of its data, so the manifest's signature covers them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// The repository's path in the bucket.
+    pub repository: String,
+    pub id: String,
+    /// When it was begun. It is older than its backup if its claim has a longer interval.
+    pub time: jiff::Timestamp,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -43,8 +56,12 @@ fn hex(digest: digest::Digest) -> String {
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+pub fn sha256(bytes: &[u8]) -> String {
+    hex(digest::digest(&SHA256, bytes))
+}
+
 pub fn fingerprint(bytes: impl AsRef<[u8]>) -> String {
-    hex(digest::digest(&SHA256, bytes.as_ref()))[..FINGERPRINT_DIGITS].to_owned()
+    sha256(bytes.as_ref())[..FINGERPRINT_DIGITS].to_owned()
 }
 
 impl Manifest {

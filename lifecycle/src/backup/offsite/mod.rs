@@ -6,6 +6,7 @@ mod health;
 mod key;
 mod manifest;
 mod record;
+pub mod restic;
 mod restore;
 mod schedule;
 mod settings;
@@ -15,8 +16,7 @@ pub mod volumes;
 
 pub use health::status;
 pub use record::{Record, unless};
-pub use restore::{release_pods, takeover};
-pub use schedule::follow;
+pub use restore::{ClaimRestore, release_pods, restore_claim, takeover};
 pub use settings::{DEFAULT_REGION, Offsite, is_given, recipient, turns_off};
 pub use survey::summary;
 
@@ -43,13 +43,15 @@ pub enum OffsiteCommand {
     },
     /// Upload a backup to this host's bucket now
     Upload,
+    /// Read all incremental backups of the present claims back, and remove the data of expired ones
+    Check,
     /// List the backups in a bucket
     List(BucketArgs),
     /// Start a cluster on this host from a bucket, or restore claims into the running cluster
     Restore(Box<restore::RestoreArgs>),
 }
 
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Args, Clone, Debug, Default)]
 pub struct BucketArgs {
     /// https://ENDPOINT/BUCKET[/PREFIX] [default: this host's --backup-bucket]
     #[arg(long, value_name = "URL")]
@@ -106,10 +108,19 @@ fn read_small_file(path: &Path) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).replace(['\0', '\u{feff}', '\u{fffd}'], ""))
 }
 
+/// The supervisor's work, for as long as its host has a bucket.
+pub async fn follow(home: Home) {
+    tokio::select! {
+        () = schedule::follow(home.clone()) => {}
+        () = restore::node_loss::follow(home) => {}
+    }
+}
+
 pub async fn run(command: OffsiteCommand, home: &Home) -> anyhow::Result<()> {
     match command {
         OffsiteCommand::Key { file } => key::create(&file),
         OffsiteCommand::Upload => schedule::upload_now(home).await,
+        OffsiteCommand::Check => schedule::check_now(home).await,
         OffsiteCommand::Restore(args) => restore::run(*args, home).await,
         OffsiteCommand::List(bucket) => {
             let bucket = bucket.open(home)?;

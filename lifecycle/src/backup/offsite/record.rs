@@ -37,6 +37,9 @@ pub struct Record {
     /// A problem that uploading again would not solve.
     pub warning: Option<String>,
     pub signer: Option<String>,
+    /// When the incremental backups were last read back, and what was wrong then.
+    pub last_check: Option<Timestamp>,
+    pub check_problems: Option<String>,
     /// The backup that the cluster started from, until it has uploaded a complete one.
     pub restored_from: Option<String>,
     /// The bucket of the cluster that this one is a copy of.
@@ -72,7 +75,7 @@ impl Record {
     /// Forgets the uploads, which were to another bucket or by another cluster.
     pub fn forget_uploads(admin: &Admin) -> anyhow::Result<()> {
         let fields = json!({"since": null, "last-backup": null, "with-volumes": null, "lacks": null,
-            "last-complete": null, "error": null, "warning": null});
+            "last-complete": null, "error": null, "warning": null, "last-check": null, "check-problems": null});
         let patched = admin.api(Method::Patch, &format!("{CONFIG_MAPS}/{OFFSITE_RECORD}"), &json!({"data": fields}));
         unless(Reason::NotFound, patched).map(drop)
     }

@@ -2,6 +2,7 @@
 
 use super::catalog::{self, Backup};
 use super::record::Record;
+use super::restic::{self, Depth};
 use super::restore::Progress;
 use super::run_file;
 use super::survey::{Survey, summary};
@@ -20,6 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a failure. It doubles with each further one.
 const FIRST_RETRY: Duration = Duration::from_secs(30);
 const LONGEST_RETRY: Duration = Duration::from_secs(15 * 60);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How an attempt ended, unless it failed.
 #[derive(Clone, Copy)]
@@ -37,6 +39,48 @@ pub async fn upload_now(home: &Home) -> anyhow::Result<()> {
     ensure!(!Progress::is_running(home), "the restore has not finished; first run `kubus backup restore` again");
     let problems = attempt(home, Duration::ZERO).await?.1.shortcomings();
     ensure!(problems.is_empty(), "{}", problems.join("\n"));
+    Ok(())
+}
+
+/// `kubus backup check`
+pub async fn check_now(home: &Home) -> anyhow::Result<()> {
+    let problems = maintain(home, Depth::All).await?.check_problems;
+    problems.map_or(Ok(()), |problems| Err(anyhow::anyhow!(problems)))
+}
+
+/// Checks and prunes the incremental backups. The daily check is skipped until it is due.
+async fn maintain(home: &Home, depth: Depth) -> anyhow::Result<Record> {
+    let spec = ClusterSpec::existing(home)?;
+    let offsite = super::configured(&spec)?.clone();
+    Admin::run(home, move |admin| {
+        let _lock = process::lock(&run_file(&admin.home, "lock"))?;
+        let record = admin.wait(Record::read(&admin.bus))?;
+        ensure_own_bucket(&record, &offsite)?;
+        // Repositories that are left after a change back to full backups still have to go.
+        let has_repositories = offsite.is_incremental || record.last_check.is_some();
+        ensure!(
+            has_repositories || depth == Depth::Daily,
+            "only incremental backups can be checked; see: kubus backup restore --drill"
+        );
+        let age = record.last_check.map(|time| Timestamp::now().duration_since(time).unsigned_abs());
+        if has_repositories && (depth == Depth::All || age.is_none_or(|age| age >= MAINTENANCE_INTERVAL)) {
+            let controller = &admin.as_controller()?;
+            let uploader = Uploader { admin, controller, spec: &spec, offsite: &offsite, bucket: offsite.bucket()? };
+            restic::maintain(&uploader, depth).inspect_err(|error| {
+                _ = Record::update(
+                    controller,
+                    &json!({"check-problems": format!("the backups were not checked: {error:#}")}),
+                );
+            })?;
+        }
+        admin.wait(Record::read(&admin.bus))
+    })
+    .await
+}
+
+fn ensure_own_bucket(record: &Record, offsite: &super::Offsite) -> anyhow::Result<()> {
+    let is_originals = record.drill_of.as_ref().is_some_and(|url| super::is_same_url(url, &offsite.url));
+    ensure!(!is_originals, "this cluster is a drill, and that is the original's bucket; choose another prefix");
     Ok(())
 }
 
@@ -70,8 +114,7 @@ async fn attempt(home: &Home, max_age: Duration) -> anyhow::Result<(Outcome, Rec
 
 fn upload_if_due(uploader: &Uploader<'_>, record: &Record, max_age: Duration) -> anyhow::Result<Outcome> {
     let Uploader { admin, controller, offsite, .. } = uploader;
-    let is_originals = record.drill_of.as_ref().is_some_and(|url| super::is_same_url(url, &offsite.url));
-    ensure!(!is_originals, "this cluster is a drill, and that is the original's bucket; choose another prefix");
+    ensure_own_bucket(record, offsite)?;
     let all = catalog::backups(&uploader.bucket.list()?);
     let recent = recent(record, &all, offsite.has_volumes, max_age, Timestamp::now());
     if let Some(backup) = recent.filter(|_| record.lacks.is_none()) {
@@ -132,6 +175,11 @@ pub async fn follow(home: Home) {
         if is_due && !interval.is_zero() && spec.restore.is_none() && !Progress::is_running(&home) {
             let outcome = attempt(&home, interval).await.map(|(outcome, _)| outcome);
             let outcome = outcome.inspect_err(|error| eprintln!("Cannot upload a backup: {error:#}")).ok();
+            if matches!(outcome, Some(Outcome::Complete(_) | Outcome::Partial))
+                && let Err(error) = maintain(&home, Depth::Daily).await
+            {
+                eprintln!("Cannot check the backups: {error:#}");
+            }
             let (from, pause) = match outcome {
                 Some(Outcome::Complete(time)) => (time, interval + delay),
                 Some(Outcome::Waiting) => (Timestamp::now(), FIRST_RETRY.min(interval)),

@@ -22,6 +22,12 @@ pub struct Offsite {
     is_virtual_hosted: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca_file: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_incremental: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_daily: Option<u16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_weekly: Option<u16>,
 }
 
 /// Parses the public key that uploads are encrypted to.
@@ -57,7 +63,14 @@ impl Offsite {
             has_volumes: config.backup_volumes.unwrap_or(saved.has_volumes),
             is_virtual_hosted: config.backup_virtual_hosted.unwrap_or(saved.is_virtual_hosted),
             ca_file: config.backup_ca_file.clone().map_or(saved.ca_file, |file| file.0),
+            is_incremental: config.backup_incremental.unwrap_or(saved.is_incremental),
+            keep_daily: config.backup_keep_daily.or(saved.keep_daily),
+            keep_weekly: config.backup_keep_weekly.or(saved.keep_weekly),
         };
+        ensure!(
+            changed.has_volumes || config.backup_incremental != Some(true),
+            "--backup-incremental applies to volumes; add --backup-volumes=true"
+        );
         let lacks_one =
             changed.url.is_empty() || changed.recipient.is_empty() || changed.credentials.as_os_str().is_empty();
         ensure!(!lacks_one, "off-site backups need --backup-bucket, --backup-credentials and --backup-recipient");
@@ -76,6 +89,9 @@ impl Offsite {
 
     /// Fails with the server's message unless this host can upload.
     pub fn test(&self) -> anyhow::Result<()> {
+        if self.is_incremental && self.has_volumes {
+            super::restic::find_program().context("--backup-incremental")?;
+        }
         let progress = step(format!("Testing the bucket {}", self.url));
         self.bucket()?.test().context("--backup-bucket: the test failed, and nothing was changed")?;
         progress.done(format!("The bucket {} accepts uploads", self.url));
@@ -95,6 +111,9 @@ impl Offsite {
             backup_volumes: Some(self.has_volumes),
             backup_virtual_hosted: self.is_virtual_hosted.then_some(true),
             backup_ca_file: Clearable::from_saved(&self.ca_file),
+            backup_incremental: (self.is_incremental && self.has_volumes).then_some(true),
+            backup_keep_daily: self.keep_daily,
+            backup_keep_weekly: self.keep_weekly,
             ..HostConfig::default()
         }
     }

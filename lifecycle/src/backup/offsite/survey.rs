@@ -1,6 +1,7 @@
 //! Compares the cluster's local PersistentVolumes with the directories that its hosts have.
 
 use super::record::unless;
+use super::restic::Policy;
 use super::volumes::Listing;
 use crate::remote::{Admin, Host, Request, UNKNOWN_REQUEST};
 use kubus_proto::Reason;
@@ -18,6 +19,8 @@ use std::time::{Duration, Instant};
 
 pub const VOLUMES_PATH: &str = "/api/v1/persistentvolumes";
 pub const HOSTNAME_OF_VOLUME: &str = "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0";
+/// The taint with which an operator declares that a node is off.
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How many items a message names.
 const NAMED_LIMIT: usize = 10;
 /// How long a node agent may take to move a deleted volume back.
@@ -30,6 +33,8 @@ pub struct LocalVolume {
     pub object: Value,
     pub node: String,
     pub path: PathBuf,
+    /// What its claim asks of its backups. Only [`Survey::take`] reads that.
+    pub policy: Policy,
 }
 
 impl LocalVolume {
@@ -44,7 +49,7 @@ impl LocalVolume {
         let path = object["spec"]["local"]["path"].as_str().or(object["spec"]["hostPath"]["path"].as_str())?;
         let hostname = object.pointer(HOSTNAME_OF_VOLUME)?.as_str()?;
         let node = nodes.iter().find(|(_, node)| node.hostname == hostname).map_or(hostname, |(name, _)| name);
-        Some(Self { object: object.clone(), node: node.to_owned(), path: path.into() })
+        Some(Self { object: object.clone(), node: node.to_owned(), path: path.into(), policy: Policy::default() })
     }
 
     pub fn name(&self) -> &str {
@@ -83,8 +88,31 @@ impl LocalVolume {
     }
 
     pub fn set_last_backup(&self, admin: &Admin, backup: &str) -> anyhow::Result<()> {
-        let patch = json!({"metadata": {"annotations": {LAST_BACKUP: backup}}});
+        self.annotate(admin, LAST_BACKUP, Some(backup))
+    }
+
+    /// Sets or removes an annotation, unless the volume is gone.
+    pub fn annotate(&self, admin: &Admin, key: &str, value: Option<&str>) -> anyhow::Result<()> {
+        let patch = json!({"metadata": {"annotations": {key: value}}});
         unless(Reason::NotFound, admin.api(Method::Patch, &format!("{VOLUMES_PATH}/{}", self.name()), &patch)).map(drop)
+    }
+
+    /// Records an event on its claim, in place of an earlier one with this reason.
+    pub fn warn(&self, admin: &Admin, reason: &str, message: &str) {
+        let claim = &self.object["spec"]["claimRef"];
+        let events = format!("/api/v1/namespaces/{}/events", text(&claim["namespace"]));
+        let name = format!("{}.{}", self.name(), reason.to_lowercase());
+        let event = json!({"metadata": {"name": name}, "type": "Warning", "reason": reason, "message": message,
+            "involvedObject": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": claim["namespace"],
+                "name": claim["name"], "uid": claim["uid"]},
+            "source": {"component": "kubus-backup"}, "lastTimestamp": format!("{:.0}", jiff::Timestamp::now())});
+        let recorded = match unless(Reason::AlreadyExists, admin.api(Method::Post, &events, &event)) {
+            Ok(None) => admin.api(Method::Patch, &format!("{events}/{name}"), &event).map(drop),
+            created => created.map(drop),
+        };
+        if let Err(error) = recorded {
+            eprintln!("Warning: {}: {message} (no event: {error:#})", self.claim());
+        }
     }
 }
 
@@ -105,6 +133,7 @@ pub struct NodeFacts {
     pub hostname: String,
     pub is_ready: bool,
     pub has_sized_volumes: bool,
+    pub is_out_of_service: bool,
     pub address: Option<std::net::IpAddr>,
 }
 
@@ -140,8 +169,9 @@ impl Survey {
             let internal = items(&node["status"]["addresses"]).find(|address| address["type"] == "InternalIP");
             let address = internal.and_then(|internal| text(&internal["address"]).parse().ok());
             let is_ready = node::is_ready(node) == Some(true);
+            let is_out_of_service = items(&node["spec"]["taints"]).any(|taint| taint["key"] == OUT_OF_SERVICE);
             let has_sized_volumes = node["metadata"]["annotations"][CAPACITY].is_string();
-            (name.to_owned(), NodeFacts { hostname, is_ready, has_sized_volumes, address })
+            (name.to_owned(), NodeFacts { hostname, is_ready, has_sized_volumes, is_out_of_service, address })
         };
         let nodes = items(&admin.api(Method::Get, "/api/v1/nodes", &Value::Null)?["items"]).map(facts).collect();
         let list = admin.api(Method::Get, VOLUMES_PATH, &Value::Null)?;
@@ -153,6 +183,13 @@ impl Survey {
     /// Also asks the hosts for the directories of the nodes that have volumes.
     pub fn take(admin: &Admin) -> anyhow::Result<Self> {
         let mut survey = Self { hosts: admin.hosts()?, ..Self::of_objects(admin)? };
+        let claims = admin.api(Method::Get, "/api/v1/persistentvolumeclaims", &Value::Null)?;
+        let claims: BTreeMap<&str, &Value> =
+            items(&claims["items"]).map(|claim| (text(&claim["metadata"]["uid"]), claim)).collect_by_insert();
+        for volume in &mut survey.volumes {
+            let claim = claims.get(text(&volume.object["spec"]["claimRef"]["uid"]));
+            volume.policy = claim.map(|claim| Policy::from_claim(claim)).unwrap_or_default();
+        }
         let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect_by_insert();
         survey.listings =
             nodes.into_iter().filter_map(|node| Some((node.clone(), survey.list(admin, &node)?))).collect();
@@ -240,7 +277,7 @@ impl Survey {
         let silent: Vec<&String> =
             self.hosts.iter().filter(|host| host.description.is_err()).map(|host| &host.name).collect();
         let of_hosts = silent.iter().map(|name| format!("the volumes of {name}, whose supervisor does not respond"));
-        let of_volumes = self.missing().filter(|volume| !silent.contains(&&volume.node));
+        let of_volumes = self.missing().filter(|volume| !silent.contains(&&volume.node) && !volume.policy.is_excluded);
         let of_volumes =
             of_volumes.map(|volume| format!("the claim {}, which is missing on {}", volume.claim(), volume.node));
         of_hosts.chain(of_volumes).collect()
@@ -261,7 +298,13 @@ mod tests {
     fn a_used_volume_without_a_directory_is_a_gap() {
         let nodes = [(
             "a".to_owned(),
-            NodeFacts { hostname: "label".to_owned(), is_ready: true, has_sized_volumes: true, address: None },
+            NodeFacts {
+                hostname: "label".to_owned(),
+                is_ready: true,
+                has_sized_volumes: true,
+                is_out_of_service: false,
+                address: None,
+            },
         )]
         .into();
         let volume = |name: &str, hostname: &str, more: Value| {

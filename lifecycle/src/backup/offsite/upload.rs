@@ -4,6 +4,7 @@ use super::bucket::{Bucket, Upload};
 use super::catalog::{self, Backup, Retention, State};
 use super::manifest::{self, Hashed, Manifest, fingerprint};
 use super::record::{self, Record};
+use super::restic::{Contents, Incremental};
 use super::survey::{LocalVolume, Presence, Survey, summary};
 use super::{Offsite, run_file};
 use crate::backup::local;
@@ -66,10 +67,12 @@ impl Uploader<'_> {
             revision: survey.revision,
             ..Manifest::default()
         };
-        let gaps = if self.offsite.has_volumes {
-            self.upload_volumes(&backup, &mut survey, &mut manifest)
-        } else {
-            Vec::new()
+        let gaps = match (self.offsite.has_volumes, self.offsite.is_incremental) {
+            (false, _) => Vec::new(),
+            (true, false) => self.upload_volumes(&backup, &mut survey, &mut manifest),
+            (true, true) => {
+                self.upload_changes(&Incremental::new(self, &key, earlier)?, &backup, &survey, &mut manifest)
+            }
         };
         backup.state = if gaps.is_empty() { State::Complete } else { State::Partial };
         let progress = step("Uploading the objects and keys");
@@ -77,7 +80,12 @@ impl Uploader<'_> {
         let signer = fingerprint(key.public_key());
         progress.done(format!("Uploaded {} to {}, signed by {signer}", backup.name(), self.offsite.url));
 
-        let is_included = |volume: &&LocalVolume| manifest.volumes.contains_key(&fingerprint(volume.directory()));
+        // A volume whose earlier snapshot is used again keeps the name of the backup that shows its data's age.
+        let is_included = |volume: &&LocalVolume| {
+            let id = fingerprint(volume.directory());
+            manifest.volumes.contains_key(&id)
+                && manifest.snapshots.get(&id).is_none_or(|snapshot| snapshot.time >= backup.time)
+        };
         let (included, others): (Vec<_>, Vec<_>) = survey.volumes.iter().partition(is_included);
         included.iter().try_for_each(|volume| volume.set_last_backup(self.controller, &backup.name()))?;
         let needed = others.iter().filter_map(|volume| volume.last_backup().map(str::to_owned));
@@ -121,6 +129,8 @@ impl Uploader<'_> {
                 if !runs_containers && survey.volumes_of(node).next().is_none() {
                     continue;
                 }
+                // The backup itself does not depend on it.
+                _ = survey.volumes_of(node).try_for_each(|volume| Incremental::report_ignored(self, volume));
                 let progress = step(format!("Uploading the volumes of {node}"));
                 let name = backup.volumes_object(node);
                 let read = |output: &mut dyn Write| {
@@ -148,6 +158,49 @@ impl Uploader<'_> {
                 let archived = survey.volumes_of(node).filter(is_archived);
                 manifest.volumes.extend(archived.map(|volume| (fingerprint(volume.directory()), node.clone())));
                 progress.done(format!("Uploaded the volumes of {node}"));
+            }
+        }
+        [survey.gaps(), failures].concat()
+    }
+
+    /// The same for an incremental backup, in which each volume succeeds or fails by itself.
+    fn upload_changes(
+        &self,
+        incremental: &Incremental<'_>,
+        backup: &Backup,
+        survey: &Survey,
+        manifest: &mut Manifest,
+    ) -> Vec<String> {
+        let mut failures = Vec::new();
+        for (host, node) in survey.hosts.iter().flat_map(|host| host.nodes().iter().map(move |node| (host, node))) {
+            let is_wanted = |volume: &&LocalVolume| {
+                !volume.policy.is_excluded && matches!(survey.presence(volume), Presence::Present | Presence::Unknown)
+            };
+            let mut contents = Contents::new();
+            for volume in survey.volumes_of(node).filter(is_wanted) {
+                match incremental.back_up(host, volume) {
+                    Ok(stored) => _ = contents.insert(volume.directory().to_owned(), stored),
+                    Err(error) => {
+                        volume.warn(self.controller, "BackupFailed", &format!("{error:#}"));
+                        failures.push(format!("the claim {} on {node}: {error:#}", volume.claim()));
+                    }
+                }
+            }
+            if contents.is_empty() {
+                continue;
+            }
+            let name = backup.volumes_object(node);
+            let write = |output: &mut dyn Write| Ok(serde_json::to_writer_pretty(output, &contents)?);
+            match self.put_archive(&name, PART_BYTES, write, |_| Ok(())) {
+                Ok(sha256) => _ = manifest.archives.insert(name, sha256),
+                Err(error) => {
+                    failures.push(format!("the volumes of {node}: {error:#}"));
+                    continue;
+                }
+            }
+            for (directory, stored) in contents {
+                manifest.volumes.insert(fingerprint(&directory), node.clone());
+                manifest.snapshots.insert(fingerprint(&directory), stored.snapshot);
             }
         }
         [survey.gaps(), failures].concat()
@@ -233,7 +286,9 @@ impl Uploader<'_> {
     fn delete_expired(&self, needed: &BTreeSet<String>) -> anyhow::Result<()> {
         let all = catalog::backups(&self.bucket.list()?);
         let count = self.spec.settings.backup_retention.into();
-        let retention = Retention { cluster: &self.spec.id, epoch: self.spec.epoch, count, needed };
+        let daily = self.offsite.keep_daily.unwrap_or(0).into();
+        let weekly = self.offsite.keep_weekly.unwrap_or(0).into();
+        let retention = Retention { cluster: &self.spec.id, epoch: self.spec.epoch, count, daily, weekly, needed };
         for backup in catalog::expired(&all, &retention, Timestamp::now()) {
             // First, so that what an interruption leaves counts as unfinished.
             self.bucket.delete(&backup.cluster_object())?;

@@ -66,11 +66,17 @@ pub fn data_directory(spec: &ClusterSpec, home: &Home, node: &str) -> PathBuf {
 }
 
 /// The directory of a node's local volumes.
-pub fn directory(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<PathBuf> {
+fn directory(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<PathBuf> {
     ensure!(spec.nodes.iter().any(|own| own.name == node), "this host has no node {node:?}");
     let directory = data_directory(spec, home, node).join("local-volumes");
     std::fs::create_dir_all(&directory)?;
     Ok(directory.canonicalize()?)
+}
+
+/// The volume of a node whose directory has this name. It need not exist.
+pub fn volume(spec: &ClusterSpec, home: &Home, node: &str, name: &str) -> anyhow::Result<Volume> {
+    ensure!(!name.is_empty() && !name.starts_with('.') && !name.contains('/'), "{name:?} is not a volume's directory");
+    Ok(Volume::at(&directory(spec, home, node)?.join(name)))
 }
 
 fn tar(directory: &Path, action: &[&str]) -> Command {

@@ -11,9 +11,9 @@ pub use upload::Upload;
 
 use super::read_small_file;
 use anyhow::{Context, anyhow, bail, ensure};
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
 use response::{Refusal, with_s3_namespace};
-use retry::{Failure, QUERY_TIMEOUT, retry};
+use retry::{Failure, QUERY_TIMEOUT, TRANSFER_TIMEOUT, retry};
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Credentials, S3Action, UrlStyle};
 use std::io::Read;
@@ -167,15 +167,21 @@ impl Bucket {
 
     /// The name and size of every object.
     pub fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
+        self.list_below("")
+    }
+
+    /// The same for the objects whose names have this start.
+    pub fn list_below(&self, start: &str) -> anyhow::Result<Vec<(String, u64)>> {
         let mut all = Vec::new();
         let mut next = None::<String>;
         loop {
             let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
-            action.with_prefix(self.prefix.as_str());
+            action.with_prefix(self.key(start));
             next.iter().for_each(|token| action.with_continuation_token(token.clone()));
             let text = self.exchange(&Method::GET, action.sign(SIGNATURE_LIFETIME).as_str(), &[], QUERY_TIMEOUT)?;
             let page = ListObjectsV2::parse_response(&text).context("the server's response is not an S3 listing")?;
-            let own = |key: &str| key.strip_prefix(&self.prefix).map(str::to_owned);
+            let own =
+                |key: &str| key.strip_prefix(&self.prefix).filter(|name| name.starts_with(start)).map(str::to_owned);
             all.extend(page.contents.iter().filter_map(|object| Some((own(&object.key)?, object.size.unwrap_or(0)))));
             ensure!(all.len() <= OBJECTS_LIMIT, "there are over {OBJECTS_LIMIT} objects; use a prefix for the backups");
             next = page.next_continuation_token.filter(|token| !token.is_empty());
@@ -188,6 +194,36 @@ impl Bucket {
     /// Reads an object. The download continues where a connection was cut.
     pub fn get(&self, name: &str) -> impl Read + use<'_> {
         download::Download::new(self, self.key(name))
+    }
+
+    /// Reads a small object, or the range from its first to its last byte; `None` if there is no such object.
+    pub fn read(
+        &self,
+        name: &str,
+        range: Option<(u64, Option<u64>)>,
+        limit_bytes: u64,
+    ) -> anyhow::Result<Option<Vec<u8>>> {
+        let key = self.key(name);
+        let url = self.bucket.get_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
+        let (first, last) = range.unwrap_or_default();
+        let header = format!("bytes={first}-{}", last.map(|last| last.to_string()).unwrap_or_default());
+        let header = (first > 0 || last.is_some()).then_some(("range", header.as_str()));
+        let wanted_bytes = last.map_or(u64::MAX, |last| last.saturating_sub(first).saturating_add(1));
+        let read = retry(TRANSFER_TIMEOUT, || {
+            let response = self.send(&Method::GET, url.as_str(), header, &[])?;
+            // A server may ignore the range.
+            let skipped = if response.status() == StatusCode::PARTIAL_CONTENT { 0 } else { first };
+            let mut body = response.into_body().into_reader();
+            std::io::copy(&mut body.by_ref().take(skipped), &mut std::io::sink()).map_err(Failure::temporary)?;
+            let mut bytes = Vec::new();
+            body.take(wanted_bytes.min(limit_bytes + 1)).read_to_end(&mut bytes).map_err(Failure::temporary)?;
+            Ok(bytes)
+        });
+        match read {
+            Ok(bytes) if bytes.len() as u64 > limit_bytes => bail!("{name} has more than {limit_bytes} bytes"),
+            Err(error) if error.downcast_ref::<Refusal>().is_some_and(Refusal::is_missing) => Ok(None),
+            read => read.map(Some),
+        }
     }
 
     pub fn delete(&self, name: &str) -> anyhow::Result<()> {

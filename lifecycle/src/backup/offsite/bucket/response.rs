@@ -43,6 +43,11 @@ impl Refusal {
         Self { server: server.to_owned(), status: response.status(), code, explanation, retry_after }
     }
 
+    /// Whether the object, or the requested part of it, does not exist.
+    pub fn is_missing(&self) -> bool {
+        matches!(self.status.as_u16(), 404 | 416) && self.code != "NoSuchBucket"
+    }
+
     fn is_temporary(&self) -> bool {
         matches!(self.status.as_u16(), 408 | 429 | 500 | 502..) || TEMPORARY_CODES.contains(&self.code.as_str())
     }

@@ -29,6 +29,11 @@ pub struct Upload<'a> {
     tags: Vec<String>,
 }
 
+/// Object Lock requires a checksum, and this is the one that every provider knows.
+fn checksum(bytes: &[u8]) -> String {
+    STANDARD.encode(Md5::digest(bytes))
+}
+
 impl Bucket {
     /// Starts an upload. The object appears only when it is completed.
     pub fn upload(&self, name: &str, part_bytes: usize) -> anyhow::Result<Upload<'_>> {
@@ -42,6 +47,17 @@ impl Bucket {
         let created = CreateMultipartUpload::parse_response(&text).context("the server did not start an upload")?;
         let id = created.upload_id().to_owned();
         Ok(Upload { bucket: self, key, id, part_bytes, timeout, part: Vec::new(), sent_bytes: 0, tags: Vec::new() })
+    }
+
+    /// Writes a small object with one request.
+    pub fn put(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
+        let key = self.key(name);
+        let checksum = checksum(bytes);
+        let mut action = self.bucket.put_object(Some(&self.credentials), &key);
+        action.headers_mut().insert("content-md5", checksum.as_str());
+        let url = action.sign(SIGNATURE_LIFETIME);
+        let header = Some(("content-md5", checksum.as_str()));
+        retry(TRANSFER_TIMEOUT, || self.send(&Method::PUT, url.as_str(), header, bytes)).map(drop)
     }
 
     /// Deletes the parts of an upload.
@@ -67,8 +83,7 @@ impl Upload<'_> {
         let bucket = self.bucket;
         let number = u16::try_from(self.tags.len() + 1)?;
         ensure!(number <= PARTS_LIMIT, "{} is larger than {} GB", self.key, self.sent_bytes / 1_000_000_000);
-        // Object Lock requires a checksum, and this is the one that every provider knows.
-        let checksum = STANDARD.encode(Md5::digest(&self.part));
+        let checksum = checksum(&self.part);
         let mut action = bucket.bucket.upload_part(Some(&bucket.credentials), &self.key, number, &self.id);
         action.headers_mut().insert("content-md5", checksum.as_str());
         let url = action.sign(SIGNATURE_LIFETIME);

@@ -1,7 +1,8 @@
 //! Chooses the backup to restore, or refuses to guess. Pure.
 
 use crate::backup::offsite::catalog::{Backup, State};
-use crate::backup::offsite::manifest::{Manifest, fingerprint};
+use crate::backup::offsite::manifest::{Manifest, Snapshot, fingerprint};
+use crate::backup::offsite::survey::LocalVolume;
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use kubus_proto::internal::collect::CollectByInsert;
@@ -46,6 +47,20 @@ impl Candidate {
             Some(manifest) => manifest.volumes.get(&fingerprint(directory)),
             None => self.backup.nodes.iter().find(|archived| *archived == node),
         }
+    }
+
+    /// The volume's snapshot, if this is an incremental backup that has one.
+    pub fn snapshot_of(&self, volume: &LocalVolume) -> Option<&Snapshot> {
+        self.manifest()?.snapshots.get(&fingerprint(volume.directory()))
+    }
+
+    /// The time that its data of the volume is from.
+    pub fn time_of(&self, volume: &LocalVolume) -> Timestamp {
+        self.snapshot_of(volume).map_or(self.backup.time, |snapshot| snapshot.time)
+    }
+
+    pub fn is_incremental(&self) -> bool {
+        self.manifest().is_some_and(|manifest| !manifest.snapshots.is_empty())
     }
 
     /// Fails unless it is intact, and has the wanted signer if there is one.

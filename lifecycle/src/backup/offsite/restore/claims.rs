@@ -2,12 +2,13 @@
 
 use super::choice::{self, Candidate, Proof};
 use super::source::Source;
-use super::{RestoreArgs, relocate};
+use super::{RestoreArgs, beside, relocate};
 use crate::backup::offsite::record::{self, unless};
+use crate::backup::offsite::restic::{self, Restore};
 use crate::backup::offsite::survey::{LocalVolume, Presence, Survey, summary};
 use crate::backup::offsite::volumes::{Selection, Written};
-use crate::progress::step;
-use crate::remote::{Admin, Request};
+use crate::progress::{Step, step};
+use crate::remote::{Admin, Host, Request};
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use kubus_proto::Reason;
@@ -54,7 +55,7 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<()> {
     let mut failures = Vec::new();
     for volume in selected(&survey, args)? {
         let claim = volume.claim();
-        if has_data(&survey, volume) && !args.overwrite {
+        if has_data(&survey, volume) && !args.overwrite && args.new_claim.is_none() {
             let message = format!("{claim} has data on {}; --overwrite replaces it with the backup's", volume.node);
             if args.claim.is_empty() {
                 eprintln!("{message}")
@@ -64,11 +65,14 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<()> {
             intact.push(volume);
             continue;
         }
-        match plan(admin, &survey, volume, args.to_node.as_deref(), || {
-            backup_of(volume, named, &source.candidates, signer.as_deref())
-        }) {
+        let backup = || backup_of(volume, named, args.at, &source.candidates, signer.as_deref());
+        match plan(admin, &survey, volume, args, backup) {
             Ok(next) => {
                 eprintln!("{claim} goes to {}, from {}", next.target, next.from.describe(Timestamp::now()));
+                eprintln!("  Its data is from {:.0}", next.from.time_of(volume));
+                if let Some(name) = &args.new_claim {
+                    beside::check(admin, &next, volume, name)?;
+                }
                 let key = |transfer: &Transfer<'_>| {
                     [&transfer.from.backup.name(), transfer.holder, transfer.target].join("/")
                 };
@@ -84,7 +88,12 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<()> {
         eprintln!("Nothing was changed (dry run)");
     } else {
         correct_paths(admin, &survey, &intact)?;
-        let results = transfers.iter().map(|next| transfer(admin, &source, &survey, next));
+        let results = transfers.iter().map(|next| match &args.new_claim {
+            Some(name) => {
+                next.volumes.iter().try_for_each(|volume| beside::run(admin, &source, &survey, next, volume, name))
+            }
+            None => transfer(admin, &source, &survey, next),
+        });
         failures.extend(results.filter_map(Result::err).map(|error| format!("{error:#}")));
     }
     ensure!(failures.is_empty(), "not restored:\n  {}", failures.join("\n  "));
@@ -120,10 +129,11 @@ fn has_data(survey: &Survey, volume: &LocalVolume) -> bool {
     }
 }
 
-/// The named backup, or else the newest one that the cluster signed and that has the volume.
+/// The named backup, or else the newest one up to `at` that the cluster signed and that has the volume.
 fn backup_of<'a>(
     volume: &LocalVolume,
     named: Option<&'a Candidate>,
+    at: Option<Timestamp>,
     all: &'a [Candidate],
     signer: Option<&str>,
 ) -> anyhow::Result<(&'a Candidate, &'a str)> {
@@ -138,7 +148,13 @@ fn backup_of<'a>(
         Proof::Unsigned => volume.last_backup() == Some(&candidate.backup.name()),
         Proof::Invalid(_) => false,
     };
-    let newest = all.iter().filter(is_trusted).filter_map(with_holder).max_by_key(|(candidate, _)| candidate.rank());
+    let trusted = || all.iter().filter(is_trusted).filter_map(with_holder);
+    // Times are printed in whole seconds.
+    let is_early = |candidate: &Candidate| at.is_none_or(|at| candidate.time_of(volume).as_second() <= at.as_second());
+    let newest = trusted().filter(|(candidate, _)| is_early(candidate)).max_by_key(|(candidate, _)| candidate.rank());
+    if let Some(oldest) = trusted().map(|(candidate, _)| candidate.time_of(volume)).min().filter(|_| newest.is_none()) {
+        bail!("--at: its oldest backup is from {oldest:.0}");
+    }
     let unsigned =
         all.iter().filter(|candidate| matches!(candidate.proof, Proof::Unsigned)).filter_map(with_holder).next_back();
     match (newest, unsigned) {
@@ -154,10 +170,10 @@ fn plan<'a>(
     admin: &Admin,
     survey: &Survey,
     volume: &'a LocalVolume,
-    to_node: Option<&'a str>,
+    args: &'a RestoreArgs,
     backup: impl FnOnce() -> anyhow::Result<(&'a Candidate, &'a str)>,
 ) -> anyhow::Result<Transfer<'a>> {
-    let target = to_node.unwrap_or(&volume.node);
+    let target = args.to_node.as_deref().unwrap_or(&volume.node);
     ensure!(
         survey.host_of(target).is_some(),
         "no host with the node {target} responds; choose a node with --to-node NODE"
@@ -168,7 +184,7 @@ fn plan<'a>(
         !is_sized || survey.nodes.get(target).is_some_and(|node| node.has_sized_volumes),
         "{target} cannot hold sized volumes; it needs a current agent that runs as root"
     );
-    if has_data(survey, volume) {
+    if has_data(survey, volume) && args.new_claim.is_none() {
         let pods: Vec<String> =
             volume.pods(admin)?.iter().map(|pod| text(&pod["metadata"]["name"]).to_owned()).collect();
         ensure!(pods.is_empty(), "first stop the pods that use it: {}", summary(&pods));
@@ -194,10 +210,18 @@ pub fn transfer(admin: &Admin, source: &Source, survey: &Survey, transfer: &Tran
     let names = volumes.iter().map(|volume| volume.directory().to_owned()).collect();
     let selection = Selection { names, is_listed: from.manifest().is_some() };
     let line = format!("{}\n", json!(selection));
-    let written: anyhow::Result<Written> = admin.retrying(|| {
-        let archive = source.archive(from, &from.backup.volumes_object(holder), &progress)?;
-        admin.call(host, Request::RestoreVolumes { node: (*target).to_owned() }, &mut line.as_bytes().chain(archive))
-    });
+    let written = if from.is_incremental() {
+        restore_snapshots(admin, source, survey, host, transfer, &progress)
+    } else {
+        admin.retrying(|| {
+            let archive = source.archive(from, &from.backup.volumes_object(holder), &progress)?;
+            admin.call(
+                host,
+                Request::RestoreVolumes { node: (*target).to_owned() },
+                &mut line.as_bytes().chain(archive),
+            )
+        })
+    };
     let written = written.map_err(|error| unusable(holder, from, &error))?;
     adopt(admin, survey, volumes, target, &written)?;
     progress.done(format!("Restored {} volume(s) of {holder} on {target}", written.restored.len()));
@@ -211,6 +235,44 @@ pub fn transfer(admin: &Admin, source: &Source, survey: &Survey, transfer: &Tran
     let absent: Vec<String> = volumes.iter().filter(is_absent).map(|volume| volume.claim()).collect();
     ensure!(absent.is_empty(), "the backup {} does not have the data of {}", from.backup.name(), summary(&absent));
     Ok(())
+}
+
+/// Restores the volumes of an incremental backup, in place of those that the target has. One that fails keeps none of
+/// the others from its pods.
+pub fn restore_snapshots(
+    admin: &Admin,
+    source: &Source,
+    survey: &Survey,
+    host: &Host,
+    transfer: &Transfer<'_>,
+    progress: &Step,
+) -> anyhow::Result<Written> {
+    let node = transfer.target;
+    let contents = source.contents(transfer.from, transfer.holder, progress)?;
+    let mut written = Written::default();
+    let mut failures = Vec::new();
+    for volume in &transfer.volumes {
+        let Some(stored) = contents.get(volume.directory()) else { continue };
+        // A pod may have started during the download.
+        let is_idle = || {
+            ensure!(!has_data(survey, volume) || volume.pods(admin)?.is_empty(), "a pod has begun to use it");
+            Ok(())
+        };
+        let restore = Restore { stored, host, node, directory: volume.directory() };
+        match restic::restore(admin, source.bucket(), &restore, progress, is_idle) {
+            Ok(restored) => {
+                written.directory = restored.root;
+                written.restored.push(volume.directory().to_owned());
+                written.replaced.extend(restored.replaced);
+            }
+            Err(error) => failures.push(format!("{}: {error:#}", volume.claim())),
+        }
+    }
+    if !failures.is_empty() {
+        adopt(admin, survey, &transfer.volumes, node, &written)?;
+        bail!("{}", summary(&failures));
+    }
+    Ok(written)
 }
 
 /// Points the volumes whose directories `target` now has at those, and lets their pods follow.

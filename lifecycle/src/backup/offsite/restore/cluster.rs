@@ -310,10 +310,17 @@ fn refill(admin: &Admin, source: &Source, survey: &Survey, host: &Host, transfer
         return claims::correct_paths(admin, survey, volumes);
     }
     let progress = step(format!("Restoring the volumes of {node}"));
-    let written: anyhow::Result<Written> = admin.retrying(|| {
-        let mut archive = source.archive(from, &from.backup.volumes_object(node), &progress)?;
-        admin.call(host, Request::WriteVolumes { node: (*node).to_owned() }, &mut archive)
-    });
+    let written: anyhow::Result<Written> = if from.is_incremental() {
+        let (present, lost): (Vec<_>, Vec<_>) =
+            volumes.iter().copied().partition(|volume| survey.presence(volume) != Presence::Lost);
+        claims::correct_paths(admin, survey, &present)?;
+        claims::restore_snapshots(admin, source, survey, host, &Transfer { volumes: lost, ..*transfer }, &progress)
+    } else {
+        admin.retrying(|| {
+            let mut archive = source.archive(from, &from.backup.volumes_object(node), &progress)?;
+            admin.call(host, Request::WriteVolumes { node: (*node).to_owned() }, &mut archive)
+        })
+    };
     let written = written.map_err(|error| claims::unusable(node, from, &error))?;
     claims::adopt(admin, survey, volumes, node, &written)?;
     progress.done(format!("Restored {} volume(s) of {node}", written.restored.len()));

@@ -1,8 +1,10 @@
 //! `kubus backup restore`: starts a cluster from the bucket, or returns some claims' data to the running cluster.
 
+mod beside;
 mod choice;
 mod claims;
 mod cluster;
+pub mod node_loss;
 mod original;
 mod progress;
 mod relocate;
@@ -11,17 +13,19 @@ pub mod takeover;
 
 pub use claims::release_pods;
 pub use progress::Progress;
-pub use source::is_damaged;
+pub use source::{is_damaged, own_manifest, signed_manifest};
 
 use super::BucketArgs;
+use super::survey::Survey;
 use crate::Home;
 use crate::remote::Admin;
+use jiff::Timestamp;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 const OF_CLUSTER: [&str; 6] = ["address", "all_volumes", "drill", "replace", "cluster", "up"];
 
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Args, Clone, Debug, Default)]
 pub struct RestoreArgs {
     #[command(flatten)]
     bucket: BucketArgs,
@@ -67,6 +71,44 @@ pub struct RestoreArgs {
     /// Flags of `kubus up`, which override the backup's settings
     #[arg(last = true, value_name = "FLAGS")]
     up: Vec<String>,
+    /// For `kubus volume restore`: the latest time that the data may be from, and the name of a new claim for it.
+    #[arg(skip)]
+    at: Option<Timestamp>,
+    #[arg(skip)]
+    new_claim: Option<String>,
+}
+
+/// `kubus volume restore`
+#[derive(Debug)]
+pub struct ClaimRestore {
+    /// The name of the claim's PersistentVolume, and the claim's uid.
+    pub volume: (String, String),
+    /// The file of the recovery key.
+    pub key: PathBuf,
+    /// The latest time that the data may be from.
+    pub at: Option<Timestamp>,
+    /// The name of a new claim for the data; `None` restores in place.
+    pub new_claim: Option<String>,
+    /// The node for the data, if not the claim's own.
+    pub to_node: Option<String>,
+    /// Whether a claim that has data gets the backup's.
+    pub overwrite: bool,
+    /// Whether to stop after the plan.
+    pub is_dry_run: bool,
+}
+
+/// Restores one claim of the cluster in `home` from that host's bucket.
+pub async fn restore_claim(home: PathBuf, restore: ClaimRestore) -> anyhow::Result<()> {
+    let ClaimRestore { volume, key, at, new_claim, to_node, overwrite, is_dry_run: dry_run } = restore;
+    Admin::run(&Home::at(home), move |admin| {
+        let survey = Survey::of_objects(admin)?;
+        let claim = crate::volume_move::select(&survey, &[volume])?.iter().map(|volume| volume.claim()).collect();
+        claims::run(
+            admin,
+            &RestoreArgs { claim, key, at, new_claim, to_node, overwrite, dry_run, ..RestoreArgs::default() },
+        )
+    })
+    .await
 }
 
 pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {

@@ -31,7 +31,15 @@ const OF_OLD_HOST: [&str; 13] = [
 /// The settings that the command sets itself.
 const OF_COMMAND: [&str; 5] =
     ["address", "backup-ca-file", "backup-credentials", "backup-virtual-hosted", "oidc-ca-file"];
-const OF_BUCKET: [&str; 4] = ["backup-bucket", "backup-recipient", "backup-region", "backup-volumes"];
+const OF_BUCKET: [&str; 7] = [
+    "backup-bucket",
+    "backup-incremental",
+    "backup-keep-daily",
+    "backup-keep-weekly",
+    "backup-recipient",
+    "backup-region",
+    "backup-volumes",
+];
 /// The other settings that only one copy of a cluster may have.
 const OF_ADDRESSES: [&str; 3] = ["api-address", "gateway-port", "load-balancer-pool"];
 /// The start of the names of the settings that send logs and usage to a receiver.

@@ -7,11 +7,14 @@ use crate::backup::offsite::bucket::Bucket;
 use crate::backup::offsite::catalog::{self, Backup};
 use crate::backup::offsite::key;
 use crate::backup::offsite::manifest::{self, Hashed, Manifest};
+use crate::backup::offsite::restic::Contents;
 use crate::progress::{Step, step};
 use anyhow::Context;
 use jiff::Timestamp;
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::io::{self, Read, Write};
 
+const CONTENTS_LIMIT_BYTES: u64 = 64 << 20;
 const MARKER: &[u8] = b"{}";
 
 pub struct Source {
@@ -53,6 +56,20 @@ impl Source {
         upload.complete()
     }
 
+    pub fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+
+    /// Where an incremental backup has the volumes of `holder`.
+    pub fn contents(&self, from: &Candidate, holder: &str, progress: &Step) -> anyhow::Result<Contents> {
+        let mut bytes = Vec::new();
+        self.archive(from, &from.backup.volumes_object(holder), progress)?
+            .take(CONTENTS_LIMIT_BYTES)
+            .read_to_end(&mut bytes)?;
+        anyhow::ensure!((bytes.len() as u64) < CONTENTS_LIMIT_BYTES, "its list of volumes is too long");
+        Ok(serde_json::from_slice(&bytes)?)
+    }
+
     /// The tar archive in an object of a backup. Nothing of it may be used before it has been read to its end.
     pub fn archive<'a>(
         &'a self,
@@ -74,6 +91,20 @@ impl Source {
 pub fn is_damaged(bucket: &Bucket, backup: &Backup) -> bool {
     backup.is_finished()
         && authenticate(bucket, backup.clone()).is_ok_and(|found| matches!(found.proof, Proof::Invalid(_)))
+}
+
+/// The manifest of a finished backup that is intact, whoever has signed it.
+pub fn signed_manifest(bucket: &Bucket, backup: &Backup) -> anyhow::Result<Option<Manifest>> {
+    Ok(authenticate(bucket, backup.clone())?.manifest().cloned())
+}
+
+/// The same if `key` has.
+pub fn own_manifest(bucket: &Bucket, backup: &Backup, key: &Ed25519KeyPair) -> anyhow::Result<Option<Manifest>> {
+    if !backup.is_finished() {
+        return Ok(None);
+    }
+    let candidate = authenticate(bucket, backup.clone())?;
+    Ok(candidate.manifest().filter(|_| candidate.signer() == Some(&manifest::fingerprint(key.public_key()))).cloned())
 }
 
 fn authenticate(bucket: &Bucket, mut backup: Backup) -> anyhow::Result<Candidate> {

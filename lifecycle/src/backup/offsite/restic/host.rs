@@ -1,0 +1,109 @@
+//! What a host's supervisor does for an incremental backup, and for its restore.
+
+use super::conversation::{ControlPlane, Message};
+use super::program;
+use crate::Home;
+use crate::backup::offsite::volumes::volume;
+use crate::config::spec::ClusterSpec;
+use crate::processes::pipe;
+use anyhow::{Context, bail, ensure};
+use kubus_volumes::internal::{Staging, set_aside};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::path::PathBuf;
+
+/// restic's exit code if it has made a snapshot without some files.
+const INCOMPLETE: i32 = 3;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BackupRequest {
+    pub node: String,
+    /// The name of the volume's directory.
+    pub directory: String,
+    pub password: String,
+    /// The snapshot whose unchanged files need not be read again.
+    pub parent: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    pub node: String,
+    pub directory: String,
+    pub password: String,
+    pub snapshot: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Restored {
+    /// The directory of the node's local volumes.
+    pub root: PathBuf,
+    /// Where the volume's earlier contents are now.
+    pub replaced: Option<PathBuf>,
+}
+
+pub fn back_up(
+    spec: &ClusterSpec,
+    home: &Home,
+    request: &BackupRequest,
+    input: &mut dyn Read,
+    output: &mut dyn Write,
+) -> anyhow::Result<()> {
+    let mut control_plane = ControlPlane { input, output };
+    let mut restic = program::command(home, &request.password)?;
+    let _waiting = pipe::waiting();
+    let view = volume(spec, home, &request.node, &request.directory)?.confined_view()?;
+    if view.is_stable() {
+        control_plane.send(Message::Captured)?;
+    }
+    // The view is in no mount table, so only `PWD` tells restic where it is.
+    restic.current_dir(view.parent()).env("PWD", view.parent());
+    restic.args(["backup", "--host", &request.node]);
+    match request.parent.as_ref().filter(|_| !view.is_block()) {
+        Some(parent) => restic.arg(format!("--parent={parent}")),
+        // A loop device need not update its image's time.
+        None => restic.arg("--force"),
+    };
+    restic.arg("--").arg(view.name());
+    let ended = program::run(restic, |request| control_plane.send(Message::Request(request)))?;
+    let has_only_vanished = || {
+        let errors = String::from_utf8_lossy(&ended.stderr);
+        let mut lines = errors.lines().filter(|line| !line.is_empty() && !line.starts_with("Warning: "));
+        !view.is_stable() && lines.all(|line| line.ends_with("no such file or directory"))
+    };
+    let is_whole = ended.status.success() || (ended.status.code() == Some(INCOMPLETE) && has_only_vanished());
+    if !is_whole {
+        return Err(program::failure(&ended));
+    }
+    control_plane.finish(Value::Null)
+}
+
+pub fn restore(
+    spec: &ClusterSpec,
+    home: &Home,
+    request: &RestoreRequest,
+    input: &mut dyn Read,
+    output: &mut dyn Write,
+) -> anyhow::Result<()> {
+    let mut control_plane = ControlPlane { input, output };
+    let volume = volume(spec, home, &request.node, &request.directory)?;
+    let staging = Staging::new(volume.root())?;
+    let mut restic = program::command(home, &request.password)?;
+    // Without a lock, credentials that can only read are enough.
+    restic.args(["restore", "--no-lock", "--verify", "--target"]).arg(staging.path()).args(["--", &request.snapshot]);
+    program::succeeded(program::run(restic, |request| control_plane.send(Message::Request(request)))?)?;
+
+    // Another host has made the snapshot. It must bring neither a link nor a file system's image.
+    let entries: Vec<_> = std::fs::read_dir(staging.path())?.collect::<Result<_, _>>()?;
+    let [top] = &entries[..] else { bail!("the snapshot is not that of a volume") };
+    let kind = top.file_type()?;
+    let is_sized = (top.file_name() == "files" && kind.is_dir()) || (top.file_name() == "block.img" && kind.is_file());
+    ensure!(if volume.is_plain() { kind.is_dir() } else { is_sized }, "the snapshot is of another kind of volume");
+    nix::unistd::syncfs(std::fs::File::open(staging.path())?)?;
+
+    control_plane.send(Message::Complete)?;
+    let replaced = set_aside(volume.directory())?;
+    let data = if volume.is_plain() { top.path() } else { staging.path().to_owned() };
+    kubus_volumes::internal::rename_durably(&data, volume.directory()).context("cannot put the volume in place")?;
+    control_plane.finish(json!(Restored { root: volume.root().to_owned(), replaced }))
+}

@@ -1,0 +1,91 @@
+//! What the annotations of a claim and of its pods ask of its backups.
+
+use kubus_formats::internal::with_days;
+use kubus_proto::internal::json::{items, text};
+use serde_json::Value;
+use std::time::Duration;
+
+const ENABLED: &str = "kubus.io/backup";
+const INTERVAL: &str = "kubus.io/backup-interval";
+const BEFORE: &str = "kubus.io/backup-before";
+const AFTER: &str = "kubus.io/backup-after";
+const CONTAINER: &str = "kubus.io/backup-container";
+
+/// A claim's wishes. One that cannot be read leaves the claim with every backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    pub is_excluded: bool,
+    pub interval: Option<Duration>,
+    /// Why an annotation has no effect.
+    pub problem: Option<String>,
+}
+
+impl Policy {
+    pub fn from_claim(claim: &Value) -> Self {
+        let annotations = &claim["metadata"]["annotations"];
+        let mut policy = Self::default();
+        match annotations[ENABLED].as_str() {
+            None | Some("true") => {}
+            Some("false") => policy.is_excluded = true,
+            Some(other) => policy.problem = Some(format!("{ENABLED} is {other:?}, and must be \"true\" or \"false\"")),
+        }
+        if let Some(interval) = annotations[INTERVAL].as_str() {
+            policy.interval = with_days(interval).ok();
+            if policy.interval.is_none() {
+                policy.problem = Some(format!("{INTERVAL} is {interval:?}, and must be a duration such as 6h or 1d"));
+            }
+        }
+        policy
+    }
+
+    /// Whether a backup of this age is too old. Backups begin a little earlier or later each time.
+    pub fn is_due(&self, age: Duration, cluster_interval: Duration) -> bool {
+        self.interval.is_none_or(|interval| age + cluster_interval / 2 >= interval)
+    }
+}
+
+/// A pod's commands around the backup of each of its claims.
+#[derive(Debug)]
+pub struct Hooks {
+    pub namespace: String,
+    pub pod: String,
+    pub container: String,
+    pub before: Option<String>,
+    pub after: Option<String>,
+}
+
+impl Hooks {
+    /// `None` for a pod that has none, or does not run.
+    pub fn from_pod(pod: &Value) -> Option<Self> {
+        let metadata = &pod["metadata"];
+        let annotation = |key: &str| metadata["annotations"][key].as_str().map(str::to_owned);
+        let first = items(&pod["spec"]["containers"]).next().map(|container| text(&container["name"]).to_owned());
+        let hooks = Self {
+            namespace: text(&metadata["namespace"]).to_owned(),
+            pod: text(&metadata["name"]).to_owned(),
+            container: annotation(CONTAINER).or(first)?,
+            before: annotation(BEFORE),
+            after: annotation(AFTER),
+        };
+        (pod["status"]["phase"] == "Running" && (hooks.before.is_some() || hooks.after.is_some())).then_some(hooks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_claim_skips_backups_only_by_annotations_that_are_valid() {
+        let policy = |annotations: Value| Policy::from_claim(&json!({"metadata": {"annotations": annotations}}));
+        let hours = |count: u64| Duration::from_secs(count * 3_600);
+        assert!(policy(json!({ENABLED: "false"})).is_excluded);
+        let daily = policy(json!({INTERVAL: "1d"}));
+        assert!(!daily.is_due(hours(23), hours(1)) && daily.is_due(hours(24) - Duration::from_secs(5), hours(1)));
+        for annotations in [json!({ENABLED: "no"}), json!({INTERVAL: "daily"})] {
+            let invalid = policy(annotations);
+            assert!(invalid.problem.is_some() && !invalid.is_excluded && invalid.is_due(hours(0), hours(1)));
+        }
+    }
+}
