@@ -25,7 +25,7 @@ fn cluster_with_disks(nodes: &[&str], flags: &[&str]) -> (Cluster, Disks) {
         for node in nodes {
             let disk = home.join(format!("data/nodeagent-{node}/local-volumes"));
             std::fs::create_dir_all(&disk).unwrap();
-            output(Command::new("mount").args(["-t", "tmpfs", "-o", "size=1500M", "tmpfs"]).arg(&disk)).unwrap();
+            output(Command::new("mount").args(["-t", "tmpfs", "-o", "size=1800M", "tmpfs"]).arg(&disk)).unwrap();
             disks.push(disk);
         }
     };
@@ -85,7 +85,7 @@ fn a_sized_claim_holds_its_size_grows_online_and_is_placed_where_it_fits() {
     assert!(write("full", 300).status.success());
     cluster.wait_for("kubus volume list", LIMIT, |list| list.contains("btrfs") && list.contains("600Mi"));
 
-    create(&cluster, &sized_claim("large", "sized", "1Gi", json!({})));
+    create(&cluster, &sized_claim("large", "sized", "1500Mi", json!({})));
     create(&cluster, &pod_with_volume("large", IDLE, claimed("large"), json!({})));
     shows(&cluster, "pod/large", ".status.conditions[*].message", "enough free storage");
 
@@ -234,6 +234,23 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
     let backed_up = next_commit(&cluster, "first");
     cluster.run("kubus backup upload");
 
+    let before_incremental = jiff::Timestamp::now();
+    cluster.run("kubus up --backup-incremental=true");
+    cluster.run("kubus annotate pod -l app=bank 'kubus.io/backup-before=echo broken >&2; exit 3'");
+    cluster.run("kubus annotate pod -l app=bank 'kubus.io/backup-after=echo after >>/v/hooks'");
+    assert!(cluster.fails("kubus backup upload").contains("broken"));
+    cluster.run("kubus annotate pod -l app=bank --overwrite 'kubus.io/backup-before=echo before >>/v/hooks'");
+    let committed = next_commit(&cluster, "first");
+    cluster.run("kubus backup upload");
+    cluster.run(&format!("kubus volume restore data --key {key} --into copy"));
+    check_database(&cluster, "copy", committed);
+    assert_eq!(
+        output_of(&cluster, &pod_with_volume("hooks", "cat /v/hooks", claimed("copy"), json!({}))),
+        "after\nbefore\n"
+    );
+    assert_eq!(cluster.run("kubus exec deployment/bank -- cat /v/hooks"), "after\nbefore\nafter\n");
+    cluster.run("kubus delete pod hooks");
+
     assert!(cluster.fails(&format!("kubus volume move data --to-node {SECOND}")).contains("cordoned"));
     cluster.run(&format!("kubus uncordon {SECOND}"));
     cluster.run(&format!("kubus drain first --move-volumes-to {SECOND}"));
@@ -244,7 +261,7 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
     cluster.run("kubus delete deployment bank --cascade=foreground");
     check_database(&cluster, "data", acknowledged(SECOND).pop().unwrap());
 
-    cluster.run(&format!("kubus backup restore --key {key} --claim default/data --overwrite"));
+    cluster.run(&format!("kubus volume restore data --key {key} --at {before_incremental} --overwrite"));
     check_database(&cluster, "data", backed_up);
     has_no_loop_device(&cluster);
 }

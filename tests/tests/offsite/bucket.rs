@@ -68,7 +68,9 @@ fn serve(stream: TcpStream, contents: &Weak<Mutex<Contents>>) -> Option<()> {
 impl Contents {
     fn respond(&mut self, method: &str, key: &str, query: &BTreeMap<String, String>, body: Vec<u8>) -> (u16, Vec<u8>) {
         if self.fault == Fault::Everything
-            || (self.fault == Fault::Volumes && method == "PUT" && key.contains("volumes-"))
+            || (self.fault == Fault::Volumes
+                && method == "PUT"
+                && (key.contains("volumes-") || key.starts_with("restic/")))
         {
             return (403, b"<Error><Code>AccessDenied</Code><Message>The bill is unpaid</Message></Error>".to_vec());
         }
@@ -93,6 +95,7 @@ impl Contents {
             ("PUT", true) => {
                 _ = self.uploads.entry(key.to_owned()).or_default().insert(query["partNumber"].parse().unwrap(), body)
             }
+            ("PUT", false) => _ = self.objects.insert(key.to_owned(), body),
             ("POST", true) => {
                 let parts = self.uploads.remove(key).unwrap_or_default();
                 self.objects.insert(key.to_owned(), parts.into_values().flatten().collect());

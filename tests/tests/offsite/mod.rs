@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 pub mod bucket;
+mod incremental;
 mod model;
 mod moves;
 mod site;

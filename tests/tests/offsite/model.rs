@@ -362,7 +362,8 @@ fn run_sequence(seed: u64) -> anyhow::Result<()> {
         is_restored: false,
         version: 0,
     };
-    let mut sequence = Sequence { site: Site::start(&[])?, model, kill_after: None };
+    let format = format!("--backup-incremental={}", seed.is_multiple_of(2));
+    let mut sequence = Sequence { site: Site::start(&[&format])?, model, kill_after: None };
     APPLICATIONS.into_iter().try_for_each(|application| sequence.execute(Step::Write(application)))?;
     let mut history = Vec::new();
     for number in 0..STEPS {

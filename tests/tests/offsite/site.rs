@@ -3,11 +3,13 @@
 use super::bucket::Bucket;
 use anyhow::{Context, anyhow};
 use kubus_tests::cluster::program;
+use kubus_tests::testbed::command::output;
 use kubus_tests::testbed::{Host, Size, Testbed};
 use serde_json::Value;
 use std::io::Read;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 pub const CLAIM: &str = "data-db-0";
 const DATABASE: &str = "---
@@ -146,18 +148,66 @@ impl Site {
         Ok(Some(std::fs::read_to_string(directory.join(FILE)).context("the volume is empty")?.parse()?))
     }
 
-    /// The versions of an application's data that a backup has, read without Kubus.
-    pub fn read_backup(&self, backup: &str, application: usize) -> anyhow::Result<Vec<u32>> {
+    /// The decrypted contents of a backup's archives of volumes.
+    fn archives(&self, backup: &str) -> anyhow::Result<Vec<Vec<u8>>> {
         let key = std::fs::read_to_string(self.file("key"))?;
         let key: age::pq::Identity = key.lines().find_map(|line| line.parse().ok()).context("no key")?;
+        let decrypt = |bytes: &[u8]| {
+            let plain = age::Decryptor::new(bytes)?.decrypt([&key as &dyn age::Identity].into_iter())?;
+            Ok(zstd::decode_all(plain)?)
+        };
+        let contents = self.bucket.contents();
+        let archives = contents.objects.iter().filter(|(name, _)| name.starts_with(&format!("{backup}/volumes-")));
+        archives.map(|(_, bytes)| decrypt(bytes)).collect()
+    }
+
+    /// The repository, the snapshot and the password of an application's data in an incremental backup.
+    pub fn stored_in(&self, backup: &str, application: usize) -> anyhow::Result<Vec<Value>> {
+        let lists = self.archives(backup)?.into_iter().filter_map(|archive| serde_json::from_slice(&archive).ok());
+        let all = lists.flat_map(serde_json::Map::into_values);
+        Ok(all.filter(|stored| stored["claim"] == format!("app{application}/{CLAIM}")).collect())
+    }
+
+    /// Runs restic on a copy of a repository, and adds the files that it creates to the bucket.
+    pub fn restic(&self, stored: &Value, arguments: &[&str]) -> anyhow::Result<String> {
+        let prefix = format!("{}/", stored["repository"].as_str().context("no repository")?);
+        let copy = tempfile::tempdir()?;
+        std::fs::create_dir(copy.path().join("locks"))?;
+        for (name, bytes) in &self.bucket.contents().objects {
+            if let Some(path) = name.strip_prefix(&prefix).map(|name| copy.path().join(name)) {
+                std::fs::create_dir_all(path.parent().unwrap())?;
+                std::fs::write(path, bytes)?;
+            }
+        }
+        let mut restic = Command::new("restic");
+        restic.env("RESTIC_PASSWORD", stored["password"].as_str().context("no password")?);
+        let printed = output(restic.args(["--no-cache", "--repo"]).arg(copy.path()).args(arguments))?;
+        let files = output(Command::new("find").arg(copy.path()).args(["-type", "f", "-printf", "%P\\n"]))?;
+        for file in files.lines() {
+            let bytes = std::fs::read(copy.path().join(file))?;
+            self.bucket.contents().objects.entry(format!("{prefix}{file}")).or_insert(bytes);
+        }
+        Ok(printed)
+    }
+
+    /// The versions of an application's data that a backup has, read without Kubus.
+    pub fn read_backup(&self, backup: &str, application: usize) -> anyhow::Result<Vec<u32>> {
+        let mut versions = Vec::new();
+        for stored in self.stored_in(backup, application)? {
+            let target = tempfile::tempdir()?;
+            let id = stored["id"].as_str().context("no snapshot")?;
+            self.restic(
+                &stored,
+                &["restore", id, "--include", FILE, "--target", &target.path().display().to_string()],
+            )?;
+            for top in target.path().read_dir()? {
+                versions.push(std::fs::read_to_string(top?.path().join(FILE))?.parse()?);
+            }
+        }
         let is_wanted =
             |path: &Path| path.ends_with(FILE) && path.to_string_lossy().contains(&format!("app{application}_"));
-        let mut versions = Vec::new();
-        for (_, bytes) in
-            self.bucket.contents().objects.iter().filter(|(name, _)| name.starts_with(&format!("{backup}/volumes-")))
-        {
-            let plain = age::Decryptor::new(&bytes[..])?.decrypt([&key as &dyn age::Identity].into_iter())?;
-            for entry in tar::Archive::new(zstd::Decoder::new(plain)?).entries()? {
+        for archive in self.archives(backup)?.iter().filter(|archive| !archive.starts_with(b"{")) {
+            for entry in tar::Archive::new(&archive[..]).entries()? {
                 let mut entry = entry?;
                 if is_wanted(&entry.path()?) {
                     let mut text = String::new();

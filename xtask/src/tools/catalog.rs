@@ -175,9 +175,10 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
     &conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"], "run and lint a CSI driver and a device plugin"),
 ];
 
-/// What only cluster tests outside the short tier need: the comparisons with Kubernetes, and MongoDB.
+/// What only cluster tests outside the short tier need: the comparisons with Kubernetes, restic and MongoDB.
 pub const LONG_TESTS: &[&Tool] = &[
     &KUBERNETES,
+    &debian("restic", &["restic"], "writes and reads incremental backups"),
     &any_conda("etcd", &["etcd"], "the store of that reference"),
     // An entry counts as installed once its first binary is, so these are not part of `KUBERNETES`.
     &conda("kubernetes-server=1.34", &["kubelet", "kube-proxy"], "the node that pods and Services are compared with"),

@@ -1,0 +1,112 @@
+//! Backups of volumes in restic's format.
+
+use super::assert_fails;
+use super::site::{CLAIM, Site};
+use rand::rngs::StdRng;
+use rand::{RngCore, SeedableRng};
+use std::os::unix::fs::FileExt;
+
+const LARGE_BYTES: usize = 24 << 20;
+
+fn stored_bytes(site: &Site) -> usize {
+    site.bucket
+        .contents()
+        .objects
+        .iter()
+        .filter(|(name, _)| name.starts_with("restic/"))
+        .map(|(_, data)| data.len())
+        .sum()
+}
+
+fn count(site: &Site, repository: &str, kind: &str) -> usize {
+    site.bucket.contents().objects.keys().filter(|name| name.starts_with(&format!("{repository}/{kind}/"))).count()
+}
+
+fn newest_backup(site: &Site) -> String {
+    site.kubus("backup list").unwrap().lines().last().unwrap().split(' ').next().unwrap().to_owned()
+}
+
+#[test]
+fn only_changes_are_uploaded_an_earlier_state_is_restored_and_damage_is_found() {
+    let site = Site::start(&["--backup-incremental=true"]).unwrap();
+    let mut random = vec![0; LARGE_BYTES];
+    StdRng::seed_from_u64(1).fill_bytes(&mut random);
+    let large = site.volume(site.control(), 1).unwrap().join("large");
+    std::fs::write(&large, &random).unwrap();
+    site.write(1, 1).unwrap();
+    site.kubus(&format!("annotate pvc {CLAIM} -n app0 kubus.io/backup=false")).unwrap();
+    site.kubus("backup upload").unwrap();
+    let first = newest_backup(&site);
+    let between = jiff::Timestamp::now();
+    let first_bytes = stored_bytes(&site);
+    assert!(site.read_backup(&first, 0).unwrap().is_empty());
+
+    site.wait("the next second", || Ok(jiff::Timestamp::now().as_second() > between.as_second())).unwrap();
+    std::fs::File::options().write(true).open(&large).unwrap().write_all_at(b"changed", 1_000).unwrap();
+    site.write(1, 2).unwrap();
+    site.kubus("backup upload").unwrap();
+    // restic's chunks have at most 8 MiB.
+    assert!(first_bytes > LARGE_BYTES && stored_bytes(&site) - first_bytes < 9 << 20);
+    let second = newest_backup(&site);
+    assert_eq!([&first, &second].map(|backup| site.read_backup(backup, 1).unwrap()), [[1], [2]]);
+
+    let restore =
+        |flags: &str| site.kubus(&format!("volume restore {CLAIM} -n app1 --key={} {flags}", site.file("key")));
+    assert_fails(restore(""), "--overwrite");
+    assert_fails(restore("--into=old --at=1d"), "its oldest backup is from");
+    restore(&format!("--into=old --at={between}")).unwrap();
+    assert_fails(restore("--into=old"), "already exists");
+    site.wait("the new claim", || Ok(site.kubus("get pvc old -n app1")?.contains("Bound"))).unwrap();
+    let volume = site.kubus("get pvc old -n app1 -o jsonpath={.spec.volumeName}").unwrap();
+    let path =
+        std::path::PathBuf::from(site.kubus(&format!("get pv {volume} -o jsonpath={{.spec.local.path}}")).unwrap());
+    assert!(std::fs::read(path.join("large")).unwrap() == random);
+    site.kubus("delete pvc old -n app1").unwrap();
+
+    // A snapshot that no backup names, and that is too old to belong to a running one.
+    let stored = site.stored_in(&second, 1).unwrap().pop().unwrap();
+    let repository = stored["repository"].as_str().unwrap();
+    site.restic(&stored, &["backup", "--time=2020-01-01 00:00:00", &site.file("s3.env")]).unwrap();
+    assert_eq!(count(&site, repository, "snapshots"), 3);
+    site.kubus("backup check").unwrap();
+    assert_eq!([count(&site, repository, "snapshots"), count(&site, repository, "locks")], [2, 0]);
+
+    site.kubus(&format!("annotate pvc {CLAIM} -n app1 kubus.io/backup-interval=1d")).unwrap();
+    site.write(1, 3).unwrap();
+    site.kubus("backup upload").unwrap();
+    assert_eq!(site.read_backup(&newest_backup(&site), 1).unwrap(), [2]);
+
+    let mut contents = site.bucket.contents();
+    let packs = contents.objects.iter_mut().filter(|(name, _)| name.starts_with(&format!("{repository}/data/")));
+    packs.max_by_key(|(_, data)| data.len()).unwrap().1[100] ^= 1;
+    drop(contents);
+    assert_fails(site.kubus("backup check"), "app1/data-db-0: its backups are damaged");
+    assert_fails(site.kubus("status"), "its backups are damaged");
+    site.kubus("backup upload").unwrap();
+    site.kubus("backup check").unwrap();
+    assert_eq!(site.read_backup(&newest_backup(&site), 1).unwrap(), [3]);
+}
+
+#[test]
+fn a_claim_returns_from_its_backup_when_its_node_is_out_of_service() {
+    let site = Site::start(&["--backup-incremental=true"]).unwrap();
+    let worker = &site.worker().name;
+    site.kubus("annotate storageclass standard kubus.io/restore-on-node-loss=true").unwrap();
+    site.write(1, 1).unwrap();
+    site.kubus("backup upload").unwrap();
+    site.write(1, 2).unwrap();
+    let original = site.volume(site.control(), 1).unwrap();
+
+    site.worker().power_off().unwrap();
+    site.kubus(&format!("taint node {worker} node.kubernetes.io/out-of-service=off:NoExecute")).unwrap();
+    let has_event = |text: &str| Ok(site.kubus("get events -n app1")?.contains(text));
+    site.wait("the restore", || has_event("with its data of")).unwrap();
+    site.wait("the pod", || Ok(site.is_ready(1)? && !site.kubus("get pod db-0 -n app1 -o wide")?.contains(worker)))
+        .unwrap();
+    assert_eq!(site.read(site.control(), 1).unwrap(), Some(1));
+
+    site.run(site.worker(), "up").unwrap();
+    site.wait("the old copy to be set aside", || has_event("keeps its old copy")).unwrap();
+    let kept = original.with_file_name(".replaced").read_dir().unwrap().next().unwrap().unwrap().path();
+    assert!(!original.exists() && std::fs::read_to_string(kept.join("version")).unwrap() == "2");
+}
