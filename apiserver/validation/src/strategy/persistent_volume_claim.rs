@@ -108,7 +108,7 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     for (key, may_change) in [
         ("volumeName", unset("volumeName")),
         ("storageClassName", before["storageClassName"].is_null()),
-        ("volumeAttributesClassName", true),
+        ("volumeAttributesClassName", new["status"]["phase"] == "Bound"),
     ] {
         if may_change {
             prepare::take_over(&mut like, before, key);
@@ -131,6 +131,15 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
         let path = path.field("requests");
         causes.push(forbidden(path.field("storage"), "field can not be less than status.capacity"));
     }
+    let class = &new["spec"]["volumeAttributesClassName"];
+    if *class != before["volumeAttributesClassName"] && !old["status"]["currentVolumeAttributesClassName"].is_null() {
+        let removal = if class.is_null() { Some("nil") } else { (class == "").then_some("empty string") };
+        causes.extend(removal.map(|removal| {
+            let detail =
+                format!("update to {removal} is forbidden when status.currentVolumeAttributesClassName is not nil");
+            forbidden(path.field("volumeAttributesClassName"), detail)
+        }));
+    }
     immutable(&new["spec"]["volumeMode"], &before["volumeMode"], &FieldPath::root("volumeMode"), causes);
 }
 
@@ -148,6 +157,22 @@ mod tests {
 
     fn fields(causes: Vec<Cause>) -> Vec<String> {
         causes.into_iter().map(|cause| format!("{} {}", cause.reason, cause.field)).collect()
+    }
+
+    #[test]
+    fn an_attributes_class_changes_only_on_a_bound_claim_and_is_not_removed() {
+        let bound = json!({"phase": "Bound", "currentVolumeAttributesClassName": "a"});
+        for (status, class, is_allowed) in [
+            (&bound, json!("b"), true),
+            (&bound, json!(""), false),
+            (&bound, Value::Null, false),
+            (&json!({"phase": "Pending"}), json!("b"), false),
+        ] {
+            let with = |class: &Value| claim(json!({"volumeAttributesClassName": class}), status.clone());
+            let mut causes = Vec::new();
+            update_rules(&with(&class), &with(&json!("a")), &mut causes);
+            assert_eq!(causes.is_empty(), is_allowed, "{status} {class}");
+        }
     }
 
     #[test]
