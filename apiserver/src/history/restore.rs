@@ -106,7 +106,25 @@ pub fn forget_assigned(row: &KindRow, wanted: &mut Value) -> Vec<String> {
         volumes::undelete(wanted);
     }
     let note = is(row, &kinds::job::ROW).then_some("a restored Job runs again");
-    note.into_iter().map(str::to_owned).collect()
+    note.into_iter().map(str::to_owned).chain(keep_snapshot_content(row, wanted)).collect()
+}
+
+/// Points a VolumeSnapshot at the content that it had. With its claim as the source, it would get today's data under the old
+/// name. Returns a warning.
+fn keep_snapshot_content(row: &KindRow, wanted: &mut Value) -> Option<String> {
+    if (row.group, row.plural) != ("snapshot.storage.k8s.io", "volumesnapshots") {
+        return None;
+    }
+    wanted["spec"]["source"]["persistentVolumeClaimName"].as_str()?;
+    let content = match wanted["status"]["boundVolumeSnapshotContentName"].as_str() {
+        Some(content) => content.to_owned(),
+        None => format!("snapcontent-{}", wanted["metadata"]["uid"].as_str()?),
+    };
+    wanted["spec"]["source"] = serde_json::json!({"volumeSnapshotContentName": content});
+    Some(format!(
+        "no new snapshot is taken in its place. If the VolumeSnapshotContent {content} was retained, remove its \
+         spec.volumeSnapshotRef.uid; otherwise the data is gone"
+    ))
 }
 
 /// Removes what the server sets, and what is no longer valid in `state`. Returns warnings.
@@ -172,4 +190,18 @@ fn release_taken(row: &KindRow, service: &mut Value, state: &State) -> Vec<Strin
         ports.iter_mut().for_each(|port| release_port(port, "nodePort"));
     }
     lost.into_iter().map(|what| format!("{what} now belongs to another Service, so a new one is allocated")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_restored_volume_snapshot_names_its_old_content_instead_of_its_claim() {
+        let row = KindRow { group: "snapshot.storage.k8s.io", plural: "volumesnapshots", ..kinds::lease::ROW };
+        let mut snapshot = json!({"metadata": {"uid": "1"}, "spec": {"source": {"persistentVolumeClaimName": "data"}}});
+        assert_eq!(forget_assigned(&row, &mut snapshot).len(), 1);
+        assert_eq!(snapshot["spec"]["source"], json!({"volumeSnapshotContentName": "snapcontent-1"}));
+    }
 }
