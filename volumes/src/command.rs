@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// Timeout of a tool that changes only metadata. It may have to wait for a busy disk to flush.
 const TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How many of a tool's messages an error has. The first may be only its version.
+const MESSAGES_LIMIT: usize = 2;
 
 /// The command for a tool, which may be in an `sbin` directory that `PATH` lacks.
 pub fn tool(name: &str) -> io::Result<Command> {
@@ -31,8 +33,9 @@ pub fn run_checked(
     let output = subprocess::wait(command, Group::Own, timeout, check)?;
     if !output.status.success() {
         let errors = String::from_utf8_lossy(&output.stderr);
-        let first = errors.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
-        return Err(io::Error::other(format!("{name} failed ({}): {first}", output.status)));
+        let first: Vec<&str> =
+            errors.lines().map(str::trim).filter(|line| !line.is_empty()).take(MESSAGES_LIMIT).collect();
+        return Err(io::Error::other(format!("{name} failed ({}): {}", output.status, first.join("; "))));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

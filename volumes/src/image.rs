@@ -7,13 +7,18 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// The directory with a volume's files. Pods see neither the file system's top nor `lost+found`.
 pub const FILES: &str = "files";
 /// Beside an image: where its file system is mounted for a moment.
 pub const MOUNT_POINT: &str = "mnt";
+const EXT4_BLOCK_BYTES: u64 = 4_096;
+/// Where the superblock has the number of blocks.
+const EXT4_BLOCK_COUNT_OFFSET: u64 = 1_028;
+/// resize2fs leaves out a last block group that is too small for its own tables.
+const EXT4_SLACK_BYTES: u64 = 16 << 20;
 
 /// The formats that this host has the tools and the kernel support for.
 pub fn supported_formats() -> Vec<Format> {
@@ -29,7 +34,7 @@ pub fn supported_formats() -> Vec<Format> {
     };
     let is_supported = |format: &Format| match format {
         Format::Btrfs => ["mkfs.btrfs", "btrfs"].iter().all(has_tool) && has_driver("btrfs"),
-        Format::Ext4 => ["mkfs.ext4", "resize2fs"].iter().all(has_tool) && has_driver("ext4"),
+        Format::Ext4 => ["mkfs.ext4", "e2fsck", "resize2fs"].iter().all(has_tool) && has_driver("ext4"),
         Format::Block => true,
     };
     let has_loops = Path::new("/dev/loop-control").exists() && ["losetup", "mount"].iter().all(has_tool);
@@ -141,19 +146,55 @@ impl Image {
     /// Grows it and its file system, also while pods use it. It may be repeated.
     pub fn grow(&self, bytes: u64) -> io::Result<()> {
         self.allocate(bytes)?;
-        let mounted = if self.format == Format::Block { None } else { Some(self.mount()?) };
-        let Some(device) = self.device()? else { return Ok(()) };
-        losetup(&["--set-capacity"], &device)?;
-        let Some(mounted) = mounted else { return Ok(()) };
-        if self.format == Format::Btrfs {
-            btrfs(&["filesystem", "resize", "max"], &[&mounted.top()])?;
-        } else {
-            let mut resize = tool("resize2fs")?;
-            resize.arg(device);
-            run(resize)?;
+        let device = self.device()?;
+        device.iter().try_for_each(|device| losetup(&["--set-capacity"], device).map(drop))?;
+        match self.format {
+            Format::Block => Ok(()),
+            Format::Btrfs => {
+                let mounted = self.mount()?;
+                btrfs(&["filesystem", "resize", "max"], &[&mounted.top()])?;
+                mounted.sync()
+            }
+            Format::Ext4 => self.grow_ext4(device, bytes),
         }
-        mounted.sync()
     }
+
+    /// Without pods it grows unmounted, which needs no `CAP_SYS_RESOURCE`.
+    fn grow_ext4(&self, device: Option<PathBuf>, bytes: u64) -> io::Result<()> {
+        let mut resize = tool("resize2fs")?;
+        if device.is_none() {
+            let mut check = tool("e2fsck")?;
+            check.args(["-f", "-p"]).arg(&self.path);
+            // It also fails after it has repaired something. resize2fs refuses a file system that is still damaged.
+            let _ = run(check);
+            resize.arg(&self.path);
+            run(resize)?;
+            self.allocate(0)?;
+            return check_ext4_size(&self.path, bytes);
+        }
+        // This keeps the device from becoming another volume's if the last pod ends now.
+        let mounted = self.mount()?;
+        let device = self.device()?.ok_or_else(|| io::Error::other("the mounted image has no loop device"))?;
+        resize.arg(&device);
+        let advice = |error| {
+            io::Error::other(format!("{error}; the node tries again, and can also grow it while no pod uses it"))
+        };
+        run(resize).map_err(advice)?;
+        mounted.sync()?;
+        check_ext4_size(&device, bytes)
+    }
+}
+
+/// resize2fs also succeeds if it finds nothing to do.
+fn check_ext4_size(path: &Path, bytes: u64) -> io::Result<()> {
+    let mut count = [0; 4];
+    File::open(path)?.read_exact_at(&mut count, EXT4_BLOCK_COUNT_OFFSET)?;
+    let found = u64::from(u32::from_le_bytes(count)) * EXT4_BLOCK_BYTES;
+    // The field has only the low half of a larger count.
+    if found + EXT4_SLACK_BYTES >= bytes || bytes / EXT4_BLOCK_BYTES > u32::MAX.into() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("the file system still has {} MiB", found >> 20)))
 }
 
 /// The file system of an image, until this is dropped.
@@ -198,8 +239,8 @@ fn losetup(arguments: &[&str], path: &Path) -> io::Result<String> {
     run(command)
 }
 
-pub fn btrfs(arguments: &[&str], paths: &[&Path]) -> io::Result<()> {
+pub fn btrfs(arguments: &[&str], paths: &[&Path]) -> io::Result<String> {
     let mut command = tool("btrfs")?;
     command.args(arguments).args(paths);
-    run(command).map(drop)
+    run(command)
 }

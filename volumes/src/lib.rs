@@ -31,6 +31,7 @@ pub mod internal {
     pub use crate::snapshots::Snapshots;
     pub use crate::space::Space;
     pub use crate::staging::{Staging, rename_durably};
+    pub use crate::sync::copy as copy_live;
     pub use crate::users::Users;
     pub use crate::view::View;
     pub use crate::volume::{Size, Volume};

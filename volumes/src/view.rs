@@ -111,9 +111,23 @@ impl View {
     fn of_subvolume(volume: &Volume, image: &Image) -> io::Result<Self> {
         let mounted = image.mount()?;
         remove_abandoned(&mounted);
+        // A snapshot has an empty directory in the place of each.
+        if !btrfs(&["subvolume", "list", "-o"], &[&mounted.top().join(FILES)])?.is_empty() {
+            let message =
+                "a pod has created a Btrfs subvolume in it, which a copy would lack; delete that, or use ext4";
+            return Err(io::Error::other(message));
+        }
         let views = mounted.top().join(VIEWS);
-        fs::create_dir_all(&views)?;
-        let directory = tempfile::Builder::new().prefix("view").tempdir_in(&views)?.keep();
+        let created =
+            fs::create_dir_all(&views).and_then(|()| tempfile::Builder::new().prefix("view").tempdir_in(&views));
+        let full = |error| {
+            io::Error::other(format!(
+                "the volume has no room for a snapshot ({error}); expand the claim, or delete files"
+            ))
+        };
+        let directory = created
+            .map_err(|error| if error.kind() == io::ErrorKind::StorageFull { full(error.kind()) } else { error })?
+            .keep();
         let parent = lock(&directory)?;
         btrfs(&["subvolume", "snapshot", "-r"], &[&mounted.top().join(FILES), &directory.join(FILES)])?;
         let resource = Resource::Subvolume(volume.clone());
@@ -190,7 +204,8 @@ fn confine(point: &Path) -> io::Result<()> {
 /// Copies a directory's contents and attributes into another, with owners, hard links, holes and extended attributes.
 pub fn copy_exactly(source: &Path, target: &Path, check: impl FnMut() -> io::Result<()> + Send) -> io::Result<()> {
     let mut copy = tool("cp")?;
-    copy.args(["--archive", "--reflink=auto", "--"]).arg(source.join(".")).arg(target.join("."));
+    // restic before 0.15 restores holes as zeros, which may not fit.
+    copy.args(["--archive", "--reflink=auto", "--sparse=always", "--"]).arg(source.join(".")).arg(target.join("."));
     run_checked(copy, COPY_TIMEOUT, check).map(drop)
 }
 
@@ -203,7 +218,7 @@ pub fn descriptor_path(directory: &File) -> PathBuf {
 pub fn remove_abandoned(mounted: &Mounted) {
     for (directory, _lock) in unlocked_entries(&mounted.top().join(VIEWS)) {
         let snapshot = directory.join(FILES);
-        let deleted = if snapshot.exists() { btrfs(&["subvolume", "delete"], &[&snapshot]) } else { Ok(()) };
+        let deleted = if snapshot.exists() { btrfs(&["subvolume", "delete"], &[&snapshot]).map(drop) } else { Ok(()) };
         if let Err(error) = deleted.and_then(|()| fs::remove_dir(&directory)) {
             tracing::warn!(directory = %directory.display(), %error, "cannot remove a Btrfs snapshot");
         }

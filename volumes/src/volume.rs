@@ -117,7 +117,12 @@ impl Volume {
         match self.image() {
             Some(found) if found.format == size.format => {}
             None if has_files && size.format != Format::Block => {
-                let staging = self.stage(size, |files| view::copy_exactly(&restored, files, || Ok(())))?;
+                let staging = self.stage(size, |files| {
+                    let advice = |error| {
+                        io::Error::other(format!("{error}; if the restored files do not fit, expand the claim"))
+                    };
+                    view::copy_exactly(&restored, files, || Ok(())).map_err(advice)
+                })?;
                 let staged = Image::new(staging.path(), size.format);
                 File::open(&staged.path)?.sync_all()?;
                 rename_durably(&staged.path, &image.path)?;
@@ -129,10 +134,11 @@ impl Volume {
             fs::remove_dir_all(&restored)?;
         }
         // A restore or a discard leaves holes, and a backup may be from before an expansion.
-        if image.path.metadata()?.len() < size.bytes {
-            self.grow_locked(&image, size.bytes)?;
-        } else if let Err(error) = self.reserve(&image, size.bytes) {
-            tracing::warn!(image = %image.path.display(), %error, "a volume's space is not fully reserved");
+        let is_small = image.path.metadata()?.len() < size.bytes;
+        let reserved = if is_small { self.grow_locked(&image, size.bytes) } else { self.reserve(&image, size.bytes) };
+        // An expansion that cannot succeed must not keep pods from their data.
+        if let Err(error) = reserved {
+            tracing::warn!(image = %image.path.display(), %error, "a volume does not have all its space");
         }
         Ok(())
     }

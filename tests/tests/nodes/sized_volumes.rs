@@ -3,6 +3,7 @@
 use super::*;
 use crate::offsite::bucket::Bucket;
 use kubus_tests::testbed::command::output;
+use kubus_tests::tutorial::{Page, follow};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -18,7 +19,7 @@ impl Drop for Disks {
 }
 
 /// The disks must be dropped first.
-fn cluster_with_disks(nodes: &[&str], flags: &[&str]) -> (Cluster, Disks) {
+fn cluster_with_disks(nodes: &[&str]) -> (Cluster, Disks) {
     images::ensure();
     let mut disks = Vec::new();
     let mount = |home: &Path| {
@@ -30,7 +31,7 @@ fn cluster_with_disks(nodes: &[&str], flags: &[&str]) -> (Cluster, Disks) {
         }
     };
     let count = format!("--nodes={}", nodes.len());
-    let cluster = Cluster::up_prepared(mount, &[&["--node-name=first", &count], flags].concat());
+    let cluster = Cluster::up_prepared(mount, &["--node-name", nodes[0], &count]);
     cluster.wait_for("kubus get serviceaccount default", LIMIT, |_| true);
     for (name, fs_type) in [("sized", "btrfs"), ("ext4", "ext4")] {
         let class = json!({"metadata": {"name": name}, "parameters": {"enforceSize": "true", "fsType": fs_type}});
@@ -61,8 +62,14 @@ fn has_no_loop_device(cluster: &Cluster) {
 }
 
 #[test]
+fn the_tutorial_shows_what_its_commands_print() {
+    let (cluster, _disks) = cluster_with_disks(&["kubus", "kubus-m02"]);
+    follow(&Page::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/volume-tutorial.md")), &cluster);
+}
+
+#[test]
 fn a_sized_claim_holds_its_size_grows_online_and_is_placed_where_it_fits() {
-    let (cluster, _disks) = cluster_with_disks(&["first"], &[]);
+    let (cluster, _disks) = cluster_with_disks(&["first"]);
     let write = |pod: &str, mebibytes: u32| {
         let command = format!("busybox dd if=/dev/zero of=/v/file bs=1M count={mebibytes} conv=fsync");
         cluster.kubus(&["exec", pod, "--", "sh", "-c", &command])
@@ -91,7 +98,22 @@ fn a_sized_claim_holds_its_size_grows_online_and_is_placed_where_it_fits() {
 
     create(&cluster, &pod_with_volume("second", "ls /v", claimed("full"), json!({"nodeName": "first"})));
     shows(&cluster, "events", ".items[*].message", "ReadWriteOncePod access mode and is already in use");
+    let volume = cluster.run(r#"kubus get pv -o 'jsonpath={.items[?(@.spec.claimRef.name=="full")].metadata.name}'"#);
+    let uid = cluster.run("kubus get pod full -o 'jsonpath={.metadata.uid}'");
+    let mounted = format!("pods/{}/volumes/kubernetes.io~local-volume/{}", uid.trim(), volume.trim());
+    let nested = sandbox_path("KUBUS_KUBELET_DIR").join(mounted).join("nested");
+    output(Command::new("btrfs").args(["subvolume", "create"]).arg(&nested)).unwrap();
+    install_snapshot_api(&cluster);
+    request_snapshot(&cluster, "incomplete", "full");
+    shows(&cluster, "volumesnapshot/incomplete", ".status.error.message", "subvolume");
+    cluster.run("kubus delete volumesnapshot incomplete");
+    std::fs::remove_dir(nested).unwrap();
+
     cluster.run("kubus delete pod full large neighbour");
+    expand(&cluster, "neighbour", "64Mi");
+    shows(&cluster, "pvc/neighbour", ".status.capacity.storage", "64Mi");
+    let fill = "busybox dd if=/dev/zero of=/v/file bs=1M count=40 conv=fsync";
+    output_of(&cluster, &pod_with_volume("grown", fill, claimed("neighbour"), json!({})));
     reaches(&cluster, "second", "Succeeded");
     assert_eq!(cluster.run("kubus logs second"), "file\n");
 
@@ -105,7 +127,7 @@ fn a_sized_claim_holds_its_size_grows_online_and_is_placed_where_it_fits() {
 
 #[test]
 fn a_block_claim_is_a_device_that_grows_and_is_copied_only_at_rest() {
-    let (cluster, _disks) = cluster_with_disks(&["first", SECOND], &[]);
+    let (cluster, _disks) = cluster_with_disks(&["first", SECOND]);
     install_snapshot_api(&cluster);
     create(&cluster, &sized_claim("disk", "sized", "8Mi", json!({"volumeMode": "Block"})));
     create(&cluster, &device_pod("writer", IDLE, json!({"claimName": "disk"})));
@@ -195,7 +217,7 @@ fn check_database(cluster: &Cluster, claim: &str, committed: u64) {
 
 #[test]
 fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_move() {
-    let (cluster, _disks) = cluster_with_disks(&["first", SECOND], &[]);
+    let (cluster, _disks) = cluster_with_disks(&["first", SECOND]);
     install_snapshot_api(&cluster);
     cluster.run(&format!("kubus cordon {SECOND}"));
     create(&cluster, &sized_claim("data", "sized", "256Mi", json!({})));

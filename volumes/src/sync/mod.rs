@@ -13,3 +13,21 @@ mod tests;
 
 pub use receive::receive;
 pub use send::{Index, send};
+
+use std::io;
+use std::path::Path;
+use std::time::SystemTime;
+
+/// Copies a directory that pods may be changing into another on this host, with one pass.
+pub fn copy(source: &Path, target: &Path) -> io::Result<()> {
+    let (mut reader, mut writer) = io::pipe()?;
+    std::thread::scope(|scope| {
+        let sender = scope.spawn(move || send(source, SystemTime::now(), Index::default(), &mut writer));
+        let received = receive(target, &mut reader, || Ok(()));
+        drop(reader);
+        match sender.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+            _ => received.map(drop),
+        }
+    })
+}

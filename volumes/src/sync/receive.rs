@@ -157,6 +157,10 @@ impl Receiver<'_> {
             }
             path.push(entry_name(name)?);
         }
-        if is(&path, Metadata::is_file) { Ok(path) } else { Err(invalid("a hard link's target is not a file")) }
+        if is(&path, |found| !found.is_dir() && !found.is_symlink()) {
+            Ok(path)
+        } else {
+            Err(invalid("a hard link's target is not a file"))
+        }
     }
 }

@@ -131,7 +131,8 @@ impl Sender<'_> {
             };
         }
         if !listed.is_dir() && !listed.is_file() {
-            return Record::Special { name, device: listed.rdev(), attributes }.write(self.output);
+            let special = Record::Special { name, device: listed.rdev(), attributes };
+            return if self.send_link(&listed, path)? { Ok(()) } else { special.write(self.output) };
         }
         let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
         let opened = match openat(directory, entry.file_name().as_os_str(), flags, nix::sys::stat::Mode::empty()) {
@@ -149,14 +150,24 @@ impl Sender<'_> {
         }
     }
 
+    /// Sends `path` as a hard link, if this pass has sent its inode already.
+    fn send_link(&mut self, metadata: &Metadata, path: &Path) -> io::Result<bool> {
+        if metadata.nlink() <= 1 {
+            return Ok(false);
+        }
+        let first = self.linked.entry((metadata.dev(), metadata.ino())).or_insert_with(|| path.to_owned());
+        if first == path {
+            return Ok(false);
+        }
+        let name = encoded(path.file_name().unwrap_or_default());
+        Record::HardLink { name, target: encoded(&*first) }.write(self.output).map(|()| true)
+    }
+
     fn file(&mut self, file: File, path: &Path) -> io::Result<()> {
         let name = encoded(path.file_name().unwrap_or_default());
         let metadata = file.metadata()?;
-        if metadata.nlink() > 1 {
-            let first = self.linked.entry((metadata.dev(), metadata.ino())).or_insert_with(|| path.to_owned());
-            if first != path {
-                return Record::HardLink { name, target: encoded(&*first) }.write(self.output);
-            }
+        if self.send_link(&metadata, path)? {
+            return Ok(());
         }
         let stamp = (metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec());
         let digests = match self.earlier.0.remove(&encoded(path)) {

@@ -91,6 +91,23 @@ fn a_later_pass_sends_only_changed_chunks() {
 }
 
 #[test]
+fn a_copy_keeps_links_special_files_and_holes() {
+    let source = tempfile::tempdir().expect("a directory");
+    let target = tempfile::tempdir().expect("a directory");
+    let at = |name: &str| source.path().join(name);
+    File::create(at("sparse")).and_then(|file| file.set_len(1 << 20)).expect("created");
+    nix::unistd::mkfifo(&at("fifo"), nix::sys::stat::Mode::S_IRWXU).expect("created");
+    fs::hard_link(at("sparse"), at("file link"))
+        .and_then(|()| fs::hard_link(at("fifo"), at("fifo link")))
+        .expect("linked");
+    symlink("/etc", at("outside")).expect("linked");
+    super::copy(source.path(), target.path()).expect("copied");
+    assert_eq!(describe(source.path()), describe(target.path()));
+    let copied = |name: &str| target.path().join(name).metadata().expect("a file");
+    assert_eq!((copied("sparse").blocks(), copied("fifo").nlink()), (0, 2));
+}
+
+#[test]
 fn a_damaged_or_hostile_stream_is_refused_and_writes_nothing_outside() {
     let parent = tempfile::tempdir().expect("a directory");
     let outside = parent.path().join("outside");

@@ -46,7 +46,7 @@ impl Operation {
                 remove(&runtime, &directory).await?;
             }
             Self::Empty { directory } => empty(&directory)?,
-            Self::Copy { source, target } => super::clone::copy(&source, &target)?,
+            Self::Copy { source, target } => kubus_volumes::internal::copy_live(&source, &target)?,
             Self::Rename { from, to, directory } => fs::rename(directory.join(from), directory.join(to))?,
             Self::Inherit { group, directories } => {
                 directories.iter().try_for_each(|path| write::inherit_group(path, group))?

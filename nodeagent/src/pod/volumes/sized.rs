@@ -1,11 +1,10 @@
 //! Creates and mounts the images of sized volumes, and fills a volume from one or from a snapshot. These need root.
 
-use super::clone;
 use super::error::{Cause, blocking};
 use crate::mounts;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubus_proto::internal::sized_volumes::{Format, is_sized, reserved_bytes};
-use kubus_volumes::internal::{Size, Space, Staging, Volume};
+use kubus_volumes::internal::{Size, Space, Staging, Volume, copy_live};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -27,7 +26,7 @@ pub fn create(target: &Volume, size: Option<Size>, source: Option<&Volume>) -> i
             return Err(io::Error::other("the data source has another volumeMode"));
         }
         if !view.is_stable() && !view.is_block() {
-            return clone::copy(&view.path(), data);
+            return copy_live(&view.path(), data);
         }
         // A sized volume has its space already.
         view.copy_to(data, || if size.is_some() { Ok(()) } else { Space::measure(target.root())?.require(0) })
