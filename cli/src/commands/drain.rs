@@ -123,7 +123,7 @@ async fn drain(args: &DrainArgs, node: &str, home: Option<&Path>, context: &Cont
     if let Some((target, home)) = args.move_volumes_to.as_ref().zip(home) {
         let destination =
             Destination { home: home.to_owned(), node: target, force: args.force, dry_run: &args.dry_run };
-        move_claims_of(&evicted, destination, context).await?;
+        move_claims_of(node, &evicted, destination, context).await?;
     }
     let work = stream::iter(&evicted).map(|pod| remove(args, pod, context)).buffer_unordered(EVICTIONS_AT_ONCE);
     let all = work.collect::<Vec<Result<()>>>();

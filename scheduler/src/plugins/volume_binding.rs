@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 const UNBOUND: &str = "pod has unbound immediate PersistentVolumeClaims";
 const UNMADE: &str = "waiting for ephemeral volume controller to create the persistentvolumeclaim";
+const MOVING: &str = "is being moved to another node; the pod starts when that ends, or soon after it is interrupted";
 const ELSEWHERE: &str = "node(s) didn't match PersistentVolume's node affinity";
 const NONE_TO_BIND: &str = "node(s) didn't find available persistent volumes to bind";
 pub(super) const NO_SPACE: &str = "node(s) did not have enough free storage";
@@ -124,7 +125,7 @@ fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rej
         }
         if let Some(bound) = &claim.volume {
             match object_cache.volumes.get(bound) {
-                Some(volume) if volume.is_held => return refuse("is being moved to another node"),
+                Some(volume) if volume.is_held => return refuse(MOVING),
                 Some(volume) => volumes.bound.push(volume.clone()),
                 None => return refuse(&format!("bound to non-existent persistentvolume \"{bound}\"")),
             }

@@ -1,11 +1,12 @@
 //! `kubus volume move`, and the same for `kubus drain`. This finds the volumes as the user; the hosts do the rest.
 
-use super::is_provisioned;
+use super::{is_provisioned, list};
 use crate::commands::dry_run::DryRunArgs;
 use crate::context::{Context, PatchKind, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
 use kubus_lifecycle::internal::{MoveOptions, move_volumes};
+use kubus_proto::Reason;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
 use serde_json::{Value, json};
@@ -32,9 +33,16 @@ async fn local_volume(namespace: &str, name: &str, context: &Context) -> Result<
 
 /// The same for a claim that the user has named.
 pub(super) async fn named_volume(name: &str, context: &Context) -> Result<Value> {
-    match local_volume(context.namespace(), name, context).await? {
-        Some(volume) => Ok(volume),
-        None => fail!("the claim {name:?} is not bound to a volume of kubus.io/local-path; see: kubus volume list"),
+    match local_volume(context.namespace(), name, context).await {
+        Ok(Some(volume)) => Ok(volume),
+        Err(error) if error.is(Reason::NotFound) => {
+            fail!(
+                "there is no claim {name:?} in {}; if it was deleted, see: kubus undo pvc/{name}",
+                context.namespace()
+            )
+        }
+        Err(error) => Err(error),
+        Ok(None) => fail!("the claim {name:?} is not bound to a volume of kubus.io/local-path; see: kubus volume list"),
     }
 }
 
@@ -55,17 +63,28 @@ pub async fn move_claims(claims: &[String], destination: Destination<'_>, contex
 }
 
 /// Moves the local claims that the pods name. Their ephemeral volumes go with the pods.
-pub async fn move_claims_of(pods: &[Value], destination: Destination<'_>, context: &Context) -> Result<()> {
+pub async fn move_claims_of(node: &str, pods: &[Value], destination: Destination<'_>, context: &Context) -> Result<()> {
     let mut volumes = Vec::new();
     for pod in pods {
         let claims =
             items(&pod["spec"]["volumes"]).filter_map(|source| source["persistentVolumeClaim"]["claimName"].as_str());
         for name in claims {
             match local_volume(text(&pod["metadata"]["namespace"]), name, context).await {
-                Err(error) if error.is(kubus_proto::Reason::NotFound) => {}
+                Err(error) if error.is(Reason::NotFound) => {}
                 found => volumes.extend(found?),
             }
         }
+    }
+    let stays = |volume: &Value| {
+        let is_moved = volumes.iter().any(|moved| moved["metadata"]["uid"] == volume["metadata"]["uid"]);
+        is_provisioned(volume) && (persistent_volume::ROW.scope)(volume) == node && !is_moved
+    };
+    let left = list(&persistent_volume::ROW, context).await?.into_iter().filter(stays).count();
+    if left > 0 {
+        let warning = format!(
+            "Warning: {left} local volume(s) that no evicted pod uses stay on {node}; see: kubus volume list -A"
+        );
+        context.console.error_line(&warning);
     }
     if volumes.is_empty() { Ok(()) } else { run(&volumes, destination, context).await }
 }

@@ -65,6 +65,7 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Option<String>> {
         format!("{} on {} ({backup})", volume.claim(), volume.node)
     };
     let lost: Vec<String> = survey.missing().filter(is_lost).map(describe).collect();
-    let advice = "restore it with `kubus backup restore --key FILE --claim NAMESPACE/NAME`, or delete the claim";
+    let advice = "restore it with `kubus backup restore --key FILE --claim NAMESPACE/NAME`, give it up with \
+        `kubus volume start-empty`, or delete the claim";
     Ok((!lost.is_empty()).then(|| format!("the data of these claims is missing: {}; {advice}", summary(&lost))))
 }

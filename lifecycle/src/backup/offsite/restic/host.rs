@@ -90,7 +90,8 @@ pub fn restore(
     let staging = Staging::new(volume.root())?;
     let mut restic = program::command(home, &request.password)?;
     // Without a lock, credentials that can only read are enough.
-    restic.args(["restore", "--no-lock", "--verify", "--target"]).arg(staging.path()).args(["--", &request.snapshot]);
+    restic.args(["restore", "--no-lock", "--verify", "--target"]).arg(staging.path());
+    restic.args(program::restores_holes().then_some("--sparse")).args(["--", &request.snapshot]);
     program::succeeded(program::run(restic, |request| control_plane.send(Message::Request(request)))?)?;
 
     // Another host has made the snapshot. It must bring neither a link nor a file system's image.

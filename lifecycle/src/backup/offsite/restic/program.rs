@@ -12,8 +12,6 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(48 * 60 * 60);
-/// How many of restic's last messages an error has.
-const MESSAGES_LIMIT: usize = 3;
 /// The listener holds a pack in memory for each.
 const CONNECTIONS: &str = "--option=rest.connections=2";
 /// Makes restic collect its garbage sooner. Hosts run their pods beside it.
@@ -33,6 +31,17 @@ pub fn command(home: &Home, password: &str) -> anyhow::Result<Command> {
     command.env_clear().env("RESTIC_PASSWORD", password).env("GOGC", GARBAGE_PERCENT);
     command.env("RESTIC_CACHE_DIR", &cache).env("TMPDIR", &cache).args(["--quiet", "--cleanup-cache", CONNECTIONS]);
     Ok(command)
+}
+
+/// Whether restic can restore holes, as it does since 0.15.
+pub fn restores_holes() -> bool {
+    let _waiting = pipe::waiting();
+    let help = find().ok().and_then(|program| {
+        let mut command = Command::new(program);
+        command.args(["restore", "--help"]);
+        subprocess::output(command, subprocess::QUERY_TIMEOUT).ok()
+    });
+    help.is_some_and(|help| String::from_utf8_lossy(&help.stdout).contains("--sparse"))
 }
 
 /// Runs a command to its end, whatever its exit code. The first error of `repository` ends it.
@@ -57,7 +66,8 @@ pub fn succeeded(output: Output) -> anyhow::Result<Vec<u8>> {
 pub fn failure(output: &Output) -> anyhow::Error {
     let errors = String::from_utf8_lossy(&output.stderr);
     let lines: Vec<&str> = errors.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    let last = lines[lines.len().saturating_sub(MESSAGES_LIMIT)..].join("; ");
+    // The first names the cause, and the last the outcome.
+    let shown = if let [first, second, .., last] = lines[..] { vec![first, second, last] } else { lines };
     // They can quote the names of a pod's files.
-    anyhow!("restic failed ({}): {}", output.status, last.replace(char::is_control, " "))
+    anyhow!("restic failed ({}): {}", output.status, shown.join("; ").replace(char::is_control, " "))
 }

@@ -7,7 +7,7 @@ use crate::backup::offsite::restic::{self, Restore};
 use crate::backup::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, Survey, VOLUMES_PATH};
 use crate::progress::step;
 use crate::remote::Admin;
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;
 use kubus_proto::internal::sized_volumes::{FORMAT, SIZED_SUFFIX};
@@ -52,7 +52,9 @@ pub fn run(
     let format = &volume.object["metadata"]["annotations"][FORMAT];
     let directory = format!("{namespace}_restored_{id}{}", if format.is_null() { "" } else { SIZED_SUFFIX });
     let restore = Restore { stored, host, node, directory: &directory };
-    let restored = restic::restore(admin, source.bucket(), &restore, &progress, || Ok(()))?;
+    let restored = restic::restore(admin, source.bucket(), &restore, &progress, || Ok(())).map_err(|error| {
+        anyhow!("{error:#}. If this repeats, the backup may be damaged; see `kubus backup check`, and try an earlier one with --at")
+    })?;
 
     let node_object = admin.api(Method::Get, &format!("/api/v1/nodes/{node}"), &Value::Null)?;
     let root = node_object["metadata"]["annotations"][LOCAL_DIRECTORY].as_str().map_or(restored.root, Into::into);

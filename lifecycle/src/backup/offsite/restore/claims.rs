@@ -72,6 +72,7 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<()> {
                 eprintln!("  Its data is from {:.0}", next.from.time_of(volume));
                 if let Some(name) = &args.new_claim {
                     beside::check(admin, &next, volume, name)?;
+                    eprintln!("  It becomes the new claim {name}");
                 }
                 let key = |transfer: &Transfer<'_>| {
                     [&transfer.from.backup.name(), transfer.holder, transfer.target].join("/")
@@ -161,6 +162,9 @@ fn backup_of<'a>(
         (Some(newest), _) => Ok(newest),
         (None, Some((unsigned, _))) => {
             bail!("no signed backup has its data; to try an unsigned one, pass --backup {}", unsigned.backup.name())
+        }
+        (None, None) if volume.policy.is_excluded => {
+            bail!("it has no backup, since its annotation kubus.io/backup is false")
         }
         (None, None) => bail!("no backup of this cluster has its data{IF_RECREATED}"),
     }
