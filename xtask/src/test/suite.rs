@@ -45,7 +45,7 @@ impl Suite {
     /// What runs, and for how long.
     pub fn description(self) -> &'static str {
         match self {
-            Self::Short => "the short tier, about 10 minutes on 2 cores; --all adds the long scenarios",
+            Self::Short => "the short tier, 10 to 13 minutes on 2 cores; --all adds the long scenarios",
             Self::Long => "the long tier, up to 30 minutes on 2 cores",
             Self::Nightly => "the nightly tier, about 10 minutes on 2 cores",
             Self::All => "every tier; without a filter, about 50 minutes on 2 cores",
