@@ -132,7 +132,7 @@ fn write_copy(copy: &Volume, size: Option<Size>, input: &mut dyn Read) -> io::Re
         return sync::receive(&descriptor_path(&files), input, || Ok(()));
     }
     fs::create_dir_all(copy.directory())?;
-    let bytes = sync::receive(copy.directory(), input, || Space::measure(copy.root())?.require(0))?;
+    let bytes = sync::receive(copy.directory(), input, || Space::measure(copy.root())?.require_reserve())?;
     size.map_or(Ok(()), |size| copy.check_block(size)).map(|()| bytes)
 }
 

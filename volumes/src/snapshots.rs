@@ -68,7 +68,7 @@ impl Snapshots {
             if !view.is_stable() && inode() != Some(first_inode) {
                 return Err(io::Error::other("the volume was deleted or replaced while it was copied"));
             }
-            Space::measure(&self.root)?.require(0)
+            Space::measure(&self.root)?.require_reserve()
         };
         check()?;
         let staging = Staging::new(&self.root)?;

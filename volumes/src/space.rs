@@ -33,9 +33,17 @@ impl Space {
         allocated_bytes + self.available_bytes.saturating_sub(self.reserve_bytes)
     }
 
+    /// Fails if the reserve is being used. A copy of unknown size checks this now and then, long before pods are evicted.
+    pub fn require_reserve(self) -> io::Result<()> {
+        self.require_above(0, self.reserve_bytes)
+    }
+
     /// Fails unless `bytes` more fit. They may take a third of the reserve, since the scheduler's view is a little old.
     pub fn require(self, bytes: u64) -> io::Result<()> {
-        let floor = self.reserve_bytes / 3 * 2;
+        self.require_above(bytes, self.reserve_bytes / 3 * 2)
+    }
+
+    fn require_above(self, bytes: u64, floor: u64) -> io::Result<()> {
         let missing = bytes.saturating_add(floor).saturating_sub(self.available_bytes);
         if missing == 0 {
             return Ok(());
@@ -60,5 +68,6 @@ mod tests {
         let after = Space { available_bytes: 600, ..before };
         assert_eq!([before.offered_bytes(0), after.offered_bytes(400)], [700, 700]);
         assert!(after.require(400).is_ok() && after.require(401).is_err());
+        assert!(after.require_reserve().is_ok() && Space { available_bytes: 299, ..after }.require_reserve().is_err());
     }
 }

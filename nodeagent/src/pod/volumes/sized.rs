@@ -29,7 +29,7 @@ pub fn create(target: &Volume, size: Option<Size>, source: Option<&Volume>) -> i
             return copy_live(&view.path(), data);
         }
         // A sized volume has its space already.
-        view.copy_to(data, || if size.is_some() { Ok(()) } else { Space::measure(target.root())?.require(0) })
+        view.copy_to(data, || if size.is_some() { Ok(()) } else { Space::measure(target.root())?.require_reserve() })
     };
     if let Some(size) = size {
         return target.create(size, fill);
