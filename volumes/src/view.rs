@@ -13,6 +13,9 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// How often a full Btrfs volume is given time to reclaim space before a snapshot of it fails.
+const RECLAIM_ATTEMPTS: u32 = 6;
+const RECLAIM_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 /// The directory in a Btrfs image that has a directory for each view, with a read-only snapshot of the files.
 const VIEWS: &str = "views";
 /// The directory among the local volumes in which they are mounted again for a moment.
@@ -118,8 +121,18 @@ impl View {
             return Err(io::Error::other(message));
         }
         let views = mounted.top().join(VIEWS);
-        let created =
-            fs::create_dir_all(&views).and_then(|()| tempfile::Builder::new().prefix("view").tempdir_in(&views));
+        let create =
+            || fs::create_dir_all(&views).and_then(|()| tempfile::Builder::new().prefix("view").tempdir_in(&views));
+        let mut created = create();
+        for _ in 0..RECLAIM_ATTEMPTS {
+            if !created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
+                break;
+            }
+            // Btrfs frees the space of deleted files only after a commit, and then in the background.
+            btrfs(&["filesystem", "sync"], &[&mounted.top().join(FILES)])?;
+            std::thread::sleep(RECLAIM_INTERVAL);
+            created = create();
+        }
         let full = |error| {
             io::Error::other(format!(
                 "the volume has no room for a snapshot ({error}); expand the claim, or delete files"
