@@ -48,12 +48,8 @@ fn operate(document: &Value, operation: &Value) -> Option<Value> {
         "test" => (found_or_absent(document, &to)? == value?).then(|| document.clone()),
         "copy" => add(document, &to, found_or_absent(document, &path("from")?)?),
         "move" => {
-            let from = path("from")?;
-            // "The "from" location MUST NOT be a proper prefix of the "path" location."
-            if to.len() > from.len() && to.starts_with(&from) {
-                return None;
-            }
-            let (rest, moved) = remove(document, &from)?;
+            // Kubernetes does not refuse a source that is a prefix of the target.
+            let (rest, moved) = remove(document, &path("from")?)?;
             add(&rest, &to, moved)
         }
         _ => None,

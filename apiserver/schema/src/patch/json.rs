@@ -40,11 +40,31 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
         if is_absent_as_tested(&object, operation) {
             continue;
         }
-        json_patch::patch_unsafe(&mut object, std::slice::from_ref(operation))
-            .map_err(|error| unprocessable(explain(&object, operation, &error)))?;
+        match operation {
+            PatchOperation::Move(moved) => move_value(&mut object, moved.from.as_str(), moved.path.as_str())?,
+            _ => execute(&mut object, operation)?,
+        }
         depth.after(operation, &object)?;
     }
     Ok(object)
+}
+
+fn execute(object: &mut Value, operation: &PatchOperation) -> Result<(), ApiError> {
+    json_patch::patch_unsafe(object, std::slice::from_ref(operation))
+        .map_err(|error| unprocessable(explain(object, operation, &error)))
+}
+
+/// Kubernetes resolves `path` after it has removed the value, so an item can move into the one that takes its position.
+fn move_value(object: &mut Value, from: &str, path: &str) -> Result<(), ApiError> {
+    let missing = |pointer: &str| unprocessable(missing_path("move", pointer));
+    let value = object.pointer_mut(from).map(Value::take).ok_or_else(|| missing(from))?;
+    let removal = operation_on(object, &json!({"op": "remove", "path": from}))?;
+    execute(object, &removal).map_err(|_| missing(from))?;
+    // An `add` of the value itself would copy it, and a patch may move megabytes thousands of times.
+    let addition = operation_on(object, &json!({"op": "add", "path": path}))?;
+    execute(object, &addition).map_err(|_| missing(path))?;
+    *object.pointer_mut(addition.path().as_str()).ok_or_else(|| missing(path))? = value;
+    Ok(())
 }
 
 /// Decodes an operation into the one that has the same effect on `object` under RFC 6902. Kubernetes is more lenient: a
@@ -55,12 +75,11 @@ fn operation_on(object: &Value, item: &Value) -> Result<PatchOperation, ApiError
         kind => return Err(unprocessable(format!("Unexpected kind: {}", kind.unwrap_or("unknown")))),
     };
     let mut value = item["value"].clone();
-    let from = item["from"].as_str().map(|from| resolve(object, from, |_| 0));
-    // An array that an operation inserts into has one more position, unless the value is moved out of it.
-    let source = from.as_deref().filter(|_| op == "move").and_then(|from| Some(from.rsplit_once('/')?.0));
-    let inserts = matches!(op, "add" | "move" | "copy");
-    let more = |array: &str| usize::from(inserts && source != Some(array));
-    let path = item["path"].as_str().map(|path| resolve(object, path, more));
+    let from = item["from"].as_str().map(|from| resolve(object, from, false));
+    let path = item["path"].as_str().map(|path| match op {
+        "move" => path.to_owned(),
+        _ => resolve(object, path, matches!(op, "add" | "copy")),
+    });
     let is_absent =
         |pointer: &Option<String>| pointer.as_ref().is_some_and(|pointer| is_absent_member(object, pointer));
     if op == "replace" && is_absent(&path) {
@@ -73,13 +92,15 @@ fn operation_on(object: &Value, item: &Value) -> Result<PatchOperation, ApiError
     serde_json::from_value(operation).map_err(|error| unprocessable(format!("invalid operation {item}: {error}")))
 }
 
-/// Rewrites the array indices of a pointer as plain positions. `more` is added to the length of the last array.
-fn resolve(object: &Value, pointer: &str, more: impl Fn(&str) -> usize) -> String {
+/// Rewrites the array indices of a pointer as plain positions. An array that an operation `inserts` into has one more.
+fn resolve(object: &Value, pointer: &str, inserts: bool) -> String {
     let Some(steps) = pointer.strip_prefix('/') else { return pointer.to_owned() };
     let (mut resolved, mut value, mut steps) = (String::new(), object, steps.split('/').peekable());
     while let Some(step) = steps.next() {
-        let index = value.as_array().zip(step.parse::<isize>().ok()).and_then(|(items, index)| {
-            let end = items.len() + if steps.peek().is_none() { more(&resolved) } else { 0 };
+        let is_insertion = inserts && steps.peek().is_none();
+        let written = if is_insertion && step == "-" { Some(-1) } else { step.parse::<isize>().ok() };
+        let index = value.as_array().zip(written).and_then(|(items, index)| {
+            let end = items.len() + usize::from(is_insertion);
             usize::try_from(index).ok().or(end.checked_add_signed(index))
         });
         let step = index.map_or_else(|| format!("/{step}"), |index| format!("/{index}"));
@@ -161,6 +182,10 @@ fn explain(object: &Value, operation: &PatchOperation, error: &json_patch::Patch
         PatchOperation::Replace(_) => "replace",
         PatchOperation::Move(_) | PatchOperation::Copy(_) => return error.kind.to_string(),
     };
+    missing_path(verb, &path)
+}
+
+fn missing_path(verb: &str, path: &str) -> String {
     format!("{verb} operation does not apply: doc is missing path: {path:?}: missing value")
 }
 
@@ -197,6 +222,24 @@ mod tests {
             (json!({"op": "add", "path": "/-1", "value": 3}), json!({"a": [1, 2], "-1": 3})),
         ] {
             assert_eq!(apply(&json!({"a": [1, 2]}), &json!([operation])), Ok(expected), "{operation}");
+        }
+    }
+
+    /// The results are those of kube-apiserver 1.34.
+    #[test]
+    fn a_move_resolves_its_target_after_the_removal() {
+        let original = json!([1, {"k": 1}, [5, 6], {"m": 2}]);
+        for (from, path, expected) in [
+            ("/0", "/0/z", Some(json!([{"k": 1, "z": 1}, [5, 6], {"m": 2}]))),
+            ("/0", "/00/z", Some(json!([{"k": 1, "z": 1}, [5, 6], {"m": 2}]))),
+            ("/0", "/1/-1", Some(json!([{"k": 1}, [5, 6, 1], {"m": 2}]))),
+            ("/0", "/1/01", Some(json!([{"k": 1}, [5, 1, 6], {"m": 2}]))),
+            ("/0", "/-1/z", Some(json!([{"k": 1}, [5, 6], {"m": 2, "z": 1}]))),
+            ("/3", "/-1/0", Some(json!([1, {"k": 1}, [{"m": 2}, 5, 6]]))),
+            ("/3", "/3/z", None),
+        ] {
+            let patch = json!([{"op": "move", "from": from, "path": path}]);
+            assert_eq!(apply(&original, &patch).ok(), expected, "{patch}");
         }
     }
 
