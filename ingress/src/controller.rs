@@ -1,8 +1,8 @@
 //! Compiles the watched objects whenever they change, and puts the result into effect.
 
 use crate::certificates::Certificates;
-use crate::gateway::status::{self, Context, Write};
-use crate::gateway::{self, Endpoint, Resources};
+use crate::gateway::status::{self, Context};
+use crate::gateway::{self, Endpoint};
 use crate::ports::Ports;
 use crate::rules::{Compiled, Compiler, Observed};
 use crate::secrets::{self, Secrets};
@@ -10,6 +10,7 @@ use crate::table::{Key, Regexes, Table};
 use crate::{cluster, events};
 use arc_swap::ArcSwap;
 use kubus_client::Bus;
+use kubus_gateway_api::internal::{self as gateway_api, Resources, Write};
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::network::NODE_LOCAL_LABEL;
@@ -53,9 +54,9 @@ impl Controller {
         let outputs = Outputs { secrets: watch::Sender::default(), writes: watch::Sender::default(), reporter };
         tokio::join!(
             cluster::follow_bus(bus.clone(), |all| drop(observed.send_replace(Some(Arc::new(all))))),
-            gateway::watch::follow(&bus, &resources),
+            gateway_api::follow(&bus, &resources),
             secrets::follow_into(bus.clone(), outputs.secrets.subscribe(), self.certificates.clone(), loaded),
-            gateway::writer::run(bus.clone(), outputs.writes.subscribe()),
+            gateway_api::send_writes(bus.clone(), outputs.writes.subscribe()),
             reporting,
             self.reconcile(inputs, outputs),
         );

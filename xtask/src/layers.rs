@@ -21,8 +21,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("telemetry", &["proto", "client"]),
     ("schema", &["proto"]),
     ("validation", &["proto", "schema"]),
+    ("openapi", &["proto", "schema", "validation"]),
     ("storage", &["proto", "manifest", "client"]),
-    ("apiserver", &["proto", "manifest", "client", "telemetry", "schema", "validation", "storage"]),
+    ("apiserver", &["proto", "manifest", "client", "telemetry", "schema", "validation", "openapi", "storage"]),
     ("scheduler", &["proto", "manifest", "client"]),
     // It runs the scheduler's own filters.
     ("why", &["proto", "client", "telemetry", "scheduler"]),
@@ -35,7 +36,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &["proto", "host", "volumes", "manifest", "client", "telemetry", "http", "runtime", "archive", "export"],
     ),
     ("gateway", &["proto", "manifest", "client", "formats", "http", "why"]),
-    ("ingress", &["proto", "client", "http"]),
+    ("gateway-api", &["proto", "client"]),
+    ("ingress", &["proto", "client", "http", "gateway-api"]),
     // It starts the components as processes, and links none of them.
     ("lifecycle", &["proto", "host", "volumes", "manifest", "client", "formats"]),
     ("federation", &["proto", "manifest", "client", "formats", "lifecycle"]),
@@ -62,7 +64,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 /// Test crates, which may depend on anything.
 const UNRESTRICTED: [&str; 5] = ["features", "simulation", "tests", "fuzz", "bench"];
 /// Crates that do no I/O, and the libraries that would let them.
-const PURE: [&str; 4] = ["proto", "manifest", "schema", "validation"];
+const PURE: [&str; 5] = ["proto", "manifest", "schema", "validation", "openapi"];
 const IO_LIBRARIES: [&str; 5] = ["tokio", "async-nats", "sled", "hyper", "nix"];
 
 /// A member of the workspace.

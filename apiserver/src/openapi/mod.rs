@@ -1,29 +1,20 @@
-//! The OpenAPI documents, generated on first request from the kind table, the Kubernetes types and the CRDs.
+//! Serves the OpenAPI documents, which are built on first request and then cached.
 
-mod custom;
-mod definitions;
-mod enums;
-mod extensions;
-mod operations;
 #[cfg(test)]
 mod tests;
-mod types;
-mod v2;
-mod v2_protobuf;
-mod v3;
 
 #[doc(hidden)]
 pub use crate::compat::openapi::*;
 
+use crate::crd::registry;
 use crate::discovery::{self, Group, Version, served, version_path};
 use bytes::Bytes;
-use definitions::{Definitions, KindName};
+use kubus_openapi::internal::{Builder, KindName, V2_PROTOBUF, encode_v2_protobuf};
 use kubus_proto::{KindRow, VERSION, kinds};
 use kubus_storage::state::State;
-use operations::PathItem;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -35,7 +26,7 @@ const FORMAT_VERSION: u32 = 2;
 const V3: &str = "/openapi/v3";
 /// The path of the v2 document.
 const V2: &str = "/openapi/v2";
-/// What older clients send for [`v2_protobuf::CONTENT_TYPE`]. The `@` makes it an invalid media type.
+/// What older clients send for [`V2_PROTOBUF`]. The `@` makes it an invalid media type.
 const OLD_V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
 /// A serialized OpenAPI document.
@@ -101,8 +92,8 @@ impl OpenApi {
 /// The first supported v2 media type in `accept`.
 fn v2_media_type(accept: &str) -> &'static str {
     for media in accept.split(',').map(|media| media.split(';').next().unwrap_or_default().trim()) {
-        if matches!(media, v2_protobuf::CONTENT_TYPE | OLD_V2_PROTOBUF) {
-            return v2_protobuf::CONTENT_TYPE;
+        if matches!(media, V2_PROTOBUF | OLD_V2_PROTOBUF) {
+            return V2_PROTOBUF;
         }
         if matches!(media, "application/json" | "application/*" | "*/*") {
             break;
@@ -162,7 +153,7 @@ fn add_to_hash(digest: &mut Sha256, state: &State, group: &Group, version: &Vers
     for row in &version.kinds {
         digest.update(format!("{}/{} {row:?} {:?};", group.name, version.name, row.subresources));
         if is_custom(row) {
-            digest.update(custom::revision(state, row).to_be_bytes());
+            digest.update(custom_revision(state, row).to_be_bytes());
         }
     }
 }
@@ -175,16 +166,23 @@ fn is_custom(row: &KindRow) -> bool {
     kinds::custom::of(row).is_some()
 }
 
-/// Adds the definitions of one group version and returns its paths.
-fn collect(definitions: &mut Definitions, state: &State, group: &Group, version: &Version) -> Vec<PathItem> {
-    let mut items = Vec::new();
+/// The CRD's schema for one version; null if it has none.
+fn custom_schema(state: &State, row: &KindRow) -> Value {
+    let found = registry::find(state, row.group, row.version, row.plural);
+    found.map(|custom| custom.version().document.clone()).unwrap_or_default()
+}
+
+/// The revision of the CRD; 0 if there is none.
+fn custom_revision(state: &State, row: &KindRow) -> u64 {
+    registry::find(state, row.group, row.version, row.plural).map_or(0, |custom| custom.kind.revision)
+}
+
+fn add_version(builder: &mut Builder, state: &State, group: &Group, version: &Version) {
+    let base = version_path(group.name, version.name);
     for row in &version.kinds {
         let name = KindName { group: group.name, version: version.name, kind: row.kind };
-        let schema = is_custom(row).then(|| custom::schema(state, row));
-        definitions.add(name, row, schema.as_ref());
-        items.extend(operations::of_kind(name, row, schema.is_none()));
+        builder.add(&base, name, row, is_custom(row).then(|| custom_schema(state, row)).as_ref());
     }
-    items
 }
 
 fn every_version(groups: &[Group]) -> Vec<(&str, &str)> {
@@ -194,29 +192,20 @@ fn every_version(groups: &[Group]) -> Vec<(&str, &str)> {
 fn v3_document(state: &State, group: &str, version: &str) -> Option<Vec<u8>> {
     let groups = served(discovery::kinds(state));
     let (group, version) = find(&groups, &version_path(group, version))?;
-    let mut definitions = Definitions::default();
-    let items = collect(&mut definitions, state, group, version);
-    definitions.add_common(&every_version(&groups));
-    serde_json::to_vec(&v3::document(definitions.finish(), &items)).ok()
+    let mut builder = Builder::default();
+    add_version(&mut builder, state, group, version);
+    serde_json::to_vec(&builder.into_v3(&every_version(&groups))).ok()
 }
 
 fn v2_document(state: &State, content_type: &str) -> Option<Vec<u8>> {
     let groups = served(discovery::kinds(state));
-    let mut definitions = Definitions::default();
-    let (mut items, mut of_custom) = (Vec::new(), BTreeSet::new());
+    let mut builder = Builder::default();
     for group in &groups {
-        for version in &group.versions {
-            items.extend(collect(&mut definitions, state, group, version));
-            let custom = version.kinds.iter().filter(|row| is_custom(row));
-            of_custom.extend(
-                custom.map(|row| KindName { group: group.name, version: version.name, kind: row.kind }.definition()),
-            );
-        }
+        group.versions.iter().for_each(|version| add_version(&mut builder, state, group, version));
     }
-    definitions.add_common(&every_version(&groups));
-    let document = v2::document(definitions.finish(), &items, |name| of_custom.contains(name));
+    let document = builder.into_v2(&every_version(&groups));
     if content_type == "application/json" {
         return serde_json::to_vec(&document).ok();
     }
-    Some(v2_protobuf::encode(&document))
+    Some(encode_v2_protobuf(&document))
 }

@@ -1,9 +1,10 @@
 //! The documents are consistent: references resolve, every kind is present, and fields have their extensions.
 
 use super::*;
+use kubus_openapi::internal::KIND_EXTENSION;
 use kubus_proto::KIND_TABLE;
 use kubus_storage::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 fn state() -> Arc<State> {
     Arc::new(State::default())
@@ -52,7 +53,7 @@ async fn every_version_has_a_whole_document() {
         let document = document(path, "application/json").await;
         assert_whole(&document, "#/components/schemas/", &document["components"]["schemas"]);
         for (name, schema) in document["components"]["schemas"].as_object().expect("schemas") {
-            for kind in schema[definitions::KIND_EXTENSION].as_array().into_iter().flatten() {
+            for kind in schema[KIND_EXTENSION].as_array().into_iter().flatten() {
                 let text = |key: &str| kind[key].as_str().unwrap_or_default().to_owned();
                 assert!(!text("kind").is_empty(), "{name}");
                 kinds.insert((text("group"), text("version"), text("kind")));
@@ -75,7 +76,7 @@ async fn a_deployment_is_described() {
     let deployment = &schemas["io.k8s.api.apps.v1.Deployment"];
     assert_eq!(deployment["required"], Value::Null);
     let kind = json!([{"group": "apps", "version": "v1", "kind": "Deployment"}]);
-    assert_eq!(deployment[definitions::KIND_EXTENSION], kind);
+    assert_eq!(deployment[KIND_EXTENSION], kind);
     let spec = &deployment["properties"]["spec"];
     assert_eq!(spec["allOf"], json!([{"$ref": "#/components/schemas/io.k8s.api.apps.v1.DeploymentSpec"}]));
     assert!(spec["description"].is_string() && spec.get("$ref").is_none());
@@ -90,7 +91,7 @@ async fn a_deployment_is_described() {
     assert_eq!((&any["format"], &any["oneOf"][0]["type"]), (&json!("int-or-string"), &json!("integer")));
     let item = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"];
     let patch = &item["patch"];
-    assert_eq!(patch[definitions::KIND_EXTENSION], kind[0]);
+    assert_eq!(patch[KIND_EXTENSION], kind[0]);
     for name in ["dryRun", "fieldManager", "fieldValidation", "force"] {
         let found = patch["parameters"].as_array().expect("parameters").iter().any(|p| p["name"] == name);
         assert!(found, "{name}");
@@ -107,19 +108,13 @@ async fn the_older_document_is_whole_in_both_forms() {
     let quantity = &document["definitions"]["io.k8s.apimachinery.pkg.api.resource.Quantity"];
     assert_eq!((&quantity["type"], quantity.get("oneOf")), (&json!("string"), None));
     let patch = &document["paths"]["/api/v1/namespaces/{namespace}/pods/{name}"]["patch"];
-    assert_eq!(patch[definitions::KIND_EXTENSION]["kind"], "Pod");
+    assert_eq!(patch[KIND_EXTENSION]["kind"], "Pod");
     let media = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
     let openapi = OpenApi::default();
     let served = openapi.document("/openapi/v2", &format!("{media};q=1, application/json"), &state()).await;
     let served = served.expect("a document");
     assert_eq!(served.content_type, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf");
-    let names = v2_protobuf::names(&served.body);
-    let paths: BTreeSet<&str> = document["paths"].as_object().expect("paths").keys().map(String::as_str).collect();
-    let definitions = document["definitions"].as_object().expect("definitions").keys().map(String::as_str).collect();
-    let both = |texts: &'_ [String]| -> BTreeSet<String> { texts.iter().cloned().collect() };
-    assert_eq!(both(&names.0), paths.iter().map(|name| (*name).to_owned()).collect());
-    let definitions: BTreeSet<&str> = definitions;
-    assert_eq!(both(&names.1), definitions.iter().map(|name| (*name).to_owned()).collect());
+    assert!(served.body == encode_v2_protobuf(&document));
 }
 
 #[tokio::test]
@@ -131,22 +126,6 @@ async fn documents_are_made_once_and_only_where_there_is_something() {
     assert_eq!(one.body.as_ptr(), two.body.as_ptr(), "the same bytes");
     for path in ["/openapi/v3/apis/nonsense/v1", "/openapi/v4", "/openapi/v2/x", "/openapi", "/openapi/v3x"] {
         assert!(openapi.document(path, "", &state).await.is_none(), "{path}");
-    }
-}
-
-/// Every extension is for a field that exists.
-#[tokio::test]
-async fn extensions_belong_to_fields() {
-    let document = document("/openapi/v2", "application/json").await;
-    let mut types: BTreeMap<String, &Value> = BTreeMap::new();
-    for (name, schema) in document["definitions"].as_object().expect("definitions") {
-        let short: Vec<&str> = name.rsplitn(4, '.').take(3).collect();
-        types.insert(short.into_iter().rev().collect::<Vec<_>>().join("."), schema);
-    }
-    for (type_name, field) in extensions::fields() {
-        // A type of a kind that is not served is not there.
-        let Some(schema) = types.get(type_name) else { continue };
-        assert!(schema["properties"].get(field).is_some(), "{type_name} has no field {field}");
     }
 }
 

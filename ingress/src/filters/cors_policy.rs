@@ -3,55 +3,42 @@
 
 use super::{Exchange, Reply};
 use http::{HeaderValue, Method, StatusCode, header};
-use serde::Deserialize;
+pub use kubus_gateway_api::internal::types::CorsPolicy;
 
 /// How long a browser may cache a preflight's result unless the filter says, in seconds.
 const MAX_AGE_S: u32 = 5;
 
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct CorsPolicy {
-    allow_origins: Vec<String>,
-    allow_credentials: bool,
-    allow_methods: Vec<String>,
-    allow_headers: Vec<String>,
-    expose_headers: Vec<String>,
-    max_age: Option<u32>,
-}
-
-impl CorsPolicy {
-    /// Adds the response headers for an allowed origin, and responds to a preflight request.
-    pub fn apply(&self, exchange: &mut Exchange<'_>) -> Result<(), Reply> {
-        let value = |name| exchange.head.headers.get(name).and_then(|value| value.to_str().ok());
-        let (origin, method) = (value(header::ORIGIN), value(header::ACCESS_CONTROL_REQUEST_METHOD));
-        let is_preflight = exchange.head.method == Method::OPTIONS && origin.is_some() && method.is_some();
-        let mut headers = vec![(header::VARY, "Origin".to_owned())];
-        if let Some(origin) = origin.filter(|origin| self.allow_origins.iter().any(|own| matches(own, origin))) {
-            // Browsers take `*` literally if a request has credentials.
-            let expanded = |all: &[String], requested: Option<&str>| match all.iter().any(|own| own == "*") {
-                true => requested.unwrap_or_default().to_owned(),
-                false => all.join(", "),
-            };
-            let exposed = expanded(&self.expose_headers, (!self.allow_credentials).then_some("*"));
+/// Adds the response headers for an allowed origin, and responds to a preflight request.
+pub fn apply(policy: &CorsPolicy, exchange: &mut Exchange<'_>) -> Result<(), Reply> {
+    let value = |name| exchange.head.headers.get(name).and_then(|value| value.to_str().ok());
+    let (origin, method) = (value(header::ORIGIN), value(header::ACCESS_CONTROL_REQUEST_METHOD));
+    let is_preflight = exchange.head.method == Method::OPTIONS && origin.is_some() && method.is_some();
+    let mut headers = vec![(header::VARY, "Origin".to_owned())];
+    if let Some(origin) = origin.filter(|origin| policy.allow_origins.iter().any(|own| matches(own, origin))) {
+        // Browsers take `*` literally if a request has credentials.
+        let expanded = |all: &[String], requested: Option<&str>| match all.iter().any(|own| own == "*") {
+            true => requested.unwrap_or_default().to_owned(),
+            false => all.join(", "),
+        };
+        let exposed = expanded(&policy.expose_headers, (!policy.allow_credentials).then_some("*"));
+        headers.extend([
+            (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.to_owned()),
+            (header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed),
+        ]);
+        headers.extend(policy.allow_credentials.then(|| (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "true".into())));
+        if is_preflight {
+            let requested = value(header::ACCESS_CONTROL_REQUEST_HEADERS);
             headers.extend([
-                (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.to_owned()),
-                (header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed),
+                (header::ACCESS_CONTROL_ALLOW_METHODS, expanded(&policy.allow_methods, method)),
+                (header::ACCESS_CONTROL_ALLOW_HEADERS, expanded(&policy.allow_headers, requested)),
+                (header::ACCESS_CONTROL_MAX_AGE, policy.max_age.unwrap_or(MAX_AGE_S).to_string()),
             ]);
-            headers.extend(self.allow_credentials.then(|| (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "true".into())));
-            if is_preflight {
-                let requested = value(header::ACCESS_CONTROL_REQUEST_HEADERS);
-                headers.extend([
-                    (header::ACCESS_CONTROL_ALLOW_METHODS, expanded(&self.allow_methods, method)),
-                    (header::ACCESS_CONTROL_ALLOW_HEADERS, expanded(&self.allow_headers, requested)),
-                    (header::ACCESS_CONTROL_MAX_AGE, self.max_age.unwrap_or(MAX_AGE_S).to_string()),
-                ]);
-            }
         }
-        let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
-        let valid = headers.filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)));
-        exchange.response_headers.extend(valid);
-        if is_preflight { Err(Reply::new(StatusCode::NO_CONTENT, "")) } else { Ok(()) }
     }
+    let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
+    let valid = headers.filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)));
+    exchange.response_headers.extend(valid);
+    if is_preflight { Err(Reply::new(StatusCode::NO_CONTENT, "")) } else { Ok(()) }
 }
 
 /// A wildcard stands for one or more labels.

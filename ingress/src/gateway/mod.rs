@@ -1,6 +1,5 @@
-//! Gateway API. `watch` follows its resources once their CRDs exist, `listeners`, `sets`, `policies` and
-//! `routes` compile them into the table that Ingresses use too, and `status` turns the outcome into conditions.
-//! Only `watch` and `writer` do I/O.
+//! Gateway API. `listeners`, `sets`, `policies` and `routes` compile its resources into the table that Ingresses use too, and
+//! `status` turns the outcome into conditions. Pure; the crate `kubus-gateway-api` watches and writes the objects.
 
 mod addresses;
 mod features;
@@ -15,129 +14,16 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod types;
-pub mod watch;
-pub mod writer;
 
 use crate::rules::Compiler;
 use crate::table::{Entrance, Key};
-use kubus_proto::gateway_api::Reference;
+use kubus_gateway_api::internal::{Cache, Fault, Resources, RouteKind, types};
 use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::selector::Selector;
 use listeners::GatewayOutcome;
 use policies::Policies;
 use routes::RouteOutcome;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
-use types::{BackendTlsPolicy, Gateway, GatewayClass, ListenerSet, Namespaces, Object, Route};
-
-/// The objects of one resource.
-#[derive(Debug)]
-pub struct Cache<S> {
-    /// The API version in use; `None` without a CRD.
-    version: Option<String>,
-    /// Whether the CRD is of the experimental channel.
-    is_experimental: bool,
-    is_synced: bool,
-    objects: BTreeMap<Key, Arc<Object<S>>>,
-}
-
-impl<S> Default for Cache<S> {
-    fn default() -> Self {
-        Self { version: None, is_experimental: false, is_synced: false, objects: BTreeMap::new() }
-    }
-}
-
-impl<S> Clone for Cache<S> {
-    fn clone(&self) -> Self {
-        Self { version: self.version.clone(), objects: self.objects.clone(), ..*self }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RouteKind {
-    Http,
-    Grpc,
-    Tls,
-}
-
-impl RouteKind {
-    const ALL: [Self; 3] = [Self::Http, Self::Grpc, Self::Tls];
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Http => "HTTPRoute",
-            Self::Grpc => "GRPCRoute",
-            Self::Tls => "TLSRoute",
-        }
-    }
-}
-
-/// A snapshot of the watched objects.
-#[derive(Clone, Debug, Default)]
-pub struct Resources {
-    classes: Cache<GatewayClass>,
-    gateways: Cache<Gateway>,
-    listener_sets: Cache<ListenerSet>,
-    http_routes: Cache<Route>,
-    grpc_routes: Cache<Route>,
-    tls_routes: Cache<Route>,
-    backend_tls_policies: Cache<BackendTlsPolicy>,
-    grants: Cache<Value>,
-    namespaces: Cache<Value>,
-}
-
-impl Resources {
-    /// Whether each resource has been listed or is known to be unavailable.
-    pub fn is_synced(&self) -> bool {
-        RouteKind::ALL.iter().all(|kind| self.routes(*kind).is_synced)
-            && self.backend_tls_policies.is_synced
-            && self.classes.is_synced
-            && self.gateways.is_synced
-            && self.listener_sets.is_synced
-            && self.grants.is_synced
-            && self.namespaces.is_synced
-    }
-
-    fn routes(&self, kind: RouteKind) -> &Cache<Route> {
-        match kind {
-            RouteKind::Http => &self.http_routes,
-            RouteKind::Grpc => &self.grpc_routes,
-            RouteKind::Tls => &self.tls_routes,
-        }
-    }
-
-    /// Whether `namespaces`, a field of an object in `own_namespace`, includes `namespace`.
-    fn selects(&self, namespaces: &Namespaces, namespace: &str, own_namespace: &str) -> bool {
-        let is_selected = || {
-            let selector = Selector::from_label_selector(namespaces.selector.as_ref()?).ok()?;
-            let found = self.namespaces.objects.get(&(String::new(), namespace.to_owned()))?;
-            Some(selector.matches(found.metadata.labels.as_ref().unwrap_or(&BTreeMap::new())))
-        };
-        match namespaces.from.as_deref() {
-            None | Some("Same") => namespace == own_namespace,
-            Some("All") => true,
-            Some("Selector") => is_selected() == Some(true),
-            Some(_) => false,
-        }
-    }
-
-    /// Checks a reference to an object in `namespace`.
-    fn permit(&self, reference: Reference<'_>, namespace: &str) -> Result<(), Fault> {
-        let from_there = self.grants.objects.range((namespace.to_owned(), String::new())..);
-        let mut grants = from_there.take_while(|(key, _)| key.0 == namespace);
-        if reference.from_namespace == namespace || grants.any(|(_, grant)| reference.is_granted_by(&grant.spec)) {
-            return Ok(());
-        }
-        let Reference { kind, name, .. } = reference;
-        Err(Fault::new(
-            "RefNotPermitted",
-            format!("the {kind} {namespace}/{name} needs a ReferenceGrant in its namespace"),
-        ))
-    }
-}
 
 /// Where the controller can be reached.
 #[derive(Clone, Debug)]
@@ -163,19 +49,6 @@ impl Endpoint {
             (true, 443) => self.https_port,
             _ => written,
         }
-    }
-}
-
-/// The reason and message of a condition that reports a problem.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
-    reason: &'static str,
-    message: String,
-}
-
-impl Fault {
-    fn new(reason: &'static str, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into() }
     }
 }
 

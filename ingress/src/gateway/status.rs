@@ -10,6 +10,7 @@ use super::types::Object;
 use super::{Cache, Endpoint, Fault, Outcome, Resources, features};
 use crate::table::{Entrance, Key};
 use jiff::Timestamp;
+use kubus_gateway_api::internal::Write;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use kubus_proto::ingress::OWN_CLASS;
 use kubus_proto::internal::collect::CollectByInsert;
@@ -19,13 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The most entries that the CRD allows in a policy's status.
 const ANCESTORS_LIMIT: usize = 16;
-
-/// A request to the API.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Write {
-    Create { path: String, object: Value },
-    Patch { path: String, patch: Value },
-}
 
 /// What a status depends on besides the objects.
 pub struct Context<'a> {

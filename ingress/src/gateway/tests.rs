@@ -1,15 +1,18 @@
 //! Checks the status and the table that Gateways and routes compile to.
 
-use super::status::{Context, Write, writes};
+use super::status::{Context, writes};
 use super::*;
 use crate::rules::{Observed, key_of};
 use crate::secrets::{Contents, Secrets};
 use crate::table::{Query, Regexes, Table};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kubus_gateway_api::internal::Write;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use types::Object;
 
 fn cache<S: DeserializeOwned + Default>(objects: &[Value]) -> Cache<S> {
     let objects =

@@ -100,7 +100,7 @@ impl Proxy {
             cors::apply(settings, exchange)?;
         }
         if let Some(policy) = &filters.cors_policy {
-            policy.apply(exchange)?;
+            crate::filters::cors_policy::apply(policy, exchange)?;
         }
         let cookies = match &filters.access {
             Some(access) => self.authenticate(access, must_authenticate, exchange).await?,

@@ -7,6 +7,8 @@ mod ingresses;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use kubus_gateway_api::internal::key_of;
+
 use crate::backends::Backends;
 use crate::secrets::{CONFIG_MAP_PREFIX, Contents, Secrets};
 use crate::table::{Key, Regexes, Table};
@@ -90,10 +92,6 @@ impl<'a> Compiler<'a> {
         let (kind, name) = name.strip_prefix(CONFIG_MAP_PREFIX).map_or(("Secret", name), |name| ("ConfigMap", name));
         found.map_err(|cause| format!("the {kind} {namespace}/{name} cannot be used: {cause}"))
     }
-}
-
-pub(crate) fn key_of(metadata: &ObjectMeta) -> Key {
-    (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
 }
 
 /// Orders objects for conflicts: the older one wins, and then the first by name.

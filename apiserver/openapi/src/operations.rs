@@ -1,7 +1,6 @@
 //! The paths, methods and parameters of a kind, from which both OpenAPI versions are generated.
 
 use super::definitions::{DELETE_OPTIONS, KindName, PATCH, STATUS};
-use crate::discovery::version_path;
 use kubus_proto::{KindRow, Verb};
 
 /// One path.
@@ -132,9 +131,8 @@ static CUSTOM_PATCHES: &[&str] =
     &["application/apply-patch+yaml", "application/json-patch+json", "application/merge-patch+json"];
 
 /// Every path of a kind in one version of its group.
-pub fn of_kind(name: KindName<'_>, row: &KindRow, built_in: bool) -> Vec<PathItem> {
+pub fn of_kind(base: &str, name: KindName<'_>, row: &KindRow, built_in: bool) -> Vec<PathItem> {
     let builder = Builder { name, row, patches: if built_in { PATCHES } else { CUSTOM_PATCHES } };
-    let base = version_path(name.group, name.version);
     let own = if row.namespaced {
         format!("{base}/namespaces/{{namespace}}/{}", row.plural)
     } else {
@@ -298,7 +296,7 @@ mod tests {
     #[test]
     fn no_two_operations_have_one_id() {
         for row in [&kinds::node::ROW, &kinds::pod::ROW, &kinds::service::ROW] {
-            let items = of_kind(KindName { group: "", version: "v1", kind: row.kind }, row, true);
+            let items = of_kind("/api/v1", KindName { group: "", version: "v1", kind: row.kind }, row, true);
             let mut ids: Vec<&str> = items.iter().flat_map(|item| &item.operations).map(|o| o.id.as_str()).collect();
             let count = ids.len();
             ids.sort_unstable();
@@ -310,7 +308,7 @@ mod tests {
     #[test]
     fn a_kind_has_its_paths() {
         let name = KindName { group: "apps", version: "v1", kind: "Deployment" };
-        let items = of_kind(name, &kinds::deployment::ROW, true);
+        let items = of_kind("/apis/apps/v1", name, &kinds::deployment::ROW, true);
         let written: Vec<String> = items
             .iter()
             .map(|item| {

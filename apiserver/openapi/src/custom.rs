@@ -2,22 +2,8 @@
 
 use super::definitions::{COMPONENTS, OBJECT_META};
 use super::types;
-use crate::crd::registry;
-use kubus_proto::KindRow;
-use kubus_storage::state::State;
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
-
-/// The CRD's schema for one version; null if it has none.
-pub fn schema(state: &State, row: &KindRow) -> Value {
-    let found = registry::find(state, row.group, row.version, row.plural);
-    found.map(|custom| custom.version().document.clone()).unwrap_or_default()
-}
-
-/// The revision of the CRD; 0 if there is none.
-pub fn revision(state: &State, row: &KindRow) -> u64 {
-    registry::find(state, row.group, row.version, row.plural).map_or(0, |custom| custom.kind.revision)
-}
 
 /// The definition of a custom resource: its schema plus `apiVersion`, `kind` and `metadata`.
 pub fn definition(schema: &Value) -> Value {

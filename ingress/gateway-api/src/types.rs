@@ -1,7 +1,6 @@
 //! The fields of Gateway API that the controller reads. The `gateway-api` crate needs an older `k8s-openapi`.
 //! <https://gateway-api.sigs.k8s.io/reference/spec/>
 
-use crate::filters::cors_policy::CorsPolicy;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -253,6 +252,17 @@ pub struct Filter {
     pub url_rewrite: UrlModifier,
     pub request_mirror: Mirror,
     pub cors: CorsPolicy,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CorsPolicy {
+    pub allow_origins: Vec<String>,
+    pub allow_credentials: bool,
+    pub allow_methods: Vec<String>,
+    pub allow_headers: Vec<String>,
+    pub expose_headers: Vec<String>,
+    pub max_age: Option<u32>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -1,9 +1,9 @@
 //! Watches each resource of Gateway API for as long as its CRD is installed.
 
+use super::resources::{Cache, Key, Resources, key_of};
 use super::types::Object;
-use super::{Cache, Resources};
-use crate::rules::key_of;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use kube::runtime::watcher::Event;
 use kubus_client::watch::{Progress, WatchError, objects};
@@ -39,8 +39,13 @@ impl Definition {
     }
 }
 
-/// Keeps `resources` current.
-pub async fn follow(bus: &Bus, resources: &watch::Sender<Resources>) {
+/// Keeps `resources` current. Boxed, so that the caller's crate does not compile it.
+#[inline(never)]
+pub fn follow<'a>(bus: &'a Bus, resources: &'a watch::Sender<Resources>) -> BoxFuture<'a, ()> {
+    Box::pin(follow_all(bus, resources))
+}
+
+async fn follow_all(bus: &Bus, resources: &watch::Sender<Resources>) {
     tokio::join!(
         follow_one(bus, "gatewayclasses", None, resources, |all| &mut all.classes),
         follow_one(bus, "gateways", None, resources, |all| &mut all.gateways),
@@ -126,7 +131,7 @@ async fn follow_one<S: DeserializeOwned + Default + Send + 'static>(
     }
 }
 
-fn entry<S>(mut object: Object<S>) -> (crate::table::Key, Arc<Object<S>>) {
+fn entry<S>(mut object: Object<S>) -> (Key, Arc<Object<S>>) {
     // They are most of an object's size.
     (object.metadata.managed_fields, object.metadata.annotations) = (None, None);
     (key_of(&object.metadata), Arc::new(object))

@@ -1,19 +1,33 @@
-//! Sends the writes that `status` asks for. Controllers on different hosts can disagree, for example about a port, so
+//! Sends the writes that the controller asks for. Controllers on different hosts can disagree, for example about a port, so
 //! only an elected one writes the status.
 
-use super::status::Write;
+use futures::future::BoxFuture;
 use kubus_client::election::{self, ElectionConfig};
 use kubus_client::{Bus, BusError};
 use kubus_proto::gateway_api::STATUS_LEASE;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
+use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// How soon outstanding writes are tried again, after a failure or while another controller leads.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-pub async fn run(bus: Bus, mut pending: watch::Receiver<Vec<Write>>) {
+/// A request to the API.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Write {
+    Create { path: String, object: Value },
+    Patch { path: String, patch: Value },
+}
+
+/// Sends the writes that are `pending`. Boxed, so that the caller's crate does not compile it.
+#[inline(never)]
+pub fn send_writes(bus: Bus, pending: watch::Receiver<Vec<Write>>) -> BoxFuture<'static, ()> {
+    Box::pin(run(bus, pending))
+}
+
+async fn run(bus: Bus, mut pending: watch::Receiver<Vec<Write>>) {
     // A cluster without Gateways does not pay for the Lease's renewals.
     let mut election: Option<watch::Receiver<bool>> = None;
     let mut last_error = String::new();

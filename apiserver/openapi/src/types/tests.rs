@@ -17,7 +17,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::Map;
 use std::collections::BTreeMap;
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/openapi/types/definitions.tsv");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/types/definitions.tsv");
 const COMMITTED: &str = include_str!("definitions.tsv");
 
 /// Adds a kind to the generator, and returns its definition name and its `GROUP/VERSION/KIND`.
