@@ -2,6 +2,7 @@
 
 use crate::node_affinity::Term;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::BTreeMap;
 
 /// The annotation of a volume with the newest off-site backup that has its data. Events and `kubus why` quote it.
@@ -19,6 +20,16 @@ pub const MOVING_TO: &str = "kubus.io/moving-to";
 pub const MOVE_HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 /// The ConfigMap in `kube-system` with the state of the off-site backups.
 pub const OFFSITE_RECORD: &str = "kubus-offsite-backups";
+
+/// The value of an annotation.
+pub fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+    metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+/// The target node in a value of [`MOVING_TO`].
+pub fn move_target(hold: &str) -> &str {
+    hold.split(' ').next().unwrap_or_default()
+}
 
 /// Whether the volume's node affinity lets pods on `node` use it.
 pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {

@@ -1,7 +1,7 @@
 //! How the controller manager has a node take and delete snapshots of its local volumes. The control plane never connects
 //! to a node, so requests and results are annotations of the Node.
 
-use crate::sized_volumes::annotation;
+use crate::local_data::annotation;
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

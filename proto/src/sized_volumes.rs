@@ -1,10 +1,10 @@
 //! Local volumes with an enforced size: the parameters of their classes, and what the components tell each other of them.
 
+use crate::local_data::annotation;
 use crate::quantity::Quantity;
 use crate::storage::{LOCAL_PROVISIONER, directory_of};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
 /// The class parameter that gives each claim a disk image of its size.
@@ -175,10 +175,6 @@ impl Capacity {
     pub fn supports(&self, format: Format) -> bool {
         self.formats.iter().any(|name| name == format.name())
     }
-}
-
-pub(crate) fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 #[cfg(test)]

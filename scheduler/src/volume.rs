@@ -5,7 +5,7 @@ use crate::node::NodeSpec;
 use crate::pod_affinity::Labels;
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::api::storage::v1::StorageClass;
-use kubus_proto::internal::local_data::MOVING_TO;
+use kubus_proto::internal::local_data::{MOVING_TO, move_target};
 use kubus_proto::internal::local_snapshots::SOURCE_NODE;
 use kubus_proto::internal::sized_volumes::{self, Format};
 use kubus_proto::node_affinity::Term;
@@ -153,7 +153,7 @@ impl SizedVolume {
         let moving_to = volume.metadata.annotations.as_ref().and_then(|all| all.get(MOVING_TO));
         Some(Self {
             hostname: hostname.as_str().into(),
-            moving_to: moving_to.and_then(|hold| hold.split(' ').next()).map(Into::into),
+            moving_to: moving_to.map(|hold| move_target(hold).into()),
             bytes: sized_volumes::reserved_bytes(volume),
         })
     }

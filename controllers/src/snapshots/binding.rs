@@ -5,7 +5,7 @@ use super::api::{
     self, Api, CLASS_KIND, CONTENT_KIND, Class, Content, DEFAULT_CLASS, SNAPSHOT_KIND, Snapshot, StatusError,
 };
 use super::{BEING_DELETED, CONTENT_FINALIZER, ERROR_PREFIX, LIST_RECHECK, RECHECK};
-use super::{add_finalizers, event, has_finalizer, patch, patch_status, remove_finalizers, restores, sources};
+use super::{add_finalizers, event, has_finalizer, look_up, patch, patch_status, remove_finalizers, restores, sources};
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change};
 use crate::object::{self, Key};
@@ -106,16 +106,13 @@ fn without_content(o: &Observation<'_>, api: &Api, snapshot: &Snapshot, plan: &m
     // A snapshot is not given up because a cache lags.
     if let Some(row) = api.content_row() {
         let lookup = Lookup::Object { row, namespace: String::new(), name: name.clone() };
-        match o.live.get(&lookup) {
+        match look_up(o, lookup, plan) {
             Some(Found::Missing) => {}
             Some(_) => {
                 plan.again_after(RECHECK);
                 return Ok(());
             }
-            None => {
-                plan.lookups.push(lookup);
-                return Ok(());
-            }
+            None => return Ok(()),
         }
     }
     if is_deleting {

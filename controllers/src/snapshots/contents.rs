@@ -3,7 +3,7 @@
 
 use super::api::{self, Api, CLASS_KIND, CONTENT_KIND, Content, Handle, SNAPSHOT_KIND, Snapshot, StatusError};
 use super::{BEING_DELETED, CONTENT_FINALIZER, DELETION_REQUESTED, ERROR_PREFIX, LIST_RECHECK, RECHECK};
-use super::{add_finalizers, event, has_finalizer, patch, patch_status, remove_finalizers, restores, sources};
+use super::{add_finalizers, event, has_finalizer, look_up, patch, patch_status, remove_finalizers, restores, sources};
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
 use crate::node_lifecycle::is_ready;
@@ -271,15 +271,6 @@ fn take(
         plan.act(patch_status(content.subject(), json!({"error": null})));
     }
     Ok(())
-}
-
-/// What the API says about an object that the cache lacks; `None` while the lookup is pending.
-fn look_up<'a>(o: &Observation<'a>, lookup: Lookup, plan: &mut Plan) -> Option<&'a Found> {
-    let found = o.live.get(&lookup);
-    if found.is_none() {
-        plan.lookups.push(lookup);
-    }
-    found
 }
 
 /// Whether a deleted content's snapshot has let it go. A bound content stays for as long as its snapshot does.

@@ -16,8 +16,9 @@ mod fixture;
 #[cfg(test)]
 mod tests;
 
+use crate::controller::Observation;
 use crate::object;
-use crate::plan::{Action, EventDraft, Plan, Severity, Target};
+use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::KindRow;
 use serde_json::{Value, json};
@@ -51,6 +52,15 @@ fn patch((row, metadata): Subject<'_>, patch: Value) -> Action {
 
 fn patch_status((row, metadata): Subject<'_>, status: Value) -> Action {
     Action::Patch { target: Target::exact(row, metadata), subresource: "status", patch: json!({"status": status}) }
+}
+
+/// What the API says about an object that the cache lacks; `None` while the lookup is pending.
+fn look_up<'a>(o: &Observation<'a>, lookup: Lookup, plan: &mut Plan) -> Option<&'a Found> {
+    let found = o.live.get(&lookup);
+    if found.is_none() {
+        plan.lookups.push(lookup);
+    }
+    found
 }
 
 fn has_finalizer(metadata: &ObjectMeta, name: &str) -> bool {

@@ -5,7 +5,6 @@ use super::is_kept_for;
 use crate::object;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::api::resource;
-use kubus_proto::node_affinity::Term;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::selector::Selector;
 use kubus_proto::storage::{class_of_claim, class_of_volume};
@@ -72,11 +71,7 @@ fn has_labels(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool 
 
 /// Whether pods on the node can use the volume.
 pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
-    let affinity = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref()).and_then(|a| a.required.as_ref());
-    let none = BTreeMap::new();
-    let labels = node.metadata.labels.as_ref().unwrap_or(&none);
-    let holds = |term| Term::read(term).matches(object::name(&node.metadata), labels);
-    affinity.is_none_or(|selector| selector.node_selector_terms.iter().any(holds))
+    kubus_proto::internal::local_data::reaches(volume, node)
 }
 
 /// The bytes that a claim requests.

@@ -21,11 +21,12 @@ mod sized_tests;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use kubus_proto::internal::local_data::annotation;
+
 use crate::informer::{Change, Object};
 use crate::object::{self, Key};
 use crate::plan::{EventDraft, Severity};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::kinds::persistent_volume_claim;
 use kubus_proto::storage::LOCAL_PROVISIONER;
 
@@ -39,10 +40,6 @@ const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// On a volume: its provisioner.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-
-pub(crate) fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    metadata.annotations.as_ref()?.get(key).map(String::as_str)
-}
 
 /// Whether the local provisioner created the volume.
 pub(crate) fn is_local_path(volume: &PersistentVolume) -> bool {

@@ -4,7 +4,7 @@ use super::annotation;
 use super::matching::{reaches, requested};
 use crate::object;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use kubus_proto::internal::local_data::MOVING_TO;
+use kubus_proto::internal::local_data::{MOVING_TO, move_target};
 use kubus_proto::internal::sized_volumes::{Capacity, Format, is_sized, reserved_bytes};
 use kubus_proto::quantity::Quantity;
 use std::sync::Arc;
@@ -30,9 +30,8 @@ pub(super) fn shortage(node: &Node, volumes: &[Arc<PersistentVolume>], format: F
         return Some(format!("node {name} lacks the tools or the kernel support for {} volumes", format.name()));
     }
     // During a move, both nodes have the image.
-    let is_arriving = |volume: &PersistentVolume| {
-        annotation(&volume.metadata, MOVING_TO).and_then(|hold| hold.split_whitespace().next()) == Some(name)
-    };
+    let is_arriving =
+        |volume: &PersistentVolume| annotation(&volume.metadata, MOVING_TO).map(move_target) == Some(name);
     let on_node = volumes.iter().filter(|volume| is_sized(volume) && (reaches(volume, node) || is_arriving(volume)));
     let reserved = on_node.map(|volume| reserved_bytes(volume)).fold(0, u64::saturating_add);
     let free = capacity.bytes.saturating_sub(reserved);

@@ -8,7 +8,7 @@ pub mod host;
 mod plan;
 
 pub use hold::Hold;
-pub use plan::{choose_target, select};
+pub use plan::{choose_target, is_managed, select};
 
 use crate::Home;
 use crate::backup::offsite::survey::{LocalVolume, Survey, summary};

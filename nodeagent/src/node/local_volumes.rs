@@ -4,6 +4,8 @@
 mod deleted;
 mod holds;
 
+pub(crate) use kubus_proto::internal::local_data::annotation;
+
 use crate::api::{ApiFailure, Change, NodeApi};
 use crate::eviction::signal::Signal;
 use crate::eviction::threshold::Threshold;
@@ -15,7 +17,6 @@ use futures::StreamExt;
 use holds::Holds;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_client::internal::task::SpawnBoxed;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX, UNDELETE};
@@ -292,10 +293,6 @@ pub(super) fn deleted_image_bytes(directory: &Path) -> u64 {
 /// Whether the deleted volumes in `directory` have the data of `volume`.
 pub(crate) fn is_kept(directory: &Path, volume: &PersistentVolume) -> bool {
     Deleted::new(directory).list().iter().any(|kept| kept.belongs_to(volume))
-}
-
-pub(crate) fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 /// Removes an annotation from this instance of a volume.

@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::printer::tabwriter::TabWriter;
 use futures::{StreamExt, stream};
 use kubus_proto::internal::json::{items, text};
-use kubus_proto::internal::local_data::{LAST_BACKUP, MOVING_TO};
+use kubus_proto::internal::local_data::{LAST_BACKUP, MOVING_TO, move_target};
 use kubus_proto::internal::sized_volumes::FORMAT;
 use kubus_proto::kinds::persistent_volume;
 use serde_json::Value;
@@ -46,9 +46,7 @@ pub async fn run(namespace: Option<&str>, context: &Context) -> Result<()> {
     for (claim, volume) in &volumes {
         let annotations = &volume["metadata"]["annotations"];
         let mut node = (persistent_volume::ROW.scope)(volume);
-        node.extend(
-            text(&annotations[MOVING_TO]).split_whitespace().next().map(|target| format!(" (moving to {target})")),
-        );
+        node.extend(annotations[MOVING_TO].as_str().map(|hold| format!(" (moving to {})", move_target(hold))));
         let cells = [
             claim.0.as_str(),
             &claim.1,

@@ -6,7 +6,7 @@ use crate::node::local_volumes::annotation;
 use crate::pod::context::Context;
 use crate::pod::state::uid;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use kubus_proto::internal::local_data::{MOVING_TO, reaches};
+use kubus_proto::internal::local_data::{MOVING_TO, move_target, reaches};
 use kubus_proto::storage::directory_of;
 use kubus_volumes::internal::Users;
 use std::path::Path;
@@ -46,7 +46,7 @@ pub async fn grant(context: &Context, pod: &Pod, volume: &PersistentVolume) -> R
         }
     }
     if let Some(hold) = annotation(&volume.metadata, MOVING_TO) {
-        return Err(Cause::Moving(hold.split(' ').next().unwrap_or_default().to_owned()).of(name).into());
+        return Err(Cause::Moving(move_target(hold).to_owned()).of(name).into());
     }
     let is_exclusive = spec.access_modes.iter().flatten().any(|mode| mode == "ReadWriteOncePod");
     let directory = directory_of(volume).map(Path::new);

@@ -13,7 +13,7 @@ use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use kubus_proto::Reason;
 use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::internal::json::text;
 use kubus_proto::internal::sized_volumes::SIZED_SUFFIX;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
@@ -326,7 +326,7 @@ pub fn correct_paths(admin: &Admin, survey: &Survey, volumes: &[&LocalVolume]) -
 pub fn release_pods(admin: &Admin, volume: &LocalVolume, target: &str) -> anyhow::Result<()> {
     for pod in volume.pods(admin)?.iter().filter(|pod| pod["spec"]["nodeName"] != target) {
         let [namespace, name] = ["namespace", "name"].map(|field| text(&pod["metadata"][field]));
-        if items(&pod["metadata"]["ownerReferences"]).any(|owner| owner["controller"] == true) {
+        if crate::volume_move::is_managed(pod) {
             let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
             unless(Reason::NotFound, admin.api(Method::Delete, &path, &Value::Null))?;
         } else {
