@@ -108,6 +108,12 @@ impl ObjectCache {
         }
     }
 
+    /// Whether `change` releases a volume that a move has kept from its pods.
+    pub(crate) fn ends_move(&self, change: &CacheChange) -> bool {
+        let CacheChange::Volume(Change::Seen((name, volume))) = change else { return false };
+        !volume.is_held && self.volumes.get(name).is_some_and(|known| known.is_held)
+    }
+
     /// Whether all initial lists have completed.
     pub fn is_complete(&self) -> bool {
         self.claims.listing.is_complete()

@@ -198,7 +198,7 @@ impl Queue {
         helped.len()
     }
 
-    /// Activates all pods regardless of backoff, for a new leader.
+    /// Activates all pods regardless of backoff.
     pub fn activate_all(&mut self, now_ms: u64) {
         let waiting: Vec<Arc<str>> =
             self.unschedulable.iter().chain(self.backing_off.iter()).map(|(_, uid)| uid.clone()).collect();

@@ -145,6 +145,10 @@ impl Scheduler {
 
     /// Applies a change of a claim, volume, storage class, namespace or disruption budget.
     pub fn observe_object(&mut self, change: CacheChange, now_ms: u64) {
+        if self.snapshot.object_cache().ends_move(&change) {
+            // The volume's application is down until its pods are placed, so they must not wait for their backoff.
+            self.queue.activate_all(now_ms);
+        }
         if self.snapshot.observe(change) {
             self.queue.notice(&ClusterEvent::SurroundingsChanged, now_ms);
             for (pod, node) in self.waits.take_bound(self.snapshot.object_cache()) {

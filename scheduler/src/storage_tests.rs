@@ -258,6 +258,16 @@ fn sized_volume(name: &str, size: &str, hostname: &str) -> Value {
 }
 
 #[test]
+fn a_pod_is_placed_without_backoff_when_its_volume_has_moved() {
+    let held = annotated(sized_volume("x", "1Gi", "elsewhere"), MOVING_TO, "n1");
+    let pod = using("p", &["x"]).json;
+    let mut bed = Bed::new(&[node_with_space(3, 0), sized_class(), bound(claim("x", "1Gi")), held, pod]);
+    assert_ne!(bed.decide(), [FITS]);
+    bed.see(&sized_volume("x", "1Gi", "host"));
+    assert!(matches!(bed.scheduler.decide(bed.now_ms, 1, 100)[..], [Decision::Bind { .. }]));
+}
+
+#[test]
 fn sized_claim_fits_where_its_image_does() {
     let selected = |name, size| annotated(claim(name, size), SELECTED_NODE, "n1");
     let short = |amounts: &str| format!("{NO_SPACE} (2Gi requested, {amounts})");
