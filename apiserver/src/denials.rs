@@ -7,7 +7,7 @@ use crate::authorize::rbac::index::SERVICE_ACCOUNT_PREFIX;
 use futures::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::user::UserInfo;
-use kubus_proto::{clock, codec, subject};
+use kubus_proto::{clock, codec, subject, typed};
 use kubus_telemetry::internal::{Denial, PodDenials};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -147,7 +147,7 @@ impl Denials {
                 biased;
                 message = messages.next() => {
                     let Some(message) = message else { return };
-                    if let Ok(notice) = codec::decode(&message.payload) {
+                    if let Ok(notice) = typed::decode(&message.payload) {
                         self.insert(notice, clock::now());
                     }
                 }

@@ -8,7 +8,7 @@ use crossterm::terminal;
 use kubus_client::internal::task;
 use kubus_client::stream::Received;
 use kubus_proto::stream::{FRAME_BYTES, STREAM_ACCEPT, StreamTicket, channel};
-use kubus_proto::{ApiRequest, codec};
+use kubus_proto::{ApiRequest, typed};
 use serde_json::json;
 use std::io::{IsTerminal, Read};
 use std::time::Duration;
@@ -29,7 +29,7 @@ const CLOSE_TIMEOUT_MS: u64 = 1_000;
 pub async fn open(mut request: ApiRequest, context: &Context) -> Result<Duplex> {
     request.accept = STREAM_ACCEPT.to_owned();
     let response = context.send(request).await?;
-    let ticket: StreamTicket = codec::decode(&response.body)
+    let ticket: StreamTicket = typed::decode(&response.body)
         .map_err(|error| CliError::message(format!("the API server did not open a stream: {error}")))?;
     context.server.stream(ticket).await
 }

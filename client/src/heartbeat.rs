@@ -3,7 +3,7 @@
 use crate::{Bus, BusError, bus_token};
 use futures::StreamExt;
 use kubus_proto::heartbeat::Heartbeat;
-use kubus_proto::{codec, subject};
+use kubus_proto::{codec, subject, typed};
 use serde::Deserialize;
 
 #[doc(hidden)]
@@ -56,7 +56,7 @@ fn disconnected_node(payload: &[u8]) -> Option<String> {
 
 /// Only the subject authenticates the sender, so a heartbeat for another node is dropped.
 fn read(subject: &str, payload: &[u8]) -> Option<Heartbeat> {
-    match codec::decode::<Heartbeat>(payload) {
+    match typed::decode::<Heartbeat>(payload) {
         Ok(heartbeat) if subject::heartbeat(&heartbeat.node) == subject => Some(heartbeat),
         Ok(heartbeat) => {
             tracing::warn!(subject, node = %heartbeat.node, "dropped a heartbeat whose node does not match its subject");

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use incoming::{CreditWindow, Incoming, Sequencer};
 use kubus_proto::stream::{Frame, KEEPALIVE_MS, OPEN_TIMEOUT_MS, OpenStream, STREAM_ACCEPT, StreamTicket};
-use kubus_proto::{ApiRequest, codec, subject};
+use kubus_proto::{ApiRequest, subject, typed};
 use pump::{Pump, READY_LIMIT, SendState, Shared};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -167,7 +167,7 @@ impl StreamReceiver {
 pub async fn open(bus: &Bus, mut request: ApiRequest) -> Result<(StreamSender, StreamReceiver), StreamError> {
     request.accept = STREAM_ACCEPT.to_owned();
     let body = bus.request_ok(request).await?;
-    let ticket: StreamTicket = codec::decode(&body).map_err(BusError::from)?;
+    let ticket: StreamTicket = typed::decode(&body).map_err(BusError::from)?;
     connect(bus, &ticket).await
 }
 
@@ -206,7 +206,7 @@ pub async fn listen(
     // A message with a reply subject is a query, which has its own subscriber.
     let messages = messages.filter(|message| std::future::ready(message.reply.is_none()));
     Ok(messages.filter_map(|message| {
-        let open = codec::decode::<OpenStream>(&message.payload);
+        let open = typed::decode::<OpenStream>(&message.payload);
         if let Err(error) = &open {
             tracing::warn!(%error, "failed to decode a request to open a stream");
         }
@@ -221,7 +221,7 @@ pub async fn accept(bus: &Bus, open: &OpenStream) -> Result<(StreamSender, Strea
     let (mut order, mut send_state) = (Sequencer::default(), SendState::default());
     let first = tokio::time::timeout(Duration::from_millis(OPEN_TIMEOUT_MS), frames.next()).await;
     let Ok(Some(message)) = first else { return Err(StreamError::Silent) };
-    match order.take(codec::decode(&message.payload).map_err(BusError::from)?)? {
+    match order.take(typed::decode(&message.payload).map_err(BusError::from)?)? {
         Incoming::Credit(up_to) => send_state.up_to = up_to,
         Incoming::Item(Received::End { .. }) => return Err(StreamError::Remote("the client has gone away".to_owned())),
         Incoming::Item(_) | Incoming::Ready | Incoming::Nothing => {

@@ -3,7 +3,7 @@
 use crate::{Bus, BusError};
 use futures::StreamExt;
 use kubus_proto::usage::NodeUsage;
-use kubus_proto::{codec, subject};
+use kubus_proto::{codec, subject, typed};
 
 /// Publishes a node's usage. `Ok` does not mean that it was delivered.
 pub async fn publish(bus: &Bus, usage: &NodeUsage) -> Result<(), BusError> {
@@ -19,7 +19,7 @@ pub async fn subscribe(bus: &Bus) -> Result<impl futures::Stream<Item = NodeUsag
 
 /// Only the subject authenticates the sender, so a report for another node is dropped.
 fn read(subject: &str, payload: &[u8]) -> Option<NodeUsage> {
-    match codec::decode::<NodeUsage>(payload) {
+    match typed::decode::<NodeUsage>(payload) {
         Ok(usage) if subject::usage(&usage.node) == subject => Some(usage),
         Ok(usage) => {
             tracing::warn!(subject, node = %usage.node, "dropped a usage report whose node does not match its subject");

@@ -96,6 +96,9 @@ pub mod internal {
     pub mod collect {
         pub use crate::collect::CollectByInsert;
     }
+    pub mod decoding {
+        pub use crate::typed::msgpack::{Reader, from_slice};
+    }
     pub mod local_data {
         pub use crate::local_data::*;
     }

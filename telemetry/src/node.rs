@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_proto::{codec, rng, subject};
+use kubus_proto::{codec, rng, subject, typed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl Envelope {
     where
         F: Future<Output = Result<Q::Response, NodeError>>,
     {
-        let query = codec::decode(&self.body).map_err(NodeError::failed)?;
+        let query = typed::decode(&self.body).map_err(NodeError::failed)?;
         let response = handler(query).await?;
         Ok(codec::encode(&response).map_err(NodeError::failed)?.into())
     }
@@ -91,7 +91,7 @@ pub trait Nodes: Send + Sync + 'static {
 /// Queries one node.
 pub async fn query_node<Q: NodeQuery>(nodes: &dyn Nodes, node: &str, query: &Q) -> Result<Q::Response, NodeError> {
     let envelope = Envelope::of(query)?;
-    codec::decode(&nodes.send(node, &envelope).await?).map_err(NodeError::failed)
+    typed::decode(&nodes.send(node, &envelope).await?).map_err(NodeError::failed)
 }
 
 /// Reaches the nodes through an API server's NATS connection.
@@ -115,7 +115,7 @@ impl Nodes for NatsNodes {
                 TimedOut => NodeError::Failed(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs())),
                 _ => NodeError::failed(error),
             })?;
-            codec::decode::<Result<Bytes, NodeError>>(&message.payload).map_err(NodeError::failed)?
+            typed::decode::<Result<Bytes, NodeError>>(&message.payload).map_err(NodeError::failed)?
         }
         .boxed()
     }
@@ -138,7 +138,7 @@ pub async fn serve_queries(
                         respond(&nats, reply, Err(NodeError::failed("it serves too many queries; try again"))).await;
                         continue;
                     };
-                    let (nats, work) = (nats.clone(), codec::decode(&message.payload).map(&handler));
+                    let (nats, work) = (nats.clone(), typed::decode(&message.payload).map(&handler));
                     kubus_client::internal::task::spawn(kubus_client::internal::panics::contain(async move {
                         let result = match work {
                             Ok(work) => work.await,

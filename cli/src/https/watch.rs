@@ -13,7 +13,7 @@ use kubus_proto::event::ChangeType;
 use kubus_proto::kinds::custom::{self, DEFINITIONS_PATH, Definition};
 use kubus_proto::path::{ResourcePath, encode, query_pairs};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiRequest, KindRow, codec};
+use kubus_proto::{ApiError, ApiRequest, KindRow, typed};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ async fn row(server: &HttpsServer, path: &str) -> Result<&'static KindRow> {
         [&definition.group, &definition.version, &definition.plural].map(|text| encode(text));
     let request = ApiRequest::new(Method::Get, format!("{DEFINITIONS_PATH}/{group}/{version}/{plural}"));
     let response = server.exchange(&request).await?;
-    let served = codec::decode::<Definition>(&response.body).ok().filter(|_| response.code == 200);
+    let served = typed::decode::<Definition>(&response.body).ok().filter(|_| response.code == 200);
     custom::intern(&served.unwrap_or(definition)).map_err(|error| CliError::message(error.to_string()))
 }
 

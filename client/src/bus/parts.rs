@@ -5,7 +5,7 @@ use async_nats::Subject;
 use bytes::Bytes;
 use kubus_proto::internal::parts::{self, Head, Whole};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, ApiResponse, codec};
+use kubus_proto::{ApiRequest, ApiResponse, codec, typed};
 
 /// The parts of a response that have not been read. Dropping it releases them in the API server.
 pub struct Parts {
@@ -58,7 +58,7 @@ pub async fn request_in_parts(bus: &Bus, mut request: ApiRequest) -> Result<(Api
     if response.content_type != parts::CONTENT_TYPE {
         return Ok((response, None));
     }
-    let head: Head = codec::decode(&response.body)?;
+    let head: Head = typed::decode(&response.body)?;
     let (subject, content_type) = (parts::subject(bus.identity(), &head.server).into(), head.content_type.clone());
     let mut parts = Parts { bus: bus.clone(), subject, head, index: 0 };
     // Boxed, or every request would allocate the state of a second one.

@@ -5,8 +5,8 @@ use super::{Received, StreamError};
 use crate::Bus;
 use crate::bus::transport::Subscription;
 use futures::StreamExt;
-use kubus_proto::codec;
 use kubus_proto::stream::{Frame, OPEN_TIMEOUT_MS, WINDOW_FRAMES};
+use kubus_proto::{codec, typed};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -119,7 +119,7 @@ impl Pump {
                 message = self.frames.next() => {
                     let Some(message) = message else { return Err(StreamError::Silent) };
                     (self.peer_seen, last_received) = (true, Instant::now());
-                    let frame = codec::decode::<Frame>(&message.payload).map_err(crate::BusError::from)?;
+                    let frame = typed::decode::<Frame>(&message.payload).map_err(crate::BusError::from)?;
                     if self.take(frame)? {
                         return Ok(Outcome::Ended);
                     }

@@ -3,7 +3,7 @@
 use crate::bus::transport::Transport;
 use futures::StreamExt;
 use kubus_proto::event::Bookmark;
-use kubus_proto::{codec, subject};
+use kubus_proto::{subject, typed};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -29,7 +29,7 @@ impl Bookmarks {
         let (sender, newest) = watch::channel(None);
         let task = crate::task::spawn(crate::panics::fatal(async move {
             while let Some(message) = messages.next().await {
-                match codec::decode::<Bookmark>(&message.payload) {
+                match typed::decode::<Bookmark>(&message.payload) {
                     Ok(bookmark) => drop(sender.send_replace(Some(Arc::new(bookmark)))),
                     Err(error) => tracing::warn!(%error, "failed to decode a bookmark"),
                 }

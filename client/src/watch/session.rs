@@ -13,7 +13,7 @@ use crate::{Bus, BusError, metrics};
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::event::{Bookmark, Change, Changes, ScopeBookmark};
-use kubus_proto::{ApiError, Reason, codec, subject};
+use kubus_proto::{ApiError, Reason, codec, subject, typed};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -189,7 +189,7 @@ impl Session {
             }
             message = next_of(&mut self.scope_bookmarks) => {
                 let Some(message) = message else { return Err(self.closed()) };
-                match codec::decode::<ScopeBookmark>(&message.payload) {
+                match typed::decode::<ScopeBookmark>(&message.payload) {
                     Ok(bookmark) => self.tracker.bookmark(bookmark.term, bookmark.revision, bookmark.last),
                     Err(error) => tracing::warn!(%error, "failed to decode a bookmark"),
                 }

@@ -6,7 +6,7 @@ use kubus_client::Bus;
 use kubus_proto::duration::human;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{CLOCKS_PATH, ClockJump, Clocks};
-use kubus_proto::{ApiRequest, codec};
+use kubus_proto::{ApiRequest, typed};
 use std::time::Duration;
 
 /// The largest difference between two clocks that is not a problem, in milliseconds.
@@ -28,7 +28,7 @@ pub async fn check(bus: &Bus) -> Vec<String> {
 async fn read(bus: &Bus) -> anyhow::Result<(Clocks, (i64, i64))> {
     let bus = bus.with_deadline(TIMEOUT);
     let before = Timestamp::now().as_millisecond();
-    let clocks = codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, CLOCKS_PATH)).await?)?;
+    let clocks = typed::decode(&bus.request_ok(ApiRequest::new(Method::Get, CLOCKS_PATH)).await?)?;
     Ok((clocks, (before, Timestamp::now().as_millisecond())))
 }
 

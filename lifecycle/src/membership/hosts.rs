@@ -19,7 +19,7 @@ use kubus_proto::join::{
     CONTROL_PLANES, JOIN_CONTROL_PLANE, JOIN_PATH, JoinRequest, JoinResponse, JoiningNode, NEXT_ID,
 };
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec, subject};
+use kubus_proto::{ApiRequest, Reason, codec, subject, typed};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -119,7 +119,7 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
     let bus = Bus::connect(&token.credentials).await.context("the token may have expired, or was deleted")?;
     let body = codec::encode(&request)?.into();
     let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await?;
-    let response: JoinResponse = codec::decode(&response)?;
+    let response: JoinResponse = typed::decode(&response)?;
 
     home.create()?;
     for (name, text) in &response.files {
@@ -220,7 +220,7 @@ pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
 /// Fetches the ConfigMap that lists the control planes' addresses.
 pub async fn list(bus: &Bus, query: &str) -> anyhow::Result<Value> {
     let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");
-    Ok(codec::decode(
+    Ok(typed::decode(
         &bus.request(ApiRequest { query: query.to_owned(), ..ApiRequest::new(Method::Get, path) }).await?.body,
     )?)
 }

@@ -12,7 +12,7 @@ use kubus_client::{Bus, BusError};
 use kubus_proto::join::MEMBERS_PATH;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::Member;
-use kubus_proto::{ApiRequest, Reason, codec};
+use kubus_proto::{ApiRequest, Reason, typed};
 use std::time::Duration;
 
 /// Timeout of a membership change, which includes a new member's catch-up.
@@ -50,7 +50,7 @@ pub async fn list(bus: &Bus) -> anyhow::Result<Vec<Member>> {
                 .map(|&id| Member { id, is_voter: true, is_leader: status.leader == Some(id), health, lag: None })
                 .collect())
         }
-        response => Ok(codec::decode(&response?)?),
+        response => Ok(typed::decode(&response?)?),
     }
 }
 

@@ -14,9 +14,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use kubus_client::identity::Role;
 use kubus_client::{Bus, Credentials};
-use kubus_proto::codec;
 use kubus_proto::credentials::{Owner, Registration};
 use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_NODE};
+use kubus_proto::{codec, typed};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -76,7 +76,7 @@ impl JoinToken {
         let wrong = "invalid join token; create one on a control plane with: kubus token create";
         let word = text.split_whitespace().next_back().unwrap_or_default();
         let bytes = URL_SAFE_NO_PAD.decode(word).context(wrong)?;
-        codec::decode(&bytes).context(wrong)
+        typed::decode(&bytes).context(wrong)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::security::pki;
 use crate::{Home, NodeArgs, NodeCommand, Runtime};
 use anyhow::{Context, bail};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec, subject};
+use kubus_proto::{ApiRequest, subject, typed};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -96,7 +96,7 @@ async fn list(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
 async fn objects(home: &Home) -> anyhow::Result<Value> {
     let bus = up::connect(home).await?;
     let response = bus.request(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?;
-    Ok(codec::decode(&response.body)?)
+    Ok(typed::decode(&response.body)?)
 }
 
 async fn start_agent(spec: &ClusterSpec, home: &Home, name: &str) -> anyhow::Result<()> {
@@ -119,7 +119,7 @@ async fn delete_object(home: &Home, name: &str) -> anyhow::Result<()> {
     let bus = up::connect(home).await?;
     let response = bus.request(ApiRequest::new(Method::Delete, format!("/api/v1/nodes/{name}"))).await?;
     if response.code >= 400 && response.code != 404 {
-        let status: Value = codec::decode(&response.body).context("cannot decode the API server's response")?;
+        let status: Value = typed::decode(&response.body).context("cannot decode the API server's response")?;
         bail!("cannot delete node {name}: {}", status["message"].as_str().unwrap_or("no reason given"));
     }
     Ok(())

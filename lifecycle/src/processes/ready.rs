@@ -20,7 +20,7 @@ use kubus_client::{Bus, Credentials};
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, STATUS_PATH, ServerStatus};
-use kubus_proto::{ApiRequest, codec, subject};
+use kubus_proto::{ApiRequest, codec, subject, typed};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -129,7 +129,7 @@ async fn amend(home: &Home, is_locked: bool, change: impl FnOnce(&mut ClusterSpe
 /// Adopts the Service CIDR of a restored backup, whose Services already have their addresses.
 async fn adopt_service_cidr(spec: &ClusterSpec, home: &Home, is_locked: bool) -> anyhow::Result<()> {
     let path = format!("/apis/networking.k8s.io/v1/servicecidrs/{}", kubus_proto::network::SERVICE_CIDR);
-    let stored: Value = codec::decode(&connect(home).await?.request_ok(ApiRequest::new(Method::Get, path)).await?)?;
+    let stored: Value = typed::decode(&connect(home).await?.request_ok(ApiRequest::new(Method::Get, path)).await?)?;
     let stored = stored["spec"]["cidrs"][0].as_str().and_then(|cidr| cidr.parse().ok());
     let Some(cidr) = stored.filter(|cidr| *cidr != spec.network.services()) else { return Ok(()) };
     eprintln!("Using the backup's Service CIDR {cidr} instead of {}", spec.network.services());
@@ -246,7 +246,7 @@ async fn wait_for_gateways(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
 pub async fn status(bus: &Bus) -> anyhow::Result<ServerStatus> {
     let response = bus.request(ApiRequest::new(Method::Get, STATUS_PATH));
     let response = tokio::time::timeout(STATUS_TIMEOUT, response).await.context("no API server responds")??;
-    Ok(codec::decode(&response.body)?)
+    Ok(typed::decode(&response.body)?)
 }
 
 async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<()> {
@@ -305,14 +305,14 @@ async fn mark_control_plane(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()>
 /// Names of the nodes that are Ready.
 pub async fn ready_nodes(bus: &Bus) -> anyhow::Result<Vec<String>> {
     let response = bus.request(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?;
-    let list: Value = codec::decode(&response.body)?;
+    let list: Value = typed::decode(&response.body)?;
     Ok(ready_names(list["items"].as_array().into_iter().flatten()))
 }
 
 /// Like [`ready_nodes`] for a worker, which may read only its own Node.
 async fn is_ready(bus: &Bus, node: &str) -> anyhow::Result<Vec<String>> {
     let response = bus.request(ApiRequest::new(Method::Get, format!("/api/v1/nodes/{node}"))).await?;
-    Ok(ready_names([&codec::decode(&response.body)?].into_iter()))
+    Ok(ready_names([&typed::decode(&response.body)?].into_iter()))
 }
 
 fn ready_names<'a>(nodes: impl Iterator<Item = &'a Value>) -> Vec<String> {

@@ -9,14 +9,14 @@ use kubus_client::{Bus, Credentials, bus_token};
 use kubus_proto::credentials::{CREDENTIALS_PATH, Grant, Owner, RENEW_PATH, Registration, Registry, Renewed};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
+use kubus_proto::{ApiRequest, codec, typed};
 use std::collections::BTreeSet;
 
 /// A worker's renewal token in `pki/`.
 pub const RENEWAL_TOKEN: &str = "renewal.jwt";
 
 pub async fn registry(bus: &Bus) -> anyhow::Result<Registry> {
-    Ok(codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, CREDENTIALS_PATH)).await?)?)
+    Ok(typed::decode(&bus.request_ok(ApiRequest::new(Method::Get, CREDENTIALS_PATH)).await?)?)
 }
 
 /// Sets an owner's keys, which revokes its others.
@@ -82,7 +82,7 @@ pub async fn renew_node(spec: &ClusterSpec, home: &Home) -> anyhow::Result<jiff:
         Bus::connect(&caller).await.context("if this node was removed or the CA was rotated, run: kubus join TOKEN")?;
     let body = codec::encode(&caller.token)?.into();
     let Renewed { token, renewal_token } =
-        codec::decode(&bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, RENEW_PATH) }).await?)?;
+        typed::decode(&bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, RENEW_PATH) }).await?)?;
     let (expiry, current) =
         (bus_token::expiry(&token).context("the new token has no expiry")?, Credentials::load(&file)?);
     anyhow::ensure!(current.seed == caller.seed, "the node rejoined the cluster during the renewal");

@@ -7,7 +7,7 @@ use kubus_client::credentials::write_private;
 use kubus_client::{Bus, BusError};
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{ClusterIdentity, IDENTITY_PATH};
-use kubus_proto::{ApiRequest, Reason, codec};
+use kubus_proto::{ApiRequest, Reason, typed};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,7 +62,7 @@ impl ClusterPin {
         let found: Option<ClusterIdentity> =
             match self.bus.request_ok(ApiRequest::new(Method::Get, IDENTITY_PATH)).await {
                 Err(BusError::Api(error)) if matches!(error.reason, Reason::Forbidden | Reason::NotFound) => None,
-                response => Some(codec::decode(&response?)?),
+                response => Some(typed::decode(&response?)?),
             };
         let known: Option<ClusterIdentity> = match std::fs::read(&self.file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,

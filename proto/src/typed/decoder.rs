@@ -1,4 +1,6 @@
-//! The one deserializer for Kubernetes types. It reads from a `dyn` source, so a type's decoder is compiled once for all
+//! The one deserializer for Kubernetes types, messages and stored rows.
+//!
+//! It reads from a `dyn` source, so a type's decoder is compiled once for all
 //! sources, and its methods keep their logic in functions that are not generic.
 #![allow(missing_docs, reason = "the variants are named after the types that they hold")]
 
@@ -56,6 +58,12 @@ pub struct Error(Box<Cause>);
 impl From<Cause> for Error {
     fn from(cause: Cause) -> Self {
         Self(Box::new(cause))
+    }
+}
+
+impl From<Error> for Cause {
+    fn from(error: Error) -> Self {
+        *error.0
     }
 }
 
@@ -199,6 +207,13 @@ impl<'de> Deserializer<'de> for &mut Decoder<'_> {
         visitor.visit_newtype_struct(self)
     }
 
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
+        match self.source.next(Wanted::Other(&name))? {
+            Token::Null | Token::List(0) => visitor.visit_unit(),
+            other => Err(mismatch(other, name)),
+        }
+    }
+
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_seq(self.open_list()?)
     }
@@ -232,7 +247,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'_> {
 
     forward_to_deserialize_any! {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf
-        unit unit_struct tuple tuple_struct ignored_any
+        unit tuple tuple_struct ignored_any
     }
 }
 

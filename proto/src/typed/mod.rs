@@ -4,7 +4,8 @@
 //! components decode only through this module, and share the instances that this crate compiles.
 
 pub(crate) mod decoder;
-mod msgpack;
+mod input;
+pub(crate) mod msgpack;
 mod salvage;
 
 pub use salvage::{fill_condition_times, salvage};
@@ -18,7 +19,7 @@ use serde_json::Value;
 
 /// Decodes an object from MessagePack.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    Ok(decoder::decode_from(&mut msgpack::Reader(bytes))?)
+    Ok(msgpack::from_slice(bytes)?)
 }
 
 /// Decodes an object from a JSON value.

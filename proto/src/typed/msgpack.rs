@@ -1,22 +1,39 @@
 //! MessagePack as a source of the decoder.
 
-use super::decoder::{Error, Source, Token, Wanted};
+use super::decoder::{Error, Source, Token, Wanted, decode_from};
+use super::input::{Input, Stream, truncated};
 use rmp::Marker;
 use rmp_serde::decode::Error as Cause;
-use std::io::ErrorKind;
+use serde::de::DeserializeOwned;
 
-/// The bytes that are still to be read.
-pub struct Reader<'a>(pub &'a [u8]);
+/// Decodes one value, in the named or the compact form.
+pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Cause> {
+    Reader(bytes).value()
+}
 
-impl<'a> Reader<'a> {
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Error> {
-        self.0.split_off(..length).ok_or_else(truncated)
+/// The values that are still to be read.
+pub struct Reader<I>(pub I);
+
+impl<R: std::io::Read> Reader<Stream<R>> {
+    /// Reads values that are not contiguous in memory.
+    pub fn from_stream(stream: R) -> Self {
+        Self(Stream::new(stream))
+    }
+}
+
+impl<I: Input> Reader<I> {
+    /// Decodes the next value.
+    pub fn value<T: DeserializeOwned>(&mut self) -> Result<T, Cause> {
+        Ok(decode_from(self)?)
+    }
+
+    /// Decodes the next value, unless the input has ended.
+    pub fn trailer<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Cause> {
+        self.0.peek()?.map(|_| self.value()).transpose()
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or_else(truncated)?;
-        self.0 = rest;
-        Ok(*bytes)
+        self.0.consume(N)?.try_into().map_err(|_| truncated())
     }
 
     /// The length that `marker` holds or that follows it.
@@ -31,21 +48,16 @@ impl<'a> Reader<'a> {
 
     /// The number of entries of a list or map. Each takes a byte or more, so a small message cannot reserve much memory.
     fn entries(&mut self, marker: Marker) -> Result<usize, Error> {
-        Some(self.length(marker)?).filter(|entries| *entries <= self.0.len()).ok_or_else(truncated)
+        Some(self.length(marker)?).filter(|entries| *entries <= self.0.most_left()).ok_or_else(truncated)
     }
 
-    fn payload(&mut self, marker: Marker) -> Result<&'a [u8], Error> {
+    fn payload(&mut self, marker: Marker) -> Result<&[u8], Error> {
         let length = self.length(marker)?;
-        self.take(length)
+        self.0.consume(length)
     }
 }
 
-#[cold]
-fn truncated() -> Error {
-    Cause::InvalidDataRead(ErrorKind::UnexpectedEof.into()).into()
-}
-
-impl Source for Reader<'_> {
+impl<I: Input> Source for Reader<I> {
     fn next(&mut self, _: Wanted<'_>) -> Result<Token<'_>, Error> {
         let [byte] = self.array()?;
         let marker = Marker::from_u8(byte);
@@ -76,12 +88,13 @@ impl Source for Reader<'_> {
     }
 
     fn skip_null(&mut self) -> bool {
-        self.0.strip_prefix(&[Marker::Null.to_u8()]).map(|rest| self.0 = rest).is_some()
+        self.0.peek().is_ok_and(|byte| byte == Some(Marker::Null.to_u8())) && self.0.consume(1).is_ok()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Reader;
     use crate::codec::{self, DEPTH_LIMIT};
     use crate::typed::{decode, from_value};
     use k8s_openapi::api::core::v1::Pod;
@@ -112,6 +125,12 @@ mod tests {
         #[test]
         fn values_round_trip_and_truncated_ones_are_refused(value in values(), cut: prop::sample::Index) {
             let bytes = codec::encode(&value).expect("encodable");
+            let twice = bytes.repeat(2);
+            let mut stream = Reader::from_stream(&twice[..]);
+            for expected in [Some(&value), Some(&value), None] {
+                prop_assert_eq!(stream.trailer::<Value>().expect("decodable"), expected.cloned());
+            }
+            prop_assert!(Reader::from_stream(&bytes[..cut.index(bytes.len())]).value::<Value>().is_err());
             prop_assert_eq!(decode::<Value>(&bytes).expect("decodable"), value);
             prop_assert!(decode::<Value>(&bytes[..cut.index(bytes.len())]).is_err());
         }
@@ -123,11 +142,14 @@ mod tests {
         enum Choice {
             Unit,
             Pair(u8, char),
+            Empty((), Option<u8>, std::marker::PhantomData<u8>),
             Named { bytes: serde_bytes::ByteBuf, small: Option<f32> },
         }
         let named = Choice::Named { bytes: vec![1, 2].into(), small: Some(0.5) };
-        let choices = vec![Choice::Unit, Choice::Pair(7, 'x'), named];
+        let choices = vec![Choice::Unit, Choice::Pair(7, 'x'), named, Choice::Empty((), None, Default::default())];
         assert_eq!(decode::<Vec<Choice>>(&codec::encode(&choices).expect("encodable")).expect("decodable"), choices);
+        let compact = rmp_serde::to_vec(&choices).expect("encodable");
+        assert_eq!(Reader::from_stream(&compact[..]).value::<Vec<Choice>>().expect("decodable"), choices);
         assert!(from_value::<((u8, u8), u8)>(&json!([[1, 2, 3], 4])).is_err());
     }
 

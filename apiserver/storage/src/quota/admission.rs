@@ -5,8 +5,8 @@
 
 use crate::history::{Author, Class, StatusUpdates};
 use crate::state::{Action, Draft, Key, State, Stored, Transaction};
-use kubus_proto::codec;
 use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::typed;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -86,7 +86,7 @@ fn is_terminating(object: &[u8]) -> bool {
         #[serde(rename = "deletionTimestamp")]
         deletion_timestamp: Option<IgnoredAny>,
     }
-    codec::decode::<Object>(object).is_ok_and(|object| object.metadata.deletion_timestamp.is_some())
+    typed::decode::<Object>(object).is_ok_and(|object| object.metadata.deletion_timestamp.is_some())
 }
 
 /// What the transactions of one proposal change.

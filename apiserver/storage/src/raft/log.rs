@@ -8,6 +8,7 @@ use crate::store::compression;
 use crate::store::disk::Disk;
 use crate::store::layout::{self, LoadError};
 use crate::store::writer::{Closed, Done, Write, Writer};
+use kubus_proto::internal::decoding;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
@@ -86,7 +87,7 @@ fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
 
 /// Decodes a row of the log.
 pub(super) fn entry_of(row: &[u8]) -> Result<Entry, LoadError> {
-    Ok(rmp_serde::from_slice(&compression::unpack(row)?)?)
+    Ok(decoding::from_slice(&compression::unpack(row)?)?)
 }
 
 fn closed(error: Closed) -> io::Error {
@@ -113,8 +114,8 @@ impl Log {
     /// Opens the log that `disk` holds.
     pub fn open(disk: Arc<dyn Disk>, keyring: Arc<Keyring>, writer: Writer) -> Result<Self, LoadError> {
         let read = |name| disk.get(&layout::meta_key(name));
-        let vote = read(layout::VOTE)?.map(|row| rmp_serde::from_slice(&row)).transpose()?;
-        let purged: Option<LogId> = read(layout::PURGED)?.map(|row| rmp_serde::from_slice(&row)).transpose()?;
+        let vote = read(layout::VOTE)?.map(|row| decoding::from_slice(&row)).transpose()?;
+        let purged: Option<LogId> = read(layout::PURGED)?.map(|row| decoding::from_slice(&row)).transpose()?;
         let last = disk.last(&layout::log_key(0), &layout::log_end())?;
         let last: Option<Entry> = last.map(|(_, row)| entry_of(&row)).transpose()?;
         let last = last.map(|entry| entry.log_id()).max(purged);

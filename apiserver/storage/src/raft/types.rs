@@ -5,6 +5,7 @@ use crate::encryption::{Keyring, UnsealError};
 use crate::history::Origin;
 use crate::state::{Command, Outcome};
 use bytes::Bytes;
+use kubus_proto::internal::decoding;
 use serde::{Deserialize, Serialize};
 
 /// Associated data for encrypted proposals. A constant is enough: a proposal names its objects, and a replayed one is
@@ -57,14 +58,15 @@ impl Proposal {
 
     /// Decrypts and decodes the command.
     pub fn open(&self, keyring: &Keyring) -> Result<Command, ProposalError> {
-        Ok(rmp_serde::from_slice(&keyring.open(AAD, &self.0)?)?)
+        Ok(decoding::from_slice(&keyring.open(AAD, &self.0)?)?)
     }
 
     pub(super) fn open_with_origin(&self, keyring: &Keyring) -> Result<(Command, Option<Origin>), ProposalError> {
         let plain = keyring.open(AAD, &self.0)?;
-        let mut reader = rmp_serde::Deserializer::from_read_ref(&*plain);
-        let (command, origin) = (Command::deserialize(&mut reader)?, super::wire::trailer::<Origin>(&mut reader)?);
-        let change_log_bytes = super::wire::trailer(&mut reader)?;
+        let mut reader = decoding::Reader(&plain[..]);
+        let command = reader.value()?;
+        let origin = reader.trailer::<Origin>()?;
+        let change_log_bytes = reader.trailer()?;
         Ok((command, origin.map(|origin| Origin { change_log_bytes, ..origin })))
     }
 

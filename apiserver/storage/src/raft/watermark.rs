@@ -5,6 +5,7 @@
 //! one fsync. After a power cut it may be behind the store, and is never ahead.
 
 use super::types::{LogId, Vote};
+use kubus_proto::internal::decoding;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -38,7 +39,7 @@ impl Mark {
             other => other?,
         };
         let record = bytes.split_last_chunk().filter(|(record, sum)| crc32fast::hash(record).to_be_bytes() == **sum);
-        let mark = record.and_then(|(record, _)| rmp_serde::from_slice(record).ok());
+        let mark = record.and_then(|(record, _)| decoding::from_slice(record).ok());
         let text =
             "the watermark is damaged, so the store cannot be verified; to trust the store as it is, delete this file";
         mark.map(Some).ok_or_else(|| io::Error::new(ErrorKind::InvalidData, text))

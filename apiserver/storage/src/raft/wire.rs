@@ -4,11 +4,10 @@
 pub use crate::compat::wire::*;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kubus_proto::codec;
+use kubus_proto::internal::decoding;
 use kubus_proto::request::CHUNK_BYTES;
-use rmp_serde::decode::Error as DecodeError;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::time::Duration;
@@ -120,17 +119,7 @@ impl Write for FrameWriter {
 
 /// Decodes a contiguous message.
 pub fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, WireError> {
-    Ok(T::deserialize(&mut codec::reader(codec::DEPTH_LIMIT, message))?)
-}
-
-/// Decodes the value that follows a message, if there is one.
-pub(super) fn trailer<'de, T: Deserialize<'de>>(
-    reader: impl Deserializer<'de, Error = DecodeError>,
-) -> Result<Option<T>, DecodeError> {
-    match T::deserialize(reader) {
-        Err(DecodeError::InvalidMarkerRead(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-        decoded => decoded.map(Some),
-    }
+    Ok(decoding::from_slice(message)?)
 }
 
 /// A received message: the payloads of its frames, in order.
@@ -143,18 +132,15 @@ impl Message {
         if let [only] = self.0.as_slices().0 {
             return decode(only);
         }
-        let mut reader = rmp_serde::Deserializer::new(self);
-        reader.set_max_depth(codec::DEPTH_LIMIT);
-        Ok(T::deserialize(&mut reader)?)
+        Ok(decoding::Reader::from_stream(self).value()?)
     }
 
     /// Decodes a message of [`frames_with_trailer`].
     pub(super) fn decode_with_trailer<T: DeserializeOwned, U: DeserializeOwned>(
         self,
     ) -> Result<(T, Option<U>), WireError> {
-        let mut reader = rmp_serde::Deserializer::new(self);
-        reader.set_max_depth(codec::DEPTH_LIMIT);
-        Ok((T::deserialize(&mut reader)?, trailer(&mut reader)?))
+        let mut reader = decoding::Reader::from_stream(self);
+        Ok((reader.value()?, reader.trailer()?))
     }
 
     fn length(&self) -> usize {

@@ -28,6 +28,7 @@ use super::staging::Staged;
 use crate::encryption::{KeyId, Keyring, UnsealError};
 use crate::history::{HistoryError, rows};
 use crate::state::{Entry, Key, Limits, Object, ResourceRevisions, Snapshot, SnapshotError, State, Undo};
+use kubus_proto::internal::decoding;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
@@ -205,7 +206,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
-    Ok(rmp_serde::from_slice(bytes)?)
+    Ok(decoding::from_slice(bytes)?)
 }
 
 /// Adds the changes in `entries` to a batch as rows of their own, encrypted according to `keyring`.

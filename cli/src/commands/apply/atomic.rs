@@ -14,7 +14,7 @@ use kubus_proto::atomic::{ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_
 use kubus_proto::atomic::{Committed, Effect, Write, WriteSet};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, KindRow, Reason, codec};
+use kubus_proto::{ApiRequest, KindRow, Reason, codec, typed};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -193,7 +193,7 @@ async fn send(args: &ApplyArgs, writes: &[Write], context: &Context) -> Result<C
     request.content_type = codec::JSON.to_owned();
     request.body = body.into();
     let response = context.send(request).await?;
-    match codec::decode::<Committed>(&response.body) {
+    match typed::decode::<Committed>(&response.body) {
         Ok(committed) if committed.results.len() == writes.len() => Ok(committed),
         _ => fail!("the objects were applied, but the API server's response cannot be read"),
     }

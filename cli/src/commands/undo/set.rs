@@ -8,7 +8,7 @@ use crate::printer::Output;
 use kubus_proto::history::{Change, Operation};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use kubus_proto::{ApiRequest, Reason, typed};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ pub(super) async fn run(scope: Scope<'_>, args: &UndoArgs, context: &Context) ->
         }
         response => response?,
     };
-    let Undone { items, resource_version, namespace, data_loss } = codec::decode(&response.body)
+    let Undone { items, resource_version, namespace, data_loss } = typed::decode(&response.body)
         .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))?;
     let (output, dry_run) = (args.change.output.parse()?, &args.change.dry_run);
     match output {

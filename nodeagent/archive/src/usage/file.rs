@@ -5,7 +5,7 @@
 use super::{Sample, Subject};
 use crate::files::damaged;
 use bytes::Bytes;
-use kubus_proto::codec;
+use kubus_proto::{codec, typed};
 use kubus_telemetry::internal::Point;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -78,7 +78,7 @@ pub(super) fn samples(bytes: &[u8]) -> impl Iterator<Item = Sample> {
 /// The samples at or after `since_ms`.
 pub(super) fn samples_from(bytes: &[u8], since_ms: i64) -> impl Iterator<Item = Sample> {
     let mut known: HashMap<u32, Arc<Subject>> = HashMap::new();
-    let frames = payloads(bytes).map_while(|payload| codec::decode(&zstd::stream::decode_all(payload).ok()?).ok());
+    let frames = payloads(bytes).map_while(|payload| typed::decode(&zstd::stream::decode_all(payload).ok()?).ok());
     frames.filter_map(move |Frame { at_ms, seconds, subjects, rows }| {
         known.extend(subjects);
         let row = |row: &[[u8; 4]; ROW_NUMBERS]| {

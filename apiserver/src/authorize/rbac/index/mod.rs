@@ -2,7 +2,7 @@
 //! the changed objects are decoded.
 
 use super::{GROUP, PolicyRule};
-use kubus_proto::codec;
+use kubus_proto::typed;
 use kubus_proto::user::UserInfo;
 use kubus_storage::state::{Object, State};
 use serde::Deserialize;
@@ -194,7 +194,7 @@ fn decoded<D: serde::de::DeserializeOwned, T>(
 
 fn decode<D: serde::de::DeserializeOwned>(object: &Object) -> Option<D> {
     // Deny by default: an object that cannot be decoded grants nothing.
-    codec::decode(&object.bytes).inspect_err(|error| tracing::error!(%error, "failed to decode a role or binding")).ok()
+    typed::decode(&object.bytes).inspect_err(|error| tracing::error!(%error, "failed to decode a role or binding")).ok()
 }
 
 /// Describes a binding for the reason of an access review.

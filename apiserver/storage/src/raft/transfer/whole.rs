@@ -12,7 +12,8 @@ use crate::state::{Snapshot, SnapshotRef, State};
 use crate::store::layout::{self, LoadError};
 use crate::store::records::{self, Record};
 use bytes::Bytes;
-use kubus_proto::{codec, rng};
+use kubus_proto::internal::decoding;
+use kubus_proto::rng;
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
 use std::io::Read;
@@ -43,11 +44,10 @@ pub(in crate::raft) fn read<R: Read>(
     message: R,
     keyring: &Keyring,
 ) -> Result<(Vote, SnapshotMeta, impl Iterator<Item = Record> + use<R>), LoadError> {
-    let mut reader = rmp_serde::Deserializer::new(message);
-    reader.set_max_depth(codec::DEPTH_LIMIT);
-    let SnapshotMessage { vote, meta, mut image, sealed } = SnapshotMessage::<Snapshot>::deserialize(&mut reader)?;
-    let history: Archive = wire::trailer(&mut reader)?.unwrap_or_default();
-    image.put_back(rmp_serde::from_slice(&keyring.open(AAD, &sealed)?)?);
+    let mut reader = decoding::Reader::from_stream(message);
+    let SnapshotMessage::<Snapshot> { vote, meta, mut image, sealed } = reader.value()?;
+    let history: Archive = reader.trailer()?.unwrap_or_default();
+    image.put_back(decoding::from_slice(&keyring.open(AAD, &sealed)?)?);
     Ok((vote, meta, records::of_snapshot(image).chain(history.into_parts().map(Record::History))))
 }
 
