@@ -5,6 +5,7 @@
 //! is read, and the stream comes from another host.
 
 mod attributes;
+mod chunks;
 mod receive;
 mod record;
 mod send;

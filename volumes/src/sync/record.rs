@@ -1,6 +1,7 @@
 //! The stream of one pass: a walk of the tree, as MessagePack records that each follow their length.
 
 use super::attributes::Attributes;
+use kubus_proto::internal::decoding;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::io::{self, Read, Write};
@@ -12,7 +13,7 @@ const RECORD_LIMIT_BYTES: usize = 4 << 20;
 /// The deepest directory that is copied.
 pub const DEPTH_LIMIT: usize = 256;
 
-/// SHA-512/256 of a chunk.
+/// The BLAKE3 hash of a chunk.
 pub type Digest = [u8; 32];
 
 /// Names are relative to the directory that was entered last. The walk starts inside the top one, and ends by leaving it.
@@ -63,9 +64,7 @@ pub enum Record {
 }
 
 pub fn digest(data: &[u8]) -> Digest {
-    let mut digest = Digest::default();
-    digest.copy_from_slice(ring::digest::digest(&ring::digest::SHA512_256, data).as_ref());
-    digest
+    blake3::hash(data).into()
 }
 
 impl Record {
@@ -84,6 +83,6 @@ impl Record {
         }
         let mut encoded = vec![0; length];
         input.read_exact(&mut encoded)?;
-        rmp_serde::from_slice(&encoded).map_err(io::Error::other)
+        decoding::from_slice(&encoded).map_err(io::Error::other)
     }
 }

@@ -1,8 +1,10 @@
 //! The sender of a pass. It opens each entry relative to its directory and follows no link, since a pod can change them.
 
 use super::attributes::Attributes;
+use super::chunks::Chunks;
 use super::record::{CHUNK_BYTES, DEPTH_LIMIT, Digest, Record, digest};
 use crate::view::descriptor_path;
+use kubus_proto::internal::decoding;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat};
 use serde::{Deserialize, Serialize};
@@ -10,7 +12,7 @@ use serde_bytes::ByteBuf;
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -23,7 +25,6 @@ const ENTRY_BYTES: usize = 128;
 /// A file that changed this shortly before a pass may change again without getting another time.
 const TIME_RESOLUTION_SECONDS: i64 = 1;
 
-static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 /// Stands for a chunk of zeros, which is neither hashed nor written to a new file.
 const HOLE: Digest = [0; 32];
 
@@ -45,7 +46,7 @@ type Stamp = (u64, u64, i64, i64);
 impl Index {
     /// Reads one that [`Self::save`] wrote.
     pub fn load(path: &Path) -> io::Result<Self> {
-        rmp_serde::from_slice(&fs::read(path)?).map_err(io::Error::other)
+        decoding::from_slice(&fs::read(path)?).map_err(io::Error::other)
     }
 
     /// Writes it to a file.
@@ -194,16 +195,13 @@ impl Sender<'_> {
     fn chunks(&mut self, file: &File, metadata: &Metadata, earlier: &[u8]) -> io::Result<ByteBuf> {
         let mut earlier = earlier.chunks(HOLE.len());
         let mut digests = Vec::new();
+        let mut chunks = Chunks::new(file, metadata.len());
         for offset in (0..metadata.len()).step_by(CHUNK_BYTES) {
-            let length = (metadata.len() - offset).min(CHUNK_BYTES as u64);
-            let mut data = Vec::with_capacity(length as usize);
-            file.take(length).read_to_end(&mut data)?;
-            // The file has shrunk, so the next pass reads it again.
-            data.resize(length as usize, 0);
-            let found = if data == ZEROS[..data.len()] { HOLE } else { digest(&data) };
+            let (data, is_zero) = chunks.read(offset)?;
+            let found = if is_zero { HOLE } else { digest(data) };
             if earlier.next().unwrap_or(&HOLE) != found {
-                let digest = if found == HOLE { digest(&data) } else { found };
-                Record::Chunk { offset, digest, data: data.into() }.write(self.output)?;
+                let digest = if is_zero { digest(data) } else { found };
+                Record::Chunk { offset, digest, data: ByteBuf::from(data) }.write(self.output)?;
             }
             if digests.len() <= INDEX_LIMIT_BYTES {
                 digests.extend(found);
