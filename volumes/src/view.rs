@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// How often a full Btrfs volume is given time to reclaim space before a snapshot of it fails.
 const RECLAIM_ATTEMPTS: u32 = 6;
-const RECLAIM_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
+const RECLAIM_INTERVAL: Duration = Duration::from_millis(500);
 /// The directory in a Btrfs image that has a directory for each view, with a read-only snapshot of the files.
 const VIEWS: &str = "views";
 /// The directory among the local volumes in which they are mounted again for a moment.
@@ -120,29 +120,20 @@ impl View {
                 "a pod has created a Btrfs subvolume in it, which a copy would lack; delete that, or use ext4";
             return Err(io::Error::other(message));
         }
-        let views = mounted.top().join(VIEWS);
-        let create =
-            || fs::create_dir_all(&views).and_then(|()| tempfile::Builder::new().prefix("view").tempdir_in(&views));
-        let mut created = create();
+        let mut created = create_snapshot(&mounted);
         for _ in 0..RECLAIM_ATTEMPTS {
-            if !created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
+            if !created.as_ref().is_err_and(is_full) {
                 break;
             }
             // Btrfs frees the space of deleted files only after a commit, and then in the background.
             btrfs(&["filesystem", "sync"], &[&mounted.top().join(FILES)])?;
             std::thread::sleep(RECLAIM_INTERVAL);
-            created = create();
+            created = create_snapshot(&mounted);
         }
-        let full = |error| {
-            io::Error::other(format!(
-                "the volume has no room for a snapshot ({error}); expand the claim, or delete files"
-            ))
-        };
-        let directory = created
-            .map_err(|error| if error.kind() == io::ErrorKind::StorageFull { full(error.kind()) } else { error })?
-            .keep();
-        let parent = lock(&directory)?;
-        btrfs(&["subvolume", "snapshot", "-r"], &[&mounted.top().join(FILES), &directory.join(FILES)])?;
+        if created.as_ref().is_err_and(is_full) {
+            return Err(io::Error::other("the volume has no room for a snapshot; expand the claim, or delete files"));
+        }
+        let parent = created?;
         let resource = Resource::Subvolume(volume.clone());
         Ok(Self { parent, name: FILES.into(), is_block: false, is_stable: true, _resource: resource })
     }
@@ -206,6 +197,21 @@ impl View {
         copy.args(["--reflink=auto", "--sparse=always", "--"]).arg(self.path()).arg(target);
         run_checked(copy, COPY_TIMEOUT, check).map(drop)
     }
+}
+
+/// Returns the locked directory of a new Btrfs snapshot. What a failure leaves goes with the abandoned snapshots.
+fn create_snapshot(mounted: &Mounted) -> io::Result<File> {
+    let views = mounted.top().join(VIEWS);
+    fs::create_dir_all(&views)?;
+    let directory = tempfile::Builder::new().prefix("view").tempdir_in(&views)?.keep();
+    let parent = lock(&directory)?;
+    btrfs(&["subvolume", "snapshot", "-r"], &[&mounted.top().join(FILES), &directory.join(FILES)])?;
+    Ok(parent)
+}
+
+/// A tool reports the cause only as text.
+fn is_full(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::StorageFull || error.to_string().contains(nix::errno::Errno::ENOSPC.desc())
 }
 
 /// Makes a mount read-only, and keeps paths from following its symbolic links. Linux before 5.10 ignores the latter.
