@@ -1,9 +1,10 @@
-"""An SQLite database that is written without a pause, or checked: database.py write|check"""
+"""An SQLite database that is written continuously, or checked: database.py write|check"""
 
 import os
 import signal
 import sqlite3
 import sys
+import time
 
 ACCOUNTS = 2_000
 
@@ -32,3 +33,4 @@ while True:
     # What a client has been told is committed.
     with open(f"/acknowledged/{os.environ['NODE']}", "ab") as file:
         file.write(b"%d\n" % number)
+    time.sleep(float(os.environ.get("PAUSE_SECONDS", "0")))

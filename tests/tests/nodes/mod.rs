@@ -6,6 +6,7 @@ mod logs;
 mod plugins;
 mod pod_spec;
 mod sized_volumes;
+mod volume_model;
 mod volumes;
 
 use kubus_tests::{Cluster, images};

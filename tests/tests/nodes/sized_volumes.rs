@@ -40,7 +40,7 @@ fn cluster_with_disks(nodes: &[&str]) -> (Cluster, Disks) {
     (cluster, Disks(disks))
 }
 
-fn sized_claim(name: &str, class: &str, size: &str, more: Value) -> Value {
+pub(super) fn sized_claim(name: &str, class: &str, size: &str, more: Value) -> Value {
     claim(name, merged(json!({"storageClassName": class, "resources": {"requests": {"storage": size}}}), more))
 }
 
@@ -104,7 +104,7 @@ fn a_sized_claim_holds_its_size_grows_online_and_is_placed_where_it_fits() {
     let nested = sandbox_path("KUBUS_KUBELET_DIR").join(mounted).join("nested");
     output(Command::new("btrfs").args(["subvolume", "create"]).arg(&nested)).unwrap();
     install_snapshot_api(&cluster);
-    request_snapshot(&cluster, "incomplete", "full");
+    create(&cluster, &snapshot("incomplete", "full"));
     shows(&cluster, "volumesnapshot/incomplete", ".status.error.message", "subvolume");
     cluster.run("kubus delete volumesnapshot incomplete");
     std::fs::remove_dir(nested).unwrap();
@@ -142,7 +142,7 @@ fn a_block_claim_is_a_device_that_grows_and_is_copied_only_at_rest() {
     create(&cluster, &pod_with_volume("mounter", IDLE, claimed("disk"), json!({})));
     shows(&cluster, "events", ".items[*].message", "volume v has volumeMode Block, but is specified in volumeMounts");
 
-    request_snapshot(&cluster, "snapshot", "disk");
+    create(&cluster, &snapshot("snapshot", "disk"));
     shows(&cluster, "volumesnapshot/snapshot", ".status.error.message", "would not be one point in time");
     cluster.run("kubus delete pod writer mounter");
     shows(&cluster, "volumesnapshot/snapshot", ".status.readyToUse", "true");
@@ -164,23 +164,25 @@ fn a_block_claim_is_a_device_that_grows_and_is_copied_only_at_rest() {
 fn install_snapshot_api(cluster: &Cluster) {
     cluster.run(&format!("kubus create -f {}", cluster.manifest("crds.yaml", include_str!("snapshot_crds.yaml"))));
     cluster.run("kubus wait --for=condition=Established crd --all");
-    let class = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshotClass",
-        "metadata": {"name": "local"}, "driver": "kubus.io/local-path", "deletionPolicy": "Delete"});
-    create(cluster, &class);
+    create(cluster, &snapshot_class());
 }
 
-fn request_snapshot(cluster: &Cluster, name: &str, claim: &str) {
-    let snapshot = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": {"name": name},
-        "spec": {"volumeSnapshotClassName": "local", "source": {"persistentVolumeClaimName": claim}}});
-    create(cluster, &snapshot);
+pub(super) fn snapshot_class() -> Value {
+    json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshotClass",
+        "metadata": {"name": "local"}, "driver": "kubus.io/local-path", "deletionPolicy": "Delete"})
 }
 
-fn snapshot_source(name: &str) -> Value {
+pub(super) fn snapshot(name: &str, claim: &str) -> Value {
+    json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": {"name": name},
+        "spec": {"volumeSnapshotClassName": "local", "source": {"persistentVolumeClaimName": claim}}})
+}
+
+pub(super) fn snapshot_source(name: &str) -> Value {
     json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": name})
 }
 
 /// A pod that runs `database.py` with the machine's Python.
-fn database_pod(name: &str, mode: &str, claim: &str) -> Value {
+pub(super) fn database_pod(name: &str, mode: &str, claim: &str) -> Value {
     let mut volumes = vec![merged(json!({"name": "v"}), claimed(claim))];
     let mut mounts = vec![json!({"name": "v", "mountPath": "/v"})];
     let acknowledged = sandbox_path("TMPDIR").join("acknowledged");
@@ -195,8 +197,22 @@ fn database_pod(name: &str, mode: &str, claim: &str) -> Value {
     pod(name, &[container("c", "", more)], json!({"volumes": volumes}))
 }
 
+/// The Deployment of a pod that writes.
+pub(super) fn bank(mut pod: Value) -> Value {
+    pod["spec"]["restartPolicy"] = json!("Always");
+    let labels = json!({"app": "bank"});
+    let spec =
+        json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod["spec"]}});
+    json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "bank"}, "spec": spec})
+}
+
+/// The newest transaction in the report of a check, if the database is intact.
+pub(super) fn newest_transaction(report: &str) -> Option<u64> {
+    report.strip_prefix("ok 0 True ")?.trim().parse().ok()
+}
+
 /// The transactions that the writer has committed on a node.
-fn acknowledged(node: &str) -> Vec<u64> {
+pub(super) fn acknowledged(node: &str) -> Vec<u64> {
     let text = std::fs::read_to_string(sandbox_path("TMPDIR").join("acknowledged").join(node)).unwrap_or_default();
     text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.parse().ok()).collect()
 }
@@ -210,8 +226,7 @@ fn next_commit(cluster: &Cluster, node: &str) -> u64 {
 /// Checks that a claim has an intact database with every transaction up to `committed`.
 fn check_database(cluster: &Cluster, claim: &str, committed: u64) {
     let report = output_of(cluster, &database_pod("check", "check", claim));
-    let newest = report.strip_prefix("ok 0 True ").and_then(|newest| newest.trim().parse::<u64>().ok());
-    assert!(newest >= Some(committed), "{claim} lacks {committed}: {report}");
+    assert!(newest_transaction(&report) >= Some(committed), "{claim} lacks {committed}: {report}");
     cluster.run("kubus delete pod check");
 }
 
@@ -221,17 +236,10 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
     install_snapshot_api(&cluster);
     cluster.run(&format!("kubus cordon {SECOND}"));
     create(&cluster, &sized_claim("data", "sized", "256Mi", json!({})));
-    let mut template = database_pod("", "write", "data");
-    template["spec"]["restartPolicy"] = json!("Always");
-    let labels = json!({"app": "bank"});
-    let spec = json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": template["spec"]}});
-    create(
-        &cluster,
-        &json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "bank"}, "spec": spec}),
-    );
+    create(&cluster, &bank(database_pod("", "write", "data")));
 
     let committed = next_commit(&cluster, "first");
-    request_snapshot(&cluster, "snapshot", "data");
+    create(&cluster, &snapshot("snapshot", "data"));
     create(&cluster, &sized_claim("restored", "standard", "256Mi", json!({"dataSource": snapshot_source("snapshot")})));
     check_database(&cluster, "restored", committed);
     cluster.run("kubus delete volumesnapshot snapshot");

@@ -3,7 +3,7 @@
 
 pub mod bucket;
 mod incremental;
-mod model;
+pub mod model;
 mod moves;
 mod site;
 

@@ -385,6 +385,11 @@ fn run_sequence(seed: u64) -> anyhow::Result<()> {
 
 #[test]
 fn operations_lose_no_data_and_hide_no_failure() {
+    run_seeds(run_sequence);
+}
+
+/// Runs the sequences that the environment selects.
+pub fn run_seeds(run_sequence: fn(u64) -> anyhow::Result<()>) {
     let variable = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let first = variable("KUBUS_SEED", 1);
     let end = first + variable("KUBUS_CASES", 2);
