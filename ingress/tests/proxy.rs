@@ -121,6 +121,19 @@ impl Front {
 }
 
 #[tokio::test]
+async fn each_method_works_over_both_http_versions() {
+    let front = Front::new(vec![("/pod", vec![pod().await], Settings::default())]).await;
+    for method in ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"] {
+        for version in [Version::HTTP_11, Version::HTTP_2] {
+            for (path, expected) in [("/pod", 200), ("/absent", 404)] {
+                let (code, body) = front.ask(method.parse().unwrap(), path, version, "").await;
+                assert_eq!((code, body.is_empty()), (expected, method == "HEAD"), "{method} {path} {version:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn requests_reach_pods_as_they_were_sent() {
     let usual = Settings::default();
     let front = Front::new(vec![

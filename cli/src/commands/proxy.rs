@@ -139,7 +139,8 @@ impl Proxy {
         let peer = Arc::new(Peer { address, shown: ClientCertificate::Nothing, paced: TimeoutSwitch::default() });
         let service = service_fn(|request| {
             let (proxy, peer) = (self.clone(), peer.clone());
-            async move { Ok::<_, std::convert::Infallible>(proxy.respond(&peer, request).await) }
+            let filter = kubus_http::internal::body::head_filter(&request);
+            async move { Ok::<_, std::convert::Infallible>(filter(proxy.respond(&peer, request).await)) }
         });
         let builder = auto::Builder::new(TokioExecutor::new());
         if let Err(error) = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await {

@@ -18,3 +18,11 @@ pub use server::{
     DEFAULT_CONNECTION_LIMIT, accept, drain, max_connections, serve_connection, tls_handshake, tls_handshake_with,
 };
 pub use write_timeout::{TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout};
+
+/// For Kubus' own crates; not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub mod body {
+        pub use crate::body::head_filter;
+    }
+}

@@ -1,5 +1,6 @@
 //! Accepts and serves connections. Every phase has a timeout or a size limit, so a slow or idle client costs little.
 
+use crate::body::head_filter;
 use crate::{Activity, Body, ConnectionLimit, with_guard};
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -148,8 +149,10 @@ pub async fn serve_connection<S, F>(
     let service = service_fn({
         let activity = activity.clone();
         move |request| {
-            let (response, guard) = (handle(request), activity.begin());
-            async move { Ok::<_, std::convert::Infallible>(with_guard(response.await, guard)) }
+            let filter = head_filter(&request);
+            let response = handle(request);
+            let guard = activity.begin();
+            async move { Ok::<_, std::convert::Infallible>(with_guard(filter(response.await), guard)) }
         }
     });
     let builder = builder();
