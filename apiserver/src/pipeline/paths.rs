@@ -75,7 +75,10 @@ impl Api {
             return self.serve_conversion(&path, &call.body).await;
         }
         if call.method != Method::Get {
-            return Err(if path == BINDINGS_PATH { not_allowed() } else { unknown_path() });
+            let exists =
+                matches!(path.as_str(), BINDINGS_PATH | "/version" | "/livez" | "/healthz" | "/readyz" | "/metrics")
+                    || discovery::document(&path, "", self.kinds(&self.store.state())).is_some();
+            return Err(if exists { not_allowed() } else { unknown_path() });
         }
         match path.as_str() {
             "/version" => response::value(200, &crate::version::document()),
