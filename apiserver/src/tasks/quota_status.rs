@@ -18,13 +18,18 @@ use tokio::sync::watch;
 const IDENTITY: &str = "admin";
 /// Interval between recounts. A recount is skipped if the state has not changed.
 const COUNT_INTERVAL_MS: u64 = 1_000;
+/// Interval between recounts of an unchanged state, in which the grace period of a deleted pod can end.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs while this API server leads. Returns when the store shuts down.
 pub async fn run(api: Api, mut leadership: watch::Receiver<bool>) {
     let mut counted_at = 0;
     while leadership.wait_for(|leads| *leads).await.is_ok() {
         counted_at = count(&api, counted_at).await;
-        api.changed_since(counted_at, Duration::from_millis(COUNT_INTERVAL_MS)).await;
+        let changed = api.changed_since(counted_at, Duration::from_millis(COUNT_INTERVAL_MS));
+        if tokio::time::timeout(IDLE_INTERVAL, changed).await.is_err() {
+            counted_at = 0;
+        }
     }
 }
 

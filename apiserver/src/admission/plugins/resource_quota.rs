@@ -104,7 +104,10 @@ fn usage(quota: &Quota, namespace: &str, state: &State) -> Amounts {
     let custom = custom.iter().filter_map(|kind| kind.versions.first()).map(|version| version.row);
     let rows = KIND_TABLE.iter().copied().chain(custom).filter(|row| row.namespaced && quota.is_about(row));
     let rows: Vec<_> = rows.map(|row| (row, row.resource_key())).collect();
+    let now = kubus_proto::clock::now();
     quota.usage(rows.iter().flat_map(|(row, resource)| {
-        state.scan(resource, Some(namespace), None).map(|(_, stored)| Item::stored(row, || stored.load().bytes.clone()))
+        state
+            .scan(resource, Some(namespace), None)
+            .map(|(_, stored)| Item::stored(row, || stored.load().bytes.clone()).at(now))
     }))
 }

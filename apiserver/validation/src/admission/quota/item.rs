@@ -1,12 +1,14 @@
 //! What one object uses of a quota, and the scopes that it is in.
 
 use super::super::{Amounts, decoded};
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec, ServiceSpec};
 use k8s_openapi::api::core::v1::{ScopedResourceSelectorRequirement as Scope, Service};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::pod::{is_finished, quantities};
-use kubus_proto::pod_resources::{PodResources, add};
+use kubus_proto::pod_resources::{PodResources, QosClass, add};
 use kubus_proto::quantity::Quantity;
+use kubus_proto::storage::class_of_claim;
 use kubus_proto::{KindRow, codec};
 use serde_json::Value;
 
@@ -15,6 +17,7 @@ const PLAIN_COUNTS: [&str; 7] =
     ["configmaps", "persistentvolumeclaims", "pods", "replicationcontrollers", "resourcequotas", "secrets", "services"];
 /// Resources whose bare name means `requests.<name>`.
 pub(super) const OLD_NAMES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+pub(super) const HUGE_PAGES: &str = "hugepages-";
 /// What follows a DeviceClass in the name of its quota.
 pub(super) const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
 /// A request for all devices counts as the most that a claim can be allocated.
@@ -24,6 +27,8 @@ const ALL_DEVICES: i64 = 32;
 pub struct Item<'a> {
     pub(super) row: &'a KindRow,
     content: Content,
+    /// A pod that should be gone by now. Its node may be lost, and its replacement needs the quota.
+    is_overdue: bool,
 }
 
 enum Content {
@@ -51,7 +56,19 @@ impl<'a> Item<'a> {
             ("resource.k8s.io", "resourceclaims") => Content::Devices(decoded(load().as_ref())),
             _ => Content::None,
         };
-        Self { row, content }
+        Self { row, content, is_overdue: false }
+    }
+
+    /// The object as it counts at `now`.
+    pub fn at(mut self, now: Timestamp) -> Self {
+        if let Content::Pod(pod) = &self.content
+            && let Some(deletion) = &pod.metadata.deletion_timestamp
+            && let Some(grace) = pod.metadata.deletion_grace_period_seconds
+        {
+            // Kubernetes adds the grace period although the timestamp already includes it.
+            self.is_overdue = now.duration_since(deletion.0) > SignedDuration::from_secs(grace);
+        }
+        self
     }
 
     /// The object as a write asks for it: that an earlier resize was infeasible does not make the next one free.
@@ -69,7 +86,9 @@ impl<'a> Item<'a> {
     /// What it uses, by the names that quotas limit.
     pub(super) fn usage(&self) -> Amounts {
         let mut usage = match &self.content {
-            Content::Pod(pod) if is_finished(pod) => return Amounts::new(),
+            Content::Pod(pod) if is_finished(pod) || self.is_overdue => {
+                return Amounts::from([(count_name(self.row), whole(1))]);
+            }
             Content::Pod(pod) => of_pod(pod),
             Content::Service(service) => service.spec.as_ref().map(of_service).unwrap_or_default(),
             Content::Claim(claim) => of_claim(claim),
@@ -104,11 +123,11 @@ fn whole(count: i64) -> Quantity {
 /// A pod that shrinks frees its quota only once its node has resized it.
 fn of_pod(pod: &Pod) -> Amounts {
     let resources = PodResources::in_use(pod);
-    let mut usage: Amounts =
-        resources.limits().into_iter().map(|(name, amount)| (format!("limits.{name}"), amount)).collect();
+    let limits = resources.limits().into_iter().filter(|(name, _)| OLD_NAMES.contains(&name.as_str()));
+    let mut usage: Amounts = limits.map(|(name, amount)| (format!("limits.{name}"), amount)).collect();
     for (name, amount) in resources.requests() {
         usage.insert(format!("requests.{name}"), amount);
-        if OLD_NAMES.contains(&name.as_str()) {
+        if OLD_NAMES.contains(&name.as_str()) || name.starts_with(HUGE_PAGES) {
             usage.insert(name, amount);
         }
     }
@@ -116,13 +135,13 @@ fn of_pod(pod: &Pod) -> Amounts {
 }
 
 fn of_service(spec: &ServiceSpec) -> Amounts {
-    let ports = i64::try_from(spec.ports.as_ref().map_or(0, Vec::len)).unwrap_or(i64::MAX);
     let balanced = spec.type_.as_deref() == Some("LoadBalancer");
-    let on_nodes =
+    let allocates =
         spec.type_.as_deref() == Some("NodePort") || balanced && spec.allocate_load_balancer_node_ports != Some(false);
+    let node_ports = spec.ports.iter().flatten().filter(|port| allocates || balanced && port.node_port > Some(0));
     let mut usage = Amounts::from([
         ("services.loadbalancers".to_owned(), whole(balanced.into())),
-        ("services.nodeports".to_owned(), whole(if on_nodes { ports } else { 0 })),
+        ("services.nodeports".to_owned(), whole(node_ports.count().try_into().unwrap_or(i64::MAX))),
     ]);
     usage.retain(|_, amount| *amount > Quantity::ZERO);
     usage
@@ -135,8 +154,10 @@ fn of_claim(claim: &PersistentVolumeClaim) -> Amounts {
     let allocated = claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref());
     let [requested, allocated] = [requested, allocated].map(|list| quantities(list).remove("storage"));
     let storage = if allocated > requested { allocated } else { requested };
+    let storage = storage.map(|bytes| if bytes.is_whole() { bytes } else { whole(bytes.value()) });
     let mut usage = Amounts::from_iter(storage.map(|storage| ("requests.storage".to_owned(), storage)));
-    if let Some(class) = spec.and_then(|spec| spec.storage_class_name.as_ref()).filter(|class| !class.is_empty()) {
+    let class = class_of_claim(claim);
+    if !class.is_empty() {
         let prefix = format!("{class}.storageclass.storage.k8s.io/");
         usage.insert(format!("{prefix}persistentvolumeclaims"), whole(1));
         usage.extend(storage.map(|storage| (format!("{prefix}requests.storage"), storage)));
@@ -176,7 +197,8 @@ fn selects(scope: &Scope, classes: &[Option<&String>]) -> bool {
     let is_listed = |class: &&String| scope.values.iter().flatten().any(|value| value == *class);
     match scope.operator.as_str() {
         "In" => classes.any(is_listed),
-        "NotIn" => !classes.any(is_listed),
+        // A claim that changes its class matches if either class does.
+        "NotIn" => classes.clone().next().is_none() || !classes.all(is_listed),
         "Exists" => classes.next().is_some(),
         "DoesNotExist" => classes.next().is_none(),
         _ => false,
@@ -184,10 +206,7 @@ fn selects(scope: &Scope, classes: &[Option<&String>]) -> bool {
 }
 
 fn is_pod_in(spec: &PodSpec, scope: &Scope) -> bool {
-    let is_best_effort = || {
-        let resources = PodResources::from_spec(spec).without_overhead();
-        !resources.requests().keys().chain(resources.limits().keys()).any(|name| name == "cpu" || name == "memory")
-    };
+    let is_best_effort = || PodResources::from_spec(spec).qos_class() == QosClass::BestEffort;
     match scope.scope_name.as_str() {
         "BestEffort" => is_best_effort(),
         "NotBestEffort" => !is_best_effort(),

@@ -1,7 +1,7 @@
 //! What one ResourceQuota limits, and whether a write stays within it.
 
 use super::super::{Amounts, decoded_value};
-use super::item::{Item, OLD_NAMES, count_name};
+use super::item::{HUGE_PAGES, Item, OLD_NAMES, count_name};
 use k8s_openapi::api::core::v1::{
     PodSpec, ResourceQuota, ResourceRequirements, ScopedResourceSelectorRequirement as Scope,
 };
@@ -38,6 +38,7 @@ impl Quota {
                         || OLD_NAMES.contains(&name.as_str())
                         || (name.starts_with("requests.") && name != "requests.storage")
                         || name.starts_with("limits.")
+                        || name.starts_with(HUGE_PAGES)
                 }
                 ("", "services") => name.starts_with("services"),
                 ("", "persistentvolumeclaims") => {
@@ -110,10 +111,15 @@ fn missing(spec: &PodSpec, limited: &str) -> Option<String> {
         let list = own.as_ref().and_then(|own| if side == "limits" { &own.limits } else { &own.requests }.as_ref());
         list.is_some_and(|list| list.contains_key(resource))
     };
-    if !matches!((side, resource), ("requests" | "limits", "cpu" | "memory")) || is_set(&spec.resources) {
+    // Any pod-level resource exempts the containers, even from specifying another.
+    let mut pod_level = spec.resources.iter().flat_map(|resources| resources.requests.iter().chain(&resources.limits));
+    if !matches!((side, resource), ("requests" | "limits", "cpu" | "memory")) || pod_level.any(|list| !list.is_empty())
+    {
         return None;
     }
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let without: Vec<&str> = containers.filter(|own| !is_set(&own.resources)).map(|own| own.name.as_str()).collect();
+    let mut without: Vec<&str> =
+        containers.filter(|own| !is_set(&own.resources)).map(|own| own.name.as_str()).collect();
+    without.sort_unstable();
     (!without.is_empty()).then(|| format!("{limited} for: {}", without.join(",")))
 }

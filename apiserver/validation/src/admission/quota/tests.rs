@@ -24,7 +24,7 @@ fn object_usage_is_computed() {
             a_pod("p", json!({"requests": {"cpu": "1"}, "limits": {"memory": "1Gi"}})),
             "count/pods=1,cpu=1,limits.memory=1Gi,pods=1,requests.cpu=1",
         ),
-        (&pod::ROW, ended, ""),
+        (&pod::ROW, ended, "count/pods=1"),
         (
             &service::ROW,
             json!({"spec": {"type": "LoadBalancer", "ports": [{}, {}]}}),
@@ -39,6 +39,16 @@ fn object_usage_is_computed() {
         (&deployment::ROW, json!({}), "count/deployments.apps=1"),
     ] {
         assert_eq!(text(&charge(row, &object)), expected);
+    }
+}
+
+#[test]
+fn deleted_pod_is_charged_until_its_grace_period_has_passed() {
+    let mut deleted = a_pod("p", json!({}));
+    deleted["metadata"] = json!({"deletionTimestamp": "1970-01-01T00:01:00Z", "deletionGracePeriodSeconds": 30});
+    for (second, expected) in [(90, "count/pods=1,pods=1"), (91, "count/pods=1")] {
+        let now = jiff::Timestamp::from_second(second).expect("a time");
+        assert_eq!(text(&Item::of(&pod::ROW, &deleted).at(now).usage()), expected);
     }
 }
 
@@ -131,7 +141,8 @@ fn a_scope_chooses_claims_by_their_classes() {
     for (quota, expected) in [
         (with("In", json!(["gold"])), [true, true, false]),
         (with("In", json!(["silver"])), [false, true, false]),
-        (with("NotIn", json!(["silver"])), [true, false, true]),
+        (with("NotIn", json!(["silver"])), [true, true, true]),
+        (with("NotIn", json!(["gold", "silver"])), [false, false, true]),
         (with("Exists", json!([])), [true, true, false]),
         (with("DoesNotExist", json!([])), [false, false, true]),
     ] {
