@@ -64,6 +64,7 @@ pub fn suspend(status: &mut JobStatus, is_suspended: bool, now: Timestamp) -> Op
     match (is_suspended, holds(status, "Suspended")) {
         (true, false) => {
             set(status, "Suspended", true, ("JobSuspended", "Job suspended"), now);
+            status.start_time = None;
             Some(("Suspended", "Job suspended"))
         }
         (false, true) => {

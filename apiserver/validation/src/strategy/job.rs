@@ -182,12 +182,12 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Returns the new template with its mutable fields reset to their old values. Scheduling directives, labels and
-/// annotations are mutable while a suspended Job has never started, and container resources while it has no pods.
+/// Returns the new template with its mutable fields reset to their old values. Scheduling directives, labels,
+/// annotations and container resources are mutable while a suspended Job has no pods.
 fn relaxed_template(new: &Value, old: &Value) -> Value {
     let mut template = new["spec"]["template"].clone();
     let before = &old["spec"]["template"];
-    if old["spec"]["suspend"] == true && old["status"]["startTime"].is_null() {
+    if old["spec"]["suspend"] == true && has_stopped(&old["status"]) {
         for (part, key) in [
             ("metadata", "labels"),
             ("metadata", "annotations"),
@@ -201,8 +201,6 @@ fn relaxed_template(new: &Value, old: &Value) -> Value {
         if template["spec"]["affinity"].is_object() || affinity.is_object() {
             template["spec"]["affinity"]["nodeAffinity"] = affinity.clone();
         }
-    }
-    if old["spec"]["suspend"] == true && has_stopped(&old["status"]) {
         for list in ["containers", "initContainers"] {
             let containers = template["spec"].get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
             for (i, container) in containers.enumerate() {
@@ -284,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_change_only_while_a_job_is_suspended_without_pods() {
+    fn resources_and_placement_change_only_while_a_job_is_suspended_without_pods() {
         let container = json!({"name": "c", "image": "x", "resources": {"requests": {"cpu": "2"}}});
         let (started, suspended) = ("2026-01-01T00:00:00Z", json!([{"type": "Suspended", "status": "True"}]));
         for (suspend, status, is_allowed) in [
@@ -296,7 +294,7 @@ mod tests {
         ] {
             let mut old = job(json!({"suspend": suspend}));
             old["status"] = status;
-            let new = job(json!({"template": {"spec": {"containers": [container]}}}));
+            let new = job(json!({"template": {"spec": {"containers": [container], "nodeSelector": {"a": "b"}}}}));
             assert_eq!(STRATEGY.validate_update(&new, &old).is_empty(), is_allowed, "{suspend} {}", old["status"]);
         }
     }
