@@ -292,6 +292,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
         certificates: arguments.bus_authority.map(|file| file.with_file_name(".")),
     }));
     registry.register_collector(Box::new(monitor::OffsiteMetrics(store.clone())));
+    registry.register_collector(Box::new(crate::flow_control::SeatMetrics(store.clone())));
     tasks.spawn_boxed(optional(arguments.backups.run(store.clone())));
     let stop = CancellationToken::new();
     let mut serving = kubus_client::internal::task::spawn({

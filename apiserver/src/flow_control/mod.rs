@@ -5,9 +5,11 @@
 mod config;
 mod defaults;
 mod dispatcher;
+mod metrics;
 
 pub use config::{Flow, Request};
 pub use defaults::objects as default_objects;
+pub(crate) use metrics::SeatMetrics;
 
 use config::Config;
 use dispatcher::{Arrival, Dispatcher, Ticket};

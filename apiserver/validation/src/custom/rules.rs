@@ -221,7 +221,7 @@ impl Evaluator {
             Ok(false) => None,
             Err(EvaluationError::Budget) => {
                 self.budget_exhausted = true;
-                let why = "no further validation rules will be run due to call cost exceeding limit for rule";
+                let why = "no further validation rules will be run due to call cost exceeds limit for rule";
                 Some(format!("'{}': {why}: {description}", EvaluationError::Budget))
             }
             Err(EvaluationError::Overload) => {
