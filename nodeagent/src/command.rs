@@ -235,7 +235,7 @@ async fn start(
                 gateways: arguments.gateways.clone(),
                 has_own_range: arguments.pod_cidr_network,
             };
-            Network::start_with(config, network, Some(data_dir), runtime.clone(), api.clone()).await
+            Network::start_with(config, network, Some(data_dir), listening_runtime, runtime.clone(), api.clone()).await
         }
         RuntimeKind::Sim => Network::default(),
     };

@@ -6,6 +6,7 @@ use super::conntrack::{self, Backends};
 use super::dns::DnsState;
 use super::draining::Drains;
 use super::host::{self, CHECK, DOCKER_BRIDGE, enable_hairpin};
+use super::local_ports::LocalPorts;
 use super::own_address::OwnAddress;
 use super::ruleset::Ruleset;
 use super::service_sync::ServiceSync;
@@ -53,6 +54,7 @@ struct Controller {
     dns_address: Ipv4Addr,
     dns_port: u16,
     own_address: Option<OwnAddress>,
+    local_ports: Option<LocalPorts>,
     /// Name of the table.
     name: String,
     cache: Cache,
@@ -76,6 +78,7 @@ pub(super) async fn run(
     mut layouts: watch::Receiver<Option<Layout>>,
     names: Arc<DnsState>,
     pool_addresses: watch::Sender<BTreeSet<std::net::IpAddr>>,
+    local_ports: Option<LocalPorts>,
 ) {
     let dns_port = loop {
         let started = dns::server::start(names.clone()).await;
@@ -102,6 +105,7 @@ pub(super) async fn run(
         dns_address: options.cluster_dns,
         dns_port,
         own_address: options.own_address.map(OwnAddress::new),
+        local_ports,
         config,
     };
     controller.table.set(Part::Dns, &rules::dns(options.cluster_dns, dns_port));
@@ -268,6 +272,13 @@ impl Controller {
             tracing::warn!(%error, "cannot update the nftables table; reloading it");
             return Some(Instant::now());
         }
+        let mut retry_at = None;
+        if let Some((node, ports)) = self.own_address.as_ref().zip(self.local_ports.as_mut())
+            && let Err(error) = ports.load(node.forwards(&self.cache.own)).await
+        {
+            tracing::warn!(%error, "cannot forward host ports for the node's host-network pods; retrying");
+            retry_at = Some(Instant::now() + RETRY);
+        }
         // Before waiting pods go on, because they check it.
         self.status.report(Fault::RulesNotLoaded, &loaded);
         for done in self.joining.drain(..) {
@@ -291,7 +302,7 @@ impl Controller {
             changed.extend(udp::dns(self.dns_address, &host::listening()));
         }
         delete_stale_flows(changed, self.own_address.as_ref().map(|own| own.address));
-        None
+        retry_at
     }
 
     /// Whether the kernel still has the table.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 const SETTINGS: [(&str, &str); 2] = [(BRIDGE_NETFILTER, "1"), ("/proc/sys/net/ipv4/ip_forward", "1")];
 
 /// Allows Services on loopback addresses. Without a node's table, it lets the host's neighbors reach loopback.
-const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/all/route_localnet";
+pub(super) const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/all/route_localnet";
 /// Any value but 0 turns it on. This one records that an agent did, so that it is turned off with the last node.
 const SET_BY_AGENT: &str = "75";
 

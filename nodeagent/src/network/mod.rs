@@ -20,6 +20,7 @@ pub mod ipv6;
 mod kernel;
 pub mod links;
 mod load_balancing;
+mod local_ports;
 mod marks;
 mod netlink;
 mod options;
@@ -44,6 +45,7 @@ mod unenforced;
 mod wireguard;
 
 use crate::api::NodeApi;
+use crate::runtime::docker::DockerRuntime;
 use crate::runtime::{Runtime, SandboxSpec};
 use announce::{Announcer, Handover, Standing};
 use cache::Joined;
@@ -148,13 +150,14 @@ impl Network {
     /// Starts Services, DNS and NetworkPolicy. What fails is retried and shown on the Node. An agent without privileges leaves
     /// its pods on Docker's default network.
     pub async fn start(config: NetworkConfig, runtime: Arc<dyn Runtime>, api: Arc<dyn NodeApi>) -> Self {
-        Self::start_with(config, Options::default(), None, runtime, api).await
+        Self::start_with(config, Options::default(), None, None, runtime, api).await
     }
 
     pub(crate) async fn start_with(
         config: NetworkConfig,
         options: Options,
         data_dir: Option<&std::path::Path>,
+        docker: Option<DockerRuntime>,
         runtime: Arc<dyn Runtime>,
         api: Arc<dyn NodeApi>,
     ) -> Self {
@@ -181,7 +184,16 @@ impl Network {
         let (pool_addresses, served) = watch::channel(Default::default());
         let handover = data_dir.map(Handover::load).unwrap_or_default();
         let announcer = Announcer::start(served, has_ipv6_rules, handover, shared.api.clone(), status.clone());
-        task::spawn(controller::run(shared, services.clone(), received, layout.clone(), names, pool_addresses));
+        let local_ports = docker.map(local_ports::LocalPorts::new);
+        task::spawn(controller::run(
+            shared,
+            services.clone(),
+            received,
+            layout.clone(),
+            names,
+            pool_addresses,
+            local_ports,
+        ));
         Self {
             notices: Some(notices),
             layout: Some(layout),

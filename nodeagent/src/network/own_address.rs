@@ -3,6 +3,7 @@
 
 use super::cache::Joined;
 use super::content::Content;
+use super::local_ports::Forward;
 use super::marks::SERVICE;
 use crate::api::Change;
 use crate::pod::state::spec;
@@ -17,8 +18,8 @@ const CHAIN: &str = "host-ports";
 pub struct OwnAddress {
     /// The address.
     pub address: Ipv4Addr,
-    /// Protocol, host port and container port, by pod uid.
-    ports: BTreeMap<String, Vec<(String, i32, i32)>>,
+    /// The host ports by pod uid.
+    ports: BTreeMap<String, Vec<crate::runtime::HostPort>>,
 }
 
 impl OwnAddress {
@@ -44,9 +45,7 @@ impl OwnAddress {
         if HostPort::of(spec(pod)).is_empty() {
             return;
         }
-        let declared = crate::pod::container::sandbox(pod, 0).ports.into_iter();
-        let own = declared.filter(|port| ["", "0.0.0.0", &self.address.to_string()].contains(&port.host_ip.as_str()));
-        let ports = own.map(|port| (port.protocol, port.host_port.into(), port.container_port.into())).collect();
+        let ports = crate::pod::container::sandbox(pod, 0).ports;
         self.ports.insert(pod.metadata.uid.clone().unwrap_or_default(), ports);
     }
 
@@ -65,14 +64,34 @@ impl OwnAddress {
         script
     }
 
+    /// The host ports of `pods` at the node's address and on its loopback.
+    pub fn forwards(&self, pods: &BTreeMap<Ipv4Addr, Joined>) -> Vec<Forward> {
+        let mut forwards = Vec::new();
+        for (address, pod) in pods {
+            for port in self.ports.get(&pod.uid).into_iter().flatten() {
+                let hosts = match port.host_ip.as_str() {
+                    "" | "0.0.0.0" => vec![self.address, Ipv4Addr::LOCALHOST],
+                    named => named.parse().into_iter().collect(),
+                };
+                for host in hosts.into_iter().filter(|host| *host == self.address || host.is_loopback()) {
+                    forwards.push(Forward {
+                        protocol: port.protocol.clone(),
+                        host: (host, port.host_port).into(),
+                        pod: (*address, port.container_port).into(),
+                    });
+                }
+            }
+        }
+        forwards
+    }
+
     /// Adds the forwarding of host ports to `pods`.
     pub fn forward(&self, pods: &BTreeMap<Ipv4Addr, Joined>, content: &mut Content) {
-        let rules = pods.iter().flat_map(|(address, pod)| {
-            let ports = self.ports.get(&pod.uid).into_iter().flatten();
-            ports.map(move |(protocol, host, container)| {
-                format!("{protocol} dport {host} {} dnat ip to {address}:{container}", SERVICE.set())
-            })
-        });
+        let rules = self.forwards(pods).into_iter().filter(|port| port.host.ip() == self.address).map(
+            |Forward { protocol, host, pod }| {
+                format!("{protocol} dport {} {} dnat ip to {pod}", host.port(), SERVICE.set())
+            },
+        );
         content.chains.insert(CHAIN.to_owned(), rules.collect());
     }
 }

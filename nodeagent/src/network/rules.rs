@@ -22,9 +22,9 @@ pub use crate::compat::rules::*;
 /// Every address there is.
 const EVERYTHING: &str = "0.0.0.0/0";
 /// The start of the chain `input`.
-const INPUT_HOOK: &str = "type filter hook input priority -5; policy accept;";
+pub(super) const INPUT_HOOK: &str = "type filter hook input priority -5; policy accept;";
 /// Services on loopback need `route_localnet`, so other traffic to loopback must be dropped.
-const LOOPBACK_RULES: &str = "    iifname != \"lo\" ip daddr 127.0.0.0/8 ct status dnat accept
+pub(super) const LOOPBACK_RULES: &str = "    iifname != \"lo\" ip daddr 127.0.0.0/8 ct status dnat accept
     iifname != \"lo\" ip daddr 127.0.0.0/8 ct state new,invalid drop";
 
 /// Host addresses and ports that no Service may take over.

@@ -15,7 +15,8 @@ fn each_node_of_one_machine_has_its_own_ports() {
     for node in &nodes {
         let more = json!({"nodeName": node, "restartPolicy": "Always", "hostNetwork": true, "dnsPolicy": "ClusterFirstWithHostNet"});
         create(&cluster, &pod(&format!("host-{node}"), &[container("c", &serve(9100, node), json!({}))], more));
-        let ports = json!({"ports": [{"containerPort": 80, "hostPort": 8080}]});
+        let ports = json!({"ports": [{"containerPort": 80, "hostPort": 8080},
+            {"containerPort": 80, "hostPort": 8081, "hostIP": "127.0.0.1"}]});
         let mut behind_port =
             pod(&format!("port-{node}"), &[container("c", &serve(80, node), ports)], json!({"nodeName": node}));
         behind_port["metadata"]["labels"] = json!({"app": "web"});
@@ -34,6 +35,12 @@ fn each_node_of_one_machine_has_its_own_ports() {
         responds(node, 9100, node);
         responds(node, 8080, node);
         responds(node, 30080, "");
+        let address = cluster.run(&format!("kubus get node {node} -o jsonpath={{.status.addresses[0].address}}"));
+        for target in ["127.0.0.1:8080", "127.0.0.1:8081", &format!("{address}:8080")] {
+            let fetch = format!("kubus exec host-{node} -- busybox timeout 3 busybox wget -qO- http://{target}");
+            cluster.wait_for(&fetch, LIMIT, |page| page.trim() == *node);
+        }
+        assert!(run(&format!("curl -sfm 2 http://{address}:8081")).is_err());
     }
     let second = nodes[1];
     cluster.wait_for(
