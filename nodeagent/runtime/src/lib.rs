@@ -52,6 +52,14 @@ pub mod label {
 /// For Kubus' own crates; not part of the API.
 #[doc(hidden)]
 pub mod internal {
+    pub mod limits {
+        /// The least memory limit that Docker accepts.
+        pub const MEMORY_MINIMUM_BYTES: i64 = 6 << 20;
+    }
+    pub mod statistics {
+        pub use crate::docker::details::{Details, Stall, machine};
+    }
+
     /// The [`propagation`](crate::BindMount::propagation) of a recursively read-only mount, which must be private.
     pub const RECURSIVE_READ_ONLY: &str = "rro";
 

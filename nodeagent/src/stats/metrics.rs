@@ -2,9 +2,11 @@
 
 use super::Snapshot;
 use super::block_io::Device;
+use crate::runtime::internal::statistics::Details;
 use crate::runtime::{SANDBOX, Statistics};
 
 type Reading = fn(&Statistics) -> Option<f64>;
+type DetailReading = fn(&Details) -> Option<f64>;
 
 fn count(value: Option<u64>) -> Option<f64> {
     value.map(|value| value as f64)
@@ -42,6 +44,15 @@ const CADVISOR: [(&str, &str, Reading); 15] = [
     ("spec_memory_limit_bytes", "Memory limit; 0 for none.", |row| count(row.limit_bytes)),
     ("start_time_seconds", "Start time since the Unix epoch.", START),
 ];
+const DETAILS: [(&str, &str, DetailReading); 7] = [
+    ("cpu_user_seconds_total", "CPU time in user mode.", |details| details.user_ns.map(seconds)),
+    ("cpu_system_seconds_total", "CPU time in the kernel.", |details| details.system_ns.map(seconds)),
+    ("memory_mapped_file", "Memory-mapped files, in bytes.", |details| count(details.mapped_bytes)),
+    ("memory_max_usage_bytes", "The most memory ever used.", |details| count(details.peak_bytes)),
+    ("memory_failcnt", "How often memory reached its limit.", |details| count(details.limit_hits)),
+    ("memory_swap", "Swap in use, in bytes.", |details| count(details.swap_bytes)),
+    ("threads", "Number of threads.", |details| count(details.threads)),
+];
 /// In the order of an interface's counters.
 const NETWORK: [&str; 4] = ["bytes", "packets", "errors", "packets_dropped"];
 
@@ -76,14 +87,8 @@ fn cadvisor_labels(row: &Statistics) -> String {
 
 /// `io` has the block devices of each of the snapshot's rows.
 pub(super) fn cadvisor(snapshot: &Snapshot, io: &[Vec<Device>]) -> String {
-    let root = Statistics {
-        cgroup: "/".to_owned(),
-        cpu_ns: snapshot.host.cpu_ns,
-        working_set_bytes: snapshot.working_set_bytes(),
-        ..Statistics::default()
-    };
     let rows: Vec<(String, &Statistics)> =
-        [&root].into_iter().chain(&snapshot.rows).map(|row| (cadvisor_labels(row), row)).collect();
+        [&snapshot.machine].into_iter().chain(&snapshot.rows).map(|row| (cadvisor_labels(row), row)).collect();
     let mut text =
         family("machine_memory_bytes", "Memory of the machine.", [(String::new(), snapshot.host.memory_bytes as f64)]);
     let cores = std::thread::available_parallelism().map(|cores| (String::new(), cores.get() as f64));
@@ -117,7 +122,39 @@ pub(super) fn cadvisor(snapshot: &Snapshot, io: &[Vec<Device>]) -> String {
             samples,
         );
     }
-    text + &file_systems(snapshot, io)
+    text + &details(snapshot, &rows) + &file_systems(snapshot, io)
+}
+
+/// The metrics from the [`Details`] of rows with these labels.
+fn details(snapshot: &Snapshot, rows: &[(String, &Statistics)]) -> String {
+    let rows = || rows.iter().filter_map(|(labels, row)| Some((labels, snapshot.details(row)?)));
+    let mut text = String::new();
+    for (name, help, read) in DETAILS {
+        let samples = rows().filter_map(|(labels, details)| Some((labels.clone(), read(details)?)));
+        text += &family(&format!("container_{name}"), help, samples);
+    }
+    let mut faults = Vec::new();
+    for (labels, details) in rows() {
+        for (kind, value) in [("pgfault", details.page_faults), ("pgmajfault", details.major_page_faults)] {
+            // cAdvisor reports the same value in both scopes.
+            for scope in ["container", "hierarchy"] {
+                let labels = format!("{labels},failure_type=\"{kind}\",scope=\"{scope}\"");
+                faults.extend(count(value).map(|value| (labels, value)));
+            }
+        }
+    }
+    text += &family("container_memory_failures_total", "Page faults.", faults);
+    for resource in ["cpu", "memory", "io"] {
+        for (extent, name) in [("some", "waiting"), ("full", "stalled")] {
+            let samples = rows().filter_map(|(labels, details)| {
+                let stall = details.stalls.iter().find(|stall| stall.resource == resource && stall.extent == extent)?;
+                Some((labels.clone(), stall.total_us as f64 / 1e6))
+            });
+            let name = format!("container_pressure_{resource}_{name}_seconds_total");
+            text += &family(&name, "Time that tasks waited for the resource.", samples);
+        }
+    }
+    text
 }
 
 /// The block I/O of each cgroup, and the space that the machine and each container use.
@@ -152,18 +189,16 @@ pub(super) fn resource(snapshot: &Snapshot) -> String {
     let containers = snapshot.rows.iter().filter(|row| !row.name.is_empty() && row.name != SANDBOX);
     let containers: Vec<_> =
         containers.map(|row| (format!("{},{}", labels(&[("container", &row.name)]), pod_labels(row)), row)).collect();
-    let node = Statistics {
-        cpu_ns: snapshot.host.cpu_ns,
-        working_set_bytes: snapshot.working_set_bytes(),
-        ..Statistics::default()
-    };
     let levels = [
-        ("node", vec![(String::new(), &node)]),
+        ("node", vec![(String::new(), &snapshot.machine)]),
         ("pod", pods.iter().map(|(pod, _)| (pod_labels(pod), pod)).collect()),
         ("container", containers),
     ];
     let mut text = family("resource_scrape_error", "1 if the usage could not be read.", [(String::new(), 0.0)]);
     for (level, rows) in &levels {
+        let swap =
+            rows.iter().filter_map(|(labels, row)| Some((labels.clone(), count(snapshot.details(row)?.swap_bytes)?)));
+        text += &family(&format!("{level}_swap_usage_bytes"), "Swap in use.", swap);
         let own = CADVISOR.iter().filter(|(name, ..)| {
             ["cpu_usage_seconds_total", "memory_working_set_bytes"].contains(name)
                 || (*level, *name) == ("container", "start_time_seconds")

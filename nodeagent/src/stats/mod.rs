@@ -13,6 +13,7 @@ pub use endpoint::Endpoint;
 pub use operations::{Operations, PodObserver};
 
 use crate::pod::context::Context;
+use crate::runtime::internal::statistics::{Details, machine};
 use crate::runtime::{Connection, HostCounters, RuntimeError, Statistics};
 use crate::sync::Pods;
 use crate::usage::{self, Sample};
@@ -25,6 +26,7 @@ use kubus_client::metrics::{self as exposition, Registry};
 use kubus_http::Body;
 use kubus_proto::usage::NodeUsage;
 use serde_json::{Value, json};
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
@@ -44,15 +46,18 @@ struct Snapshot {
     node: String,
     at: Timestamp,
     host: HostCounters,
+    machine: Statistics,
     rows: Vec<Statistics>,
+    /// By the path of the cgroup.
+    details: HashMap<String, Details>,
     /// The CPU rates of the last sampling interval.
     rates: Option<NodeUsage>,
     disks: DiskReport,
 }
 
 impl Snapshot {
-    fn working_set_bytes(&self) -> u64 {
-        self.host.memory_bytes.saturating_sub(self.host.memory_available_bytes)
+    fn details(&self, row: &Statistics) -> Option<&Details> {
+        self.details.get(&row.cgroup)
     }
 
     /// Each pod's totals, and the rows of its containers and its sandbox. A pod without a cgroup has the sum of those.
@@ -228,6 +233,9 @@ impl Stats {
         for uid in uids {
             *uid = mirrors.in_api(uid).unwrap_or_else(|| uid.clone());
         }
-        Ok(Snapshot { node: node.name.clone(), at: Timestamp::now(), host, rows, rates, disks })
+        let (machine, of_machine) = machine(&host);
+        let mut details = HashMap::from([(machine.cgroup.clone(), of_machine)]);
+        details.extend(rows.iter().map(|row| (row.cgroup.clone(), Details::of_cgroup(&row.cgroup))));
+        Ok(Snapshot { node: node.name.clone(), at: Timestamp::now(), host, machine, rows, details, rates, disks })
     }
 }

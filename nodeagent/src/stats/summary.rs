@@ -19,13 +19,26 @@ fn without_nulls(value: &mut Value) {
     }
 }
 
-fn usage(row: &Statistics, nano_cores: Option<u64>, time: &str) -> Value {
+fn usage(snapshot: &Snapshot, row: &Statistics, nano_cores: Option<u64>, time: &str) -> Value {
     let available = row.limit_bytes.filter(|limit| *limit > 0).map(|limit| limit.saturating_sub(row.working_set_bytes));
-    json!({
+    let mut usage = json!({
         "startTime": row.created_s.and_then(|seconds| Timestamp::from_second(seconds.try_into().ok()?).ok()),
         "cpu": {"time": time, "usageNanoCores": nano_cores, "usageCoreNanoSeconds": row.cpu_ns},
         "memory": {"time": time, "availableBytes": available, "usageBytes": row.usage_bytes, "workingSetBytes": row.working_set_bytes, "rssBytes": row.rss_bytes},
-    })
+    });
+    let Some(details) = snapshot.details(row) else { return usage };
+    usage["memory"]["pageFaults"] = details.page_faults.into();
+    usage["memory"]["majorPageFaults"] = details.major_page_faults.into();
+    // A cgroup with a memory limit may not swap.
+    let swap_available = details.swap_free_bytes.or(available.map(|_| 0));
+    usage["swap"] = json!({"time": time, "swapUsageBytes": details.swap_bytes, "swapAvailableBytes": swap_available});
+    usage["io"] = json!({"time": time});
+    for stall in &details.stalls {
+        let [avg10, avg60, avg300] = stall.averages;
+        usage[stall.resource]["psi"][stall.extent] =
+            json!({"total": stall.total_us, "avg10": avg10, "avg60": avg60, "avg300": avg300});
+    }
+    usage
 }
 
 fn network(sandbox: &Statistics, time: &str) -> Option<Value> {
@@ -59,7 +72,11 @@ fn volume(volume: &VolumeUsage, time: &str) -> Value {
 
 pub(super) fn render(snapshot: &Snapshot) -> String {
     let (time, host) = (format!("{:.0}", snapshot.at), snapshot.host);
-    let pod = |(total, rows): (Statistics, Vec<&Statistics>)| {
+    let pod = |(mut total, rows): (Statistics, Vec<&Statistics>)| {
+        // A pod without a limit of its own is bound by those of its containers, if each has one.
+        let limit = |row: &Statistics| row.limit_bytes.filter(|bytes| *bytes > 0);
+        let mut containers = rows.iter().filter(|row| row.name != SANDBOX);
+        total.limit_bytes = limit(&total).or_else(|| containers.try_fold(0, |sum, row| limit(row)?.checked_add(sum)));
         let rates = snapshot
             .rates
             .iter()
@@ -68,16 +85,18 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
             .map(|pod| &pod.containers);
         let container = |row: &&Statistics| {
             let rate = rates.and_then(|all| all.iter().find(|one| one.name == row.name));
-            let mut container = usage(row, rate.map(|rate| rate.usage.cpu_nano), &time);
+            let mut container = usage(snapshot, row, rate.map(|rate| rate.usage.cpu_nano), &time);
             container["name"] = row.name.as_str().into();
             container["rootfs"] =
                 snapshot.disks.layer_bytes(row).map(|bytes| share(host.image_disk, bytes, &time)).into();
             container
         };
-        let mut pod = usage(&total, rates.map(|all| all.iter().map(|one| one.usage.cpu_nano).sum()), &time);
+        let mut pod = usage(snapshot, &total, rates.map(|all| all.iter().map(|one| one.usage.cpu_nano).sum()), &time);
         pod["podRef"] = json!({"name": total.owner.pod, "namespace": total.owner.namespace, "uid": total.owner.uid});
         pod["containers"] = rows.iter().filter(|row| row.name != SANDBOX).map(container).collect();
         pod["network"] = rows.iter().find_map(|row| network(row, &time)).into();
+        let processes = rows.iter().filter_map(|row| row.processes).reduce(u64::saturating_add);
+        pod["process_stats"] = processes.map(|count| json!({"process_count": count})).into();
         let volumes: Vec<_> = snapshot.disks.volumes.iter().filter(|volume| volume.uid == total.owner.uid).collect();
         pod["volume"] =
             (!volumes.is_empty()).then(|| volumes.iter().map(|one| volume(one, &time)).collect::<Value>()).into();
@@ -87,16 +106,12 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
             layers.chain(scratch).reduce(u64::saturating_add).map(|bytes| share(host.disk, bytes, &time)).into();
         pod
     };
-    let machine = Statistics {
-        cpu_ns: host.cpu_ns,
-        working_set_bytes: snapshot.working_set_bytes(),
-        limit_bytes: Some(host.memory_bytes),
-        ..Statistics::default()
-    };
-    let mut node = usage(&machine, snapshot.rates.as_ref().map(|rates| rates.total.cpu_nano), &time);
+    let mut node = usage(snapshot, &snapshot.machine, snapshot.rates.as_ref().map(|rates| rates.total.cpu_nano), &time);
     node["nodeName"] = snapshot.node.as_str().into();
     node["fs"] = file_system(host.disk, &time);
-    node["runtime"] = json!({"imageFs": file_system(host.image_disk, &time)});
+    node["network"] = network(&snapshot.machine, &time).into();
+    let images = file_system(host.image_disk, &time);
+    node["runtime"] = json!({"imageFs": images, "containerFs": images});
     node["rlimit"] =
         json!({"time": time, "maxpid": host.pids, "curproc": host.pids.saturating_sub(host.pids_available)});
     let mut summary = json!({"node": node, "pods": snapshot.pods().into_iter().map(pod).collect::<Vec<_>>()});

@@ -1,6 +1,7 @@
 //! Creates, starts, signals and removes containers with as few requests as possible.
 
 use super::{DockerRuntime, body, cgroup_files, failure, listing, network, resolver, sub_path, volumes};
+use crate::internal::limits::MEMORY_MINIMUM_BYTES;
 use crate::{
     ContainerSpec, Devices, Limits, Listed, Observed, RunState, RuntimeError, SANDBOX, SandboxInfo, SandboxSpec,
     StartError, label,
@@ -51,6 +52,9 @@ pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -
     runtime.complete_sandbox(spec, &mut wanted);
     let veth = runtime.addresses.assign(runtime, spec, &mut wanted).await?;
     resolver::prepare(runtime, spec, veth.is_some()).await?;
+    if let Some(hostname) = wanted.hostname.as_ref().filter(|_| veth.is_some()) {
+        resolver::write_hostname(runtime, &spec.owner.uid, hostname).await?;
+    }
     let id = match create(docker, &name, &wanted).await {
         Ok(Creation::New(id)) => id,
         Ok(Creation::Old(old)) => match old.state {
@@ -142,27 +146,30 @@ pub(super) async fn signal(docker: &Docker, id: &str, signal: &str) -> Result<()
 /// Changes the limits of a running container.
 pub(super) async fn resize(runtime: &DockerRuntime, id: &str, limits: &Limits) -> Result<(), RuntimeError> {
     let docker = &runtime.docker;
-    // On cgroup v2 the kernel would accept the limit and kill the container.
     let uid = listing::inspect(docker, id).await?.owner.uid;
-    let used = cgroup_files::find(runtime, &uid, id)
-        .and_then(|files| files.reading())
-        .map_or(0, |reading| reading.memory_bytes);
-    if limits.memory_bytes > 0 && used > limits.memory_bytes.unsigned_abs() {
-        return Err(RuntimeError::Refused(format!(
-            "the memory limit of {} bytes is below the current usage",
-            limits.memory_bytes
-        )));
-    }
+    check_memory(cgroup_files::find(runtime, &uid, id), limits)?;
+    let memory = (limits.memory_bytes > 0).then(|| limits.memory_bytes.max(MEMORY_MINIMUM_BYTES));
     let body = ContainerUpdateBody {
         cpu_shares: Some(limits.cpu_shares),
         cpu_period: Some(limits.cpu_period_us),
         // Zero would leave the quota unchanged.
         cpu_quota: Some(if limits.cpu_quota_us > 0 { limits.cpu_quota_us } else { -1 }),
-        memory: Some(limits.memory_bytes).filter(|bytes| *bytes > 0),
-        memory_swap: Some(limits.memory_bytes).filter(|bytes| *bytes > 0),
+        memory,
+        memory_swap: memory,
         ..ContainerUpdateBody::default()
     };
     docker.update_container(id, body).await.map_err(|e| failure(id, e))
+}
+
+/// Refuses a memory limit below the cgroup's usage. On cgroup v2 the kernel would accept it and kill a process.
+pub(super) fn check_memory(cgroup: Option<cgroup_files::Files>, limits: &Limits) -> Result<(), RuntimeError> {
+    let limit = limits.memory_bytes;
+    if limit > 0
+        && cgroup.and_then(|files| files.reading()).is_some_and(|used| used.memory_bytes > limit.unsigned_abs())
+    {
+        return Err(RuntimeError::Refused(format!("cannot set a memory limit ({limit}) below current usage")));
+    }
+    Ok(())
 }
 
 /// Kills and removes a container.

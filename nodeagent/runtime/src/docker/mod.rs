@@ -18,6 +18,7 @@ mod binds;
 mod body;
 mod cgroup_files;
 mod cgroups;
+pub(crate) mod details;
 mod dial;
 mod events;
 mod helper;
@@ -235,7 +236,9 @@ impl Runtime for DockerRuntime {
     fn limit_pod<'a>(&'a self, uid: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
         async move {
             let group = self.pod_cgroup(uid).ok_or_else(|| "the node agent is not root on the Docker host".to_owned());
-            group.map_err(RuntimeError::Refused)?.limit(limits).await
+            let group = group.map_err(RuntimeError::Refused)?;
+            lifecycle::check_memory(cgroup_files::Files::open(Path::new(cgroup_files::ROOT), group.path()), limits)?;
+            group.limit(limits).await
         }
         .boxed()
     }

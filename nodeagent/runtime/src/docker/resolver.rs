@@ -1,15 +1,16 @@
-//! The `/etc/resolv.conf` of a pod's containers: Docker's file if Docker has set up the pod's network, and otherwise one
-//! in the pod's directory.
+//! The `/etc/resolv.conf` and `/etc/hostname` of a pod's containers: Docker's files if Docker has set up the pod's network,
+//! and otherwise files in the pod's directory.
 
 use super::{DockerRuntime, failure};
 use crate::host::pod_directory;
 use crate::{ContainerSpec, RuntimeError, SandboxSpec};
 use std::path::{Path, PathBuf};
 
-const PATH: &str = "/etc/resolv.conf";
+const RESOLVER: &str = "resolv.conf";
+const HOSTNAME: &str = "hostname";
 
 fn own_file(runtime: &DockerRuntime, uid: &str) -> PathBuf {
-    pod_directory(&runtime.data_dir, uid).join("resolv.conf")
+    pod_directory(&runtime.data_dir, uid).join(RESOLVER)
 }
 
 /// Whether the pod needs a file of its own, or has one from an earlier sandbox. Docker would give a host-network pod that
@@ -25,20 +26,33 @@ pub(super) async fn prepare(runtime: &DockerRuntime, spec: &SandboxSpec, has_vet
     if spec.dns_servers.is_empty() || !has_own_file(runtime, spec, has_veth) {
         return Ok(());
     }
-    let file = own_file(runtime, &spec.owner.uid);
+    write(runtime, &spec.owner.uid, RESOLVER, name_servers(spec)).await
+}
+
+/// Writes the host name of a sandbox without Docker's networking, for which Docker 28 leaves its own file empty.
+pub(super) async fn write_hostname(runtime: &DockerRuntime, uid: &str, hostname: &str) -> Result<(), RuntimeError> {
+    write(runtime, uid, HOSTNAME, format!("{hostname}\n")).await
+}
+
+async fn write(runtime: &DockerRuntime, uid: &str, name: &str, text: String) -> Result<(), RuntimeError> {
+    let directory = pod_directory(&runtime.data_dir, uid);
+    let file = directory.join(name);
     let written = async {
-        tokio::fs::create_dir_all(pod_directory(&runtime.data_dir, &spec.owner.uid)).await?;
-        tokio::fs::write(&file, name_servers(spec)).await
+        tokio::fs::create_dir_all(&directory).await?;
+        tokio::fs::write(&file, text).await
     };
     written.await.map_err(|error| RuntimeError::Refused(format!("cannot write {}: {error}", file.display())))
 }
 
-/// The bind mount of that file, unless the container mounts another.
-pub(super) fn bind(runtime: &DockerRuntime, spec: &ContainerSpec) -> Option<String> {
-    let file = own_file(runtime, &spec.owner.uid);
-    let has_another = spec.mounts.iter().any(|mount| Path::new(&mount.target) == Path::new(PATH));
+/// The bind mounts of the pod's own files, except where the container mounts another.
+pub(super) fn binds(runtime: &DockerRuntime, spec: &ContainerSpec) -> impl Iterator<Item = String> {
     let access = if spec.read_only { "ro" } else { "rw" };
-    (file.exists() && !has_another).then(|| format!("{}:{PATH}:{access}", file.display()))
+    [RESOLVER, HOSTNAME].into_iter().filter_map(move |name| {
+        let file = pod_directory(&runtime.data_dir, &spec.owner.uid).join(name);
+        let target = format!("/etc/{name}");
+        let has_another = spec.mounts.iter().any(|mount| Path::new(&mount.target) == Path::new(&target));
+        (file.exists() && !has_another).then(|| format!("{}:{target}:{access}", file.display()))
+    })
 }
 
 /// Overwrites Docker's file for a running sandbox. Docker fills empty lists with the host's settings, and on a user-defined

@@ -142,7 +142,7 @@ impl DockerRuntime {
         });
         let Settings { has_se_linux, has_recursive_read_only, .. } = self.settings;
         binds::Daemon { has_se_linux, has_recursive_read_only, data_dir: &self.data_dir }.complete(spec, host);
-        let resolver = resolver::bind(self, spec);
+        let resolver = resolver::binds(self, spec);
         host.binds.get_or_insert_default().extend(resolver.map(|bind| if has_se_linux { bind + ",z" } else { bind }));
         let mapping = |node: &crate::DeviceNode| DeviceMapping {
             path_on_host: Some(node.host_path.clone()),

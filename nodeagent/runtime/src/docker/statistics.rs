@@ -100,7 +100,7 @@ fn read(files: &Files, row: Statistics) -> Option<Statistics> {
 }
 
 /// The interfaces in `/proc/net/dev`, without the loopback and the host's ends of veth pairs.
-fn interfaces(table: &str) -> Vec<Interface> {
+pub(super) fn interfaces(table: &str) -> Vec<Interface> {
     let interface = |line: &str| {
         let (name, counters) =
             line.trim_start().split_once(':').filter(|(name, _)| *name != "lo" && !name.starts_with("veth"))?;

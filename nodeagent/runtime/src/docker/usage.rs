@@ -13,7 +13,7 @@ use std::path::Path;
 /// Containers that are read concurrently.
 const IN_FLIGHT: usize = 8;
 /// Length of a tick in `/proc/stat`, which is the same on all Linux systems, in nanoseconds.
-const TICK_NS: u64 = 10_000_000;
+pub(super) const TICK_NS: u64 = 10_000_000;
 
 /// Usage of the running containers of every Kubus node on this daemon.
 pub(super) async fn counters(runtime: &DockerRuntime) -> Result<Vec<Counters>, RuntimeError> {
@@ -125,11 +125,13 @@ fn processes(limit: &str, load: &str) -> (u64, u64) {
 
 /// Total and available memory, from `/proc/meminfo`.
 fn memory(meminfo: &str) -> (u64, u64) {
-    let kibibytes = |name: &str| {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0)
-    };
-    (kibibytes("MemTotal") * 1024, kibibytes("MemAvailable") * 1024)
+    let bytes = |name| meminfo_bytes(meminfo, name).unwrap_or(0);
+    (bytes("MemTotal"), bytes("MemAvailable"))
+}
+
+pub(super) fn meminfo_bytes(meminfo: &str, name: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
 }
 
 #[cfg(test)]
