@@ -99,7 +99,7 @@ async fn a_part_of_a_volume_is_mounted_and_never_leads_out_of_it() {
     assert_eq!(host.logs(&done.await, 0).await, "inside\n");
     let refused = host.cluster.wait_pod("out", "refusal", |p| {
         let waiting = &first(p)["state"]["waiting"];
-        (waiting["reason"] == "CreateContainerError").then(|| waiting["message"].clone())
+        (waiting["reason"] == "CreateContainerConfigError").then(|| waiting["message"].clone())
     });
     assert_eq!(refused.await, "failed to prepare subPath for volumeMount: \"out\": it leads out of the volume");
 }

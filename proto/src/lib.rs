@@ -105,6 +105,10 @@ pub mod internal {
     pub mod local_snapshots {
         pub use crate::local_snapshots::*;
     }
+    pub mod node_features {
+        /// In a Node's `status.declaredFeatures`: its agent resizes pod-level resources.
+        pub const POD_LEVEL_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
+    }
     pub mod parts {
         pub use crate::parts::*;
     }

@@ -108,8 +108,8 @@ impl PodResources {
         Self::new(containers, read(&spec.resources, false), quantities(spec.overhead.as_ref()))
     }
 
-    /// What a pod occupies on its node. During a resize a container counts with the larger of its old and new amounts, and
-    /// with the old ones if the resize is infeasible.
+    /// What a pod occupies on its node. During a resize the pod and each container count with the larger of their old and
+    /// new amounts, and with the old ones if the resize is infeasible.
     pub fn in_use(pod: &Pod) -> Self {
         let Some(spec) = &pod.spec else { return Self::new(Vec::new(), Requirements::default(), Amounts::new()) };
         let mut resources = Self::from_spec(spec);
@@ -117,17 +117,23 @@ impl PodResources {
         let Some(status) = pod.status.as_ref().filter(|_| pod.metadata.generation > Some(1)) else { return resources };
         let mut conditions = status.conditions.iter().flatten();
         let is_infeasible = conditions.any(|c| c.type_ == RESIZE_PENDING && c.reason.as_deref() == Some(INFEASIBLE));
-        for (container, own) in pod::containers(spec).zip(&mut resources.containers) {
-            let Some(actual) = pod::statuses(pod).find(|s| s.name == container.name && s.resources.is_some()) else {
-                continue;
-            };
+        let include = |wanted: &mut Requirements, applied: Option<&ResourceRequirements>, allocated| {
+            let Some(applied) = applied else { return };
             if is_infeasible {
-                own.requests.clear();
-                own.limits.clear();
+                wanted.requests.clear();
+                wanted.limits.clear();
             }
-            raise(&mut own.requests, &quantities(actual.resources.as_ref().and_then(|r| r.requests.as_ref())));
-            raise(&mut own.requests, &quantities(actual.allocated_resources.as_ref()));
-            raise(&mut own.limits, &quantities(actual.resources.as_ref().and_then(|r| r.limits.as_ref())));
+            raise(&mut wanted.requests, &quantities(applied.requests.as_ref()));
+            raise(&mut wanted.requests, &quantities(allocated));
+            raise(&mut wanted.limits, &quantities(applied.limits.as_ref()));
+        };
+        for (container, wanted) in pod::containers(spec).zip(&mut resources.containers) {
+            if let Some(actual) = pod::statuses(pod).find(|status| status.name == container.name) {
+                include(wanted, actual.resources.as_ref(), actual.allocated_resources.as_ref());
+            }
+        }
+        if spec.resources.is_some() {
+            include(&mut resources.pod, status.resources.as_ref(), status.allocated_resources.as_ref());
         }
         resources
     }
@@ -269,8 +275,13 @@ mod tests {
             let pod = json!({"metadata": {"generation": 2}, "spec": {"containers": [cpu("a", wanted)]}, "status": {
                 "conditions": [{"type": RESIZE_PENDING, "status": "True", "reason": reason}],
                 "containerStatuses": [cpu("a", "2")]}});
-            let pod = serde_json::from_value(pod).expect("a pod");
-            assert_eq!(PodResources::in_use(&pod).requests()["cpu"].milli_value(), milli, "{wanted}");
+            let pod_level = json!({"metadata": pod["metadata"],
+                "spec": {"containers": [], "resources": {"requests": {"cpu": wanted}}},
+                "status": {"conditions": pod["status"]["conditions"], "resources": {"requests": {"cpu": "2"}}}});
+            for pod in [pod, pod_level] {
+                let pod = serde_json::from_value(pod).expect("a pod");
+                assert_eq!(PodResources::in_use(&pod).requests()["cpu"].milli_value(), milli, "{wanted}");
+            }
         }
     }
 }

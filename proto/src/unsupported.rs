@@ -67,7 +67,6 @@ pub const POD: &[Field] = &[
     refused("resourceClaims", "", NO_DRA),
     refused("resources.claims", "", NO_DRA),
     refused("containers.resources.claims", "", NO_DRA),
-    refused("containers.env.valueFrom.fileKeyRef", "", "read the file in the container's command"),
     refused("volumes.emptyDir.medium", "HugePages", "nodes do not offer huge pages"),
     refused("volumes.projected.sources.clusterTrustBundle", "", "use a ConfigMap"),
     refused("volumes.projected.sources.podCertificate", "", "use a Secret"),
@@ -87,7 +86,10 @@ pub const VOLUME: &[Field] = &[
 pub const CLAIM: &[Field] = &[];
 
 /// The unsupported fields of a CSIDriver's spec.
-pub const CSI_DRIVER: &[Field] = &[ignored("seLinuxMount", "true", "volumes are mounted without a context option")];
+pub const CSI_DRIVER: &[Field] = &[
+    ignored("seLinuxMount", "true", "volumes are mounted without a context option"),
+    ignored("nodeAllocatableUpdatePeriodSeconds", "", "a node reads the volume limit when the driver registers"),
+];
 
 /// An unsupported field that an object sets.
 #[derive(Debug)]
@@ -158,7 +160,8 @@ fn matches(value: &Value, path: &str, prefix: &str) -> Vec<String> {
         Value::Object(fields) => !fields.is_empty(),
         Value::String(text) => !text.is_empty() && text.starts_with(prefix),
         Value::Bool(flag) => flag.to_string() == prefix,
-        Value::Null | Value::Number(_) => false,
+        Value::Number(_) => prefix.is_empty(),
+        Value::Null => false,
     };
     if is_set { vec![String::new()] } else { Vec::new() }
 }
@@ -172,11 +175,11 @@ mod tests {
     fn only_unsupported_values_are_found() {
         let spec = json!({
             "hostUsers": true, "resourceClaims": [], "securityContext": {"windowsOptions": {}},
-            "initContainers": [{}, {"env": [{"name": "a"}, {"valueFrom": {"fileKeyRef": {"key": "k"}}}]}],
+            "initContainers": [{}, {"resources": {"claims": [{"name": "a"}]}}],
             "volumes": [{"emptyDir": {"medium": "Memory"}}, {"emptyDir": {"medium": "HugePages-2Mi"}}, {"iscsi": {}}],
         });
         let paths: Vec<String> = in_pod(&spec).into_iter().map(|found| found.path).collect();
-        let variable = "initContainers[1].env[1].valueFrom.fileKeyRef";
-        assert_eq!(paths, [variable, "volumes[1].emptyDir.medium", "volumes[2].iscsi"]);
+        let claims = "initContainers[1].resources.claims";
+        assert_eq!(paths, [claims, "volumes[1].emptyDir.medium", "volumes[2].iscsi"]);
     }
 }

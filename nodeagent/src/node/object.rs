@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::internal::node_features::POD_LEVEL_RESIZE;
 use kubus_proto::quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,6 +114,10 @@ fn resources(facts: &NodeFacts, before: &NodeStatus) -> (Resources, Resources) {
     (counted.into_iter().chain(own(Amounts::default())).collect(), allocatable)
 }
 
+/// What admission and kube-scheduler look for before they let a pod use it, in sorted order.
+const FEATURES: [&str; 3] =
+    [POD_LEVEL_RESIZE, "InPlacePodVerticalScalingInitContainers", "RestartAllContainersOnContainerExits"];
+
 /// The node's status. `before` is the one the API has: conditions that did not change keep their transition times.
 pub fn status(facts: &NodeFacts, health: &Health, before: &NodeStatus, now: Timestamp) -> NodeStatus {
     let host = &facts.host;
@@ -125,6 +130,7 @@ pub fn status(facts: &NodeFacts, health: &Health, before: &NodeStatus, now: Time
         capacity: Some(capacity),
         conditions: Some(conditions(health, before.conditions.as_deref().unwrap_or_default(), now)),
         daemon_endpoints: Some(NodeDaemonEndpoints::default()),
+        declared_features: Some(FEATURES.map(str::to_owned).into()),
         node_info: Some(NodeSystemInfo {
             architecture: host.architecture.clone(),
             boot_id: facts.boot_id.clone(),

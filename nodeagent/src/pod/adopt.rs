@@ -32,6 +32,10 @@ pub(super) fn adopt(state: &mut PodState, mut found: Vec<Found>, now: Timestamp,
         if let Some(status) = statuses.iter().flatten().find(|s| s.name == container.name) {
             remember(container, status, now);
         }
+        if let Run::Running(running) = &mut container.run {
+            let pod_level = api.resources.as_ref().or(super::state::spec(&state.pod).resources.as_ref());
+            running.resources = super::resources::effective(running.resources.as_ref(), pod_level);
+        }
     }
     let began = state.containers.iter().any(|c| c.role == Role::App && !matches!(c.run, Run::Idle));
     for container in state.containers.iter_mut().filter(|c| began && c.role == Role::Init) {

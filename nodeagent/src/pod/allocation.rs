@@ -29,6 +29,8 @@ struct Allocation {
     pod: Arc<Pod>,
     /// Thousandths of a CPU, and bytes.
     requests: [i64; 2],
+    /// Orders the pods by their admission.
+    position: u64,
     /// The pod as the API has it, while that asks for more.
     pending: Option<(Arc<Pod>, Pending)>,
 }
@@ -40,14 +42,24 @@ struct Shortage {
     message: String,
 }
 
+/// The kubelet's words for a resource that a pod does not fit into.
+pub(super) fn shortage_message(name: &str, wanted: i64, used: i64, capacity: i64) -> String {
+    format!("Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}")
+}
+
 fn requests(pod: &Pod) -> [i64; 2] {
     let totals = PodResources::from_spec(spec(pod)).requests();
     [totals.get("cpu").map_or(0, |cpu| cpu.milli_value()), totals.get("memory").map_or(0, |memory| memory.value())]
 }
 
-/// `pod` with the container resources that `of` returns by container name.
-fn with_resources(pod: &Pod, of: impl Fn(&str) -> Option<ResourceRequirements>) -> Arc<Pod> {
+/// `pod` with these pod-level resources, and the container resources that `of` returns by container name.
+fn with_resources(
+    pod: &Pod,
+    pod_level: Option<&ResourceRequirements>,
+    of: impl Fn(&str) -> Option<ResourceRequirements>,
+) -> Arc<Pod> {
     let mut pod = pod.clone();
+    pod.spec.iter_mut().for_each(|spec| spec.resources = pod_level.cloned());
     for container in
         pod.spec.iter_mut().flat_map(|spec| spec.init_containers.iter_mut().flatten().chain(&mut spec.containers))
     {
@@ -64,7 +76,10 @@ impl Allocations {
         }
         let statuses =
             || pod.status.iter().flat_map(|s| s.init_container_statuses.iter().chain(&s.container_statuses).flatten());
-        self.grant(with_resources(pod, |name| statuses().find(|status| status.name == name)?.resources.clone()));
+        let pod_level = pod.status.as_ref().and_then(|status| status.resources.as_ref());
+        self.grant(with_resources(pod, pod_level.or(spec(pod).resources.as_ref()), |name| {
+            statuses().find(|status| status.name == name)?.resources.clone()
+        }));
     }
 
     /// Counts a new pod if it fits.
@@ -94,10 +109,16 @@ impl Allocations {
                 .find(|(c, _)| c.name == name)
                 .map(|(c, _)| c.resources.clone().unwrap_or_default())
         };
-        allocation.pod = with_resources(&pod, granted);
+        allocation.pod = with_resources(&pod, spec(&allocation.pod).resources.as_ref(), granted);
         allocation.pending =
             Some((pod, Pending { reason: if is_permanent { INFEASIBLE } else { "Deferred" }, message }));
         allocation.pod.clone()
+    }
+
+    /// The pods that were admitted before `pod`.
+    pub fn earlier(&self, pod: &Pod) -> Vec<Arc<Pod>> {
+        let position = self.0.get(uid(pod)).map_or(0, |allocation| allocation.position);
+        self.0.values().filter(|other| other.position < position).map(|other| other.pod.clone()).collect()
     }
 
     /// Frees what a finished or deleted pod had.
@@ -120,7 +141,9 @@ impl Allocations {
     }
 
     fn grant(&mut self, pod: Arc<Pod>) {
-        self.0.insert(uid(&pod).to_owned(), Allocation { requests: requests(&pod), pod, pending: None });
+        let next = || self.0.values().map(|other| other.position + 1).max().unwrap_or(0);
+        let position = self.0.get(uid(&pod)).map_or_else(next, |known| known.position);
+        self.0.insert(uid(&pod).to_owned(), Allocation { requests: requests(&pod), pod, position, pending: None });
     }
 
     fn others<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a Allocation> {
@@ -144,9 +167,7 @@ impl Allocations {
             (wanted > 0 && wanted.saturating_add(used) > capacity).then(|| Shortage {
                 reason,
                 is_permanent: wanted > capacity,
-                message: format!(
-                    "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"
-                ),
+                message: shortage_message(name, wanted, used, capacity),
             })
         })
     }

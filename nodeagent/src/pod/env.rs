@@ -85,8 +85,8 @@ pub enum EnvError {
         /// Name.
         name: String,
     },
-    /// A source that this node does not know.
-    #[error("variable {0}: fileKeyRef is not supported by the node")]
+    /// A `fileKeyRef`, which the caller must first replace with its value.
+    #[error("variable {0}: the file of its fileKeyRef was not read")]
     File(String),
     /// A field that cannot be a variable.
     #[error("unsupported fieldPath: {0}")]
@@ -414,7 +414,7 @@ mod tests {
             ),
             (
                 json!([{"name": "K", "valueFrom": {"fileKeyRef": {"volumeName": "v", "path": "p", "key": "k"}}}]),
-                "variable K: fileKeyRef is not supported by the node",
+                "variable K: the file of its fileKeyRef was not read",
             ),
         ] {
             let error = resolved(json!({"name": "c", "env": env})).expect_err("missing");

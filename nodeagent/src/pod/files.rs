@@ -29,6 +29,7 @@ pub fn differ(old: &Pod, new: &Pod) -> bool {
     old.metadata.labels != new.metadata.labels
         || old.metadata.annotations != new.metadata.annotations
         || !resources(old).eq(resources(new))
+        || super::state::spec(old).resources != super::state::spec(new).resources
 }
 
 /// A ConfigMap or Secret that the pod's volumes are made of.

@@ -407,7 +407,7 @@ fn start(state: &mut PodState, index: usize, now: Timestamp, out: &mut Out) {
         return;
     }
     let processes_of = ephemeral::target(state, index);
-    let resources = super::state::container(&state.pod, index).and_then(|c| c.resources.clone());
+    let resources = super::state::container(&state.pod, index).and_then(|c| super::resources::desired(&state.pod, &c));
     let container = &mut state.containers[index];
     container.resources = resources;
     if let Run::Ended(ended) = &container.run {

@@ -9,6 +9,7 @@ pub mod container;
 pub mod context;
 pub mod definition;
 pub mod env;
+mod env_file;
 pub mod ephemeral;
 mod etc_hosts;
 pub mod expansion;

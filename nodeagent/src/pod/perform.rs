@@ -1,9 +1,12 @@
 //! Executes a pod's commands; each returns the resulting event.
 
+mod limits;
 mod removal;
 
 #[doc(hidden)]
 pub use crate::compat::perform::*;
+pub use limits::resize;
+pub(super) use limits::{limit_pod, try_resize};
 pub(super) use removal::remove_container;
 pub(crate) use removal::{tear_down_pod, tear_down_sandbox};
 
@@ -15,7 +18,7 @@ use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
 use super::user::Identities;
 use super::volumes::{self, Claimed};
-use super::{etc_hosts, resources, runtime_class, service_links, termination, user};
+use super::{env_file, etc_hosts, runtime_class, service_links, termination, user};
 use crate::api::ApiFailure;
 use crate::configs::{Config, Key};
 use crate::image::login::Logins;
@@ -151,18 +154,6 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
     Event::SandboxStarted(started)
 }
 
-/// Configures the pod's cgroup. A failure stops only a pod whose limits depend on it.
-async fn limit_pod(context: &Context, pod: &Pod) -> Result<(), String> {
-    let limits = resources::of_pod(pod);
-    let Err(error) = context.runtime.limit_pod(uid(pod), &limits).await else { return Ok(()) };
-    let running_together = containers(pod).filter(|(_, role)| *role != Role::Init).count();
-    if running_together > 1 && (limits.memory_bytes > 0 || limits.cpu_quota_us > 0) {
-        return Err(format!("cannot enforce the pod-level limits: {error}"));
-    }
-    tracing::debug!(uid = uid(pod), %error, "the pod has no cgroup of its own");
-    Ok(())
-}
-
 /// Signals a container. In a deleted pod the first signal waits until Services no longer route to it, so that a server
 /// that stops listening at once drops no requests.
 pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, drained: &OnceCell<()>) -> Event {
@@ -274,7 +265,8 @@ async fn try_start(
         found => found.map_err(|e| config(e.to_string()))?,
     };
     let downward = context.downward_values(&start.sandbox);
-    let env = env::resolve(pod, container, &sources, &downward).map_err(|e| config(e.to_string()))?;
+    let inlined = env_file::inline(pod, container, pod_directory(context, pod)).await.map_err(config)?;
+    let env = env::resolve(pod, &inlined, &sources, &downward).map_err(|e| config(e.to_string()))?;
     if let Some(name) = env::binary_variable(&env, &sources) {
         return Err(create(format!("variable {name} contains invalid UTF-8; mount its Secret as a volume instead")));
     }
@@ -331,8 +323,12 @@ async fn try_start(
     let Ok(_permit) = context.starts.acquire().await else {
         return Err(config("the agent is stopping".to_owned()));
     };
+    if pod.metadata.generation > Some(1) {
+        limits::make_room(context, pod).await;
+    }
     match context.runtime.start_container_with(&spec, &devices).await {
         Ok(observed) => Ok(Box::new(found(context, pod, Observed { image: start.image, ..observed }).await)),
+        Err(StartError::Create(error @ RuntimeError::SubPath(_))) => Err(config(error.to_string())),
         Err(StartError::Create(error)) => Err(create(error.to_string())),
         Err(error @ StartError::Start { .. }) => {
             let message = error.to_string();
@@ -412,27 +408,4 @@ pub fn doubtful(state: &PodState, listed: &[Listed]) -> Vec<(String, bool)> {
         _ => None,
     };
     containers.chain(sandbox).collect()
-}
-
-/// Applies the resources in the pod's spec to a running container.
-pub async fn resize(context: &Context, pod: &Pod, index: usize, id: &str) -> Event {
-    // The result is recorded as an event.
-    let _ = try_resize(context, pod, index, id).await;
-    Event::Tick
-}
-
-pub(super) async fn try_resize(context: &Context, pod: &Pod, index: usize, id: &str) -> Result<(), String> {
-    let Some(container) = container_at(pod, index) else { return Ok(()) };
-    let limits = resources::limits(pod, &container, context.node.memory_bytes);
-    let result = match context.runtime.resize_container(id, &limits).await {
-        Ok(()) => limit_pod(context, pod).await,
-        Err(error) => Err(error.to_string()),
-    };
-    let (warning, reason, message) = match &result {
-        Ok(()) => (false, "ResizeCompleted", format!("Pod resize completed: container {}", container.name)),
-        Err(error) => (true, "ResizeError", format!("Pod resize error: container {}: {error}", container.name)),
-    };
-    let field_path = field_path(pod, index, &container.name);
-    context.record(pod, Record { warning, reason, message, field_path });
-    result
 }

@@ -1,25 +1,61 @@
-//! Checks the node affinity of a pod that bypassed the scheduler by setting `nodeName`.
+//! Checks a pod that bypassed the scheduler by setting `nodeName` against the Node's labels and resources.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#nodename>
 
 use super::admission::rejected;
-use super::context::Context;
-use super::state::{Verdict, spec};
+use super::allocation::shortage_message;
+use super::context::AgentContext;
+use super::state::{Verdict, spec, uid};
 use k8s_openapi::api::core::v1::Pod;
+use kubus_proto::internal::pod::quantities;
 use kubus_proto::node_affinity::NodeAffinity;
+use kubus_proto::pod_resources::{Amounts, PodResources, add};
+use kubus_proto::quantity::Quantity;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Why the node does not take a new pod, if it does not.
-pub async fn refusal(context: &Context, pod: &Pod) -> Option<Verdict> {
+pub(super) async fn refusal(context: &AgentContext<'_>, pod: &Pod) -> Option<Verdict> {
     if !is_by_hand(pod) || context.mirrors.is_static(pod.metadata.uid.as_deref().unwrap_or_default()) {
         return None;
     }
     let affinity = NodeAffinity::read(spec(pod));
-    if affinity.is_empty() {
-        return None;
-    }
-    // The pod is admitted if the node's labels cannot be read.
+    // The pod is admitted if the Node cannot be read.
     let node = context.api.node().await.ok()??;
-    mismatch(&affinity, &context.node.name, &node.metadata.labels.unwrap_or_default())
+    let allocatable = quantities(node.status.as_ref().and_then(|status| status.allocatable.as_ref()));
+    let mut allocations = context.managers.allocations();
+    shortage(pod, &allocations.earlier(pod), &allocatable)
+        .or_else(|| mismatch(&affinity, &context.node.name, &node.metadata.labels.unwrap_or_default()))
+        .inspect(|_| allocations.release(uid(pod)))
+}
+
+fn requests(pod: &Pod) -> Amounts {
+    let mut requests = PodResources::from_spec(spec(pod)).requests();
+    requests.insert("pods".to_owned(), Quantity::from_milli(1_000));
+    requests
+}
+
+/// The first resource of which the `earlier` pods leave too little.
+fn shortage(pod: &Pod, earlier: &[Arc<Pod>], allocatable: &Amounts) -> Option<Verdict> {
+    let mut used = Amounts::new();
+    earlier.iter().for_each(|other| add(&mut used, &requests(other)));
+    requests(pod).into_iter().find_map(|(name, wanted)| {
+        let reason = match name.as_str() {
+            // These are checked for every pod, when they are allocated.
+            "cpu" | "memory" => return None,
+            "pods" => "OutOfpods",
+            "ephemeral-storage" => "OutOfephemeral-storage",
+            "hugepages-2Mi" => "OutOfhugepages-2Mi",
+            "hugepages-1Gi" => "OutOfhugepages-1Gi",
+            _ => "UnexpectedAdmissionError",
+        };
+        // The kubelet ignores an extended resource that the Node does not list.
+        let capacity =
+            allocatable.get(&name).map(|amount| amount.value()).or(name.starts_with("hugepages-").then_some(0))?;
+        let used = used.get(&name).map_or(0, |amount| amount.value());
+        let wanted = wanted.value();
+        (wanted > 0 && wanted.saturating_add(used) > capacity)
+            .then(|| rejected(reason, &shortage_message(&name, wanted, used, capacity)))
+    })
 }
 
 /// Whether a pod that was never begun is here without a binding, which would have left a condition.
@@ -52,6 +88,21 @@ mod tests {
             (json!({"phase": "Running", "startTime": "2026-01-01T00:00:00Z"}), false),
         ] {
             assert_eq!(is_by_hand(&pod(json!({"containers": []}), status.clone())), expected, "{status}");
+        }
+    }
+
+    #[test]
+    fn pod_must_fit_beside_earlier_pods() {
+        let container = json!({"name": "c", "resources": {"requests": {"example.com/seat": "1"}}});
+        let pods = [Arc::new(pod(json!({"containers": [container]}), json!({})))];
+        for (allocatable, reason) in [
+            (json!({"pods": "2"}), None),
+            (json!({"pods": "1"}), Some("OutOfpods")),
+            (json!({"example.com/seat": "2"}), None),
+            (json!({"example.com/seat": "1"}), Some("UnexpectedAdmissionError")),
+        ] {
+            let verdict = shortage(&pods[0], &pods, &kubus_proto::pod_resources::amounts(&allocatable));
+            assert_eq!(verdict.map(|verdict| verdict.reason), reason, "{allocatable}");
         }
     }
 

@@ -3,7 +3,7 @@
 use super::machine::Out;
 use super::message::Command;
 use super::state::{PodState, Run, containers};
-use super::stop;
+use super::{resources, stop};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 
@@ -12,11 +12,12 @@ pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
     let pod = state.pod.clone();
     for (index, (container, _)) in containers(&pod).enumerate() {
         let Some(Run::Running(running)) = state.containers.get_mut(index).map(|c| &mut c.run) else { continue };
-        if running.stop.is_some() || running.resources == container.resources {
+        let desired = resources::desired(&pod, container);
+        if running.stop.is_some() || running.resources == desired {
             continue;
         }
-        if !needs_restart(container, running.resources.as_ref()) {
-            running.resources.clone_from(&container.resources);
+        if !needs_restart(container, running.resources.as_ref(), desired.as_ref()) {
+            running.resources = desired;
             out.push(Command::Resize { index, id: running.id.clone() });
             continue;
         }
@@ -25,13 +26,17 @@ pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
 }
 
 /// Whether the container's `resizePolicy` requires a restart for this change.
-fn needs_restart(container: &Container, before: Option<&ResourceRequirements>) -> bool {
+fn needs_restart(
+    container: &Container,
+    before: Option<&ResourceRequirements>,
+    after: Option<&ResourceRequirements>,
+) -> bool {
     let amounts = |resources: Option<&ResourceRequirements>, name: &str| {
         let of = |list: Option<&std::collections::BTreeMap<_, _>>| list.and_then(|l| l.get(name)).cloned();
         (of(resources.and_then(|r| r.requests.as_ref())), of(resources.and_then(|r| r.limits.as_ref())))
     };
     container.resize_policy.iter().flatten().any(|policy| {
         policy.restart_policy == "RestartContainer"
-            && amounts(before, &policy.resource_name) != amounts(container.resources.as_ref(), &policy.resource_name)
+            && amounts(before, &policy.resource_name) != amounts(after, &policy.resource_name)
     })
 }

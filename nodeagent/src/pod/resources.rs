@@ -4,7 +4,8 @@
 use super::qos::{Class, amount, class};
 use super::state::spec;
 use crate::runtime::Limits;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use crate::runtime::internal::limits::MEMORY_MINIMUM_BYTES;
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
 
@@ -18,11 +19,14 @@ const SHARES_MINIMUM: i64 = 2;
 const SHARES_MAXIMUM: i64 = 262_144;
 /// Least quota the kernel takes, in microseconds.
 const QUOTA_MINIMUM_US: i64 = 1_000;
-/// Least memory limit Docker takes, in bytes.
-const MEMORY_MINIMUM_BYTES: i64 = 6 * 1024 * 1024;
 
 /// Cgroup settings of `container` on a node with `node_memory_bytes`.
 pub fn limits(pod: &Pod, container: &Container, node_memory_bytes: i64) -> Limits {
+    with_memory_floor(requested_limits(pod, container, node_memory_bytes))
+}
+
+/// The same with a memory limit that may be too low for Docker. A resize compares that one with the usage.
+pub(super) fn requested_limits(pod: &Pod, container: &Container, node_memory_bytes: i64) -> Limits {
     let resources = container.resources.as_ref();
     let requests = resources.and_then(|r| r.requests.as_ref());
     let limits = resources.and_then(|r| r.limits.as_ref());
@@ -42,7 +46,53 @@ pub(super) fn pod_limit(pod: &Pod, name: &str) -> Option<Quantity> {
 pub(super) fn of_pod(pod: &Pod) -> Limits {
     let totals = PodResources::from_spec(spec(pod));
     let cpu_request = totals.requests().get("cpu").map_or(0, |cpu| cpu.milli_value());
-    settings(cpu_request, |name| pod_limit(pod, name).and_then(|_| totals.ceiling(name)))
+    with_memory_floor(settings(cpu_request, |name| pod_limit(pod, name).and_then(|_| totals.ceiling(name))))
+}
+
+fn with_memory_floor(mut limits: Limits) -> Limits {
+    if limits.memory_bytes > 0 {
+        limits.memory_bytes = limits.memory_bytes.max(MEMORY_MINIMUM_BYTES);
+    }
+    limits
+}
+
+/// What a container has once its spec is applied. A change of this needs a resize.
+pub(super) fn desired(pod: &Pod, container: &Container) -> Option<ResourceRequirements> {
+    effective(container.resources.as_ref(), spec(pod).resources.as_ref())
+}
+
+/// `declared` with the pod-level limits that it inherits, and with a memory limit that Docker accepts.
+pub(super) fn effective(
+    declared: Option<&ResourceRequirements>,
+    pod_level: Option<&ResourceRequirements>,
+) -> Option<ResourceRequirements> {
+    let mut resources = declared.cloned();
+    for (name, inherited) in pod_level.iter().flat_map(|pod| pod.limits.iter().flatten()) {
+        let limits = resources.get_or_insert_default().limits.get_or_insert_default();
+        if amount(Some(limits), name).is_none() {
+            limits.insert(name.clone(), inherited.clone());
+        }
+    }
+    if let Some(limits) = resources.as_mut().and_then(|resources| resources.limits.as_mut())
+        && amount(Some(limits), "memory").is_some_and(|limit| limit.value() < MEMORY_MINIMUM_BYTES)
+    {
+        limits.entry("memory".to_owned()).or_default().0 = Quantity::from_bytes(MEMORY_MINIMUM_BYTES).to_string();
+    }
+    resources
+}
+
+/// Effective resources as a container's status shows them: without the limits that it only inherits.
+pub(super) fn reported(
+    effective: &ResourceRequirements,
+    declared: Option<&ResourceRequirements>,
+) -> ResourceRequirements {
+    let mut resources = effective.clone();
+    resources.limits =
+        resources.limits.zip(declared.and_then(|declared| declared.limits.as_ref())).map(|(mut limits, declared)| {
+            limits.retain(|name, _| declared.contains_key(name));
+            limits
+        });
+    resources
 }
 
 fn settings(cpu_request_milli: i64, limit: impl Fn(&'static str) -> Option<Quantity>) -> Limits {
@@ -51,7 +101,7 @@ fn settings(cpu_request_milli: i64, limit: impl Fn(&'static str) -> Option<Quant
         cpu_shares: (cpu_request_milli.saturating_mul(SHARES_PER_CPU) / 1_000).clamp(SHARES_MINIMUM, SHARES_MAXIMUM),
         cpu_quota_us: limit("cpu").map_or(0, quota),
         cpu_period_us: CPU_PERIOD_US,
-        memory_bytes: limit("memory").map_or(0, |bytes| bytes.value().max(MEMORY_MINIMUM_BYTES)),
+        memory_bytes: limit("memory").map_or(0, Quantity::value),
         oom_score_adj: 0,
     }
 }

@@ -14,7 +14,8 @@ use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::pod_resources::RESIZE_PENDING;
 
 /// Conditions this node owns, in the order they are written.
-const OWN_CONDITIONS: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"];
+pub(super) const OWN_CONDITIONS: [&str; 5] =
+    ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
 
 pub(super) const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
 const ALL_RESTARTING: &str = "AllContainersRestarting";
@@ -202,7 +203,9 @@ fn container_status(c: &ContainerState, image: &str, state: &PodState, initializ
         state: Some(present),
         last_state: Some(last.map_or_else(ApiState::default, terminated_state)),
         allocated_resources: allocated.and_then(|resources| resources.requests.clone()),
-        resources: running.map_or(allocated, |running| running.resources.as_ref()).cloned(),
+        resources: running
+            .map_or(allocated, |running| running.resources.as_ref())
+            .map(|applied| super::resources::reported(applied, allocated)),
         ..ContainerStatus::default()
     }
 }
@@ -273,7 +276,9 @@ fn conditions(state: &PodState, status: &PodStatus, before: &PodStatus, now: Tim
     let sandbox: Verdict = (matches!(state.sandbox, Sandbox::Ready(_)) && done.is_none(), None, None);
     let gates = if ready.0 { closed_gates(&state.pod) } else { String::new() };
     let pod_ready = if gates.is_empty() { ready.clone() } else { (false, Some("ReadinessGatesNotReady"), Some(gates)) };
-    let verdicts = [sandbox, initialized, pod_ready, ready];
+    // Also for a pod that bypassed the scheduler, and for each new generation.
+    let scheduled: Verdict = (true, None, None);
+    let verdicts = [sandbox, initialized, pod_ready, ready, scheduled];
     let known = before.conditions.iter().flatten();
     let mut all: Vec<PodCondition> = OWN_CONDITIONS
         .iter()

@@ -1,6 +1,6 @@
 //! Decides when a pod's status must be written, and builds the patch.
 
-use super::status::{BY_NODE, DISRUPTED, TRANSIENT_CONDITIONS};
+use super::status::{BY_NODE, DISRUPTED, OWN_CONDITIONS, TRANSIENT_CONDITIONS};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use serde_json::{Value, json};
 
@@ -71,11 +71,11 @@ impl StatusWriter {
                 body[key] = Value::Null;
             }
         }
-        let own = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"];
         if let Some(conditions) = body["conditions"].as_array_mut() {
             let ours = |c: &Value| c["type"] == DISRUPTED && c["reason"] == BY_NODE;
             conditions.retain(|c| {
-                c["type"].as_str().is_some_and(|t| own.contains(&t) || TRANSIENT_CONDITIONS.contains(&t)) || ours(c)
+                c["type"].as_str().is_some_and(|t| OWN_CONDITIONS.contains(&t) || TRANSIENT_CONDITIONS.contains(&t))
+                    || ours(c)
             });
             for condition in conditions.iter_mut() {
                 for key in ["reason", "message"] {
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn patches_own_conditions_and_drop_old_addresses() {
         let desired = status(json!({"phase": "Pending", "podIPs": [{"ip": "2"}], "podIP": "2", "conditions": [
-            {"type": "Ready", "status": "True"}, {"type": "PodScheduled", "status": "True"}]}));
+            {"type": "Ready", "status": "True"}, {"type": "example.com/gate", "status": "True"}]}));
         let api = status(json!({"podIPs": [{"ip": "1"}], "podIP": "1"}));
         let patch = StatusWriter::default().patch(&desired, &api, "u");
         assert_eq!(patch["metadata"]["uid"], "u");

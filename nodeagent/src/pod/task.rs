@@ -100,7 +100,7 @@ pub(crate) fn start(
         observer: PodObserver::new(context.managers.operations.clone()),
         context,
         refusal: container::refusal(&pod),
-        resizes: ResizeProgress::default(),
+        resizes: ResizeProgress::new(&pod),
         resizing: FuturesUnordered::new(),
         identities: Arc::default(),
         volume_setup: CancellationToken::new(),
@@ -258,6 +258,7 @@ impl Task {
         let now = Timestamp::now();
         let before = self.state.clone();
         let (state, commands) = step(before, event, now);
+        self.observer.count_exits(&self.state, &state);
         self.state = state;
         self.observer.observe(&self.state);
         self.wake = None;

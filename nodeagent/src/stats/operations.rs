@@ -2,7 +2,7 @@
 
 use crate::pod::message::{Command, Event};
 use crate::pod::probe::Outcome;
-use crate::pod::state::{PodState, Role};
+use crate::pod::state::{ContainerState, Ended, PodState, Role, Run};
 use futures::future::{BoxFuture, FutureExt};
 use kubus_client::metrics::Registry;
 use prometheus_client::metrics::counter::Counter;
@@ -35,6 +35,7 @@ pub struct Operations {
     runtime_calls: Family<Labels, Counter>,
     runtime_errors: Family<Labels, Counter>,
     runtime_durations: Family<Labels, Histogram>,
+    terminations: Family<Labels, Counter>,
     storage: Family<Labels, Histogram>,
     probes: Family<Labels, Counter>,
     probe_durations: Family<Labels, Histogram>,
@@ -51,6 +52,7 @@ impl Default for Operations {
             runtime_calls: Family::default(),
             runtime_errors: Family::default(),
             runtime_durations: histograms(),
+            terminations: Family::default(),
             storage: histograms(),
             probes: Family::default(),
             probe_durations: histograms(),
@@ -71,6 +73,7 @@ impl Operations {
         own.register("pod_worker_duration_seconds", "Time of each step that starts a pod", self.pod_steps.clone());
         own.register("pleg_relist_duration_seconds", "Time to list and sample the containers", self.relists.clone());
         own.register("pleg_relist_interval_seconds", "Time between those samples", self.relist_intervals.clone());
+        own.register("terminated_containers", "Containers that have exited", self.terminations.clone());
         own.register("runtime_operations", "Operations of the container runtime", self.runtime_calls.clone());
         own.register("runtime_operations_errors", "Those that failed", self.runtime_errors.clone());
         own.register("runtime_operations_duration_seconds", "Their latency", self.runtime_durations.clone());
@@ -181,6 +184,27 @@ impl PodObserver {
         if self.is_starting && state.containers.iter().all(|one| one.role != Role::App || one.id().is_some()) {
             self.is_starting = false;
             self.operations.pod_starts.observe(self.seen.elapsed().as_secs_f64());
+        }
+    }
+
+    /// Counts the containers that exited in a step. Those that had exited before their adoption are left out.
+    pub fn count_exits(&self, before: &PodState, after: &PodState) {
+        fn last_exit(container: &ContainerState) -> Option<&Ended> {
+            if let Run::Ended(ended) = &container.run { Some(ended) } else { container.last.as_ref() }
+        }
+        for (old, new) in before.containers.iter().zip(&after.containers).filter(|_| before.adopted) {
+            let Some(ended) = last_exit(new).filter(|ended| last_exit(old).is_none_or(|known| known.id != ended.id))
+            else {
+                continue;
+            };
+            let kind = match new.role {
+                Role::App => "container",
+                Role::Init | Role::Sidecar => "init_container",
+                Role::Ephemeral => "ephemeral_container",
+            };
+            let code = ended.exit.code.to_string();
+            let labels = labels([("container_type", kind), ("exit_code", &code), ("reason", &ended.reason)]);
+            self.operations.terminations.get_or_create(&labels).inc();
         }
     }
 

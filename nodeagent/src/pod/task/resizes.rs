@@ -15,7 +15,10 @@ impl Task {
         for attempt in self.resizes.due(&self.state, now) {
             let (context, pod) = (self.context.clone(), self.state.pod.clone());
             let resized = async move {
-                let result = perform::try_resize(&context, &pod, attempt.index, &attempt.id).await;
+                let result = match &attempt.container {
+                    Some((index, id)) => perform::try_resize(&context, &pod, *index, id).await,
+                    None => perform::limit_pod(&context, &pod).await,
+                };
                 (attempt, result)
             };
             self.resizing.push(resized.boxed());
