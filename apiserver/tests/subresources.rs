@@ -60,7 +60,7 @@ async fn a_pod_is_resized_within_its_class() {
     assert!(message.contains("Pod QOS Class may not change as a result of resizing"), "{message}");
     let message =
         ask(patch(json!({"requests": {"example.com/gpu": "1"}, "limits": {"example.com/gpu": "1"}}))).await.fails(422);
-    assert!(message.contains("spec.containers[0].resources: Forbidden: only cpu and memory resources are mutable"));
+    assert!(message.contains("spec: Forbidden: only cpu and memory resources are mutable"));
     let main = format!("{PODS}/p");
     cluster
         .merge(

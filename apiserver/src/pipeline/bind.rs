@@ -6,6 +6,7 @@ use super::call::{Call, PathCall, decode};
 use super::commit::Decision;
 use super::metadata::{self, timestamp};
 use super::{Api, response, store_error};
+use crate::admission::plugins::pod_topology_labels;
 use crate::objects::{POD_BULK, decode_except, encode_for_response, encode_with};
 use jiff::Timestamp;
 use kubus_proto::binding::{BATCH_LIMIT, BindingBatch, BindingResults, PodBinding};
@@ -22,8 +23,8 @@ const ROUNDS: usize = 8;
 /// A larger batch would block one of the runtime's worker threads for too long.
 const INLINE_BINDINGS: usize = 32;
 
-/// Returns the pod bound to `node`, with the Binding's annotations `extra`.
-fn bound(mut pod: Value, node: &str, extra: &Value, now: Timestamp) -> Result<Value, ApiError> {
+/// Returns the pod bound to `node`, with the annotations and labels in the Binding's `metadata`.
+fn bound(mut pod: Value, node: &str, metadata: &Value, state: &State, now: Timestamp) -> Result<Value, ApiError> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let refuse = |why: String| Err(ApiError::conflict("", "pods/binding", name, &why));
     if !pod["metadata"]["deletionTimestamp"].is_null() {
@@ -39,8 +40,14 @@ fn bound(mut pod: Value, node: &str, extra: &Value, now: Timestamp) -> Result<Va
         return Err(ApiError::new(Reason::BadRequest, format!("{node:?} is not a valid node name")));
     }
     pod["spec"]["nodeName"] = json!(node);
-    for (key, value) in extra.as_object().into_iter().flatten() {
-        pod["metadata"]["annotations"][key] = value.clone();
+    for map in ["annotations", "labels"] {
+        for (key, value) in metadata[map].as_object().into_iter().flatten() {
+            pod["metadata"][map][key] = value.clone();
+        }
+    }
+    pod_topology_labels::copy_from_node(&mut pod, state);
+    if let Some(status) = pod["status"].as_object_mut() {
+        status.remove("nominatedNodeName");
     }
     let mut condition =
         json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null, "lastTransitionTime": timestamp(now)});
@@ -78,6 +85,15 @@ impl Api {
         if node.is_empty() {
             wrong.push(causes::required("target.name", ""));
         }
+        for map in ["annotations", "labels"] {
+            // They are copied into the pod, which no client could decode with another type of value.
+            let values = body["metadata"][map].as_object().into_iter().flatten();
+            let mistyped = values.filter(|(_, value)| !value.is_string());
+            wrong.extend(
+                mistyped
+                    .map(|(_, value)| causes::invalid(format!("metadata.{map}"), value.clone(), "must be a string")),
+            );
+        }
         if !wrong.is_empty() {
             return Err(ApiError::invalid("", "Binding", &call.path.name, wrong));
         }
@@ -87,9 +103,9 @@ impl Api {
             return Err(ApiError::new(Reason::BadRequest, "name in URL does not match name in Binding object"));
         }
         let key = call.key();
-        self.commit_update(call, POD_BULK, |_, current, old, skipped| {
+        self.commit_update(call, POD_BULK, |state, current, old, skipped| {
             metadata::preconditions(call.row(), &call.path.name, &uid, &version, old)?;
-            let pod = bound(old.clone(), &node, &body["metadata"]["annotations"], clock::now())?;
+            let pod = bound(old.clone(), &node, &body["metadata"], state, clock::now())?;
             if dry {
                 return Ok(Decision::DryRun(encode_for_response(&pod)?));
             }
@@ -195,6 +211,6 @@ fn decide(state: &State, id: &RequestId, binding: &PodBinding, now: Timestamp) -
         return Ok(None);
     }
     let (pod, skipped) = decode_except(current, POD_BULK)?;
-    let pod = bound(pod, &binding.node, &Value::Null, now)?;
+    let pod = bound(pod, &binding.node, &Value::Null, state, now)?;
     Ok(Some(put(&key, current, &pod, &skipped)?))
 }

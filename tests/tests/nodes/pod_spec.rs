@@ -37,26 +37,25 @@ fn a_resize_is_reported_as_the_node_applied_it() {
     let script = "busybox dd if=/dev/zero bs=24M count=1 | sleep 1000";
     create(&cluster, &pod("p", &[container("c", script, resources("64Mi"))], json!({})));
     reaches(&cluster, "p", "Running");
-    let resize = |memory| {
+    let try_resize = |memory: &str| {
         let patch = json!({"spec": {"containers": [merged(json!({"name": "c"}), resources(memory))]}});
-        cluster.run(&format!("kubus patch pod p --subresource resize -p '{patch}'"));
+        cluster.kubus(&["patch", "pod", "p", "--subresource=resize", "-p", &patch.to_string()])
     };
+    let resize = |memory: &str| assert!(try_resize(memory).status.success());
     let reported = || cluster.run("kubus get pod p -o jsonpath={.status.containerStatuses[0].resources.limits.memory}");
     let limit =
         || cluster.run("kubus exec p -- sh -c 'cd /sys/fs/cgroup; cat memory.max || cat memory/memory.limit_in_bytes'");
 
-    resize("4000Gi");
-    shows(&cluster, "pod/p", ".status.conditions[?(@.type==\"PodResizePending\")].reason", "Infeasible");
+    assert!(kubus_tests::cluster::text(&try_resize("4000Gi").stderr).contains("enough allocatable resources"));
+    create(&cluster, &pod("other", &[container("c", IDLE, resources("32Mi"))], json!({})));
+    reaches(&cluster, "other", "Running");
+    resize(&cluster.run("kubus get node first -o jsonpath={.status.allocatable.memory}"));
+    shows(&cluster, "pod/p", ".status.conditions[?(@.type==\"PodResizePending\")].reason", "Deferred");
     assert_eq!((reported(), limit()), ("64Mi".to_owned(), format!("{}\n", 64 << 20)));
     let usage = "kubus exec p -- sh -c 'cd /sys/fs/cgroup; cat memory.current || cat memory/memory.usage_in_bytes'";
     cluster.wait_for(usage, LIMIT, |bytes| bytes.trim().parse::<u64>().unwrap() > 24 << 20);
     resize("8Mi");
-    shows(
-        &cluster,
-        "pod/p",
-        ".status.conditions[?(@.type==\"PodResizeInProgress\")].message",
-        "below the current usage",
-    );
+    shows(&cluster, "pod/p", ".status.conditions[?(@.type==\"PodResizeInProgress\")].message", "below current usage");
     assert_eq!(reported(), "64Mi");
     resize("96Mi");
     cluster.wait_for("kubus get pod p -o jsonpath={.status.conditions[*].type}", LIMIT, |types| {
@@ -64,6 +63,63 @@ fn a_resize_is_reported_as_the_node_applied_it() {
     });
     assert_eq!(limit(), format!("{}\n", 96 << 20));
     assert_eq!(cluster.run("kubus get pod p -o jsonpath={.status.containerStatuses[0].restartCount}"), "0");
+}
+
+#[test]
+fn pod_level_resize_reaches_the_cgroups_of_the_pod_and_its_containers() {
+    let cluster = cluster(&[]);
+    let restarts = json!({"resizePolicy": [{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]});
+    let containers = [container("a", IDLE, json!({})), container("b", IDLE, restarts)];
+    let resources = json!({"requests": {"cpu": "10m", "memory": "1Ki"}, "limits": {"cpu": "500m", "memory": "64Mi"}});
+    create(&cluster, &pod("p", &containers, json!({"resources": resources, "restartPolicy": "Always"})));
+    reaches(&cluster, "p", "Running");
+    let resize = |limits: &Value| {
+        let patch = json!({"spec": {"resources": {"limits": limits}}});
+        cluster.run(&format!("kubus patch pod p --subresource resize -p '{patch}'"));
+    };
+    let id = cluster.containers(false, &["io.kubernetes.container.name=POD"]).remove(0);
+    let inspect = format!("docker inspect --format {{{{.HostConfig.CgroupParent}}}} {id}");
+    let parent = kubus_tests::testbed::command::run(&inspect).unwrap();
+    let read = |cgroup: &str, files: [(&str, &str); 2]| -> u64 {
+        let mut paths =
+            files.iter().map(|(mount, file)| format!("/sys/fs/cgroup{mount}{}/{cgroup}/{file}", parent.trim()));
+        let text = paths.find_map(|path| std::fs::read_to_string(path).ok()).unwrap();
+        text.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    // Each resource grows while the other shrinks.
+    for (milli, mebibytes, restarts) in [(800, 32, "0 1"), (400, 96, "0 2")] {
+        let limits = json!({"cpu": format!("{milli}m"), "memory": format!("{mebibytes}Mi")});
+        resize(&limits);
+        shows(&cluster, "pod/p", ".status.resources.limits", &limits.to_string());
+        shows(&cluster, "pod/p", ".status.containerStatuses[*].restartCount", restarts);
+        shows(&cluster, "pod/p", ".status.containerStatuses[*].ready", "true true");
+        let ids = cluster.run("kubus get pod p -o jsonpath={.status.containerStatuses[*].containerID}");
+        for cgroup in ids.replace("docker://", "").split(' ').chain([""]) {
+            assert_eq!(read(cgroup, [("", "cpu.max"), ("/cpu", "cpu.cfs_quota_us")]), milli * 100);
+            assert_eq!(read(cgroup, [("", "memory.max"), ("/memory", "memory.limit_in_bytes")]), mebibytes << 20);
+        }
+    }
+    resize(&json!({"memory": "5Mi"}));
+    shows(&cluster, "pod/p", ".status.resources.limits", r#""memory":"6Mi""#);
+    cluster
+        .wait_for("kubus get pod p -o jsonpath={.status.conditions[*].type}", LIMIT, |types| !types.contains("Resize"));
+}
+
+#[test]
+fn variables_come_from_a_file_of_an_init_container() {
+    let cluster = cluster(&[]);
+    let from_file = |key: &str, path: &str| json!({"name": key, "valueFrom": {"fileKeyRef": {"volumeName": "v", "path": path, "key": key, "optional": true}}});
+    let env = json!([{"name": "A", "value": "a"}, from_file("B", "env"), from_file("C", "absent"), {"name": "D", "value": "$(B)"}]);
+    let init =
+        container("init", r#"echo "B='\$(A)'" >/v/env"#, json!({"volumeMounts": [{"name": "v", "mountPath": "/v"}]}));
+    let reader = container("c", "echo $B ${C-unset} $D; cat /etc/hostname", json!({"env": env}));
+    let more = json!({"volumes": [{"name": "v", "emptyDir": {"medium": "Memory"}}], "initContainers": [init]});
+    assert_eq!(output_of(&cluster, &pod("p", &[reader], more)), "$(A) unset $(A)\np\n");
+    let metrics = cluster.run("kubus get --raw /api/v1/nodes/first/proxy/metrics");
+    for kind in ["container", "init_container"] {
+        let labels = format!(r#"container_type="{kind}",exit_code="0",reason="Completed""#);
+        assert!(metrics.contains(&format!("kubelet_terminated_containers_total{{{labels}}} 1\n")), "{metrics}");
+    }
 }
 
 #[test]

@@ -10,7 +10,9 @@ mod limit_ranger;
 mod namespace_lifecycle;
 mod network_policy_rules;
 pub(crate) mod node_restriction;
+mod pod_resize;
 mod pod_security;
+pub(crate) mod pod_topology_labels;
 mod rbac_escalation;
 pub(crate) mod resource_quota;
 mod service_account;
@@ -31,6 +33,8 @@ pub static PLUGINS: &[&Plugin] = &[
     &network_policy_rules::NETWORK_POLICY_RULES,
     &limit_ranger::LIMIT_RANGER,
     &claim_resize::PERSISTENT_VOLUME_CLAIM_RESIZE,
+    &pod_resize::POD_RESIZE_VALIDATOR,
+    &pod_topology_labels::POD_TOPOLOGY_LABELS,
     &pod_security::POD_SECURITY,
     &node_restriction::NODE_RESTRICTION,
     &certificates::CERTIFICATE_APPROVAL,

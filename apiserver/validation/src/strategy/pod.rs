@@ -4,7 +4,8 @@
 use super::metadata::{check, typed};
 use super::path::FieldPath;
 use super::pod_spec::{
-    default_pod_only, default_pod_spec, qos_class, validate_images_of_pod, validate_pod_spec, validate_pod_update,
+    default_pod_only, default_pod_requests, default_pod_spec, qos_class, validate_images_of_pod, validate_pod_budget,
+    validate_pod_spec, validate_pod_update,
 };
 use super::{PLAIN, Strategy, prepare, schema_of, warnings};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
@@ -55,6 +56,7 @@ fn defaults(pod: &mut Value) {
 }
 
 fn prepare_create(pod: &mut Value) {
+    pod.get_mut("spec").into_iter().for_each(default_pod_requests);
     let mut status = json!({"phase": "Pending", "qosClass": qos_class(&pod["spec"])});
     if pod["spec"]["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty()) {
         status["conditions"] = json!([{"type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
@@ -80,6 +82,7 @@ fn validate_pod(pod: &Pod, causes: &mut Vec<Cause>) {
 /// Reads the JSON directly, because decoding a typed Pod costs as much as all other validation.
 fn validate_new_pod(pod: &Value, causes: &mut Vec<Cause>) {
     let (path, spec) = (FieldPath::root("spec"), &pod["spec"]);
+    validate_pod_budget(spec, causes);
     let has_any = |list: &str| spec[list].as_array().is_some_and(|items| !items.is_empty());
     if has_any("ephemeralContainers") {
         causes.push(forbidden(path.field("ephemeralContainers"), "cannot be set on create"));

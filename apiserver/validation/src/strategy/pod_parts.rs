@@ -2,13 +2,18 @@
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>
 
 use super::path::FieldPath;
-use super::pod_spec::{differences, qos_class};
+use super::pod_spec::{default_pod_requests, differences, qos_class, validate_pod_budget};
+use super::prepare::take_over;
+use kubus_proto::internal::json::entries;
+use kubus_proto::static_pod::is_mirror;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{forbidden, invalid};
 use serde_json::{Value, json};
 
 /// What may be resized while a container runs.
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
+/// How Kubernetes writes the path of an error that concerns the whole object.
+const NO_FIELD: &str = "[]";
 /// Lists of containers that can be resized.
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 
@@ -51,57 +56,81 @@ pub fn ephemeral_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Restores everything but the containers' `resources` and `resizePolicy` from `old`.
+/// Restores everything but the `resources` of the pod and its containers, and their `resizePolicy`, from `old`.
 pub fn prepare_resize(new: &mut Value, old: &Value) {
     let sent = std::mem::replace(new, old.clone());
-    // Copied so that validation rejects a change instead of silently dropping it.
-    if sent["spec"]["resources"].is_object() {
-        new["spec"]["resources"] = sent["spec"]["resources"].clone();
-    }
+    take_over(&mut new["spec"], &sent["spec"], "resources");
     for list in LISTS {
         let wanted = named(&sent, list);
+        if !wanted.iter().map(|(name, _)| name).eq(named(old, list).iter().map(|(name, _)| name)) {
+            // Copied so that validation rejects the change instead of silently dropping it.
+            take_over(&mut new["spec"], &sent["spec"], list);
+            continue;
+        }
         let containers = new["spec"].get_mut(list).and_then(Value::as_array_mut);
-        for container in containers.into_iter().flatten() {
-            let Some((_, from)) = wanted.iter().find(|(name, _)| container["name"] == *name) else { continue };
+        for (container, (_, from)) in containers.into_iter().flatten().zip(wanted) {
             for key in ["resources", "resizePolicy"] {
-                super::prepare::take_over(container, from, key);
+                take_over(container, from, key);
             }
         }
     }
+    if new["spec"]["resources"] != old["spec"]["resources"] {
+        default_pod_requests(&mut new["spec"]);
+    }
 }
 
-/// Only CPU and memory may change, no request or limit may be removed, and the QoS class must stay the same.
+/// Only CPU and memory may change, no request or limit may be removed, and the containers and the QoS class must stay.
 pub fn resize_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
-    let path = FieldPath::root("spec");
-    if new["spec"]["resources"] != old["spec"]["resources"] {
-        causes.push(forbidden(path.field("resources"), "pod-level resources cannot be resized; recreate the pod"));
+    if is_mirror(old) {
+        return causes.push(forbidden(NO_FIELD, "static pods cannot be resized"));
     }
+    if old["spec"]["os"]["name"] == "windows" {
+        return causes.push(forbidden(NO_FIELD, "windows pods cannot be resized"));
+    }
+    let spec = FieldPath::root("spec");
     let class = qos_class(&new["spec"]);
     if old["status"]["qosClass"].as_str().unwrap_or_else(|| qos_class(&old["spec"])) != class {
-        causes.push(invalid(path, class, "Pod QOS Class may not change as a result of resizing"));
+        causes.push(invalid(spec, class, "Pod QOS Class may not change as a result of resizing"));
+    }
+    validate_pod_budget(&new["spec"], causes);
+    validate_kept(&new["spec"], &old["spec"], "pod-level resource", &spec, causes);
+    if fixed(&new["spec"]) != fixed(&old["spec"]) {
+        causes.push(forbidden(spec, "only cpu and memory resources are mutable at pod-level"));
     }
     for list in LISTS {
-        let path = path.field(list);
-        for (i, ((_, now), (_, before))) in named(new, list).into_iter().zip(named(old, list)).enumerate() {
+        let path = spec.field(list);
+        let wanted = named(new, list);
+        let stored = named(old, list);
+        if wanted.len() != stored.len() {
+            causes.push(forbidden(path, format!("{list} may not be added or removed on resize")));
+            continue;
+        }
+        for (i, ((name, now), (old_name, before))) in wanted.into_iter().zip(stored).enumerate() {
             let path = path.index(i);
-            let path = path.field("resources");
-            for kind in ["limits", "requests"] {
-                let (now, before) = (&now["resources"][kind], &before["resources"][kind]);
-                let gone = before.as_object().into_iter().flatten().any(|(name, _)| now[name].is_null());
-                if gone {
-                    causes.push(forbidden(path.field(kind), format!("resource {kind} cannot be removed")));
-                }
+            if name != old_name {
+                causes.push(forbidden(path.field("name"), format!("{list} may not be renamed or reordered on resize")));
+                continue;
             }
+            validate_kept(now, before, "resource", &path, causes);
             if fixed(now) != fixed(before) {
-                causes.push(forbidden(path, "only cpu and memory resources are mutable"));
+                causes.push(forbidden(spec, "only cpu and memory resources are mutable"));
             }
         }
     }
 }
 
-/// The resources of a container without what may be resized.
+/// A container or a pod spec keeps each request and limit that it had.
+fn validate_kept(now: &Value, before: &Value, subject: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+    for kind in ["limits", "requests"] {
+        if entries(&before["resources"][kind]).any(|(name, _)| now["resources"][kind][name].is_null()) {
+            causes.push(forbidden(path.field("resources").field(kind), format!("{subject} {kind} cannot be removed")));
+        }
+    }
+}
+
+/// The resources of a container or a pod spec without what may be resized.
 fn fixed(container: &Value) -> Value {
-    let mut resources = container["resources"].clone();
+    let mut resources = container.get("resources").cloned().unwrap_or_else(|| json!({}));
     for kind in ["limits", "requests"] {
         if let Some(amounts) = resources.get_mut(kind).and_then(Value::as_object_mut) {
             amounts.retain(|name, _| !RESIZABLE.contains(&name.as_str()));
@@ -158,10 +187,7 @@ mod tests {
                 pod(json!({"example.com/x": "1"}), json!({"example.com/x": "1"})),
                 vec!["spec", "spec.containers[0].resources.requests"],
             ),
-            (
-                pod(json!({"cpu": "1", "example.com/x": "2"}), json!({"example.com/x": "2"})),
-                vec!["spec.containers[0].resources"],
-            ),
+            (pod(json!({"cpu": "1", "example.com/x": "2"}), json!({"example.com/x": "2"})), vec!["spec"]),
         ] {
             let mut prepared = new.clone();
             prepared["spec"]["containers"][0]["image"] = json!("y");

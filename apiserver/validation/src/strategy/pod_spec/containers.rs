@@ -150,7 +150,7 @@ fn validate_common(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_
     let policy = &container.termination_message_policy;
     required_one_of(&path.field("terminationMessagePolicy"), policy, MESSAGE_POLICIES, causes);
     ports::validate_ports(container.ports.as_deref().unwrap_or_default(), &path.field("ports"), causes);
-    environment::validate_env(container.env.as_deref().unwrap_or_default(), &path.field("env"), causes);
+    environment::validate_env(container.env.as_deref().unwrap_or_default(), scope.volumes, &path.field("env"), causes);
     environment::validate_env_from(container.env_from.as_deref().unwrap_or_default(), &path.field("envFrom"), causes);
     mounts::validate_mounts(container, scope.volumes, &path.field("volumeMounts"), causes);
     mounts::validate_devices(container, scope.volumes, &path.field("volumeDevices"), causes);

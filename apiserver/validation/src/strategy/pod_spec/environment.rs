@@ -1,25 +1,26 @@
 //! Validation of environment variables and where their values come from.
 
-use super::{problems, references, text};
+use super::volumes::Volumes;
+use super::{mounts, problems, references, text};
 use crate::strategy::names::environment_name;
 use crate::strategy::path::FieldPath;
-use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar};
+use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, FileKeySelector};
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{invalid, not_found, required};
 
 /// `env` of a container.
-pub fn validate_env(env: &[EnvVar], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_env(env: &[EnvVar], volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     for (i, variable) in env.iter().enumerate() {
         let path = path.index(i);
         match variable.name.as_str() {
             "" => causes.push(required(path.field("name"), "")),
             name => problems(&path.field("name"), name, environment_name(name), causes),
         }
-        validate_value_from(variable, &path.field("valueFrom"), causes);
+        validate_value_from(variable, volumes, &path.field("valueFrom"), causes);
     }
 }
 
-fn validate_value_from(variable: &EnvVar, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_value_from(variable: &EnvVar, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let Some(source) = &variable.value_from else { return };
     let mut count = 0;
     if let Some(field) = &source.field_ref {
@@ -41,12 +42,7 @@ fn validate_value_from(variable: &EnvVar, path: &FieldPath<'_>, causes: &mut Vec
     }
     if let Some(file) = &source.file_key_ref {
         count += 1;
-        let path = path.field("fileKeyRef");
-        for (field, value) in [("volumeName", &file.volume_name), ("path", &file.path), ("key", &file.key)] {
-            if value.is_empty() {
-                causes.push(required(path.field(field), ""));
-            }
-        }
+        validate_file_key(file, volumes, &path.field("fileKeyRef"), causes);
     }
     if count == 0 {
         let detail = "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`";
@@ -55,6 +51,26 @@ fn validate_value_from(variable: &EnvVar, path: &FieldPath<'_>, causes: &mut Vec
         causes.push(invalid(path, "", "may not be specified when `value` is not empty"));
     } else if count > 1 {
         causes.push(invalid(path, "", "may not have more than one field specified at a time"));
+    }
+}
+
+fn validate_file_key(file: &FileKeySelector, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+    for (field, value) in [("key", &file.key), ("volumeName", &file.volume_name), ("path", &file.path)] {
+        if value.is_empty() {
+            causes.push(required(path.field(field), ""));
+        }
+    }
+    if !file.key.is_empty() {
+        problems(&path.field("key"), &file.key, environment_name(&file.key), causes);
+    }
+    mounts::validate_no_backsteps(&file.path, &path.field("path"), causes);
+    let name = file.volume_name.as_str();
+    match volumes.get(name) {
+        None => causes.push(not_found(path.field("volumeName"), name)),
+        Some(volume) if volume.empty_dir.is_none() => {
+            causes.push(invalid(path.field("volumeName"), name, "referenced volume must be of type emptyDir"));
+        }
+        Some(_) => {}
     }
 }
 

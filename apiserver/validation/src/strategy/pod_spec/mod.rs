@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodSpec>
 
 mod affinity;
+mod budget;
 mod containers;
 mod dns;
 mod environment;
@@ -20,6 +21,7 @@ pub mod volume_sources;
 mod volumes;
 
 pub use affinity::validate_node_selector;
+pub(super) use budget::{default_pod_requests, validate_pod_budget};
 pub use containers::validate_images_of_pod;
 pub use kubus_proto::pod_defaults::{default_pod_only, default_pod_spec};
 pub use ports::PROTOCOLS;
