@@ -169,7 +169,7 @@ async fn writes_agree_with_kube_apiserver() {
     cluster.wait_for("kubus get serviceaccount default", super::TIMEOUT, |_| true);
     stop_controllers(&cluster);
     cluster.run("kubus delete storageclass/standard ingressclass/kubus");
-    let (reference, _processes) = reference(&cluster, "--feature-gates=HostnameOverride=true").await;
+    let (reference, _processes) = reference(&cluster, "").await;
     reference.create("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let (mut ours, mut theirs) = (Server(cluster.https(1).connect().await), Server(reference.connect().await));
 

@@ -6,9 +6,11 @@ mod controllers;
 mod cron;
 mod differential;
 mod generated;
+mod monitoring;
 mod network;
 pub mod node;
 mod pods;
+mod quotas;
 mod requests;
 mod stored_objects;
 
@@ -23,6 +25,11 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Fixed, since each test has its own network namespace.
 const REFERENCE_PORT: u16 = 16_443;
+/// Features that are off in 1.34 and on in 1.36, Kubus' API level, except those that the manual lists as missing.
+const FEATURE_GATES: &str = "ClearingNominatedNodeNameAfterBinding=true,ContainerRestartRules=true,\
+    DeploymentReplicaSetTerminatingReplicas=true,EnvFiles=true,HPAConfigurableTolerance=true,HostnameOverride=true,\
+    ImageVolume=true,MutableCSINodeAllocatableCount=true,\
+    PodTopologyLabelsAdmission=true,RelaxedServiceNameValidation=true";
 
 /// A process of Kubernetes that runs in the cluster's home and logs beside its components.
 struct Process(Child);
@@ -54,7 +61,8 @@ async fn reference(cluster: &Cluster, more: &str) -> (Https, [Process; 2]) {
         "--etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --secure-port {REFERENCE_PORT} --endpoint-reconciler-type none
          --tls-cert-file pki/gateway-1.crt --tls-private-key-file pki/gateway-1.key --client-ca-file pki/ca.crt
          --service-account-key-file pki/ca.crt --service-account-signing-key-file pki/ca.key --service-account-issuer https://reference
-         --service-cluster-ip-range 10.96.0.0/12 --allow-privileged --authorization-mode RBAC {more}"
+         --service-cluster-ip-range 10.96.0.0/12 --allow-privileged --authorization-mode RBAC
+         --feature-gates {FEATURE_GATES} {more}"
     );
     let server = Process::start(cluster, "kube-apiserver", &arguments);
     let client = cluster.https(1).at(REFERENCE_PORT);

@@ -1,6 +1,6 @@
 //! A whole Kubernetes with one node, beside a Kubus cluster in the same sandbox. `node.sh` runs the node.
 
-use super::{Process, REFERENCE_PORT, TIMEOUT, reference, source};
+use super::{FEATURE_GATES, Process, REFERENCE_PORT, TIMEOUT, reference, source};
 use kubus_tests::https::Https;
 use kubus_tests::{Cluster, require, tools};
 use serde_json::{Value, json};
@@ -14,8 +14,6 @@ pub const NODE_NAME: &str = "reference";
 pub const NODE_ADDRESS: &str = "192.0.2.2";
 /// The sandbox's address on the link to the node.
 const SANDBOX_ADDRESS: &str = "192.0.2.1";
-/// Features that are off in 1.34 and on in 1.36, Kubus' API level.
-const FEATURE_GATES: &str = "ContainerRestartRules=true,HostnameOverride=true";
 
 /// Whether CoreDNS serves the `kube-dns` Service.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,7 +37,7 @@ impl Kubernetes {
         require::docker();
         let flags = format!(
             "--bind-address 0.0.0.0 --advertise-address {SANDBOX_ADDRESS} --endpoint-reconciler-type lease
-             --kubelet-preferred-address-types InternalIP --feature-gates {FEATURE_GATES}"
+             --kubelet-preferred-address-types InternalIP"
         );
         let (client, api_server) = reference(cluster, &flags).await;
         let kubeconfig = PathBuf::from(cluster.manifest("reference.kubeconfig", &kubeconfig(cluster).to_string()));

@@ -272,3 +272,58 @@
   - [create, *devices, {metadata: {name: d}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, allocationMode: All}}]}}}]
   - [create, *devices, {metadata: {name: d}, spec: {devices: {requests: [{name: a, firstAvailable: [{name: a, deviceClassName: gpu, count: 31}, {name: b, deviceClassName: gpu, count: 2}]}]}}}]
   - [create, *devices, {metadata: {name: d}, spec: {devices: {requests: [{name: a, firstAvailable: [{name: a, deviceClassName: x}, {name: b, deviceClassName: gpu, count: 32}]}]}}}]
+- name: resize
+  steps:
+  - [create, /api/v1/namespaces, {metadata: {name: later}}]
+  - [create, /api/v1/namespaces/later/serviceaccounts, *account]
+  - - create
+    - /api/v1/namespaces/later/pods
+    - metadata: {name: pair, labels: {topology.kubernetes.io/zone: mine}}
+      spec:
+        initContainers: [{name: a, image: i}, {name: b, image: i}]
+        containers: [&one_cpu {name: c, image: i, resources: {requests: {cpu: "1"}}}, {name: d, image: i}]
+  - [strategic-patch, &pair "/api/v1/namespaces/later/pods/pair/resize?dryRun=All", {spec: {containers: [{name: typo}]}}]
+  - [json-patch, *pair, [{op: replace, path: /spec/containers/0/name, value: typo}]]
+  - [json-patch, *pair, [{op: move, from: /spec/containers/0, path: /spec/containers/1}]]
+  - [json-patch, *pair, [{op: move, from: /spec/initContainers/0, path: /spec/initContainers/1}]]
+  - [json-patch, *pair, [{op: remove, path: /spec/containers/1}]]
+  - [json-patch, *pair, [{op: remove, path: /spec/initContainers}]]
+  - [json-patch, *pair, [{op: remove, path: /spec/containers/0/resources/requests}]]
+  - [json-patch, *pair, [{op: add, path: /spec/containers/0/resources/requests/ephemeral-storage, value: "1"}]]
+  - [create, /api/v1/namespaces/later/pods, {metadata: {name: windows}, spec: {os: {name: windows}, containers: [*one_cpu]}}]
+  - [strategic-patch, /api/v1/namespaces/later/pods/windows/resize, {spec: {containers: [{name: c, resources: {requests: {cpu: "2"}}}]}}]
+- name: pod-level
+  steps:
+  # For the last group. It is early, because admission reads nodes from a cache.
+  - - create
+    - /api/v1/nodes
+    - metadata: {name: zoned, labels: {topology.kubernetes.io/zone: a, topology.kubernetes.io/region: r, topology.kubernetes.io/rack: k}}
+      spec: {taints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]}
+  - [create, &later "/api/v1/namespaces/later/pods?dryRun=All", {metadata: {name: p}, spec: {resources: {limits: {cpu: "2", memory: 1Gi}}, containers: [*one_cpu]}}]
+  - [create, *later, {metadata: {name: p}, spec: {resources: {requests: {memory: 1Gi}}, containers: [*one_cpu]}}]
+  - [create, *later, {metadata: {name: p}, spec: {resources: {requests: {cpu: 500m}}, containers: [*one_cpu]}}]
+  - [create, *later, {metadata: {name: p}, spec: {resources: {limits: {cpu: 500m}}, containers: [*one_cpu]}}]
+  - [create, *later, {metadata: {name: p}, spec: {resources: {limits: {ephemeral-storage: "1"}}, containers: [*one_cpu]}}]
+  - [create, *later, {metadata: {name: p}, spec: {resources: {limits: {cpu: "1"}}, containers: [{name: c, image: i, resources: {requests: {cpu: "1"}, limits: {cpu: "2"}}}]}}]
+- name: env-files
+  steps:
+  - - create
+    - *later
+    - metadata: {name: p}
+      spec:
+        volumes: [{name: v, emptyDir: {}}, {name: h, hostPath: {path: /a}}]
+        containers:
+        - name: c
+          image: i
+          env:
+          - &from_file {name: A, valueFrom: {fileKeyRef: {volumeName: v, path: /a, key: k}}}
+          - {name: B, valueFrom: {fileKeyRef: {volumeName: h, path: ../a, key: k=}}}
+          - {name: C, valueFrom: {fileKeyRef: {volumeName: absent, path: ..a, key: k}}}
+  - [create, *later, {metadata: {name: p}, spec: {volumes: [{name: v, emptyDir: {}}], containers: [{name: c, image: i, env: [*from_file]}]}}]
+- name: topology
+  steps:
+  - [create, *later, {metadata: {name: p, labels: {topology.kubernetes.io/zone: mine}}, spec: {nodeName: zoned, containers: [*one_cpu]}}]
+  - [create, *later, {metadata: {name: p}, spec: {nodeName: absent, containers: [*one_cpu]}}]
+  - [merge-patch, /api/v1/namespaces/later/pods/pair/status, {status: {nominatedNodeName: other}}]
+  - [create, /api/v1/namespaces/later/pods/pair/binding, {metadata: {name: pair, labels: {a: b}}, target: {kind: Node, name: zoned}}]
+  - [GET, /api/v1/namespaces/later/pods/pair]

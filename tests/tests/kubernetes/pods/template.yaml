@@ -423,6 +423,29 @@ setup:
   body: {metadata: {name: files}, stringData: {a: secret, b: "é\n", empty: ""}}
 - request: POST /api/v1/namespaces/default/services
   body: {metadata: {name: linked-service}, spec: {ports: [{name: web-ui, port: 80}, {name: dns, port: 53, protocol: UDP}]}}
+# Pods that bypass the scheduler, and errors that are too rare among the cases of a short run.
+- compare: pods with a node name
+  shell: |
+    node=$(kubectl get nodes -o 'jsonpath={.items[0].metadata.name}')
+    pod() {
+      echo "--- {apiVersion: v1, kind: Pod, metadata: {name: $1}, spec: {nodeName: $node, restartPolicy: Never,
+        volumes: [{name: v, emptyDir: {}}], containers: [{name: c, image: 'pod:plain', command: [env], $2}], $3}}" | sed 's/^--- /---\n/'
+    }
+    init="initContainers: [{name: i, image: 'pod:plain', volumeMounts: [{name: v, mountPath: /v}], command: [sh, -c, 'ln -s /bin /v/out; : >/v/env']}]"
+    {
+      pod storage 'resources: {limits: {ephemeral-storage: 1Pi}}'
+      pod pages 'resources: {limits: {cpu: 10m, hugepages-2Mi: 1Pi}}'
+      pod selector '' 'nodeSelector: {a: b}'
+      pod unlisted 'resources: {limits: {example.com/unlisted: 1}}'
+      pod link 'volumeMounts: [{name: v, mountPath: /v, subPath: out}]' "$init"
+      pod key 'env: [{name: A, valueFrom: {fileKeyRef: {volumeName: v, path: env, key: A}}}]' "$init"
+    } | kubectl create -f - >/dev/null
+    kubectl wait pod storage pages selector '--for=jsonpath={.status.phase}=Failed' --timeout=90s
+    kubectl wait pod unlisted '--for=jsonpath={.status.phase}=Succeeded' --timeout=90s
+    kubectl wait pod unlisted --for=condition=PodScheduled
+    kubectl wait pod link key '--for=jsonpath={.status.containerStatuses[0].state.waiting.reason}=CreateContainerConfigError' --timeout=90s
+    kubectl get pods -o 'jsonpath={range .items[*]}{.metadata.name}: {.status.reason}{"\n"}{end}'
+    kubectl delete pods --all --wait=false
 
 case:
   all_of:
