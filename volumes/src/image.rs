@@ -5,6 +5,7 @@ use kubus_host::internal::facts::find_tool;
 use kubus_proto::internal::sized_volumes::Format;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
+use nix::unistd::{SysconfVar, sysconf};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -84,9 +85,12 @@ impl Image {
     /// Creates an empty volume.
     pub fn create(&self, bytes: u64) -> io::Result<()> {
         self.allocate(bytes)?;
+        // Btrfs writes whole nodes for each sync, and reserves several for each dirty range. A page is the smallest.
+        let page_bytes = sysconf(SysconfVar::PAGE_SIZE)?.ok_or(io::ErrorKind::Unsupported)?;
+        let node_size = format!("--nodesize={page_bytes}");
         // A discard would give the reserved blocks back to the node.
         let options: &[&str] = match self.format {
-            Format::Btrfs => &["--quiet", "--nodiscard", "--metadata=single"],
+            Format::Btrfs => &["--quiet", "--nodiscard", "--metadata=single", &node_size],
             Format::Ext4 => &["-q", "-m0", "-b4096", "-Enodiscard,lazy_itable_init=0"],
             Format::Block => return Ok(()),
         };
