@@ -120,6 +120,13 @@ fn remember(container: &mut ContainerState, status: &ContainerStatus, now: Times
         // Its pod may have been given more or less while no agent ran.
         running.resources = status.resources.clone().or(running.resources.take());
     }
+    if let Run::Running(Running { id, image: observed, .. }) | Run::Ended(Ended { id, image: observed, .. }) =
+        &mut container.run
+        && status.container_id.as_deref().is_some_and(|reported| reported.ends_with(id.as_str()))
+    {
+        // Docker names a container's image only by its ID.
+        observed.digest = image(status).digest.or(observed.digest.take());
+    }
     if !matches!(container.run, Run::Idle) {
         container.attempt = container.attempt.max(count);
         if container.last.is_none() {
