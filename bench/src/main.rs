@@ -18,6 +18,7 @@ mod recovery;
 mod scale;
 mod scheduler;
 mod versus;
+mod volumes;
 
 use clap::{Parser, Subcommand};
 use std::time::Duration;
@@ -163,6 +164,12 @@ enum Command {
         #[arg(long)]
         alone: bool,
     },
+    /// Sized claims: writes compared with a directory, backups compared with restic, and the pause of a move (needs root)
+    Volumes {
+        /// Run only this subset
+        #[arg(long, value_enum)]
+        only: Option<volumes::Only>,
+    },
     /// Scheduling throughput, in isolation and end to end
     Scheduler {
         /// Number of simulated nodes; the scheduling cycle is also measured with a fifth of them
@@ -201,6 +208,7 @@ fn main() -> anyhow::Result<()> {
             Command::Versus { runs, pods, control_planes, gateways, alone } => {
                 versus::compare(runs, pods, control_planes, gateways, alone).await
             }
+            Command::Volumes { only } => volumes::measure(only),
             Command::Scheduler { nodes, pods, only } => scheduler::measure(nodes, pods, only).await,
             Command::Gateway { seconds, control_planes } => {
                 gateway::measure(Duration::from_secs(seconds), control_planes).await

@@ -97,6 +97,7 @@ fn main() -> anyhow::Result<()> {
                 Some("node") => {
                     tools::ensure(&[tools::CLUSTER_TESTS, tools::LONG_TESTS, tools::VERSUS_BENCHMARK].concat())?
                 }
+                Some("volumes") => tools::ensure(&[tools::CLUSTER_TESTS, tools::VOLUME_BENCHMARK].concat())?,
                 Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
                 _ => {}
             }

@@ -175,10 +175,12 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
     &conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"], "run and lint a CSI driver and a device plugin"),
 ];
 
+const RESTIC: Tool = debian("restic", &["restic"], "writes and reads incremental backups");
+
 /// What only cluster tests outside the short tier need: the comparisons with Kubernetes, restic and MongoDB.
 pub const LONG_TESTS: &[&Tool] = &[
     &KUBERNETES,
-    &debian("restic", &["restic"], "writes and reads incremental backups"),
+    &RESTIC,
     &any_conda("etcd", &["etcd"], "the store of that reference"),
     // An entry counts as installed once its first binary is, so these are not part of `KUBERNETES`.
     &conda("kubernetes-server=1.34", &["kubelet", "kube-proxy"], "the node that pods and Services are compared with"),
@@ -231,6 +233,9 @@ pub const INGRESS_BENCHMARK: &[&Tool] = &[
     &TRAEFIK,
     &debian("wrk", &["wrk"], "the client of the Ingress benchmark"),
 ];
+/// What the volume benchmark needs beyond the cluster tests.
+pub const VOLUME_BENCHMARK: &[&Tool] =
+    &[&RESTIC, &conda("minio-server", &["minio"], "the bucket of the volume benchmark")];
 /// What the comparison with Kubernetes needs beyond the other benchmarks.
 pub const VERSUS_BENCHMARK: &[&Tool] = &[
     &debian("nghttp2-client", &["h2load"], "the client of the comparison with Kubernetes"),
