@@ -1,5 +1,6 @@
 # The three kinds of the snapshot API, with just the fields that Kubus reads and writes. They have the types of the published
-# CRDs, and unknown fields are pruned, so a wrong type or name in a controller's write shows here too.
+# CRDs, and unknown fields are pruned, so a wrong type or name in a controller's write shows here too. So does a
+# change of a field that those CRDs make immutable.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -48,6 +49,8 @@ spec:
                 volumeSnapshotClassName: {type: string}
                 source:
                   type: object
+                  maxProperties: 1
+                  x-kubernetes-validations: [{rule: self == oldSelf}]
                   properties:
                     persistentVolumeClaimName: {type: string}
                     volumeSnapshotContentName: {type: string}
@@ -84,17 +87,21 @@ spec:
             spec:
               type: object
               required: [driver, deletionPolicy, source, volumeSnapshotRef]
+              x-kubernetes-validations: [{rule: has(self.sourceVolumeMode) == has(oldSelf.sourceVolumeMode)}]
               properties:
                 driver: {type: string}
                 deletionPolicy: {type: string, enum: [Delete, Retain]}
                 volumeSnapshotClassName: {type: string}
-                sourceVolumeMode: {type: string}
+                sourceVolumeMode: {type: string, x-kubernetes-validations: [{rule: self == oldSelf}]}
                 source:
                   type: object
+                  maxProperties: 1
+                  x-kubernetes-validations: [{rule: self == oldSelf}]
                   properties: {volumeHandle: {type: string}, snapshotHandle: {type: string}}
                 volumeSnapshotRef:
                   type: object
                   required: [namespace, name]
+                  x-kubernetes-validations: [{rule: self.__namespace__ != ""}]
                   properties:
                     apiVersion: {type: string}
                     kind: {type: string}
