@@ -3,8 +3,8 @@
 use anyhow::{Context, ensure};
 use std::path::Path;
 
-/// The largest `.text` section of `kubus`: 10% above the 56.7 MB of commit 67b558e2.
-const TEXT_LIMIT_BYTES: usize = 62_300_000;
+/// The largest `.text` section of `kubus`: a budget of 55 MB, and 10% for further features.
+const TEXT_LIMIT_BYTES: usize = 60_500_000;
 
 /// The start of a 64-bit, little-endian ELF file.
 const MAGIC: &[u8] = b"\x7fELF\x02\x01";
