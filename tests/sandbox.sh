@@ -5,6 +5,13 @@
 # leaves, and every process ends with the command.
 set -eu
 
+# With this option, tests start the Docker daemon that xtask has installed, and not the system's.
+if [ "$1" = --current-docker ]; then
+    shift
+    KUBUS_CURRENT_DOCKER=$(realpath -e "${CARGO_TARGET_DIR:-$(dirname "$0")/../target}/tools/current-docker")
+    export KUBUS_CURRENT_DOCKER
+fi
+
 if [ $$ != 1 ]; then
     # Short, because socket paths below it are limited to 107 bytes.
     TMPDIR=$(mktemp -d /tmp/kubus.XXXXXX)

@@ -42,7 +42,10 @@ async fn containers_of_a_pod_share_network_and_name_and_leave_nothing() {
     }
     let server = first(&pod);
     assert_eq!(server["image"].as_str(), Some(host.image.as_str()));
-    assert!(server["imageID"].as_str().unwrap().starts_with("docker://sha256:"), "{server}");
+    // containerd gives an imported image a digest too.
+    let prefix = if host.has_containerd_images().await { "docker-pullable://" } else { "docker://" };
+    let image = host.docker.inspect_image(&host.image).await.unwrap().id.unwrap();
+    assert!(server["imageID"].as_str().is_some_and(|id| id.starts_with(prefix) && id.ends_with(&image)), "{server}");
     let logs = async {
         loop {
             let logs = host.logs(&pod, 0).await;

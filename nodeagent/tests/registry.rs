@@ -128,9 +128,10 @@ async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
     }
     assert!(images.fetch(&image_id, "Never", &Logins::default(), || ()).await.is_err());
     let typo = format!("{repository}:typo");
+    let unknown_tag = if host.has_containerd_images().await { ":typo: not found" } else { "manifest unknown" };
     for (name, image, secrets, message) in [
         ("other", &image, json!([]), "no basic auth credentials"),
-        ("typo", &typo, json!([{"name": "login"}]), "manifest unknown"),
+        ("typo", &typo, json!([{"name": "login"}]), unknown_tag),
     ] {
         host.cluster.create_pod(NODE, name, pod(image, "IfNotPresent", secrets));
         let fails = |p: &Value| first(p)["state"]["waiting"]["message"].as_str()?.contains(message).then_some(());

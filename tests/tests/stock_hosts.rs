@@ -148,9 +148,8 @@ fn node_recreates_its_pruned_network_and_pause_image() {
 }
 
 #[test]
-#[ignore = "needs a second Docker version; `cargo xtask hosts docker` runs it"]
 fn pods_talk_after_a_docker_upgrade() {
-    let newer = std::env::var("KUBUS_NEWER_DOCKER").expect("a directory with a newer dockerd");
+    let newer = tools::require("current-docker/dockerd").with_file_name("").display().to_string();
     let testbed = two_hosts();
     wait_for_traffic(&testbed, "before the upgrade", "nginx");
     let worker = &testbed.hosts[1];

@@ -42,6 +42,12 @@ impl Host {
         Self { docker, runtime, cluster: FakeCluster::new(), dir, label, image }
     }
 
+    /// Whether the daemon uses the containerd image store.
+    pub async fn has_containerd_images(&self) -> bool {
+        let status = self.docker.info().await.unwrap().driver_status;
+        status.iter().flatten().flatten().any(|value| value.starts_with("io.containerd.snapshotter"))
+    }
+
     pub async fn agent(&self) -> Agent {
         let config = AgentConfig {
             node: NODE.to_owned(),

@@ -12,13 +12,32 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between readiness checks.
 const POLL: Duration = Duration::from_millis(50);
 
+/// The directory of the daemon's binaries, as `tests/sandbox.sh --current-docker` sets it. Without it, they are the system's.
+const CURRENT_DOCKER: &str = "KUBUS_CURRENT_DOCKER";
+
+/// The contents of `daemon.json`.
+fn configuration() -> &'static str {
+    // New installations keep their images in containerd.
+    if std::env::var_os(CURRENT_DOCKER).is_some() { r#"{"features": {"containerd-snapshotter": true}}"# } else { "{}" }
+}
+
+/// Only the daemons get that directory in their `PATH`, since the reference node must keep the system's containerd.
+fn select_binaries(mut daemon: Command) -> Command {
+    if let Some(mut path) = std::env::var_os(CURRENT_DOCKER) {
+        path.push(":");
+        path.push(std::env::var_os("PATH").unwrap_or_default());
+        daemon.env("PATH", path);
+    }
+    daemon
+}
+
 /// Starts the Docker daemon of `host` without waiting for it.
 pub fn start(host: &Host) -> anyhow::Result<()> {
     let file = |name: &str| host.folder.join(name).display().to_string();
     std::fs::create_dir_all(host.folder.join("docker"))?;
     let log = std::fs::File::create(file("dockerd.log"))?;
-    std::fs::write(file("daemon.json"), "{}")?;
-    let mut command = host.command("dockerd");
+    std::fs::write(file("daemon.json"), configuration())?;
+    let mut command = select_binaries(host.command("dockerd"));
     command
         .args(["--config-file", &file("daemon.json")])
         .args(["--data-root", &file("docker"), "--exec-root", &file("docker-run"), "--pidfile", &file("docker.pid")])
@@ -48,7 +67,7 @@ fn start_containerd(host: &Host) -> anyhow::Result<String> {
     std::fs::write(&configuration, text)?;
     _ = std::fs::remove_file(&socket);
     let log = std::fs::File::create(file("containerd.log"))?;
-    let mut command = host.command("containerd");
+    let mut command = select_binaries(host.command("containerd"));
     command.args(["--config", &configuration]).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     command.spawn().context("cannot run containerd")?;
     let deadline = Instant::now() + START_TIMEOUT;
@@ -59,12 +78,12 @@ fn start_containerd(host: &Host) -> anyhow::Result<String> {
     Ok(socket)
 }
 
-/// Starts a daemon with default settings on the default socket. It ends with the sandbox's PID namespace.
+/// Starts a daemon on the default socket. It ends with the sandbox's PID namespace.
 pub fn start_in_sandbox() -> anyhow::Result<()> {
     let directory = std::env::temp_dir();
-    std::fs::write(directory.join("daemon.json"), "{}")?;
+    std::fs::write(directory.join("daemon.json"), configuration())?;
     let log = std::fs::File::create(directory.join("dockerd.log"))?;
-    let mut command = Command::new("dockerd");
+    let mut command = select_binaries(Command::new("dockerd"));
     command.arg("--config-file").arg(directory.join("daemon.json")).arg("--data-root").arg(directory.join("docker"));
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("cannot run dockerd")?;
     wait_for(&|| Command::new("docker"), &directory)

@@ -97,7 +97,15 @@ impl<'a> Selection<'a> {
     pub fn tools(&self) -> Vec<&'static Tool> {
         let mut needed = vec![&tools::NATS_SERVER, &tools::NEXTEST, &tools::TIME_ZONES];
         if self.suite == Suite::Ecosystem {
-            return [&needed, tools::SANDBOX, tools::CLUSTER_TESTS, tools::LONG_TESTS, tools::ECOSYSTEM_TESTS].concat();
+            return [
+                &needed,
+                tools::SANDBOX,
+                tools::NODE_TESTS,
+                tools::CLUSTER_TESTS,
+                tools::LONG_TESTS,
+                tools::ECOSYSTEM_TESTS,
+            ]
+            .concat();
         }
         if self.runs_all_of(&NODE_CRATES) {
             needed.extend([tools::SANDBOX, tools::NODE_TESTS].concat());

@@ -49,6 +49,12 @@ pub const DOCKER: Tool = Tool {
         "runs the containers of pods",
     )
 };
+const CURRENT_DOCKER: Tool = Tool {
+    name: "Docker of Debian unstable",
+    why: "the daemon in the tests' sandboxes",
+    probe: Probe::Installed("current-docker"),
+    source: Source::Other(install::current_docker),
+};
 const NFTABLES: Tool = debian("nftables netbase", &["nft"], "routes Service traffic");
 const IPROUTE: Tool = debian("iproute2", &["ip", "tc"], "configures the pod network");
 const IPTABLES: Tool = debian("iptables", &["iptables"], "admits pod traffic through Docker's firewall rules");
@@ -108,6 +114,8 @@ pub fn web_checkers() -> PathBuf {
 
 /// What the node agent's tests need besides [`SANDBOX`].
 pub const NODE_TESTS: &[&Tool] = &[
+    &MMDEBSTRAP,
+    &CURRENT_DOCKER,
     &unpacked(
         "docker-registry",
         "usr/bin/docker-registry",
@@ -249,4 +257,5 @@ pub const VERSUS_BENCHMARK: &[&Tool] = &[
 ];
 
 pub const QEMU_SYSTEM: Tool = debian("qemu-system-x86", &["qemu-system-x86_64"], "runs a guest with another kernel");
-pub const MMDEBSTRAP: Tool = debian("mmdebstrap gpg", &["mmdebstrap"], "creates a Debian root file system");
+pub const MMDEBSTRAP: Tool =
+    debian("mmdebstrap gpg debian-archive-keyring", &["mmdebstrap"], "creates a Debian root file system");

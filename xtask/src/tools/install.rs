@@ -71,6 +71,24 @@ pub fn current_etcd() -> anyhow::Result<()> {
     Ok(std::fs::remove_dir_all(root)?)
 }
 
+/// The daemon's own binaries also run on Debian 12. Its runc does not, so the system's is used.
+pub fn current_docker() -> anyhow::Result<()> {
+    let root = folder().join("docker-packages");
+    _ = std::fs::remove_dir_all(&root);
+    debian_unstable("extract", "docker.io", &root)?;
+    let binaries = root.join("selected");
+    std::fs::create_dir(&binaries)?;
+    for (directory, name) in
+        [("sbin", "dockerd"), ("sbin", "docker-proxy"), ("bin", "containerd"), ("bin", "containerd-shim-runc-v2")]
+    {
+        let binary = root.join("usr").join(directory).join(name);
+        std::fs::rename(binary, binaries.join(name)).with_context(|| format!("the packages have no {name}"))?;
+    }
+    build::run(Command::new(binaries.join("dockerd")).arg("--version"))?;
+    std::fs::rename(binaries, folder().join("current-docker"))?;
+    Ok(std::fs::remove_dir_all(root)?)
+}
+
 /// Installs conda-forge packages, separated by spaces, and links their `binaries` into the tools directory.
 pub fn conda(packages: &str, binaries: &[&str]) -> anyhow::Result<()> {
     let environment = environment_of(binaries[0]);
