@@ -62,7 +62,7 @@ pub fn chains(family: &str) -> String {
 {peers}    {is_foreign} ct direction original {family} saddr @pods {own}
     {is_foreign} ct status dnat {family} daddr @pod_cidrs {own}
   }}
-  chain tunnel {{
+  chain tunnel-marks {{
     type filter hook forward priority -1; policy accept;
     iifname \"{DEVICE}\" ct state new {is_foreign} drop
     iifname \"{DEVICES}\" ct state new {is_foreign} drop
