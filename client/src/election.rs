@@ -29,6 +29,10 @@ pub const RENEW_MS: u64 = 1_000;
 /// The shortest lease of a sole replica. It ends within the default node grace period, so that a controller manager does
 /// not take its own outage for one of the nodes.
 const SOLE_LEASE: Duration = Duration::from_secs(10);
+/// How often a sole replica stores a renewal. In between it only reads its Lease, because each write wears the disk.
+const QUIET_RENEWAL: Duration = Duration::from_secs(60);
+/// The duration that it states meanwhile, for those who monitor the Lease. A candidate waits only for [`SOLE_LEASE`].
+const QUIET_LEASE: Duration = Duration::from_secs(90);
 /// Namespace of the Leases.
 const NAMESPACE: &str = "kube-system";
 /// How long a new leader waits for its watches to catch up. One resource that cannot be watched must not block it.
@@ -162,6 +166,10 @@ struct Candidate {
     me: String,
     /// Whether it may take the Lease from an earlier process of this replica. It does so only once.
     succeeds: bool,
+    /// Whether most renewals are only reads. That ends when another process takes the Lease, or two would take turns.
+    is_quiet: bool,
+    /// When it sent its last successful write.
+    written: Option<Duration>,
     shortest: Duration,
     renew: Duration,
     lease: Duration,
@@ -188,6 +196,8 @@ impl Candidate {
             ),
             me: format!("{}_{}", config.holder, rng::uuid().simple()),
             succeeds: role == Role::Sole,
+            is_quiet: role == Role::Sole,
+            written: None,
             shortest: lease,
             renew,
             lease,
@@ -251,8 +261,11 @@ impl Candidate {
     /// Acquires or renews the Lease if possible, and returns the delay until the next step.
     async fn step(&mut self) -> Duration {
         let retry = Duration::from_millis(self.config.renew_ms);
+        let began = self.now();
+        let is_stored = self.written.is_some_and(|written| began < written + QUIET_RENEWAL);
+        let only_reads = self.is_quiet && is_stored && self.valid_until.is_some();
         // The holder renews its own last write without reading it again.
-        if self.valid_until.is_none() || self.object.is_none() {
+        if only_reads || self.valid_until.is_none() || self.object.is_none() {
             match self.leases.get_opt(&self.config.lease).await {
                 Ok(object) => self.remember(object),
                 Err(error) => {
@@ -265,7 +278,11 @@ impl Candidate {
         if let Action::Wait(left) = action {
             // Another replica may hold it early, for example after the Lease was deleted.
             self.valid_until = None;
+            self.is_quiet &= self.written.is_none();
             return jittered(retry).min(left);
+        }
+        if only_reads && action == Action::Renew {
+            return self.hold(began);
         }
         let sent = self.now();
         match self.write(action).await {
@@ -278,8 +295,8 @@ impl Candidate {
                 }
                 self.remember(Some(object));
                 self.succeeds = false;
-                self.valid_until = Some(valid_until(sent, self.lease));
-                (sent + self.renew).saturating_sub(self.now())
+                self.written = Some(sent);
+                self.hold(sent)
             }
             Err(error) => {
                 // Either another replica won or the response was lost; the next read tells which.
@@ -290,6 +307,12 @@ impl Candidate {
         }
     }
 
+    /// Extends the lead after a request that was `sent` has succeeded, and returns the delay until the next step.
+    fn hold(&mut self, sent: Duration) -> Duration {
+        self.valid_until = Some(valid_until(sent, self.lease));
+        (sent + self.renew).saturating_sub(self.now())
+    }
+
     /// How long the current holder's lease lasts.
     fn holders_lease(&self) -> Duration {
         let replica = self.observed.record().and_then(|record| record.holder.rsplit_once('_'));
@@ -298,7 +321,10 @@ impl Candidate {
         }
         let stated = self.object.as_ref().and_then(|lease| lease.spec.as_ref()?.lease_duration_seconds);
         let stated = stated.filter(|_| self.config.lease_ms == LEASE_MS).unwrap_or(0).unsigned_abs();
-        Duration::from_secs(stated.into()).min(MAX_LEASE).max(Duration::from_millis(self.config.lease_ms))
+        let stated = Duration::from_secs(stated.into());
+        // After a restore or a change of roles, that holder is gone. If it is not, its writes are fenced.
+        let lease = if stated == QUIET_LEASE { SOLE_LEASE } else { stated.min(MAX_LEASE) };
+        lease.max(Duration::from_millis(self.config.lease_ms))
     }
 
     fn remember(&mut self, object: Option<Lease>) {
@@ -319,9 +345,10 @@ impl Candidate {
         let now = MicroTime(clock::now());
         let before = self.object.as_ref().and_then(|lease| lease.spec.clone()).unwrap_or_default();
         let transitions = self.observed.record().map_or(0, |record| record.transitions);
+        let stated = if self.is_quiet { QUIET_LEASE } else { self.lease };
         let spec = LeaseSpec {
             holder_identity: Some(self.me.clone()),
-            lease_duration_seconds: i32::try_from(self.lease.as_millis().div_ceil(1_000)).ok(),
+            lease_duration_seconds: i32::try_from(stated.as_millis().div_ceil(1_000)).ok(),
             renew_time: Some(now.clone()),
             acquire_time: if action == Action::Renew { before.acquire_time.clone() } else { Some(now) },
             lease_transitions: Some(transitions + i32::from(action == Action::Take)),

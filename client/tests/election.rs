@@ -92,3 +92,28 @@ async fn sole_replica_takes_a_live_lease_only_from_its_own_earlier_process() {
     assert!(!*other.leads().borrow());
     assert_eq!(server.objects("leases")[0]["spec"]["leaseTransitions"], 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sole_replica_keeps_its_lease_by_reading_until_it_meets_a_competitor() {
+    let nats = Nats::start();
+    let server = Apiserver::start(nats.port).await;
+    let bus = nats.connect("scheduler-1").await;
+    let start = |holder| Role::Sole.start(&bus, ElectionConfig::new("kube-scheduler", holder), async {});
+    let lease = || server.objects("leases").remove(0);
+    let first = start("scheduler-1");
+    assert!(soon("the first replica leads", elected(&first)).await);
+    let acquired = lease();
+    assert_eq!(acquired["spec"]["leaseDurationSeconds"], 90);
+    let requests = server.seen.lock().unwrap().len();
+    eventually("it checks its Lease", || server.seen.lock().unwrap().len() > requests).await;
+    assert_eq!(lease(), acquired);
+    assert!(*first.leads().borrow());
+
+    // It takes the Lease at once, as a restarted process does, but the first one lives on.
+    let competitor = start("scheduler-1");
+    assert!(soon("the competitor leads", elected(&competitor)).await);
+    soon("the first replica stops", first.leads().wait_for(|leads| !*leads)).await.unwrap();
+    competitor.resign().await;
+    assert!(soon("the first replica leads again", elected(&first)).await);
+    assert_eq!(lease()["spec"]["leaseDurationSeconds"], 10);
+}

@@ -39,6 +39,8 @@ impl Drop for SmallDisk {
 }
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// With less than the default grace period, the scheduler stores a renewal every second and not every minute.
+const FREQUENT_RENEWALS: &str = "--node-grace-ms=9999";
 
 /// Creates a ConfigMap of 100 kB in `namespace`. Returns whether it was accepted, and what was printed.
 fn create(cluster: &Cluster, namespace: &str) -> (bool, String) {
@@ -92,7 +94,8 @@ fn the_supervisor_restarts_a_process_with_no_byte_free_for_logs_and_pid_files() 
 
 #[test]
 fn a_store_at_its_quota_warns_refuses_growth_and_keeps_deleting() {
-    let cluster = Cluster::up(&["--control-planes", "1", "--runtime", "sim", "--store-quota", "1Mi"]);
+    let cluster =
+        Cluster::up(&["--control-planes", "1", "--runtime", "sim", "--store-quota", "1Mi", FREQUENT_RENEWALS]);
     add_tenant(&cluster);
     let printed: Vec<(bool, String)> = (0..11).map(|_| create(&cluster, "tenant")).collect();
     let first_refused = printed.iter().position(|(is_accepted, _)| !is_accepted).expect("a write is refused");
@@ -111,7 +114,7 @@ fn a_full_disk_refuses_growth_keeps_deleting_and_loses_nothing() {
     let mut disk = None;
     let cluster = Cluster::up_prepared(
         |home| disk = Some(SmallDisk::mount(&home.join("data/apiserver-1"))),
-        &["--control-planes", "1", "--runtime", "sim"],
+        &["--control-planes", "1", "--runtime", "sim", FREQUENT_RENEWALS],
     );
     let disk = disk.expect("mounted");
     cluster.run("kubectl create configmap before --from-literal=a=b");

@@ -12,8 +12,8 @@ const STANDBY_DELAY: Duration = Duration::from_secs(10);
 pub enum Role {
     /// They may.
     OneOfSeveral,
-    /// None does, so it renews less often, and after a restart takes the Lease from its earlier process at once. That is
-    /// safe only because all its writes carry the fencing token.
+    /// None does, so it rarely stores a renewal, and after a restart takes the Lease from its earlier process at once.
+    /// That is safe only because all its writes carry the fencing token.
     Sole,
 }
 
