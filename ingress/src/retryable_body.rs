@@ -8,7 +8,7 @@ use kubus_http::BoxError;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
@@ -37,6 +37,8 @@ struct Shared<B> {
     /// The body was empty from the start.
     is_empty: bool,
     was_polled: bool,
+    /// The result of a poll that no attempt has seen yet.
+    peeked: Option<Option<Result<Frame<Bytes>, BoxError>>>,
     /// How long the client may send nothing. `None` if pings monitor its connection instead.
     client_timeout: Option<Duration>,
     /// Set while waiting for the client.
@@ -69,6 +71,7 @@ impl<B: Body> RetryableBody<B> {
             body,
             is_empty,
             was_polled: false,
+            peeked: None,
             client_timeout,
             timer: None,
             last_frame: None,
@@ -106,6 +109,11 @@ impl<B: Body> RetryableBody<B> {
         self.buffered.is_some() || self.is_empty()
     }
 
+    /// The whole body, if it is in memory.
+    pub(crate) fn whole(&self) -> Option<&[u8]> {
+        self.buffered.as_deref().or_else(|| self.is_empty().then_some(&[]))
+    }
+
     /// Completes once the backend has taken nothing from the body for `limit`. Time spent waiting for the client does
     /// not count.
     pub async fn backend_timeout(&self, limit: Duration) {
@@ -141,6 +149,37 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> RetryableBody<B> {
         }
         Ok(())
     }
+
+    /// Keeps a body of up to `limit_bytes` that has arrived with the request's head. It never waits for the client.
+    pub(crate) fn buffer_if_arrived(&mut self, limit_bytes: usize) {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let limit_bytes = shared.allowance.unwrap_or_default().min(limit_bytes as u64);
+        let length = shared.body.size_hint().exact().filter(|length| (1..=limit_bytes).contains(length));
+        if length.is_none() || shared.was_polled || shared.peeked.is_some() {
+            return;
+        }
+        let Poll::Ready(frame) = Pin::new(&mut shared.body).poll_frame(&mut Context::from_waker(Waker::noop())) else {
+            return;
+        };
+        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+        self.buffered = data.filter(|data| Some(data.len() as u64) == length).cloned();
+        // Other handles still read it from here.
+        shared.peeked = Some(frame.map(|frame| frame.map_err(Into::into)));
+    }
+}
+
+impl<B: Body> Shared<B> {
+    fn is_end_stream(&self) -> bool {
+        self.peeked.is_none() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let peeked = self.peeked.iter().flatten().flatten().filter_map(Frame::data_ref);
+        let peeked_bytes: u64 = peeked.map(|data| data.len() as u64).sum();
+        // Only a body of known length is peeked at.
+        let rest = self.body.size_hint();
+        rest.exact().map_or(rest, |rest_bytes| SizeHint::with_exact(peeked_bytes + rest_bytes))
+    }
 }
 
 impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBody<B> {
@@ -153,7 +192,11 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBod
         }
         let mut shared = self.lock();
         shared.was_polled = true;
-        if let Poll::Ready(frame) = Pin::new(&mut shared.body).poll_frame(context) {
+        let next = match shared.peeked.take() {
+            Some(frame) => Poll::Ready(frame),
+            None => Pin::new(&mut shared.body).poll_frame(context).map_err(Into::into),
+        };
+        if let Poll::Ready(frame) = next {
             (shared.timer, shared.last_frame) = (None, Some(Instant::now()));
             let bytes = frame.iter().flatten().filter_map(Frame::data_ref).map(|data| data.len() as u64).sum();
             shared.allowance = shared.allowance.and_then(|left| left.checked_sub(bytes));
@@ -161,7 +204,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBod
                 return Poll::Ready(Some(Err(io::Error::other("the request body is too large").into())));
             }
             shared.has_broken_off |= matches!(frame, Some(Err(_)));
-            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+            return Poll::Ready(frame);
         }
         let Some(client_timeout) = shared.client_timeout else { return Poll::Pending };
         let timer =
@@ -174,12 +217,12 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBod
     }
 
     fn is_end_stream(&self) -> bool {
-        self.buffered.as_ref().map_or_else(|| self.lock().body.is_end_stream(), Bytes::is_empty)
+        self.buffered.as_ref().map_or_else(|| self.lock().is_end_stream(), Bytes::is_empty)
     }
 
     fn size_hint(&self) -> SizeHint {
         let exact = |bytes: &Bytes| SizeHint::with_exact(bytes.len() as u64);
-        self.buffered.as_ref().map_or_else(|| self.lock().body.size_hint(), exact)
+        self.buffered.as_ref().map_or_else(|| self.lock().size_hint(), exact)
     }
 }
 
@@ -203,6 +246,40 @@ mod tests {
             assert_eq!(begun.elapsed().as_secs(), expected_s, "{pause_s} s between frames");
             taking.abort();
         }
+    }
+
+    /// A body of known length that arrives in these frames.
+    struct Frames(Vec<&'static str>);
+
+    impl Body for Frames {
+        type Data = Bytes;
+        type Error = io::Error;
+
+        fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+            Poll::Ready((!self.0.is_empty()).then(|| Ok(Frame::data(self.0.remove(0).into()))))
+        }
+
+        fn size_hint(&self) -> SizeHint {
+            SizeHint::with_exact(self.0.concat().len() as u64)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_body_is_buffered_only_if_it_is_small_and_complete_and_is_never_shortened() {
+        for (frames, is_buffered) in [(vec!["abcd"], true), (vec!["ab", "cd"], false), (vec!["abcde"], false)] {
+            let sent = frames.concat();
+            let mut body = RetryableBody::new(Frames(frames), None);
+            let earlier_handle = body.clone();
+            body.buffer_if_arrived(4);
+            assert_eq!(body.whole(), is_buffered.then_some(sent.as_bytes()));
+            assert!(earlier_handle.can_retry());
+            assert_eq!(earlier_handle.size_hint().exact(), Some(sent.len() as u64));
+            assert_eq!(earlier_handle.collect().await.expect("a body").to_bytes(), sent);
+        }
+        let mut limited = RetryableBody::new(Frames(vec!["abcd"]), None);
+        limited.set_limit(3);
+        limited.buffer_if_arrived(4);
+        assert!(limited.whole().is_none() && limited.collect().await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -293,3 +293,31 @@ async fn abandoned_upload_is_no_server_error() {
     client.read_to_string(&mut response).await.unwrap();
     assert!(response.starts_with("HTTP/1.1 400"), "{response}");
 }
+
+/// A backend that responds to the first request of each connection, and closes it after reading the second.
+async fn pod_that_fails_on_reuse(requests: Arc<AtomicUsize>) -> SocketAddr {
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = socket.accept().await {
+            for response in ["HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n", ""] {
+                assert!(stream.read(&mut [0; 4_096]).await.is_ok());
+                requests.fetch_add(1, Ordering::Relaxed);
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_post_is_not_repeated_when_a_reused_connection_fails() {
+    for (method, code, attempts) in [(Method::POST, 502, 1), (Method::PUT, 200, 2)] {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let front =
+            Front::new(vec![("/", vec![pod_that_fails_on_reuse(requests.clone()).await], Settings::default())]).await;
+        assert_eq!(front.ask(Method::GET, "/", Version::HTTP_11, "").await.0, 200);
+        assert_eq!(front.ask(method.clone(), "/", Version::HTTP_11, "order").await.0, code, "{method}");
+        assert_eq!(requests.load(Ordering::Relaxed), 1 + attempts, "{method}");
+    }
+}

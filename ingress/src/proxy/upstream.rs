@@ -63,10 +63,13 @@ impl Proxy {
         &self,
         record: &mut Record,
         exchange: &Exchange<'_>,
-        body: RetryableBody<Incoming>,
+        mut body: RetryableBody<Incoming>,
         upstream: Upstream<'_>,
     ) -> Result<(Response<Body>, SocketAddr), Reply> {
         let Upstream { mut route, tls, mut pinned, is_external, attempts } = upstream;
+        if tls.is_none() && route.settings.speech != Some(BackendProtocol::Http2) {
+            body.buffer_if_arrived(direct::BODY_LIMIT_BYTES);
+        }
         let (mut tried, seed) = (Vec::new(), rand::random::<u32>() as usize);
         let mut failure = Reply::new(StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n");
         for attempt in 0..attempts {
@@ -90,9 +93,12 @@ impl Proxy {
             record.set_backend(backend);
             let is_http2 = route.settings.speech == Some(BackendProtocol::Http2);
             let response = async {
-                if !is_http2 && tls.is_none() && body.is_empty() && direct::supports(&exchange.head) {
+                if !is_http2
+                    && tls.is_none()
+                    && let Some(bytes) = body.whole().filter(|bytes| direct::supports(&exchange.head, bytes))
+                {
                     let pool = exchange.connection.pool.as_ref().unwrap_or(&self.inner.pool);
-                    return direct::send(pool, backend, &exchange.head).await;
+                    return direct::send(pool, backend, &exchange.head, bytes).await;
                 }
                 let request = backend_request(&exchange.head, body.clone(), backend, is_http2, tls.is_some());
                 // Boxed, so that direct requests do not carry its state.
