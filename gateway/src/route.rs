@@ -1,7 +1,8 @@
 //! Classifies a request by its method and URI.
 
 use http::Uri;
-use kubus_proto::path::{ResourcePath, asks_to_watch, decode};
+use kubus_proto::internal::path::decoded;
+use kubus_proto::path::{ResourcePath, asks_to_watch};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, Reason};
 
@@ -73,7 +74,7 @@ fn check(path: &str) -> Result<(), ApiError> {
     let Some(rest) = path.strip_prefix('/') else { return refuse("does not begin with a slash") };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     for segment in own_segments(rest) {
-        let plain = decode(segment);
+        let plain = decoded(segment);
         if segment.is_empty() && !rest.is_empty() {
             return refuse("has an empty segment");
         }
@@ -103,6 +104,9 @@ fn own_segments(path: &str) -> impl Iterator<Item = &str> {
 
 /// The streaming subresource that `path` names. `proxy` includes anything below it.
 fn stream_of(path: &str) -> Option<&str> {
+    if !STREAMS.iter().any(|name| path.contains(name)) {
+        return None;
+    }
     let parts: Vec<&str> = path.trim_start_matches('/').splitn(8, '/').collect();
     let tail = match parts.as_slice() {
         ["api", _, "namespaces", _, "pods" | "services", _, tail @ ..] => tail,
@@ -122,6 +126,9 @@ fn is_resource(path: &str) -> bool {
 
 /// Strips the legacy watch segment: `/api/v1/watch/pods` becomes `/api/v1/pods`.
 fn without_watch(path: &str) -> Option<String> {
+    if !path.contains("/watch/") {
+        return None;
+    }
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     let head = match parts.as_slice() {
         ["api", _, "watch", _, ..] => 2,

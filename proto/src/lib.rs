@@ -40,6 +40,7 @@ pub mod network_policy;
 pub mod node_affinity;
 mod parts;
 pub mod path;
+mod path_segments;
 mod pod;
 pub mod pod_defaults;
 pub mod pod_references;
@@ -111,6 +112,9 @@ pub mod internal {
     }
     pub mod parts {
         pub use crate::parts::*;
+    }
+    pub mod path {
+        pub use crate::path_segments::{Segments, decoded};
     }
     pub mod sized_volumes {
         pub use crate::sized_volumes::*;

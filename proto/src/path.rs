@@ -1,7 +1,8 @@
 //! Parses and builds Kubernetes REST paths.
 
-use crate::kinds::versions::{self, ServedVersion};
-use crate::kinds::{KindRow, by_plural};
+use crate::kinds::KindRow;
+use crate::kinds::versions::ServedVersion;
+use crate::path_segments::Segments;
 use crate::selector::FieldSelector;
 use serde_json::Value;
 use std::borrow::Cow;
@@ -31,33 +32,15 @@ impl ResourcePath {
 
     /// Parses a path. `custom` looks up a custom resource by group, version and plural.
     pub fn parse_with(path: &str, custom: impl FnOnce(&str, &str, &str) -> Option<&'static KindRow>) -> Option<Self> {
-        let mut parts = path.trim_matches('/').split('/').map(decode);
-        let (group, version) = match parts.next()?.as_str() {
-            "api" => (String::new(), parts.next()?),
-            "apis" => (parts.next()?, parts.next()?),
-            _ => return None,
-        };
-        let rest: Vec<String> = parts.collect();
-        let (namespace, rest) = match rest.as_slice() {
-            [first, namespace, tail @ ..]
-                if first == "namespaces" && !tail.is_empty() && !is_namespace_subresource(tail) =>
-            {
-                (namespace.clone(), tail)
-            }
-            _ => (String::new(), rest.as_slice()),
-        };
-        let plural = rest.first()?;
-        let served = versions::by_plural(&group, &version, plural);
-        let row = match served {
-            Some(served) => served.row,
-            None => by_plural(&group, plural).or_else(|| custom(&group, &version, plural))?,
-        };
-        let known = served.is_some() || row.versions().any(|v| v == version);
-        if !known || rest.len() > 3 || (!namespace.is_empty() && !row.namespaced) {
-            return None;
-        }
-        let at = |i: usize| rest.get(i).cloned().unwrap_or_default();
-        Some(Self { row, version, served, namespace, name: at(1), subresource: at(2) })
+        let Segments { row, version, served, namespace, name, subresource } = Segments::parse(path, custom)?;
+        Some(Self {
+            row,
+            version: version.to_owned(),
+            served,
+            namespace: namespace.into_owned(),
+            name: name.into_owned(),
+            subresource: subresource.into_owned(),
+        })
     }
 
     /// The requested API group, which authorization checks.
@@ -118,12 +101,11 @@ impl ResourcePath {
     }
 }
 
-fn is_namespace_subresource(tail: &[String]) -> bool {
-    matches!(tail, [one] if one == "status" || one == "finalize")
-}
-
 /// Percent-decodes a string. Invalid UTF-8 becomes replacement characters.
 pub fn decode(part: &str) -> String {
+    if !part.contains('%') {
+        return part.to_owned();
+    }
     let bytes = part.as_bytes();
     let (mut out, mut i) = (Vec::with_capacity(bytes.len()), 0);
     while i < bytes.len() {

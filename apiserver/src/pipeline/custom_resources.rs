@@ -8,9 +8,9 @@ use crate::crd::{convert, registry};
 use crate::objects::{decode_stored, encode_for_response};
 use crate::webhook::cache::{ResponseCache, Stop};
 use bytes::Bytes;
+use kubus_proto::internal::path::Segments;
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::kinds::custom_resource_definition::ROW;
-use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiError, ApiResponse, Reason, Verb, codec};
 use kubus_storage::state::{Action, Key, Object, Op, Require, State};
 use kubus_validation::custom::Custom;
@@ -90,11 +90,8 @@ impl Api {
     /// a read barrier.
     pub(super) async fn state_for_path(&self, path: &str) -> Arc<State> {
         let state = self.store.state();
-        if ResourcePath::parse(path).is_some() {
-            return state;
-        }
         let mut is_unknown = false;
-        let _ = ResourcePath::parse_with(path, |group, version, plural| {
+        let _ = Segments::parse(path, |group, version, plural| {
             is_unknown = !group.is_empty() && registry::find(&state, group, version, plural).is_none();
             None
         });

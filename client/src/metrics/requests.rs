@@ -1,7 +1,7 @@
 //! Request metrics with kube-apiserver's names and labels, so that its dashboards work.
 
 use super::durations;
-use kubus_proto::path::ResourcePath;
+use kubus_proto::internal::path::Segments;
 use kubus_proto::request::Method;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -9,7 +9,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
-use std::borrow::Cow;
 use std::time::Instant;
 
 /// The labels of a request. Values come only from the kinds table, so clients cannot inflate the cardinality.
@@ -17,9 +16,9 @@ use std::time::Instant;
 pub struct Subject {
     verb: &'static str,
     group: &'static str,
-    version: Cow<'static, str>,
+    version: &'static str,
     resource: &'static str,
-    subresource: Cow<'static, str>,
+    subresource: &'static str,
     scope: &'static str,
 }
 
@@ -59,7 +58,7 @@ impl Drop for InFlight {
 impl Subject {
     /// Derives the labels from a method and path. `watch` marks a watch and `connect` a stream.
     pub fn of(method: Method, path: &str, watch: bool, connect: bool) -> Self {
-        let found = ResourcePath::parse(path);
+        let found = Segments::parse(path, |_, _, _| None);
         let whole = found.as_ref().is_none_or(|found| found.name.is_empty());
         let verb = match method {
             _ if connect => "CONNECT",
@@ -73,7 +72,7 @@ impl Subject {
             Method::Delete => "DELETE",
         };
         let Some(found) = found else {
-            return Self { verb, group: "", version: "".into(), resource: "", subresource: "".into(), scope: "" };
+            return Self { verb, group: "", version: "", resource: "", subresource: "", scope: "" };
         };
         let scope = match (found.name.is_empty(), found.namespace.is_empty()) {
             (false, _) => "resource",
@@ -84,14 +83,7 @@ impl Subject {
             Some(known) => known.name,
             None => "",
         };
-        Self {
-            verb,
-            group: found.row.group,
-            version: found.version.into(),
-            resource: found.row.plural,
-            subresource: subresource.into(),
-            scope,
-        }
+        Self { verb, group: found.row.group, version: found.version, resource: found.row.plural, subresource, scope }
     }
 }
 
@@ -166,7 +158,7 @@ mod tests {
             (Method::Get, "/version", false, ["GET", "", "", "", "", ""]),
         ] {
             let got = Subject::of(method, path, watch, false);
-            let got = [got.verb, got.group, &got.version, got.resource, &got.subresource, got.scope];
+            let got = [got.verb, got.group, got.version, got.resource, got.subresource, got.scope];
             assert_eq!(got, expected, "{method:?} {path}");
         }
     }
