@@ -14,6 +14,8 @@ pub const DEPTH_LIMIT: usize = 192;
 /// The maximum nesting depth of a client's object. Managed fields and lists add a few levels, and JSON parsers stop at
 /// 128.
 pub const OBJECT_DEPTH_LIMIT: usize = 100;
+/// Few messages are smaller, and an empty buffer would be reallocated six times to reach this size.
+const INITIAL_BYTES: usize = 512;
 
 /// A message could not be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +32,11 @@ pub enum CodecError {
 // rustc reuses an upstream crate's instance of a generic function only if it is never inlined.
 #[inline(never)]
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
-    Ok(rmp_serde::to_vec_named(value)?)
+    let mut encoded = Vec::with_capacity(INITIAL_BYTES);
+    rmp_serde::encode::write_named(&mut encoded, value)?;
+    // Callers keep some for long, and then with their capacity.
+    encoded.shrink_to(2 * encoded.len());
+    Ok(encoded)
 }
 
 /// Decodes the output of [`encode`].

@@ -1,5 +1,6 @@
 //! The audit annotations that authorization and admission add to a request.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,7 +12,7 @@ const DECISION: &str = "authorization.k8s.io/decision";
 const REASON: &str = "authorization.k8s.io/reason";
 
 /// Annotations by key.
-pub(super) type Annotations = BTreeMap<String, String>;
+pub(super) type Annotations = BTreeMap<Cow<'static, str>, String>;
 
 /// The annotations of one request. Clones share them; the default discards them.
 #[derive(Clone, Debug, Default)]
@@ -25,19 +26,21 @@ impl SharedAnnotations {
 
     /// Adds an annotation, or replaces the one with that key.
     pub fn add(&self, key: &str, text: &str) {
+        self.insert(key.to_owned().into(), text);
+    }
+
+    fn insert(&self, key: Cow<'static, str>, text: &str) {
         let Some(notes) = &self.0 else { return };
         let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
-        if notes.len() < ANNOTATION_LIMIT || notes.contains_key(key) {
-            notes.insert(key.to_owned(), text.to_owned());
+        if notes.len() < ANNOTATION_LIMIT || notes.contains_key(&key) {
+            notes.insert(key, text.to_owned());
         }
     }
 
     /// Adds the authorization decision.
     pub fn decided(&self, allowed: bool, reason: &str) {
-        if self.0.is_some() {
-            self.add(DECISION, if allowed { "allow" } else { "forbid" });
-            self.add(REASON, reason);
-        }
+        self.insert(DECISION.into(), if allowed { "allow" } else { "forbid" });
+        self.insert(REASON.into(), reason);
     }
 
     /// The annotations added so far.

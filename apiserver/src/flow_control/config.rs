@@ -69,7 +69,7 @@ impl Config {
             Some("ByNamespace") => request.attributes.namespace,
             _ => "",
         };
-        let hash = names::fnv32a(format!("{name}/{distinguisher}").as_bytes());
+        let hash = names::fnv32a([name, "/", distinguisher].concat().as_bytes());
         let (level, _) = self.levels.get_key_value(schema.priority_level_configuration.name.as_str())?;
         Some(Flow { schema: name.clone(), level: level.clone(), hash })
     }

@@ -25,5 +25,6 @@ pub mod internal {
     pub use crate::raft::transfer::SNAPSHOT_STEP;
     pub use crate::raft::usage::memory_limit;
     pub use crate::raft::verify::FORMAT as STORE_FORMAT;
+    pub use crate::state::object::SelectableRef;
     pub use crate::state::verbatim::Verbatim;
 }

@@ -120,9 +120,8 @@ impl Table {
     pub fn of_kind(&self, api_version: &str, kind: &str) -> Option<&'static str> {
         let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
         let group = group.split('.').next().unwrap_or(group);
-        [format!("api.{group}.{version}.{kind}"), format!("{SHARED}.{kind}")]
-            .iter()
-            .find_map(|wanted| self.0.get_key_value(wanted.as_str()).map(|(message, _)| *message))
+        let find = |parts: &[&str]| self.0.get_key_value(parts.join(".").as_str()).map(|(message, _)| *message);
+        find(&["api", group, version, kind]).or_else(|| find(&[SHARED, kind]))
     }
 }
 

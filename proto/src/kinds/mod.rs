@@ -216,7 +216,7 @@ impl KindRow {
 
     /// `<group>/<plural>`, the key of bookmarks and of the store.
     pub fn resource_key(&self) -> String {
-        format!("{}/{}", self.group, self.plural)
+        [self.group, "/", self.plural].concat()
     }
 
     /// `deployments.apps`, as error messages name it.

@@ -8,6 +8,7 @@ use crate::webhook::cache::Stop;
 use kubus_proto::ApiError;
 use kubus_proto::kinds::namespace;
 use kubus_proto::status::Cause;
+use kubus_storage::internal::SelectableRef;
 use kubus_storage::state::{Action, Key, Op, Require};
 use serde_json::Value;
 
@@ -38,7 +39,7 @@ fn require_active_namespace(request: &Request<'_>, object: &Value, output: &mut 
     let name = namespace_of(object);
     let key = Key::new(namespace::ROW.resource_key(), "", name);
     let stored = request.state.get(&key).ok_or_else(|| ApiError::not_found("", "namespaces", name))?;
-    if stored.selectable().fields.get("status.phase").is_some_and(|phase| phase == "Terminating") {
+    if SelectableRef::of(stored).fields.get("status.phase") == Some(&"Terminating") {
         let why = format!("unable to create new content in namespace {name} because it is being terminated");
         let cause = Cause {
             reason: "NamespaceTerminating".to_owned(),

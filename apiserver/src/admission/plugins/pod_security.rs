@@ -5,6 +5,7 @@ use crate::admission::plugin::{ANY_RESOURCE, CREATE, Hook, Output, Plugin, Step,
 use crate::objects::namespace_of;
 use crate::webhook::cache::Stop;
 use kubus_proto::kinds::namespace;
+use kubus_storage::internal::SelectableRef;
 use kubus_storage::state::Key;
 use kubus_validation::admission::pod_security;
 use serde_json::{Value, json};
@@ -20,7 +21,7 @@ pub static POD_SECURITY: Plugin = Plugin::new(
 
 fn check(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
     let key = Key::new(namespace::ROW.resource_key(), "", namespace_of(object));
-    let labels = request.state.get(&key).map(|namespace| namespace.selectable().labels).unwrap_or_default();
+    let labels = request.state.get(&key).map(|namespace| SelectableRef::of(namespace).labels).unwrap_or_default();
     let warnings = pod_security::check(request.row(), object, &json!({"metadata": {"labels": labels}}))?;
     output.outcome.warnings.extend(warnings);
     Ok(())

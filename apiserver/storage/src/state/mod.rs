@@ -10,7 +10,7 @@ mod digest;
 mod encoding;
 mod key;
 mod log;
-mod object;
+pub(crate) mod object;
 mod objects;
 mod snapshot;
 mod stored;

@@ -10,6 +10,7 @@ use kubus_proto::event::Selectable;
 use kubus_proto::kinds::KindRow;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// An empty MessagePack string. A string of up to 31 bytes (fixstr) starts with this byte plus its length.
 const EMPTY_STRING: u8 = 0xa0;
@@ -46,6 +47,24 @@ impl PackedSelectable {
     fn decode(&self) -> Selectable {
         // `encode` produced these bytes. If they are damaged anyway, matching no selector is better than a panic.
         codec::decode(&self.0).unwrap_or_default()
+    }
+}
+
+/// A [`Selectable`] that borrows its strings from the object.
+#[derive(Debug, Default, Deserialize)]
+pub struct SelectableRef<'a> {
+    /// metadata.labels
+    #[serde(borrow)]
+    pub labels: BTreeMap<&'a str, &'a str>,
+    /// The selectable fields of the kind, by path.
+    #[serde(borrow)]
+    pub fields: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> SelectableRef<'a> {
+    /// Like [`Object::selectable`].
+    pub fn of(object: &'a Object) -> Self {
+        rmp_serde::from_slice(object.packed()).unwrap_or_default()
     }
 }
 
@@ -224,6 +243,15 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
     use serde_json::json;
+
+    #[test]
+    fn borrowed_labels_and_fields_are_those_of_the_object() {
+        let namespace = json!({"metadata": {"name": "a", "labels": {"team": "b"}}, "status": {"phase": "Terminating"}});
+        let object = Draft::encode(&kubus_proto::kinds::namespace::ROW, &namespace).expect("encodes").complete(1);
+        let borrowed = SelectableRef::of(&object);
+        assert_eq!(borrowed.labels, BTreeMap::from([("team", "b")]));
+        assert_eq!(borrowed.fields["status.phase"], "Terminating");
+    }
 
     fn any_value() -> impl Strategy<Value = Value> {
         let leaf = prop_oneof![

@@ -7,12 +7,14 @@ use kubus_proto::user::UserInfo;
 use kubus_storage::state::{Object, State};
 use serde::Deserialize;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// User name prefix of service accounts.
 pub const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 /// Resources the index is made of, in the order of [`Index::revisions`].
 const RESOURCES: [&str; 4] = ["clusterroles", "roles", "clusterrolebindings", "rolebindings"];
+/// Their keys in the store, which every request looks up.
+static RESOURCE_KEYS: LazyLock<[String; 4]> = LazyLock::new(|| RESOURCES.map(key));
 
 /// Namespace (empty for cluster-wide objects) and name.
 type ObjectKey = (String, String);
@@ -92,7 +94,7 @@ struct Rules(Arc<[PolicyRule]>);
 impl Index {
     /// The last revision of each indexed resource in `state`.
     fn revisions_of(state: &State) -> [u64; 4] {
-        RESOURCES.map(|plural| state.resource_revision(&key(plural)))
+        RESOURCE_KEYS.each_ref().map(|key| state.resource_revision(key))
     }
 
     /// Whether the index is at least as new as `state`.
