@@ -8,7 +8,7 @@ use kubus_proto::kinds::config_map;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
-use kubus_storage::internal::poll_readiness;
+use kubus_storage::internal::{member_ids, poll_readiness};
 use kubus_storage::raft::Replica;
 use kubus_storage::state::Key;
 use kubus_storage::store::Consensus;
@@ -17,9 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// Pause between polls.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The same for a member that is alone and ready. Each poll wakes the NATS server, and no endpoint depends on it.
+const ALONE_INTERVAL: Duration = Duration::from_secs(10);
 /// Consecutive failed polls after which a member is unready.
 const FAILURES_LIMIT: u32 = 3;
 /// Namespace of the list of control planes.
@@ -48,6 +51,10 @@ impl Polls {
         }
     }
 
+    fn is_alone_and_ready(&self, members: &[u64]) -> bool {
+        matches!(members, [only] if self.failures.get(only) == Some(&0))
+    }
+
     fn unready(&self) -> BTreeSet<u64> {
         self.failures.iter().filter(|(_, count)| **count >= FAILURES_LIMIT).map(|(id, _)| *id).collect_by_insert()
     }
@@ -73,15 +80,21 @@ impl Polls {
 /// Polls the members until it is dropped, and publishes the unready ones in `unready`.
 pub(crate) async fn run(api: Api, replica: Arc<Replica>, unready: watch::Sender<BTreeSet<u64>>) {
     let (mut polls, key) = (Polls::default(), Key::new(config_map::ROW.resource_key(), NAMESPACE, CONTROL_PLANES));
+    let mut polled = Instant::now();
     loop {
         tokio::time::sleep(INTERVAL).await;
+        // A cluster on one machine has no list.
+        let has_list = api.current().get(&key).is_some();
+        if !has_list && polls.is_alone_and_ready(&member_ids(&replica)) && polled.elapsed() < ALONE_INTERVAL {
+            continue;
+        }
         polls.record(&poll_readiness(&replica).await);
+        polled = Instant::now();
         let now = polls.unready();
         if *unready.borrow() != now {
             tracing::warn!(unready = ?now, "the set of members that cannot serve has changed");
             unready.send_replace(now);
         }
-        // A cluster on one machine has no list.
         let list = api.current().get(&key).and_then(|list| list.decode().ok());
         let Some(list) = list.filter(|_| replica.is_leader()) else { continue };
         let wanted = polls.annotation(&list);
@@ -122,6 +135,17 @@ mod tests {
         let (up, down) = (Some(true), Some(false));
         assert_eq!(annotations(None, &[down, down, up, down, down, down, up]), ["", "", "", "", "", "2", ""]);
         assert_eq!(annotations(Some("2"), &[down, up]), ["2", ""], "after a change of leader");
+    }
+
+    #[test]
+    fn polls_slow_down_only_for_a_single_member_that_is_ready() {
+        let mut polls = Polls::default();
+        assert!(!polls.is_alone_and_ready(&[1]), "not polled yet");
+        polls.record(&[(1, Some(true))]);
+        assert!(polls.is_alone_and_ready(&[1]));
+        assert!(!polls.is_alone_and_ready(&[1, 2]));
+        polls.record(&[(1, Some(false))]);
+        assert!(!polls.is_alone_and_ready(&[1]));
     }
 
     #[test]
