@@ -7,7 +7,9 @@ use kubus_client::bus_token::Trust;
 use kubus_host::internal::subprocess::{self, QUERY_TIMEOUT};
 use std::fmt::Write;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
 
 /// The oldest supported version. Older ones lack the ping options of routes, so they do not detect a lost host.
 const MIN_VERSION: [u32; 3] = [2, 10, 10];
@@ -92,6 +94,9 @@ const INSTALL: &str = "install 2.10.10 or newer with `apt install nats-server` (
 /// Where the archive, the Debian package and `cargo xtask` put it, relative to `kubus`.
 const BUNDLED: [&str; 3] = ["nats-server", "../lib/kubus/nats-server", "../tools/nats-server"];
 
+/// The program that last passed the version check, and its modification time. The supervisor asks for each report.
+static CHECKED: Mutex<Option<(PathBuf, SystemTime)>> = Mutex::new(None);
+
 /// Finds a NATS server that is new enough: `$KUBUS_NATS_SERVER`, a bundled one, or one in `PATH`.
 pub fn find_server() -> anyhow::Result<PathBuf> {
     let bundled = || {
@@ -102,13 +107,24 @@ pub fn find_server() -> anyhow::Result<PathBuf> {
     let Some(program) = named.or_else(bundled).or_else(|| kubus_host::internal::facts::find_tool("nats-server")) else {
         bail!("nats-server is not installed; {INSTALL}");
     };
-    let mut command = std::process::Command::new(&program);
+    let modified = std::fs::metadata(&program).and_then(|file| file.modified()).ok();
+    let file = modified.map(|modified| (program.clone(), modified));
+    let mut checked = CHECKED.lock().unwrap_or_else(PoisonError::into_inner);
+    if file.is_none() || *checked != file {
+        check_version(&program)?;
+        *checked = file;
+    }
+    Ok(program)
+}
+
+fn check_version(program: &Path) -> anyhow::Result<()> {
+    let mut command = std::process::Command::new(program);
     command.arg("--version");
     let output = subprocess::output(command, QUERY_TIMEOUT);
     let output = output.with_context(|| format!("cannot run {}", program.display()))?;
     let text = String::from_utf8_lossy(&output.stdout);
     match version(&text) {
-        Some(found) if found >= MIN_VERSION => Ok(program),
+        Some(found) if found >= MIN_VERSION => Ok(()),
         Some([major, minor, patch]) => {
             bail!(
                 "{} is version {major}.{minor}.{patch}, which does not detect dead routes; {INSTALL}",
