@@ -4,12 +4,15 @@ use kubus_cli::internal::{RELEASE_FLAG, Release};
 use std::ffi::{CString, OsStr};
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// From `build.rs`; empty if the sources do not name their commit.
 const COMMIT: &str = env!("KUBUS_COMMIT");
+/// How often a component returns free memory to the kernel.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(10);
 
 fn main() -> anyhow::Result<()> {
     kubus_apiserver::internal::set_commit(COMMIT);
@@ -34,5 +37,14 @@ fn main() -> anyhow::Result<()> {
     }
     // Otherwise `ps` and `top` would list every component as `kubus`.
     nix::sys::prctl::set_name(&CString::new(name)?)?;
+    std::thread::Builder::new().name("return-memory".to_owned()).spawn(return_free_memory)?;
     component()
+}
+
+/// The allocator does so only during later allocations, so an idle process would keep the memory of its last burst.
+fn return_free_memory() {
+    loop {
+        std::thread::sleep(COLLECT_INTERVAL);
+        mimalloc::collect(true);
+    }
 }
