@@ -81,21 +81,26 @@ jobs:
           path: target/nextest/*/junit.xml
 
   package:
-    if: github.event_name == 'pull_request' || github.event_name == 'push'
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # A binary needs the glibc symbols of the system that links it, so this is older than the runner.
     container: rust:1.95.0-bookworm
-    timeout-minutes: 90
+    timeout-minutes: 180
+    env:
+      # Releases are optimized, and so is the nightly build, so that a broken training shows before a release.
+      OPTIMIZED: ${{ github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       # The checkout belongs to another user, and git would not name its commit.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: cargo xtask dist
+      - if: env.OPTIMIZED == 'true'
+        run: rustup component add llvm-tools && cargo xtask dist
+      - if: env.OPTIMIZED == 'false'
+        run: cargo xtask dist --quick
       - name: Check the package
         run: |
           apt-get update

@@ -11,8 +11,8 @@ pub enum Profile {
     Dev,
     /// For use, without what tests and measures them.
     Use,
-    /// For measuring, optimized as far as can be.
-    Dist,
+    /// The same with the benchmarks.
+    Bench,
 }
 
 /// The Rust version that releases are built and linted with.
@@ -40,12 +40,11 @@ pub fn programs(profile: Profile) -> anyhow::Result<PathBuf> {
             eprintln!("Building the release. The first build takes about {RELEASE_BUILD_MINUTES} minutes on 2 cores");
             cargo(&["build", "--release", "--package", "kubus"])?;
         }
-        Profile::Dist => cargo(&["build", "--profile", "dist", "--workspace", "--bins"])?,
+        Profile::Bench => cargo(&["build", "--release", "--package", "kubus", "--package", "kubus-bench"])?,
     }
     Ok(target().join(match profile {
         Profile::Dev => "debug",
-        Profile::Use => "release",
-        Profile::Dist => "dist",
+        Profile::Use | Profile::Bench => "release",
     }))
 }
 

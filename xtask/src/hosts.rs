@@ -1,6 +1,6 @@
 //! `cargo xtask hosts`: the packages on a current Docker, and in QEMU guests.
 
-use crate::dist::{self, Target};
+use crate::dist::{self, Build, Target};
 use crate::{build, compat, tools};
 use anyhow::ensure;
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ pub enum Host {
 pub fn run(host: Host) -> anyhow::Result<()> {
     ensure!(tools::is_root(), "this command needs root");
     ensure!(cfg!(target_arch = "x86_64"), "this command needs an x86-64 machine");
-    let packages = dist::run(Target::Native)?;
+    let packages = dist::run(Build::Quick(Target::Native))?;
     match host {
         Host::Docker => {
             build::run(Command::new(build::root().join("tests/hosts/docker.sh")).arg(x86_root()?).arg(packages.archive))
@@ -41,7 +41,10 @@ pub fn run(host: Host) -> anyhow::Result<()> {
         Host::Lifecycle => {
             run_guest("lifecycle.sh", &[x86_root()?, packages.deb, packages.archive, compat::released_package()?])
         }
-        Host::Arm64 => run_guest("arm64.sh", &[arm64_root()?, dist::run(Target::ARM64)?.archive, packages.archive]),
+        Host::Arm64 => {
+            let arm64 = dist::run(Build::Quick(Target::ARM64))?;
+            run_guest("arm64.sh", &[arm64_root()?, arm64.archive, packages.archive])
+        }
     }
 }
 

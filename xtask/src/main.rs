@@ -63,7 +63,10 @@ enum Command {
     Compat { only: Option<compat::Check> },
     /// Write the release archive, the Debian package and their checksums to target/dist
     Dist {
-        /// Build them for arm64 on an x86-64 machine
+        /// Package the build of `cargo xtask up`, without link-time and profile-guided optimization
+        #[arg(long)]
+        quick: bool,
+        /// Cross-build them for arm64 on an x86-64 machine; implies --quick
         #[arg(long)]
         arm64: bool,
     },
@@ -99,13 +102,14 @@ fn main() -> anyhow::Result<()> {
             match arguments.first().map(String::as_str) {
                 Some("ingress") => tools::ensure(tools::INGRESS_BENCHMARK)?,
                 Some("node") => {
-                    tools::ensure(&[tools::CLUSTER_TESTS, tools::LONG_TESTS, tools::VERSUS_BENCHMARK].concat())?
+                    tools::ensure(&[tools::CLUSTER_TESTS, tools::LONG_TESTS, tools::VERSUS_BENCHMARK].concat())?;
+                    tools::ensure(&[&tools::NOMAD])?;
                 }
                 Some("volumes") => tools::ensure(&[tools::CLUSTER_TESTS, tools::VOLUME_BENCHMARK].concat())?,
                 Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
                 _ => {}
             }
-            let directory = build::programs(build::Profile::Dist)?;
+            let directory = build::programs(build::Profile::Bench)?;
             // Benchmarks with containers need the sandbox's Docker daemon; the others also run without root.
             let wrapper = if tools::is_root() { build::root().join("tests/sandbox.sh") } else { "env".into() };
             build::run(std::process::Command::new(wrapper).arg(directory.join("kubus-bench")).args(arguments))
@@ -119,7 +123,9 @@ fn main() -> anyhow::Result<()> {
         }
         Command::Fuzz { arguments } => fuzz::run(&arguments),
         Command::Compat { only } => compat::run(only),
-        Command::Dist { arm64 } => dist::run(if arm64 { dist::Target::ARM64 } else { dist::Target::Native }).map(drop),
+        Command::Dist { arm64: true, .. } => dist::run(dist::Build::Quick(dist::Target::ARM64)).map(drop),
+        Command::Dist { quick: true, .. } => dist::run(dist::Build::Quick(dist::Target::Native)).map(drop),
+        Command::Dist { .. } => dist::run(dist::Build::Optimized).map(drop),
         Command::Hosts { host } => hosts::run(host),
         Command::Tables { sources } => tables::run(&sources),
         Command::Ci => build::run(&mut std::process::Command::new(build::root().join(".ci/run"))),

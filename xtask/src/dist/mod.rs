@@ -3,6 +3,7 @@
 mod code_size;
 mod deb;
 mod licences;
+mod pgo;
 mod target;
 
 pub use target::Target;
@@ -34,6 +35,15 @@ pub struct Packages {
     pub deb: PathBuf,
 }
 
+/// How the binaries of the packages are built.
+#[derive(Clone, Copy)]
+pub enum Build {
+    /// With link-time and profile-guided optimization. Its training must run on the target, so that is this machine.
+    Optimized,
+    /// As `cargo xtask up` builds them.
+    Quick(Target),
+}
+
 /// What goes into packages.
 pub struct Release<'a> {
     pub version: &'a str,
@@ -44,9 +54,12 @@ pub struct Release<'a> {
 }
 
 /// Builds the release and writes the packages to `target/dist`.
-pub fn run(target: Target) -> anyhow::Result<Packages> {
-    let binaries = target.build()?;
-    if target == Target::Native {
+pub fn run(kind: Build) -> anyhow::Result<Packages> {
+    let (target, binaries) = match kind {
+        Build::Optimized => (Target::Native, pgo::build()?),
+        Build::Quick(target) => (target, target.build()?),
+    };
+    if matches!(kind, Build::Quick(Target::Native)) {
         code_size::check(&binaries.join("kubus"))?;
     }
     let release = Release { version: VERSION, target, sources: &root(), binaries: &binaries };

@@ -126,6 +126,7 @@ pub const NODE_TESTS: &[&Tool] = &[
     &debian("qemu-user", &["qemu-aarch64"], "runs the arm64 pause binary"),
 ];
 
+const CURL: Tool = debian("curl", &["curl"], "an HTTP client");
 const TRAEFIK: Tool = any_conda("traefik", &["traefik"], "an in-cluster client of the API, and a baseline");
 const KUBERNETES: Tool = conda(
     "kubernetes-server=1.34",
@@ -140,7 +141,7 @@ const CLIENTS: Tool = Tool {
 };
 /// What the cluster tests need besides [`NODE_TESTS`] and [`FAULTS`].
 pub const CLUSTER_TESTS: &[&Tool] = &[
-    &debian("curl", &["curl"], "an HTTP client"),
+    &CURL,
     &debian("xz-utils", &["xz"], "unpacks the fixtures of earlier releases"),
     &debian("python3", &["python3"], "runs the Python client"),
     &debian("openssl", &["openssl"], "creates certificates and tokens"),
@@ -251,18 +252,23 @@ fn missing_clients() -> impl Iterator<Item = &'static wheels::ClientsWheel> {
 }
 
 pub const ETCD: Tool = debian("etcd-server", &["etcd"], "the baseline of the store");
+pub const NOMAD: Tool = conda("nomad=1.11", &["nomad"], "a baseline of a cluster on one machine");
+const NGINX: Tool =
+    unpacked("nginx", "usr/sbin/nginx", &["nginx"], "a backend and a baseline of the Ingress controller");
+const H2LOAD: Tool = debian("nghttp2-client", &["h2load"], "generates HTTP load");
 /// What the Ingress benchmark needs beyond the others.
-pub const INGRESS_BENCHMARK: &[&Tool] = &[
-    &unpacked("nginx", "usr/sbin/nginx", &["nginx"], "the backend and a baseline of the Ingress benchmark"),
-    &TRAEFIK,
-    &debian("wrk", &["wrk"], "the client of the Ingress benchmark"),
-];
+pub const INGRESS_BENCHMARK: &[&Tool] =
+    &[&NGINX, &TRAEFIK, &debian("wrk", &["wrk"], "the client of the Ingress benchmark")];
+/// What the training of the optimized build needs.
+pub const TRAINING: &[&Tool] = &[&NATS_SERVER, &NGINX, &H2LOAD, &IPROUTE, &CURL];
+/// For a toolchain without its own. The version is that of the release toolchain's LLVM.
+pub const LLVM_PROFDATA: Tool = conda("llvm-tools=22", &["llvm-profdata"], "merges the profile of the training");
 /// What the volume benchmark needs beyond the cluster tests.
 pub const VOLUME_BENCHMARK: &[&Tool] =
     &[&RESTIC, &conda("minio-server", &["minio"], "the bucket of the volume benchmark")];
 /// What the comparison with Kubernetes needs beyond the other benchmarks.
 pub const VERSUS_BENCHMARK: &[&Tool] = &[
-    &debian("nghttp2-client", &["h2load"], "the client of the comparison with Kubernetes"),
+    &H2LOAD,
     &KUBERNETES,
     &Tool {
         name: "etcd of Debian unstable",

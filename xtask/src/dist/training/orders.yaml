@@ -1,0 +1,29 @@
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: orders.training.kubus.io}
+spec:
+  group: training.kubus.io
+  scope: Namespaced
+  names: {kind: Order, plural: orders}
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      schema:
+        openAPIV3Schema:
+          type: object
+          properties:
+            spec:
+              type: object
+              required: [customer]
+              x-kubernetes-validations: [{rule: "size(self.items) > 0"}]
+              properties:
+                customer: {type: string, pattern: "^c-[0-9]+$"}
+                items:
+                  type: array
+                  maxItems: 20
+                  items:
+                    type: object
+                    properties:
+                      article: {type: string}
+                      count: {type: integer, minimum: 1, default: 1}
