@@ -22,6 +22,7 @@ mod volumes;
 
 use clap::{Parser, Subcommand};
 use std::time::Duration;
+use versus::node::System;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -115,7 +116,7 @@ enum Command {
         #[arg(long, default_value_t = 5_000)]
         services: usize,
     },
-    /// One machine with real containers, compared with a kubelet: idle CPU and memory, and pod starts (needs root)
+    /// One machine with real containers, compared with a kubelet and Nomad: the cost at rest, and pod starts (needs root)
     Node {
         /// Number of runs on each system, in alternating order
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
@@ -123,6 +124,12 @@ enum Command {
         /// Measure only Kubus
         #[arg(long)]
         alone: bool,
+        /// Compare only with this system
+        #[arg(long, value_enum, conflicts_with = "alone")]
+        only: Option<System>,
+        /// Duration of each measurement at rest, in seconds
+        #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..))]
+        idle_seconds: u64,
     },
     /// Control plane CPU usage and write rate with many idle simulated nodes
     Nodes {
@@ -202,7 +209,11 @@ fn main() -> anyhow::Result<()> {
             Command::Memory { seconds, control_planes, object_bytes } => {
                 memory::measure(Duration::from_secs(seconds), control_planes, object_bytes).await
             }
-            Command::Node { runs, alone } => versus::node::compare(runs, alone).await,
+            Command::Node { runs, alone, only, idle_seconds } => {
+                let mut peers = vec![System::Kubernetes, System::Nomad];
+                peers.retain(|peer| !alone && only.is_none_or(|only| only == *peer));
+                versus::node::compare(runs, &peers, Duration::from_secs(idle_seconds)).await
+            }
             Command::Nodes { count, seconds } => nodes::measure(count, Duration::from_secs(seconds)).await,
             Command::Scale { nodes, pods, control_planes } => scale::measure(nodes, pods, control_planes).await,
             Command::Versus { runs, pods, control_planes, gateways, alone } => {

@@ -43,10 +43,14 @@ impl Processes {
         self.read("status", kubus_tests::cluster::resident_bytes)
     }
 
-    /// The memory of all together in bytes, with each shared page counted once.
-    pub fn proportional_memory(&self) -> anyhow::Result<u64> {
-        let kilobytes = |text: &str| text.split_once("\nPss:")?.1.split_whitespace().next()?.parse::<u64>().ok();
-        Ok(self.read("smaps_rollup", kilobytes)?.values().sum::<u64>() * 1_024)
+    /// The memory of each in bytes, with shared pages divided among the processes that use them.
+    pub fn proportional_memory(&self) -> anyhow::Result<BTreeMap<String, u64>> {
+        self.read("smaps_rollup", |text| Some(number_after(text, "\nPss:")? * 1_024))
+    }
+
+    /// The bytes of file pages that all together have made dirty, without the file system's journal.
+    pub fn written_bytes(&self) -> anyhow::Result<u64> {
+        Ok(self.read("io", |text| number_after(text, "\nwrite_bytes:"))?.values().sum())
     }
 
     /// The user and system time of each, with that of its exited children.
@@ -72,6 +76,10 @@ impl Processes {
         };
         self.0.iter().map(one).collect()
     }
+}
+
+fn number_after(text: &str, label: &str) -> Option<u64> {
+    text.split_once(label)?.1.split_whitespace().next()?.parse().ok()
 }
 
 /// The context switches of the whole machine since it booted, including those of clients and kernel threads.

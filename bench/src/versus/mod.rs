@@ -6,6 +6,7 @@ mod client;
 mod floor;
 mod kubernetes;
 pub mod node;
+mod nomad;
 pub mod objects;
 mod workload;
 
@@ -30,7 +31,7 @@ pub async fn compare(runs: u8, pods: usize, replicas: u8, gateways: u8, alone: b
     }
     if !alone {
         kubernetes::print_versions(&["kube-apiserver", "etcd-current"])?;
-        print_table(&ours, &theirs);
+        print_table("Kubernetes", &ours, &theirs);
     }
     Ok(())
 }
@@ -41,8 +42,8 @@ fn turns(runs: u8, alone: bool) -> impl Iterator<Item = (u8, bool)> {
     all.filter(move |(_, is_kubus)| *is_kubus || !alone)
 }
 
-fn print_table(ours: &[Vec<Figure>], theirs: &[Vec<Figure>]) {
-    println!("\n| Workload | Kubus | Kubernetes | Times better | Range |\n|---|---|---|---|---|");
+fn print_table(peer: &str, ours: &[Vec<Figure>], theirs: &[Vec<Figure>]) {
+    println!("\n| Workload | Kubus | {peer} | Times better | Range |\n|---|---|---|---|---|");
     rows(ours, theirs).iter().for_each(|row| println!("{row}"));
 }
 

@@ -29,6 +29,7 @@ pub enum Unit {
     PerSecond,
     Milliseconds,
     Megabytes,
+    Bytes,
 }
 
 impl Unit {
@@ -37,6 +38,7 @@ impl Unit {
             Unit::PerSecond => format!("{value:.0}/s"),
             Unit::Milliseconds => format!("{value:.1} ms"),
             Unit::Megabytes => format!("{value:.0} MB"),
+            Unit::Bytes => format!("{value:.0} B"),
         }
     }
 }
@@ -114,7 +116,7 @@ impl Run<'_> {
         self.record(
             &format!("{name}, as PSS"),
             Unit::Megabytes,
-            self.processes.proportional_memory()? as f64 / 1e6,
+            self.processes.proportional_memory()?.values().sum::<u64>() as f64 / 1e6,
             "",
         );
         Ok(())
