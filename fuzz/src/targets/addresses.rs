@@ -15,6 +15,8 @@ pub static ADDRESSES: Target = Target {
         ("proto/src/path.rs", "parse"),
         ("proto/src/path.rs", "parse_with"),
         ("proto/src/path.rs", "decode"),
+        ("proto/src/path_segments.rs", "parse"),
+        ("proto/src/path_segments.rs", "decoded"),
         ("proto/src/proxy.rs", "cut"),
         ("proto/src/proxy.rs", "parse"),
     ],
