@@ -89,6 +89,11 @@ pub async fn complete(request: &Request, home: &Home, is_locked: bool, started: 
         }
         adopt_service_cidr(&spec, home, is_locked).await?;
     }
+    if !spec.is_on_one_machine()
+        && let Err(error) = register_keys(&spec, home).await
+    {
+        eprintln!("Cannot register this host's keys yet; the supervisor keeps trying: {error:#}");
+    }
     if offsite::turns_off(&request.config) {
         Admin::run(home, |admin| Record::forget_uploads(&admin.as_controller()?)).await?;
     }
@@ -96,6 +101,12 @@ pub async fn complete(request: &Request, home: &Home, is_locked: bool, started: 
     manifests::apply_at_start(&spec, home).await;
     announce(&spec, home, started);
     Ok(())
+}
+
+/// The supervisor does so only seconds later. A backup from that time would not know which keys to revoke with the host.
+async fn register_keys(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    let bus = connect(home).await?;
+    credentials::register_host(spec, home, &bus, &credentials::registry(&bus).await?).await
 }
 
 /// Retries [`complete`] until it succeeds, while the supervisor restarts processes that exit.

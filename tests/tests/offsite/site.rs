@@ -49,6 +49,8 @@ impl Site {
             site.file("s3.env"),
             flags.join(" ").replace("SUBNET", &format!("{a}.{b}.{c}"))
         ))?;
+        let keys = site.kubus("get --raw=/kubus/credentials")?;
+        anyhow::ensure!(keys.contains("x509-"), "a backup would lack the admin certificate's key: {keys}");
         site.join_worker()?;
         for (application, host) in site.testbed.hosts[..2].iter().enumerate() {
             std::fs::write(site.file("db.yaml"), DATABASE.replace("NODE", &host.name))?;
