@@ -40,8 +40,9 @@ impl Upstream<'_> {
     }
 }
 
+/// The rest of the body is not read, so an HTTP/1 client cannot reuse the connection. hyper drops the header for HTTP/2.
 pub fn too_large() -> Reply {
-    Reply::new(StatusCode::PAYLOAD_TOO_LARGE, "413 the request body is too large\n")
+    Reply::new(StatusCode::PAYLOAD_TOO_LARGE, "413 the request body is too large\n").with(header::CONNECTION, "close")
 }
 
 pub fn broken_off() -> Reply {
