@@ -279,8 +279,12 @@ pub const VERSUS_BENCHMARK: &[&Tool] = &[
 ];
 
 pub const GUESTS: &[&Tool] = &[
-    &debian("qemu-system-x86", &["qemu-system-x86_64"], "runs a guest with another kernel"),
-    &debian("qemu-system-arm", &["qemu-system-aarch64"], "runs an arm64 guest"),
+    &Tool {
+        name: "QEMU of Debian unstable",
+        why: "runs guests with another kernel or architecture",
+        probe: Probe::Installed("qemu-system-x86_64"),
+        source: Source::Other(install::qemu),
+    },
     &debian("openssh-client", &["ssh", "ssh-keygen"], "runs commands in a guest"),
 ];
 pub const ARM64_BUILD: &[&Tool] = &[

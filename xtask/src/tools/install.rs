@@ -107,19 +107,33 @@ pub fn current_docker() -> anyhow::Result<()> {
     Ok(std::fs::remove_dir_all(root)?)
 }
 
-/// Debian 12's Pebble has no renewal information, and its Knot would start a service. These run with their own libraries.
+/// Debian 12's Pebble has no renewal information, and its Knot would start a service.
 pub fn acme_servers() -> anyhow::Result<()> {
+    with_own_libraries("acme-packages", "knot,pebble", &["knotc", "knotd", "pebble"], "")
+}
+
+/// Under Debian 12's QEMU 7.2, a kernel with two CPUs sometimes crashes while it patches its own code.
+pub fn qemu() -> anyhow::Result<()> {
+    let binaries = ["qemu-system-aarch64", "qemu-system-x86_64"];
+    let firmware = r#"-L "$usr/share/qemu" -L "$usr/share/seabios""#;
+    with_own_libraries("qemu-packages", "qemu-system-arm,qemu-system-x86", &binaries, firmware)
+}
+
+/// Unpacks packages of Debian unstable into `directory`, and writes a launcher for each of their `binaries`.
+fn with_own_libraries(directory: &str, packages: &str, binaries: &[&str], arguments: &str) -> anyhow::Result<()> {
     use std::os::unix::fs::PermissionsExt;
-    const LAUNCHER: &str = r#"#!/bin/sh
-usr=${0%/*}/acme-packages/usr
+    let script = format!(
+        r#"#!/bin/sh
+usr=${{0%/*}}/{directory}/usr
 libraries=$(echo "$usr"/lib/*-linux-gnu)
-exec "$libraries"/ld-linux*.so.? --library-path "$libraries" "$usr"/*bin/"${0##*/}" "$@"
-"#;
-    let root = folder().join("acme-packages");
+exec "$libraries"/ld-linux*.so.? --library-path "$libraries" "$usr"/*bin/"${{0##*/}}" {arguments} "$@"
+"#
+    );
+    let root = folder().join(directory);
     _ = std::fs::remove_dir_all(&root);
-    debian_unstable("extract", "knot,pebble", &root)?;
-    for launcher in ["knotc", "knotd", "pebble"].map(|name| folder().join(name)) {
-        std::fs::write(&launcher, LAUNCHER)?;
+    debian_unstable("extract", packages, &root)?;
+    for launcher in binaries.iter().map(|name| folder().join(name)) {
+        std::fs::write(&launcher, &script)?;
         std::fs::set_permissions(&launcher, PermissionsExt::from_mode(0o755))?;
     }
     Ok(())
