@@ -2,10 +2,10 @@
 # arm64.sh ROOT ARM64_ARCHIVE X86_ARCHIVE: runs clusters of both architectures. The guest has the CPU and the 16 KiB pages of
 # a Raspberry Pi 5. ROOT has unpacked packages, whose scripts have not run.
 set -eu
-root=$1 arm64_archive=$2 x86_archive=$3
+arm64_archive=$2 x86_archive=$3
 # shellcheck source=tests/hosts/common.sh
 . "$(dirname "$0")/common.sh"
-kernel_version=$(ls "$root/usr/lib/modules")
+kernel_version=$(ls "$1/usr/lib/modules")
 
 # Does what the packages' scripts and systemd would have done.
 configure_root() {
@@ -57,14 +57,15 @@ create_initrd() (
 )
 
 stage "Booting"
-connect "$root"
+prepare_root "$1"
+unpack "$arm64_archive" "$root/root/archive"
 configure_root
 create_initrd
 mke2fs -q -t ext4 -d "$root" "$work/disk" 10G
 kernel_options=console=ttyAMA0
 start_guest qemu-system-aarch64 -machine virt -cpu cortex-a76 \
     -kernel "$root/usr/lib/modules/$kernel_version/vmlinuz" -initrd "$work/initrd.cpio"
-guest 'grep -m 1 "KernelPageSize: *16 kB" /proc/self/smaps; mkdir archive; tar -xzf - --strip-components=1 -C archive' <"$arm64_archive"
+guest 'grep -m 1 "KernelPageSize: *16 kB" /proc/self/smaps'
 prepare_sandbox_host "$x86_archive"
 guest 'import-image >&2; docker save busybox:guest' >"$work/arm64.tar"
 "$here/import-image.sh"

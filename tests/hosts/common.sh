@@ -3,16 +3,19 @@
 : "${KUBUS_SANDBOX:?run this inside tests/sandbox.sh}"
 here=$(cd "$(dirname "$0")" && pwd)
 work=$TMPDIR
+# The files of the guest's disk.
+root=$work/root
 sandbox_address=198.51.100.1
 guest_address=198.51.100.2
 timeout_s=600
 # KUBUS_QEMU_ACCEL=kvm is much faster where it is available.
 accelerator=${KUBUS_QEMU_ACCEL:-tcg}
-# With two emulated CPUs, the x86-64 kernel sometimes crashes while it patches its own code. One is too slow for a control plane.
 cpus=${KUBUS_QEMU_CPUS:-2}
 
 stage() { printf '\n=== %s %s\n' "$(date +%T)" "$*"; }
 fail() { echo "FAILED: $*" >&2; exit 1; }
+# Unpacks the release archive $1 into the new directory $2.
+unpack() { mkdir "$2" && tar -xzf "$1" --strip-components=1 -C "$2"; }
 
 # Runs a command until it succeeds, and leaves its output in $work/attempt.
 eventually() {
@@ -31,8 +34,10 @@ guest() {
         -o ServerAliveInterval=30 "root@$guest_address" "set -eu; export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin; $*"
 }
 
-# Replaces the sandbox's link with one to the guest, and lets `guest` log in to the file system $1.
-connect() {
+# Makes $root a copy of the file system $1 that `guest` can log in to, and replaces the sandbox's link with one to the guest.
+prepare_root() {
+    mkdir "$root" "$work/upper" "$work/overlay"
+    mount -t overlay -o "lowerdir=$1,upperdir=$work/upper,workdir=$work/overlay" overlay "$root"
     ip -batch - <<END
 link delete eth0
 tuntap add eth0 mode tap
@@ -41,9 +46,9 @@ link set eth0 up
 route add default via 198.51.100.254
 END
     ssh-keygen -q -t ed25519 -N '' -f "$work/key"
-    install -D -m 600 "$work/key.pub" "$1/root/.ssh/authorized_keys"
-    install -D "$here/import-image.sh" "$1/usr/local/bin/import-image"
-    install -D /dev/stdin "$1/usr/local/bin/serve-ssh" <<END
+    install -D -m 600 "$work/key.pub" "$root/root/.ssh/authorized_keys"
+    install -D "$here/import-image.sh" "$root/usr/local/bin/import-image"
+    install -D /dev/stdin "$root/usr/local/bin/serve-ssh" <<END
 #!/bin/sh
 modprobe virtio_net
 ip link set lo up
@@ -57,11 +62,11 @@ END
 
 # Starts the QEMU command in the arguments with $work/disk, and waits for Docker. $kernel_options are for its kernel.
 start_guest() {
-    # The guest's own cache is what a power cut loses, so QEMU need not sync. Mitigations make emulated system calls slow.
+    # The guest's own cache is what a power cut loses, so QEMU need not sync. Hardening makes emulated system calls slow.
     "$@" -accel "$accelerator" -smp "$cpus" -m 6G -display none -serial "file:$work/console" -no-reboot \
         -netdev tap,id=link,ifname=eth0,script=no,downscript=no -device virtio-net-pci,netdev=link,romfile= \
         -drive "file=$work/disk,format=raw,if=virtio,cache=unsafe" \
-        -append "root=/dev/vda rw quiet panic=-1 mitigations=off net.ifnames=0 ${kernel_options:-}" </dev/null &
+        -append "root=/dev/vda rw quiet panic=-1 mitigations=off init_on_alloc=0 net.ifnames=0 ${kernel_options:-}" </dev/null &
     qemu=$!
     eventually guest docker version
 }
@@ -72,36 +77,34 @@ await_exit() {
     ssh -F /dev/null -o ControlPath="$work/ssh" -O exit "$guest_address" 2>/dev/null || :
 }
 
-# Creates the disk of an x86-64 guest with systemd from the file system $1.
+# Creates the disk of an x86-64 guest with systemd from $root.
 create_systemd_guest() {
-    connect "$1"
-    cat >"$1/etc/systemd/system/serve-ssh.service" <<END
+    cat >"$root/etc/systemd/system/serve-ssh.service" <<END
 [Unit]
 Before=network-online.target docker.service
 [Service]
 Type=forking
 ExecStart=/usr/local/bin/serve-ssh
 END
-    ln -sf ../serve-ssh.service "$1/etc/systemd/system/multi-user.target.wants/"
-    mkdir -p "$1/etc/docker"
-    echo '{"features": {"containerd-snapshotter": true}}' >"$1/etc/docker/daemon.json"
-    echo "nameserver $guest_address" >"$1/etc/resolv.conf"
-    echo guest >"$1/etc/hostname"
-    mke2fs -q -t ext4 -d "$1" "$work/disk" 30G
+    ln -sf ../serve-ssh.service "$root/etc/systemd/system/multi-user.target.wants/"
+    mkdir -p "$root/etc/docker"
+    echo '{"features": {"containerd-snapshotter": true}}' >"$root/etc/docker/daemon.json"
+    echo "nameserver $guest_address" >"$root/etc/resolv.conf"
+    echo guest >"$root/etc/hostname"
+    mke2fs -q -t ext4 -d "$root" "$work/disk" 30G
 }
 
-# Boots that guest with the kernel of the file system $1. The CPU model has no AVX, which is slow to emulate.
+# Boots that guest, with the arguments as options of QEMU. The CPU model has no AVX, which is slow to emulate.
 boot_systemd_guest() {
     # That service compiles the distribution's profiles for a minute. Docker loads its own.
     kernel_options="console=ttyS0 systemd.getty_auto=no systemd.firstboot=no systemd.mask=apparmor.service"
-    start_guest qemu-system-x86_64 -cpu Nehalem -kernel "$1"/boot/vmlinuz-* -initrd "$1"/boot/initrd.img-*
+    start_guest qemu-system-x86_64 -cpu Nehalem -kernel "$root"/boot/vmlinuz-* -initrd "$root"/boot/initrd.img-* "$@"
 }
 
 # Makes the sandbox a host with Docker, and unpacks the archive $1 into $work/archive.
 prepare_sandbox_host() {
     export KUBUS_HOME="$work/home" KUBUS_PROGRAMS="$work/bin" PATH="$work/bin:$PATH"
-    mkdir "$work/archive"
-    tar -xzf "$1" --strip-components=1 -C "$work/archive"
+    unpack "$1" "$work/archive"
     echo '{"features": {"containerd-snapshotter": true}}' >"$work/daemon.json"
     PATH=$KUBUS_CURRENT_DOCKER:$PATH dockerd --config-file "$work/daemon.json" --data-root "$work/docker" >"$work/dockerd.log" 2>&1 &
     eventually docker version

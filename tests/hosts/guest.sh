@@ -5,9 +5,10 @@ set -eu
 . "$(dirname "$0")/common.sh"
 
 stage "Booting"
-create_systemd_guest "$1"
-boot_systemd_guest "$1"
-guest 'cat >kubus.deb' <"$2"
+prepare_root "$1"
+cp "$2" "$root/root/kubus.deb"
+create_systemd_guest
+boot_systemd_guest
 guest 'import-image; ufw allow 22/tcp; ufw --force enable'
 
 stage "A stock host"

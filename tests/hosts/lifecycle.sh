@@ -2,11 +2,11 @@
 # lifecycle.sh ROOT DEB ARCHIVE PREVIOUS_DEB: boots the file system ROOT, and takes the package DEB through the life of a host.
 # shellcheck disable=SC2016 # The guest expands its own scripts.
 set -eu
-root=$1 package=$2 archive=$3 previous_package=$4
+package=$2 archive=$3 previous_package=$4
 # shellcheck source=tests/hosts/common.sh
 . "$(dirname "$0")/common.sh"
 
-# The pod records each start and each SIGTERM in its claim.
+# The pod records each start, the end of each preStop hook and each SIGTERM in its claim.
 start_keeper() {
     guest kubus apply -f - <<'END'
 apiVersion: v1
@@ -55,10 +55,11 @@ END
 }
 
 stage "Booting"
-create_systemd_guest "$root"
-boot_systemd_guest "$root"
-guest 'cat >kubus.deb' <"$package"
-guest 'cat >previous.deb' <"$previous_package"
+prepare_root "$1"
+cp "$package" "$root/root/kubus.deb"
+cp "$previous_package" "$root/root/previous.deb"
+create_systemd_guest
+boot_systemd_guest
 guest 'import-image; ufw allow 22,4222,6443/tcp; ufw allow 51875/udp; ufw --force enable'
 
 stage "A package upgrade restarts no container"
@@ -77,7 +78,7 @@ eventually guest kubus status
 stage "A reboot stops the pod gracefully and starts it again"
 guest 'rm /usr/local/sbin/nft; systemctl reboot' || :
 await_exit
-boot_systemd_guest "$root"
+boot_systemd_guest
 eventually keeper_has 'started stopped started'
 eventually guest kubus status
 
@@ -86,7 +87,7 @@ guest 'for index in $(seq 1000); do kubus create configmap "write-$index" -o nam
 eventually grep -qx configmap/write-20 "$work/acknowledged"
 kill -KILL "$qemu"
 await_exit
-boot_systemd_guest "$root"
+boot_systemd_guest
 eventually keeper_has 'started stopped started started'
 guest kubus get configmaps -o name >"$work/stored"
 if grep -vxFf "$work/stored" "$work/acknowledged"; then fail "these writes are lost"; fi
