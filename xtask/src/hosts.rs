@@ -1,8 +1,9 @@
 //! `cargo xtask hosts`: the packages on a current Docker, and in QEMU guests.
 
 use crate::dist::{self, Build, Target};
-use crate::{build, compat, tools};
-use anyhow::ensure;
+use crate::{build, compat, features, tools};
+use anyhow::{Context, ensure};
+use serde_json::Value;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -10,7 +11,7 @@ use std::process::Command;
 const PACKAGES: &str = "docker.io,docker-cli,kmod,nftables,iproute2,tzdata,busybox-static,dropbear-bin";
 /// What the x86-64 guest has beside those and the essential packages.
 const X86_PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,dbus,udev,apparmor,ufw,nfs-kernel-server,\
-    wireguard-tools";
+    wireguard-tools,containernetworking-plugins,curl,openssl,procps";
 /// The arm64 guest's packages are only unpacked, which needs no emulator but leaves out the essential ones.
 const ARM64_PACKAGES: &str =
     "linux-image-arm64-16k,base-files,dash,coreutils,diffutils,findutils,grep,gzip,sed,tar,util-linux,mount";
@@ -22,8 +23,10 @@ pub enum Host {
     Docker,
     /// Install the Debian package in an x86-64 QEMU guest with systemd, cgroup v2, AppArmor and ufw
     Guest,
-    /// Upgrade, reboot and power off that guest, and join a host to it over WireGuard; needs KUBUS_QEMU_ACCEL=kvm
+    /// Upgrade, reboot and power off that guest, and join a host to it over WireGuard
     Lifecycle,
+    /// Compare 100 generated pods with the kubelet in that guest, with systemd's cgroup driver
+    Kubelet,
     /// Run an arm64 guest with 16 KiB pages as a control plane, and as a worker of an x86-64 cluster
     Arm64,
 }
@@ -41,6 +44,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
         Host::Lifecycle => {
             run_guest("lifecycle.sh", &[x86_root()?, packages.deb, packages.archive, compat::released_package()?])
         }
+        Host::Kubelet => run_guest("kubelet.sh", &[x86_root()?, packages.archive, cluster_tests()?]),
         Host::Arm64 => {
             let arm64 = dist::run(Build::Quick(Target::ARM64))?;
             run_guest("arm64.sh", &[arm64_root()?, arm64.archive, packages.archive])
@@ -54,6 +58,18 @@ fn run_guest(script: &str, arguments: &[PathBuf]) -> anyhow::Result<()> {
     let tests = build::root().join("tests");
     let mut sandbox = Command::new(tests.join("sandbox.sh"));
     build::run(sandbox.arg("--current-docker").arg(tests.join("hosts").join(script)).args(arguments))
+}
+
+/// Builds the cluster tests as the suite does, and returns their binary.
+fn cluster_tests() -> anyhow::Result<PathBuf> {
+    let log = build::target().join("cluster-tests.jsonl");
+    let arguments = ["build", "--test=integration", "--message-format=json-render-diagnostics"];
+    let mut cargo = build::strict_command(&[&arguments[..], &["-p", "kubus-tests", "-p", features::CRATE]].concat())?;
+    build::run(cargo.stdout(std::fs::File::create(&log)?))?;
+    let text = std::fs::read_to_string(log)?;
+    let mut messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let artifact = messages.find(|message| message["target"]["name"] == "integration").unwrap_or_default();
+    artifact["executable"].as_str().map(PathBuf::from).context("cargo named no binary of the cluster tests")
 }
 
 fn x86_root() -> anyhow::Result<PathBuf> {

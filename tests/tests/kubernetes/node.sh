@@ -3,18 +3,25 @@
 #
 #   node.sh DIRECTORY KUBECONFIG FEATURE_GATES [dns]
 #
-# Only for use inside tests/sandbox.sh. The node has its own mounts, processes and network, in which it is 192.0.2.2 and
-# the sandbox is 192.0.2.1. It gets the images that the sandbox's Docker daemon has at this point.
+# Only for use inside tests/sandbox.sh, or in the guest of tests/hosts/kubelet.sh. The node has its own mounts and network,
+# in which it is 192.0.2.2 and the sandbox is 192.0.2.1. It gets the cgroup driver of the Docker daemon, and the images
+# that the daemon has at this point.
 set -eu
 : "${KUBUS_SANDBOX:?run this inside tests/sandbox.sh}"
 directory=$1 kubeconfig=$2 gates=$3
+cgroup_driver=$(docker info --format '{{.CgroupDriver}}')
+uses_systemd=false
+[ "$cgroup_driver" != systemd ] || uses_systemd=true
 
-if [ $$ != 1 ]; then
+if [ "$(ip netns identify)" != reference ]; then
     ip netns add reference
     ip link add reference type veth peer name eth0 netns reference
     ip address add 192.0.2.1/24 dev reference
     ip link set reference up
-    exec nsenter --net=/run/netns/reference unshare --mount --pid --fork --kill-child --mount-proc "$0" "$@"
+    set -- "$0" "$@"
+    # runc passes process IDs to systemd, so both need the same PID namespace.
+    $uses_systemd || set -- --pid --fork --kill-child --mount-proc "$@"
+    exec nsenter --net=/run/netns/reference unshare --mount "$@"
 fi
 
 mkdir -p "$directory/cni" "$directory/pod-logs"
@@ -40,7 +47,9 @@ for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on
 done
 mount --make-rshared /
 cgroup=$KUBUS_CGROUP_ROOT/reference
-if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
+if $uses_systemd; then
+    cgroup=/
+elif [ -e /sys/fs/cgroup/cgroup.controllers ]; then
     mkdir -p "/sys/fs/cgroup$cgroup"
     for path in "" "$KUBUS_CGROUP_ROOT" "$cgroup"; do
         sed 's/[a-z_]\+/+&/g' /sys/fs/cgroup/cgroup.controllers >"/sys/fs/cgroup$path/cgroup.subtree_control"
@@ -72,11 +81,16 @@ restrict_oom_score_adj = true
 enable_unprivileged_ports = true
 enable_unprivileged_icmp = true
 cni = { bin_dir = "/usr/lib/cni", conf_dir = "$directory/cni" }
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+runtime_type = "io.containerd.runc.v2"
+options = { SystemdCgroup = $uses_systemd }
 END
+# Containers inherit these limits, which Docker's get from containerd.service.
+if $uses_systemd; then prlimit --pid $$ --core=unlimited --nproc=unlimited; fi
 start containerd --config containerd.toml
 tar -C / -ch bin/busybox | docker import --change 'CMD ["/bin/busybox", "sleep", "365d"]' - pause:reference
 docker images --filter dangling=false --format '{{.Repository}}:{{.Tag}}' | xargs docker save --output images.tar
-ctr --address containerd.sock --connect-timeout 60s --namespace k8s.io images import images.tar
+ctr --address "$directory/containerd.sock" --connect-timeout 60s --namespace k8s.io images import images.tar
 
 cat >kubelet.yaml <<END
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -86,6 +100,7 @@ authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
 authorization: {mode: AlwaysAllow}
 clusterDNS: [10.96.0.10]
 clusterDomain: cluster.local
+cgroupDriver: $cgroup_driver
 cgroupRoot: $cgroup
 enforceNodeAllocatable: []
 evictionHard: {memory.available: 100Mi}

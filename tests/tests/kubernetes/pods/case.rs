@@ -18,6 +18,9 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 /// How long the responses may still differ once both meet the condition. Nodes report status and events with a delay.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(500);
+/// The pause after a slow poll, as a multiple of its duration. In an emulated guest, polls would otherwise starve the nodes.
+const SLOW_POLL_FACTOR: u32 = 8;
+const SLOWEST_POLL: Duration = Duration::from_secs(5);
 
 /// A pod, and what is done with it.
 #[derive(Deserialize)]
@@ -129,6 +132,7 @@ impl<'a> Run<'a> {
         // A server may have closed it during a long script.
         self.sides.iter_mut().for_each(|side| side.connection = None);
         let (both, is_met) = loop {
+            let polled_at = Instant::now();
             let [ours, theirs] = &mut self.sides;
             let both: [Observation; 2] = tokio::join!(ours.observe(step), theirs.observe(step)).into();
             let is_met = both.iter().all(|side| side.matches(&until));
@@ -139,7 +143,7 @@ impl<'a> Run<'a> {
             if is_done || !is_repeated || Instant::now() > deadline {
                 break (both, is_met);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep((polled_at.elapsed() * SLOW_POLL_FACTOR).clamp(POLL, SLOWEST_POLL)).await;
         };
 
         let has_succeeded = both.iter().all(|side| matches!(side.code, 0 | 200 | 201));

@@ -20,8 +20,8 @@ use std::process::Command;
 
 /// Pods of a short run; `KUBUS_CASES` sets another number.
 const CASES: u64 = 10;
-/// Pods that run at the same time on each cluster.
-const CONCURRENT_CASES: usize = 10;
+/// Pods that run at the same time on each cluster; `KUBUS_JOBS` sets another number.
+const CONCURRENT_CASES: u64 = 10;
 /// The name of Kubus' node. It occurs in nothing else that is observed.
 const NODE_NAME: &str = "node-under-test";
 
@@ -77,7 +77,8 @@ async fn pods_agree_with_the_kubelet() {
         let case = template.case(seed);
         (seed, comparison.run(&case).await, case.pod)
     });
-    let mut runs = std::pin::pin!(runs.buffer_unordered(CONCURRENT_CASES));
+    let concurrent_cases = setting("KUBUS_JOBS").unwrap_or(CONCURRENT_CASES);
+    let mut runs = std::pin::pin!(runs.buffer_unordered(concurrent_cases.try_into().expect("a small number")));
     let (mut done, mut skipped, mut differing) = (0, 0, Vec::new());
     while let Some((seed, outcome, pod)) = runs.next().await {
         done += 1;

@@ -486,3 +486,5 @@ rewrites:
 - ['198\.51\.100\.2\b', HOST_IP]
 # The other node is named like a word of this message.
 - [invalid NODE format, invalid reference format]
+# `kubectl wait` sometimes logs the watch that it has cancelled itself.
+- ['(?m)^E\d{4} .*"Failed to watch".*context canceled.*\n', '']

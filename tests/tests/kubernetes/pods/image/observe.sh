@@ -38,6 +38,7 @@ awk '
         for (key in mounts) print "mount " key ": " mounts[key]
     }' /proc/$$/status /proc/$$/limits /etc/resolv.conf /etc/hosts /proc/$$/mountinfo
 show /etc/hostname /etc/hostname
+[ ! -e /sys/fs/cgroup/cgroup.controllers ] || show cgroup /proc/$$/cgroup
 show oom_score_adj /proc/$$/oom_score_adj
 sysctl kernel.hostname kernel.domainname kernel.shm_rmid_forced net.ipv4.ip_local_port_range \
     net.ipv4.ip_unprivileged_port_start net.ipv4.ping_group_range | sed 's/ = /: /'
