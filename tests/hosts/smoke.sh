@@ -34,6 +34,10 @@ kubus run client --image=busybox:guest --command -- sleep 3600
 eventually request hello
 kubus exec client -- nslookup -type=a web.default.svc.cluster.local
 [ "$(kubus exec deployment/web -- cat /sys/fs/cgroup/memory.max)" = 33554432 ]
+# A reload resets a container's cgroup to the settings that systemd knows.
+systemctl daemon-reload
+[ "$(cat /sys/fs/cgroup/kubepods.slice/*/*-pod*.slice/memory.swap.max | xargs)" = "0 0" ]
+eventually kubus exec deployment/web -- grep -x 1 /sys/fs/cgroup/memory.oom.group
 
 mkdir /srv/export
 exportfs -o rw,no_root_squash,fsid=7 198.51.100.2:/srv/export

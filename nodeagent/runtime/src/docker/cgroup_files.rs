@@ -76,11 +76,13 @@ impl Files {
         })
     }
 
-    /// Makes the OOM killer end all processes of the cgroup at once, as Kubernetes does on cgroup v2.
-    pub fn kill_together(&self) {
+    /// Gives a container on cgroup v2 the settings of Kubernetes that Docker has no option for: the OOM killer ends all
+    /// its processes at once, and it never swaps. systemd resets both when it reloads, and the first in a resize.
+    pub fn apply_memory_policy(&self) {
         if self.is_unified {
             // The container may have exited, or the agent may not be root.
             let _ = std::fs::write(self.file("memory.oom.group"), "1");
+            let _ = std::fs::write(self.file("memory.swap.max"), "0");
         }
     }
 }

@@ -161,7 +161,7 @@ fn files(limits: &Limits, is_unified: bool) -> Vec<(&'static str, String)> {
             ("cpu.weight", (shares > 0).then(|| weight(shares).to_string())),
             ("cpu.max", (quota > 0).then(|| format!("{quota} {period}"))),
             ("memory.max", Some(if memory > 0 { memory.to_string() } else { "max".to_owned() })),
-            ("memory.swap.max", (memory > 0).then(|| "0".to_owned())),
+            ("memory.swap.max", Some("0".to_owned())),
         ]
         .to_vec()
     } else {
@@ -185,7 +185,8 @@ fn properties(limits: &Limits) -> Vec<String> {
         (shares > 0).then(|| format!("CPUWeight={}", weight(shares))),
         (quota > 0).then(|| format!("CPUQuota={}%", (quota * 100 + period - 1) / period)),
         Some(if memory > 0 { format!("MemoryMax={memory}") } else { "MemoryMax=infinity".to_owned() }),
-        (memory > 0).then(|| "MemorySwapMax=0".to_owned()),
+        // Unlike the swap limit of a container, this one survives a reload of systemd.
+        Some("MemorySwapMax=0".to_owned()),
     ];
     rows.into_iter().flatten().collect()
 }

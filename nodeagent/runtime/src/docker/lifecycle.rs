@@ -127,7 +127,7 @@ pub(super) async fn start_container(
         return Err(StartError::Start { id, name: spec.name.clone(), error, exit_code });
     }
     if let Some(files) = cgroup_files::find(runtime, &spec.owner.uid, &id) {
-        files.kill_together();
+        files.apply_memory_policy();
     }
     // Inspect for the exact start time, and in case it has already exited.
     listing::inspect(docker, &id).await.map_err(StartError::Create)
@@ -147,7 +147,8 @@ pub(super) async fn signal(docker: &Docker, id: &str, signal: &str) -> Result<()
 pub(super) async fn resize(runtime: &DockerRuntime, id: &str, limits: &Limits) -> Result<(), RuntimeError> {
     let docker = &runtime.docker;
     let uid = listing::inspect(docker, id).await?.owner.uid;
-    check_memory(cgroup_files::find(runtime, &uid, id), limits)?;
+    let cgroup = cgroup_files::find(runtime, &uid, id);
+    check_memory(cgroup.as_ref(), limits)?;
     let memory = (limits.memory_bytes > 0).then(|| limits.memory_bytes.max(MEMORY_MINIMUM_BYTES));
     let body = ContainerUpdateBody {
         cpu_shares: Some(limits.cpu_shares),
@@ -158,14 +159,18 @@ pub(super) async fn resize(runtime: &DockerRuntime, id: &str, limits: &Limits) -
         memory_swap: memory,
         ..ContainerUpdateBody::default()
     };
-    docker.update_container(id, body).await.map_err(|e| failure(id, e))
+    docker.update_container(id, body).await.map_err(|e| failure(id, e))?;
+    if let Some(files) = cgroup {
+        files.apply_memory_policy();
+    }
+    Ok(())
 }
 
 /// Refuses a memory limit below the cgroup's usage. On cgroup v2 the kernel would accept it and kill a process.
-pub(super) fn check_memory(cgroup: Option<cgroup_files::Files>, limits: &Limits) -> Result<(), RuntimeError> {
+pub(super) fn check_memory(cgroup: Option<&cgroup_files::Files>, limits: &Limits) -> Result<(), RuntimeError> {
     let limit = limits.memory_bytes;
     if limit > 0
-        && cgroup.and_then(|files| files.reading()).is_some_and(|used| used.memory_bytes > limit.unsigned_abs())
+        && cgroup.and_then(cgroup_files::Files::reading).is_some_and(|used| used.memory_bytes > limit.unsigned_abs())
     {
         return Err(RuntimeError::Refused(format!("cannot set a memory limit ({limit}) below current usage")));
     }

@@ -242,7 +242,8 @@ impl Runtime for DockerRuntime {
         async move {
             let group = self.pod_cgroup(uid).ok_or_else(|| "the node agent is not root on the Docker host".to_owned());
             let group = group.map_err(RuntimeError::Refused)?;
-            lifecycle::check_memory(cgroup_files::Files::open(Path::new(cgroup_files::ROOT), group.path()), limits)?;
+            let files = cgroup_files::Files::open(Path::new(cgroup_files::ROOT), group.path());
+            lifecycle::check_memory(files.as_ref(), limits)?;
             group.limit(limits).await
         }
         .boxed()

@@ -26,13 +26,18 @@ pub(super) async fn counters(runtime: &DockerRuntime) -> Result<Vec<Counters>, R
         let node = runtime.settings.cgroups.as_ref().map(|all| all.node(&text(label::CLUSTER), &text(label::NODE)));
         let pod = node.map(|node| node.pod(&text(label::POD_UID)).path());
         let files = cgroup_files::Files::of_container(Path::new(cgroup_files::ROOT), pod.as_deref(), &id);
+        let is = |key: &str, value: &str| labels.get(key).is_some_and(|known| known == value);
+        let is_own = is(label::CLUSTER, &runtime.cluster) && is(label::NODE, &runtime.node);
+        // The agent is not notified when systemd reloads, and this is its only regular visit to each cgroup.
+        if is_own && let Some(files) = &files {
+            files.apply_memory_policy();
+        }
         let reading = match files.and_then(|files| files.reading()) {
             Some(reading) => reading,
             None => query_daemon(&runtime.docker, &id).await?,
         };
-        let is = |key: &str, value: &str| labels.get(key).is_some_and(|known| known == value);
         Some(Counters {
-            own: is(label::CLUSTER, &runtime.cluster) && is(label::NODE, &runtime.node),
+            own: is_own,
             owner: listing::owner(&labels),
             name: listing::text(&labels, label::CONTAINER_NAME),
             id,

@@ -235,7 +235,7 @@ parts:
 
 - &exec
   one_of:
-  - {shell: "kubectl exec @POD@ -c main -- sh -c '. /bin/observe; exit 7' 2>/dev/null", compare: exec}
+  - {shell: "kubectl exec @POD@ -c main -- sh -c '. /bin/observe; cd /sys/fs/cgroup; grep -s . memory.swap.max memory.oom.group pids.max; exit 7' 2>/dev/null", compare: exec}
   - {shell: "kubectl exec @POD@ -c main -- sh -c 'echo out; echo error >&2; kill -9 $$' 2>@HOST@/errors; sed 's/^/stderr /' @HOST@/errors", compare: exec}
   - {shell: "seq 200000 | kubectl exec -i @POD@ -c main -- cat | md5sum", compare: exec}
   - {shell: "kubectl exec @POD@ -c main -- absent >/dev/null 2>&1", compare: exec of a missing command}
@@ -264,7 +264,7 @@ parts:
     - request: GET @URL@
       until: 'main.resources.(requests.cpu: 30m|limits.cpu: 700m|limits.memory: (96|48)Mi)'
       compare: resized
-    - {shell: "kubectl exec @POD@ -c main -- sh -c 'cd /sys/fs/cgroup; grep -s . memory.max cpu.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us cpu/cpu.shares'", compare: resized cgroup}
+    - {shell: "kubectl exec @POD@ -c main -- sh -c 'cd /sys/fs/cgroup; grep -s . memory.max memory.swap.max memory.oom.group cpu.max cpu.weight memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us cpu/cpu.shares'", compare: resized cgroup}
 
 - &exit {shell: {one_of: ['echo 1 1<>@HOST@/state/control', 'echo 255 1<>@HOST@/state/control']}}
 - &success {shell: 'echo 0 1<>@HOST@/state/control'}
