@@ -95,6 +95,7 @@ impl Agent {
         let mut host = host?;
         host.cpus = config.cpus.unwrap_or(host.cpus);
         host.memory_bytes = config.memory_bytes.unwrap_or(host.memory_bytes);
+        let managers = Managers { memory_capacity_bytes: Some(host.memory_bytes), ..managers };
         let reserved = config.reserved + Amounts::for_thresholds(&config.eviction.thresholds, &host);
         let left = reserved.left_of(&host);
         let volumes = local_volumes::directory(&config.data_dir);

@@ -19,6 +19,8 @@ pub struct Managers {
     pub policy: Policy,
     /// What its pods occupy.
     pub allocations: Mutex<Allocations>,
+    /// Its memory with what is reserved; `None` outside a running agent.
+    pub memory_capacity_bytes: Option<i64>,
     /// The users of its images.
     pub accounts: Accounts,
     /// `None` for simulated nodes and for an agent that may not mount.

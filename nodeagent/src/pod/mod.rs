@@ -18,6 +18,7 @@ pub mod handler;
 pub mod hook;
 pub mod machine;
 pub mod message;
+mod oom_score;
 pub mod perform;
 mod placement;
 pub mod probe;

@@ -1,7 +1,8 @@
 //! Requests and limits of a container as cgroup settings.
 //! <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#how-pods-with-resource-limits-are-run>
 
-use super::qos::{Class, amount, class};
+use super::oom_score;
+use super::qos::amount;
 use super::state::spec;
 use crate::runtime::Limits;
 use crate::runtime::internal::limits::MEMORY_MINIMUM_BYTES;
@@ -34,7 +35,7 @@ pub(super) fn requested_limits(pod: &Pod, container: &Container, node_memory_byt
     let cpu_request = milli(requests, "cpu").or(milli(limits, "cpu")).unwrap_or(0);
     // Runtimes size themselves by their container's limit, so it shows the pod's.
     let limit = |name| amount(limits, name).or_else(|| pod_limit(pod, name));
-    Limits { oom_score_adj: oom_score(pod, container, node_memory_bytes), ..settings(cpu_request, limit) }
+    Limits { oom_score_adj: oom_score::adjustment(pod, container, node_memory_bytes), ..settings(cpu_request, limit) }
 }
 
 /// The pod-level limit of a resource.
@@ -103,20 +104,6 @@ fn settings(cpu_request_milli: i64, limit: impl Fn(&'static str) -> Option<Quant
         cpu_period_us: CPU_PERIOD_US,
         memory_bytes: limit("memory").map_or(0, Quantity::value),
         oom_score_adj: 0,
-    }
-}
-
-/// A container's OOM score adjustment:
-/// <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#node-out-of-memory-behavior>.
-fn oom_score(pod: &Pod, container: &Container, node_memory_bytes: i64) -> i64 {
-    match class(pod) {
-        Class::Guaranteed => -997,
-        Class::BestEffort => 1000,
-        Class::Burstable => {
-            let requests = container.resources.as_ref().and_then(|r| r.requests.as_ref());
-            let request = amount(requests, "memory").map_or(0, Quantity::value);
-            (1000 - 1000 * request / node_memory_bytes.max(1)).clamp(3, 999)
-        }
     }
 }
 

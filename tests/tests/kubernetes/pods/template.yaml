@@ -449,6 +449,24 @@ setup:
     kubectl wait pod link key '--for=jsonpath={.status.containerStatuses[0].state.waiting.reason}=CreateContainerConfigError' --timeout=90s
     kubectl get pods -o 'jsonpath={range .items[*]}{.metadata.name}: {.status.reason}{"\n"}{end}'
     kubectl delete pods --all --wait=false
+- compare: OOM scores
+  shell: |
+    container() {
+      echo "{name: $1, image: 'pod:plain', resources: {requests: {memory: $2}}, $3
+        command: [sh, -c, 'cat /proc/self/oom_score_adj; exec sleep 999']}"
+    }
+    pod() {
+      echo "---
+      {apiVersion: v1, kind: Pod, metadata: {name: $1}, spec: {terminationGracePeriodSeconds: 0, $2,
+        initContainers: [$(container sidecar 100Mi 'restartPolicy: Always,')], containers: [$(container app 300Mi)]}}"
+    }
+    { pod shared 'resources: {requests: {memory: 1Gi}}'; pod critical 'priorityClassName: system-node-critical'; } | kubectl create -f -
+    kubectl wait pod shared critical --for=condition=Ready --timeout=180s
+    for source in 'shared -c sidecar' 'shared -c app' 'critical -c app'; do
+      until score=$(kubectl logs $source) && [ -n "$score" ]; do sleep 1; done
+      echo "$source: $score"
+    done
+    kubectl delete pod shared critical
 
 case:
   all_of:
