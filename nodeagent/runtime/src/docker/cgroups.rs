@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// Where `systemctl set-property --runtime` keeps a unit's settings.
 const SYSTEMD_SETTINGS: &str = "/run/systemd/system.control";
+/// Drop-ins here apply to new units without a reload, which would reset the cgroups of all containers on the host.
+const SYSTEMD_UNITS: &str = "/run/systemd/system";
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The `kubepods` cgroup.
@@ -44,6 +46,27 @@ impl Hierarchy {
     /// The cgroup of a node. Its name is hashed, since a slice's name has at most 255 characters.
     pub fn node(&self, cluster: &str, node: &str) -> Cgroup {
         self.0.child(format!("{}{:08x}", cluster_prefix(cluster), fnv32a(node.as_bytes())))
+    }
+
+    /// Leaves the pods to the agent when the host shuts down. By default systemd stops every slice at once, and signals
+    /// its containers without their preStop hooks or their order.
+    pub fn exempt_from_shutdown(&self) -> io::Result<()> {
+        for name in self.drop_in_directories() {
+            let directory = Path::new(SYSTEMD_UNITS).join(name);
+            fs::create_dir_all(&directory)?;
+            fs::write(directory.join("kubus.conf"), "[Unit]\nDefaultDependencies=no\n")?;
+        }
+        Ok(())
+    }
+
+    /// Those of its slice, of the ancestors, which would stop it, and of all descendants.
+    fn drop_in_directories(&self) -> Vec<String> {
+        let Self(top) = self;
+        if !top.is_slice {
+            return Vec::new();
+        }
+        let descendants = top.child(String::new());
+        (1..=descendants.names.len()).map(|depth| format!("{}.d", descendants.slice(depth))).collect()
     }
 }
 
@@ -224,6 +247,19 @@ mod tests {
         assert_eq!(group(false).name(), "/kubepods/n/poda-b");
         assert_eq!(group(true).name(), "kubepods-n-poda_b.slice");
         assert_eq!(group(true).path(), "kubepods.slice/kubepods-n.slice/kubepods-n-poda_b.slice");
+    }
+
+    #[test]
+    fn drop_ins_cover_the_ancestors_and_descendants_of_a_slice() {
+        let hierarchy = |is_slice| Hierarchy(Cgroup { names: vec!["a".into(), "kubepods".into()], is_slice });
+        assert_eq!(hierarchy(true).drop_in_directories(), ["a.slice.d", "a-kubepods.slice.d", "a-kubepods-.slice.d"]);
+        assert!(hierarchy(false).drop_in_directories().is_empty());
+    }
+
+    #[test]
+    fn a_pod_without_limits_of_its_own_cannot_swap() {
+        assert!(files(&Limits::default(), true).contains(&("memory.swap.max", "0".to_owned())));
+        assert_eq!(properties(&Limits::default()), ["MemoryMax=infinity", "MemorySwapMax=0"]);
     }
 
     #[test]

@@ -88,6 +88,9 @@ impl DockerRuntime {
             ..Settings::default()
         };
         if let Some(hierarchy) = &self.settings.cgroups {
+            if let Err(error) = hierarchy.exempt_from_shutdown() {
+                tracing::warn!(%error, "cannot configure systemd; a shutdown of the host will skip the pods' preStop hooks");
+            }
             let memory_bytes = if reserved_bytes > 0 { info.mem_total.unwrap_or(0) - reserved_bytes } else { 0 };
             let limits = Limits { memory_bytes, ..Limits::default() };
             if let Err(error) = hierarchy.node(&self.cluster, &self.node).limit(&limits).await {
