@@ -27,11 +27,13 @@ spec:
   template:
     metadata: {labels: {app: keeper}}
     spec:
+      terminationGracePeriodSeconds: 300
       volumes: [{name: data, persistentVolumeClaim: {claimName: keeper}}]
       containers:
       - name: keeper
         image: busybox:guest
         volumeMounts: [{name: data, mountPath: /data}]
+        lifecycle: {preStop: {exec: {command: [sh, -c, 'sleep 80; printf "drained " >>/data/life']}}}
         command: [sh, -c, 'note() { printf "$1 " >>/data/life; sync /data/life /data; }; trap "note stopped; exit" TERM; note started; httpd -f -h /data & wait']
 END
 }
@@ -76,10 +78,13 @@ eventually keeper_has started
 eventually guest kubus status
 
 stage "A reboot stops the pod gracefully and starts it again"
+# The hook takes longer than the unit's TimeoutStopSec.
+guest kubus up --shutdown-grace-period 5m
+eventually keeper_has started
 guest 'rm /usr/local/sbin/nft; systemctl reboot' || :
 await_exit
 boot_systemd_guest
-eventually keeper_has 'started stopped started'
+eventually keeper_has 'started drained stopped started'
 eventually guest kubus status
 
 stage "A power cut loses no acknowledged write"
@@ -88,7 +93,7 @@ eventually grep -qx configmap/write-20 "$work/acknowledged"
 kill -KILL "$qemu"
 await_exit
 boot_systemd_guest
-eventually keeper_has 'started stopped started started'
+eventually keeper_has 'started drained stopped started started'
 guest kubus get configmaps -o name >"$work/stored"
 if grep -vxFf "$work/stored" "$work/acknowledged"; then fail "these writes are lost"; fi
 eventually guest kubus status

@@ -17,6 +17,7 @@ pub mod process;
 pub mod purge;
 pub mod ready;
 pub mod restart;
+mod shutdown;
 pub mod startup;
 pub mod supervise;
 pub mod up;

@@ -16,8 +16,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Timeout of a graceful node shutdown. Node agents give pods 30 s and need some time themselves.
-const POWER_OFF_LIMIT: Duration = Duration::from_secs(45);
 /// Timeout of a component's subcommand, which may read a whole store or remove every container.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Polling interval while waiting for a process to exit.
@@ -275,10 +273,11 @@ pub fn send(id: i32, signal: Signal) -> nix::Result<()> {
 
 /// Signals a host shutdown to node agents, and waits up to a limit for them to terminate their pods and exit.
 pub fn power_off(home: &Home, agents: &[String]) -> anyhow::Result<()> {
+    let timeout = super::shutdown::timeout(home, agents);
     for name in agents {
         signal(home, name, Signal::SIGPWR)?;
     }
-    wait_until(POWER_OFF_LIMIT, || agents.iter().all(|name| running(home, name).is_none()));
+    wait_until(timeout, || agents.iter().all(|name| running(home, name).is_none()));
     Ok(())
 }
 

@@ -227,6 +227,8 @@ pub async fn run(home: &Home, mut supervisor: Supervisor) -> anyhow::Result<()> 
     maintenance.abort();
     if is_host_shutting_down() {
         let agents: Vec<String> = process::known(home).into_iter().filter(|n| n.starts_with("nodeagent-")).collect();
+        // Without the extension, the unit's own timeout still covers the default grace period.
+        _ = super::shutdown::extend_stop_timeout(home, &agents);
         process::power_off(home, &agents)?;
     }
     down::stop_processes(home)
