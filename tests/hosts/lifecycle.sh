@@ -78,8 +78,9 @@ eventually keeper_has started
 eventually guest kubus status
 
 stage "A reboot stops the pod gracefully and starts it again"
-# The hook takes longer than the unit's TimeoutStopSec.
-guest kubus up --shutdown-grace-period 5m
+# The hook takes longer than the unit's TimeoutStopSec. The scope stands for a login session, which ends first.
+guest systemd-run --scope kubus up --shutdown-grace-period 5m
+eventually guest 'grep kubus.service "/proc/$(cat /var/lib/kubus/run/nodeagent-guest.pid)/cgroup"'
 eventually keeper_has started
 guest 'rm /usr/local/sbin/nft; systemctl reboot' || :
 await_exit

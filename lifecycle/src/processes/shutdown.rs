@@ -1,9 +1,10 @@
-//! How long a graceful shutdown waits for the node agents, and how it keeps systemd waiting too.
+//! How long a graceful shutdown waits for the node agents, and how it keeps systemd from ending them sooner.
 
 use super::process;
 use crate::Home;
 use jiff::SignedDuration;
 use std::os::unix::net::UnixDatagram;
+use std::path::Path;
 use std::time::Duration;
 
 /// The agent's default for `--shutdown-grace-period`.
@@ -16,6 +17,7 @@ const SUPERVISOR_MARGIN: Duration = Duration::from_secs(30);
 const LONGEST_GRACE_PERIOD: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Not taken from `NOTIFY_SOCKET`, which the unit unsets.
 const SYSTEMD_SOCKET: &str = "/run/systemd/notify";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// The time that the slowest of `agents` may take. It follows their command lines, since the saved settings may be newer.
 pub fn timeout(home: &Home, agents: &[String]) -> Duration {
@@ -31,6 +33,26 @@ pub fn extend_stop_timeout(home: &Home, agents: &[String]) -> std::io::Result<()
     UnixDatagram::unbound()?.send_to(message.as_bytes(), SYSTEMD_SOCKET).map(drop)
 }
 
+/// Moves a process into `kubus.service` if the caller is in it. systemd ends a login session's processes as soon as a
+/// shutdown begins, and an agent among them would not stop its pods.
+pub fn move_into_service(pid: impl std::fmt::Display) {
+    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    for file in cgroups.lines().filter_map(service_process_list) {
+        // The process may have exited.
+        _ = std::fs::write(file, pid.to_string());
+    }
+}
+
+/// The `cgroup.procs` for a line of `/proc/PID/cgroup`, if that names the service.
+fn service_process_list(line: &str) -> Option<String> {
+    let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+    let hierarchy = match controllers.trim_start_matches("name=") {
+        "" if Path::new(CGROUP_ROOT).join("unified").exists() => "unified",
+        named => named,
+    };
+    path.ends_with("/kubus.service").then(|| format!("{CGROUP_ROOT}/{hierarchy}{path}/cgroup.procs"))
+}
+
 fn grace_period(command_line: &str) -> Duration {
     let words: Vec<&str> = command_line.split(['\0', '=']).collect();
     let flag = words.windows(2).rfind(|pair| pair[0] == "--shutdown-grace-period");
@@ -41,6 +63,13 @@ fn grace_period(command_line: &str) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_service_takes_processes_into_its_cgroup() {
+        let list = service_process_list("1:name=systemd:/system.slice/kubus.service");
+        assert_eq!(list.as_deref(), Some("/sys/fs/cgroup/systemd/system.slice/kubus.service/cgroup.procs"));
+        assert_eq!(service_process_list("0::/user.slice/user-0.slice/session-1.scope"), None);
+    }
 
     #[test]
     fn the_grace_period_is_the_last_on_the_command_line() {

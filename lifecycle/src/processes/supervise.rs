@@ -218,9 +218,10 @@ pub async fn run(home: &Home, mut supervisor: Supervisor) -> anyhow::Result<()> 
         if let Some(_unpaused) = process::try_lock(&pause_file(home)) {
             restarter.step(home, true);
         }
-        // A process that `kubus up` has started from a shell did not inherit the adjustment.
+        // A process that `kubus up` has started from a shell has inherited neither the adjustment nor the cgroup.
         if let Some(alive) = restarter.alive.as_ref().filter(|alive| **alive != protected) {
             alive.iter().for_each(protect);
+            alive.iter().for_each(super::shutdown::move_into_service);
             protected.clone_from(alive);
         }
     }
