@@ -94,11 +94,11 @@ END
     mke2fs -q -t ext4 -d "$root" "$work/disk" 30G
 }
 
-# Boots that guest, with the arguments as options of QEMU. The CPU model has no AVX, which is slow to emulate.
+# Boots that guest. The CPU model has no AVX, which is slow to emulate.
 boot_systemd_guest() {
     # That service compiles the distribution's profiles for a minute. Docker loads its own.
     kernel_options="console=ttyS0 systemd.getty_auto=no systemd.firstboot=no systemd.mask=apparmor.service"
-    start_guest qemu-system-x86_64 -cpu Nehalem -kernel "$root"/boot/vmlinuz-* -initrd "$root"/boot/initrd.img-* "$@"
+    start_guest qemu-system-x86_64 -cpu Nehalem -kernel "$root"/boot/vmlinuz-* -initrd "$root"/boot/initrd.img-*
 }
 
 # Makes the sandbox a host with Docker, and unpacks the archive $1 into $work/archive.
