@@ -69,6 +69,9 @@ cat >cni/pods.conflist <<END
    "ipam": {"type": "host-local", "subnet": "10.244.0.0/24", "dataDir": "$directory/addresses"}},
   {"type": "portmap", "capabilities": {"portMappings": true}}]}
 END
+# Some machines let not even root lower a score.
+restricts_oom_score=false
+(echo -998 >/proc/self/oom_score_adj) 2>/dev/null || restricts_oom_score=true
 cat >containerd.toml <<END
 version = 2
 root = "$directory/containerd"
@@ -76,7 +79,7 @@ disabled_plugins = ["io.containerd.internal.v1.opt"]
 grpc.address = "$directory/containerd.sock"
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "docker.io/library/pause:reference"
-restrict_oom_score_adj = true
+restrict_oom_score_adj = $restricts_oom_score
 # The defaults since containerd 2.0.
 enable_unprivileged_ports = true
 enable_unprivileged_icmp = true
