@@ -286,6 +286,7 @@ pub const GUESTS: &[&Tool] = &[
         source: Source::Other(install::qemu),
     },
     &debian("openssh-client", &["ssh", "ssh-keygen"], "runs commands in a guest"),
+    &CLIENTS,
 ];
 pub const ARM64_BUILD: &[&Tool] = &[
     &debian("gcc-aarch64-linux-gnu libc6-dev-arm64-cross", &["aarch64-linux-gnu-gcc"], "compiles and links for arm64"),
