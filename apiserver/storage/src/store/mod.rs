@@ -10,6 +10,7 @@ pub mod fenced;
 mod headroom;
 pub mod layout;
 mod local;
+mod parts;
 pub(crate) mod records;
 mod sled_disk;
 mod space;

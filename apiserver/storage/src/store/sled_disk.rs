@@ -2,8 +2,8 @@
 
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
 use super::headroom::{self, Pressure, Room};
+use super::parts::{self, Head, PART_BYTES, Plan, part_key};
 use super::space::Space;
-use std::collections::HashMap;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -17,9 +17,8 @@ const CACHE_BYTES: u64 = 8 << 20;
 /// Size of sled's segments and write buffers, in bytes. A page larger than a quarter of this would go to a blob file,
 /// which sled never syncs. With [`PART_BYTES`] and at most twenty values per page, no page is that large.
 const SEGMENT_BYTES: usize = 2 << 20;
-/// Maximum size of a sled value in bytes; larger values are split into parts. sled caches hundreds of pages regardless
-/// of its limit, each with about twenty values, so values must be small.
-const PART_BYTES: usize = 4 << 10;
+/// The most rows that sled keeps in one page.
+const PAGE_ROWS: usize = 16;
 /// Extra lookups per row in a long scan. sled evicts from one of its 256 cache shards only after 64 accesses to that
 /// shard, so it would otherwise cache everything that is read once. The eviction itself costs more than these lookups.
 const LOOKUPS_PER_ROW: usize = 4;
@@ -30,12 +29,6 @@ const SHORT_SCAN_ROWS: usize = 64;
 const COPY_ROWS: usize = 32;
 /// A copy is synced after this many bytes. One large sync at its end would delay those of the Raft log by seconds.
 const COPY_SYNC_BYTES: usize = 4 << 20;
-/// Key prefix of parts.
-const PARTS: u8 = b'~';
-/// First byte of a value that is stored whole.
-const WHOLE: u8 = 0;
-/// First byte of a value that is split into parts. The number of parts follows.
-const SPLIT: u8 = 1;
 /// How long to wait for the file lock.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// Interval between attempts to take the lock.
@@ -77,8 +70,8 @@ pub struct SledDisk {
     headroom_due: Mutex<Instant>,
     /// See [`Disk::note_objects`].
     object_bytes: AtomicU64,
-    /// Number of parts of each split value, so that parts are removed together with their value.
-    part_counts: Mutex<HashMap<Vec<u8>, u16>>,
+    /// Held from the plan of a write to its end.
+    writing: Mutex<()>,
 }
 
 /// A raw sled row.
@@ -95,41 +88,39 @@ fn failed(error: sled::Error) -> DiskError {
     }
 }
 
-fn part_key(key: &[u8], part: u16) -> Vec<u8> {
-    let mut out = Vec::with_capacity(key.len() + 3);
-    out.push(PARTS);
-    out.extend_from_slice(key);
-    out.extend_from_slice(&part.to_be_bytes());
-    out
-}
-
-/// If `key` is the key of a part, counts it for its value.
-fn note_part(part_counts: &mut HashMap<Vec<u8>, u16>, key: &[u8]) {
-    if let Some((of, part)) = key.strip_prefix(&[PARTS]).and_then(|rest| rest.split_last_chunk::<2>()) {
-        let count = part_counts.entry(of.to_vec()).or_default();
-        *count = (*count).max(u16::from_be_bytes(*part).saturating_add(1));
-    }
+/// See [`LOOKUPS_PER_ROW`]. The read that this follows reports any error.
+fn hasten_eviction(database: &sled::Db, key: &[u8]) {
+    (0..LOOKUPS_PER_ROW).for_each(|_| _ = database.get(key));
 }
 
 impl SledDisk {
     /// Copies all rows into an empty store. Concurrent writes may be copied only in part, so the caller must replay
     /// them.
     pub fn copy_to(&self, fresh: &SledDisk) -> Result<(), DiskError> {
-        let mut part_counts = fresh.part_counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut rows = self.evicting(self.database.iter()).peekable();
+        let heads = self.database.range(..[parts::PREFIX]).chain(self.database.range([parts::PREFIX + 1]..));
+        let mut heads = self.evicting(heads).peekable();
         let mut unsynced_bytes = 0;
-        while rows.peek().is_some() {
+        while heads.peek().is_some() {
             if fresh.space.exhausted() {
                 return Err(DiskError::Failed("no space left for the copy".to_owned()));
             }
-            let mut batch = sled::Batch::default();
-            for row in rows.by_ref().take(COPY_ROWS) {
-                let (key, stored) = row.map_err(failed)?;
-                note_part(&mut part_counts, &key);
-                unsynced_bytes += stored.len();
-                batch.insert(key, stored);
+            let mut plan = Plan::default();
+            while plan.rows.len() < COPY_ROWS
+                && unsynced_bytes < COPY_SYNC_BYTES
+                && let Some(row) = heads.next()
+            {
+                let (key, head) = row.map_err(failed)?;
+                for part in 0..Head::parse(&head)?.part_count() {
+                    let part_key = part_key(&key, part);
+                    // A concurrent write may have removed it.
+                    let Some(bytes) = self.part(&part_key)? else { continue };
+                    unsynced_bytes += bytes.len();
+                    plan.new_parts.push((part_key, bytes));
+                }
+                unsynced_bytes += head.len();
+                plan.rows.push((key.to_vec(), Some(head)));
             }
-            fresh.database.apply_batch(batch).map_err(failed)?;
+            fresh.apply(plan).map_err(failed)?;
             if unsynced_bytes >= COPY_SYNC_BYTES {
                 fresh.sync()?;
                 unsynced_bytes = 0;
@@ -150,14 +141,13 @@ impl SledDisk {
     }
 
     /// Wraps a scan so that sled evicts the scanned pages from its cache.
-    fn evicting(&self, rows: sled::Iter) -> impl Iterator<Item = StoredRow> + use<> {
+    fn evicting<I: Iterator<Item = StoredRow>>(&self, rows: I) -> impl Iterator<Item = StoredRow> + use<I> {
         let database = self.database.clone();
         rows.enumerate().map(move |(position, row)| {
             if position >= SHORT_SCAN_ROWS
                 && let Ok((key, _)) = &row
             {
-                // The scan itself reports any read error, at this row or the next.
-                (0..LOOKUPS_PER_ROW).for_each(|_| _ = database.get(key));
+                hasten_eviction(&database, key);
             }
             row
         })
@@ -236,41 +226,64 @@ impl SledDisk {
                 File::open(parent).and_then(|f| f.sync_all()).map_err(io)?;
             }
         }
-        let disk = Self {
+        Ok(Self {
             database,
             file,
             space,
             headroom_due: Mutex::new(Instant::now()),
             object_bytes: AtomicU64::default(),
-            part_counts: Mutex::default(),
-        };
-        let mut part_counts: HashMap<Vec<u8>, u16> = HashMap::new();
-        for row in disk.evicting(disk.database.scan_prefix([PARTS])) {
-            let (key, _) = row.map_err(|error| match failed(error) {
-                DiskError::Damaged(reason) => damaged(reason),
-                DiskError::Failed(reason) => io(std::io::Error::other(reason)),
-            })?;
-            note_part(&mut part_counts, &key);
-        }
-        Ok(Self { part_counts: Mutex::new(part_counts), ..disk })
+            writing: Mutex::default(),
+        })
+    }
+
+    fn part(&self, part_key: &[u8]) -> Result<Option<sled::IVec>, DiskError> {
+        let bytes = self.database.get(part_key).map_err(failed)?;
+        hasten_eviction(&self.database, part_key);
+        Ok(bytes)
+    }
+
+    fn part_count(&self, key: &[u8]) -> Result<u16, DiskError> {
+        let Some(stored) = self.database.get(key).map_err(failed)? else { return Ok(0) };
+        Ok(Head::parse(&stored)?.part_count())
     }
 
     fn whole(&self, key: &[u8], stored: &[u8]) -> Result<Vec<u8>, DiskError> {
-        match stored.split_first() {
-            Some((&WHOLE, value)) => Ok(value.to_vec()),
-            Some((&SPLIT, count)) => {
-                let count =
-                    <[u8; 2]>::try_from(count).map_err(|_| DiskError::Damaged("invalid part count".to_owned()))?;
-                let mut value = Vec::with_capacity(usize::from(u16::from_be_bytes(count)) * PART_BYTES);
-                for part in 0..u16::from_be_bytes(count) {
-                    let bytes = self.database.get(part_key(key, part)).map_err(failed)?;
-                    let bytes = bytes.ok_or_else(|| DiskError::Damaged("a part of a value is missing".to_owned()))?;
-                    value.extend_from_slice(&bytes);
-                }
-                Ok(value)
-            }
-            _ => Err(DiskError::Damaged("unknown value tag".to_owned())),
+        let count = match Head::parse(stored)? {
+            Head::Whole(value) => return Ok(value.to_vec()),
+            Head::Split(count) => count,
+        };
+        let missing = || DiskError::Damaged("a part of a value is missing".to_owned());
+        let mut value = Vec::with_capacity(usize::from(count) * PART_BYTES);
+        for part in 0..count {
+            value.extend_from_slice(&self.part(&part_key(key, part))?.ok_or_else(missing)?);
         }
+        Ok(value)
+    }
+
+    /// Single writes reach sled's log in order, and a torn log is recovered up to the tear.
+    fn apply(&self, plan: Plan) -> sled::Result<()> {
+        if plan.new_parts.len() > PAGE_ROWS {
+            // sled writes a page again whenever it splits, so the pages are split while their rows are still empty.
+            for (key, _) in &plan.new_parts {
+                self.database.insert(key, sled::IVec::default())?;
+            }
+        }
+        for (key, bytes) in plan.new_parts {
+            self.database.insert(key, bytes)?;
+        }
+        let mut batch = sled::Batch::default();
+        for (key, row) in plan.rows {
+            match row {
+                Some(row) if plan.in_order => _ = self.database.insert(key, row)?,
+                Some(row) => batch.insert(key, row),
+                None => batch.remove(key),
+            }
+        }
+        // Even an empty batch costs an extra write to the file.
+        if !plan.in_order {
+            self.database.apply_batch(batch)?;
+        }
+        plan.old_parts.into_iter().try_for_each(|key| self.database.remove(key).map(drop))
     }
 
     fn row(&self, row: StoredRow) -> Result<Row, DiskError> {
@@ -279,66 +292,10 @@ impl SledDisk {
     }
 }
 
-/// Number of parts that a value is split into; 0 if it is stored whole.
-fn count_parts(value: &[u8]) -> Result<u16, DiskError> {
-    let parts = if value.len() > PART_BYTES { value.len().div_ceil(PART_BYTES) } else { 0 };
-    u16::try_from(parts).map_err(|_| DiskError::Failed("a value is too large".to_owned()))
-}
-
-/// Writes a value: whole, or its parts followed by their count.
-fn put_rows(
-    key: Vec<u8>,
-    value: &[u8],
-    parts: u16,
-    mut put: impl FnMut(Vec<u8>, sled::IVec) -> sled::Result<()>,
-) -> sled::Result<()> {
-    if parts == 0 {
-        return put(key, [&[WHOLE], value].concat().into());
-    }
-    for (part, bytes) in (0..parts).zip(value.chunks(PART_BYTES)) {
-        put(part_key(&key, part), bytes.into())?;
-    }
-    put(key, [&[SPLIT], parts.to_be_bytes().as_slice()].concat().into())
-}
-
 impl Disk for SledDisk {
     fn write(&self, batch: Batch) -> Result<(), DiskError> {
-        let mut part_counts = self.part_counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_new = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| value.is_some() && !part_counts.contains_key(key);
-        if batch.in_order && batch.writes.iter().all(is_new) {
-            // A sled batch costs an extra write to the file. Single inserts reach sled's log in order, and a torn log
-            // is recovered up to the tear.
-            for (key, value) in batch.writes {
-                let value = value.unwrap_or_default();
-                let parts = count_parts(&value)?;
-                if parts > 0 {
-                    // A crash may leave parts without their count row. The key's next write removes them.
-                    part_counts.insert(key.clone(), parts);
-                }
-                let insert = |key, stored| self.database.insert::<Vec<u8>, sled::IVec>(key, stored).map(drop);
-                put_rows(key, &value, parts, insert).map_err(failed)?;
-            }
-            return Ok(());
-        }
-        let mut out = sled::Batch::default();
-        for (key, value) in batch.writes {
-            let parts = value.as_deref().map_or(Ok(0), count_parts)?;
-            let before = if parts > 0 { part_counts.insert(key.clone(), parts) } else { part_counts.remove(&key) };
-            for part in parts..before.unwrap_or_default() {
-                out.remove(part_key(&key, part));
-            }
-            match value {
-                Some(value) => {
-                    put_rows(key, &value, parts, |key, stored| {
-                        out.insert(key, stored);
-                        Ok(())
-                    })
-                    .map_err(failed)?;
-                }
-                None => out.remove(key),
-            }
-        }
-        self.database.apply_batch(out).map_err(failed)
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        self.apply(parts::plan(batch, |key| self.part_count(key))?).map_err(failed)
     }
 
     fn sync(&self) -> Result<(), DiskError> {
@@ -424,6 +381,25 @@ mod tests {
         assert_eq!(disk.database.len(), 0);
         let blobs = std::fs::read_dir(directory.path().join("blobs")).map(|files| files.count()).unwrap_or_default();
         assert_eq!(blobs, 0, "sled does not sync the files it puts large pages in");
+    }
+
+    #[test]
+    fn copy_omits_parts_without_a_head_and_writes_large_values_once() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [old, fresh] = ["old", "fresh"].map(|name| SledDisk::open(&directory.path().join(name)).expect("opens"));
+        let large = value(4 << 20);
+        let mut batch = Batch::default();
+        batch.put(b"kept".to_vec(), large.clone());
+        batch.put(vec![u8::MAX], value(1));
+        old.write(batch).expect("writes");
+        let row_count = old.database.len();
+        old.database.insert(part_key(b"crashed", 0), value(PART_BYTES)).expect("writes");
+
+        old.copy_to(&fresh).and_then(|()| fresh.sync()).expect("copies");
+        assert_eq!(fresh.database.len(), row_count);
+        assert!(fresh.get(b"kept") == Ok(Some(large)));
+        let file_bytes = fresh.file_bytes().expect("a size");
+        assert!(file_bytes < 5 << 20, "{file_bytes}");
     }
 
     #[test]
