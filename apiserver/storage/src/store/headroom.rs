@@ -21,6 +21,8 @@ const OBJECTS_FACTOR: u64 = 3;
 /// [`OPEN_SHARE`].
 const OPEN_BYTES: u64 = 1 << 20;
 const OPEN_SHARE: u64 = 100;
+/// Free space beyond the required that the store cannot use up in a moment, in bytes.
+const AMPLE_BYTES: u64 = 1 << 30;
 /// The unit of `st_blocks`, in bytes.
 const BLOCK_BYTES: u64 = 512;
 
@@ -92,6 +94,11 @@ impl Room {
         }
     }
 
+    /// Whether the store is far from full, and has headroom in case another program takes all free space at once.
+    pub(super) fn is_ample(self) -> bool {
+        self.free_bytes >= self.required_bytes() + AMPLE_BYTES && self.wanted_bytes().is_none()
+    }
+
     /// Whether even Raft's own writes must wait.
     pub(super) fn is_exhausted(self) -> bool {
         self.available_bytes() < self.base_bytes() / 8
@@ -127,6 +134,16 @@ pub(super) fn release(path: &Path, space: &Space) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ample_room_needs_free_space_and_the_headroom() {
+        for (free_bytes, held_bytes, expected) in
+            [(2 * AMPLE_BYTES, HEADROOM_BYTES, true), (2 * AMPLE_BYTES, 0, false), (AMPLE_BYTES, HEADROOM_BYTES, false)]
+        {
+            let room = Room { total_bytes: 1 << 40, free_bytes, file_bytes: 0, held_bytes, object_bytes: 0 };
+            assert_eq!(room.is_ample(), expected, "{room:?}");
+        }
+    }
 
     #[test]
     fn a_store_without_a_free_byte_lives_on_its_headroom() {

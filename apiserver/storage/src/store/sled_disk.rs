@@ -35,6 +35,8 @@ const LOCK_WAIT: Duration = Duration::from_secs(5);
 const LOCK_POLL: Duration = Duration::from_millis(20);
 /// Delay before the next attempt to allocate headroom, if the file system did not provide it.
 const HEADROOM_RETRY: Duration = Duration::from_secs(5);
+/// How long a measurement of a disk with [`Room::is_ample`] is reused. One write asks for it four times.
+const ROOM_LIFETIME: Duration = Duration::from_millis(20);
 /// sled's data file.
 pub(super) const FILE: &str = "db";
 /// sled's settings file.
@@ -70,6 +72,8 @@ pub struct SledDisk {
     headroom_due: Mutex<Instant>,
     /// See [`Disk::note_objects`].
     object_bytes: AtomicU64,
+    /// The last measurement and its time, if it found ample space.
+    ample_room: Mutex<Option<(Instant, Room)>>,
     /// Held from the plan of a write to its end.
     writing: Mutex<()>,
 }
@@ -158,13 +162,20 @@ impl SledDisk {
         self.space.has_room_for(more)
     }
 
+    fn measure_room(&self) -> Option<Room> {
+        let now = Instant::now();
+        let room = Room::of(&self.file, &self.space, self.object_bytes.load(Ordering::Relaxed))?;
+        *self.ample_room.lock().unwrap_or_else(PoisonError::into_inner) = room.is_ample().then_some((now, room));
+        Some(room)
+    }
+
     /// Replenishes the headroom. Without it the store only needs more free space, so a failure is no error.
     pub(super) fn keep_headroom(&self) {
-        let wanted = || self.room().and_then(|room| Some(room.file_bytes + room.wanted_bytes()?));
+        let wanted = |room: Room| Some(room.file_bytes + room.wanted_bytes()?);
         let mut due = self.headroom_due.lock().unwrap_or_else(PoisonError::into_inner);
         if Instant::now() >= *due
-            && let Some(bytes) = wanted()
-            && (headroom::allocate(&self.file, bytes).is_err() || wanted().is_some())
+            && let Some(bytes) = self.room().and_then(wanted)
+            && (headroom::allocate(&self.file, bytes).is_err() || self.measure_room().and_then(wanted).is_some())
         {
             *due = Instant::now() + HEADROOM_RETRY;
         }
@@ -232,6 +243,7 @@ impl SledDisk {
             space,
             headroom_due: Mutex::new(Instant::now()),
             object_bytes: AtomicU64::default(),
+            ample_room: Mutex::default(),
             writing: Mutex::default(),
         })
     }
@@ -333,7 +345,8 @@ impl Disk for SledDisk {
     }
 
     fn room(&self) -> Option<Room> {
-        Room::of(&self.file, &self.space, self.object_bytes.load(Ordering::Relaxed))
+        let last = *self.ample_room.lock().unwrap_or_else(PoisonError::into_inner);
+        last.filter(|(at, _)| at.elapsed() < ROOM_LIFETIME).map(|(_, room)| room).or_else(|| self.measure_room())
     }
 
     fn note_objects(&self, bytes: u64) {
