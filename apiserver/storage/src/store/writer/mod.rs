@@ -38,6 +38,10 @@ const STATE_BACKLOG_BYTES: usize = 8 << 20;
 const STATE_DELAY: Duration = Duration::from_millis(500);
 /// Number of pending changes that are written without further delay.
 const STATE_BATCH_COUNT: usize = 512;
+/// Leases are all that an idle cluster writes, and a state write takes several times the disk pages of its log entry. So
+/// this many writes of Leases are collected without a time limit.
+const IDLE_BATCH_COUNT: usize = 64;
+const LEASES: &str = "coordination.k8s.io/leases";
 /// A lone state write below this size does not wake a thread that is collecting them. The next log write does.
 const UNANNOUNCED_BYTES: usize = 64 << 10;
 /// Interval between free space checks while the disk is full.
@@ -180,6 +184,12 @@ fn object_bytes(entries: &[Arc<Entry>]) -> usize {
     entries.iter().map(|entry| entry.size()).sum()
 }
 
+/// Whether there are changes, and all of them update a Lease.
+fn are_lease_updates(entries: &[Arc<Entry>]) -> bool {
+    let is_update = |entry: &Arc<Entry>| &*entry.resource == LEASES && entry.before.is_some() && entry.after.is_some();
+    !entries.is_empty() && entries.iter().all(is_update)
+}
+
 /// What the thread does next.
 enum Next {
     Write(Box<Queued>),
@@ -203,7 +213,7 @@ struct Thread {
     pending: VecDeque<Queued>,
     pending_count: usize,
     pending_bytes: usize,
-    /// When the oldest of them arrived.
+    /// When their [`STATE_DELAY`] began. `None` while they are only a few changes of Leases.
     pending_since: Option<Instant>,
     generation: u32,
     /// The revisions of the undo records on disk.
@@ -318,11 +328,15 @@ impl Thread {
                     done(self.purge(indices, log_id));
                 }
                 Write::Apply { .. } | Write::Replace { .. } => {
+                    let mut can_wait = false;
                     if let Write::Apply { entries, .. } = &write {
                         self.pending_count += entries.len();
                         self.pending_bytes += object_bytes(entries);
+                        can_wait = self.pending_count < IDLE_BATCH_COUNT && are_lease_updates(entries);
                     }
-                    self.pending_since.get_or_insert_with(Instant::now);
+                    if !can_wait {
+                        self.pending_since.get_or_insert_with(Instant::now);
+                    }
                     self.pending.push_back(Queued { write, history, staged, permit });
                 }
             }

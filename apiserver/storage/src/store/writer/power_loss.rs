@@ -172,6 +172,30 @@ fn a_crash_may_part_new_entries_of_the_log_and_nothing_else() {
 }
 
 #[test]
+fn lease_renewals_wait_for_another_change_or_a_full_batch() {
+    let (_sender, queue) = mpsc::channel(QUEUE_COUNT);
+    let mut thread = Thread::new(Arc::new(MemoryDisk::default()), Arc::default(), queue, 0, 1, Arc::default());
+    let mut state = State::default();
+    let mut is_due_after = |resource: &str| {
+        // An odd index makes a put.
+        let mut command = command(2 * state.revision() + 1);
+        command.transactions[0].ops[0].key = Key::new(resource, "d", "a");
+        let entries = state.apply(command).entries;
+        thread.commit(Write::Apply { entries, applied: Applied::default(), log_first: 1 }.into());
+        let is_due = thread.pending_since.is_some();
+        if is_due {
+            thread.catch_up(usize::MAX);
+        }
+        is_due
+    };
+    let leases = kubus_proto::kinds::lease::ROW.resource_key();
+    assert!(is_due_after(&leases), "a new Lease");
+    assert!(!is_due_after(&leases));
+    assert!(is_due_after("/configmaps"));
+    assert_eq!((1..=IDLE_BATCH_COUNT).find(|_| is_due_after(&leases)), Some(IDLE_BATCH_COUNT));
+}
+
+#[test]
 fn no_moment_of_a_power_cut_loses_what_was_acknowledged() {
     let only: Option<u64> = std::env::var("KUBUS_SEED").ok().and_then(|seed| seed.parse().ok());
     for seed in only.map_or(0..SEEDS, |seed| seed..seed + 1) {

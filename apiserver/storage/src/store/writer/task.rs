@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Timeout while no state is pending.
+/// Timeout while no state is due.
 const IDLE: Duration = Duration::from_secs(3_600);
 
 impl Writer {
@@ -21,7 +21,7 @@ impl Writer {
         let mut thread = Thread::new(disk, keyring, receiver, generation, undo_first, Arc::default());
         tokio::spawn(async move {
             loop {
-                let idle = if thread.pending.is_empty() { IDLE } else { STATE_DELAY };
+                let idle = if thread.pending_since.is_none() { IDLE } else { STATE_DELAY };
                 match tokio::time::timeout(idle, thread.queue.recv()).await {
                     Ok(Some(first)) => {
                         tokio::time::sleep(commit_latency()).await;
