@@ -106,9 +106,14 @@ impl Objects {
     /// Stores or, with `None`, removes an object.
     pub fn set(&mut self, name: &Arc<Name>, object: Option<Arc<Object>>) {
         let new = object.as_deref().and_then(terms).unwrap_or_default();
-        self.bytes += object.as_deref().map_or(0, Object::size);
-        let replaced = match object {
-            Some(object) => self.by_name.insert(name.clone(), object.into()),
+        self.replace(name, object.map(Stored::from), &new);
+    }
+
+    /// `new` are the terms of `stored`.
+    fn replace(&mut self, name: &Arc<Name>, stored: Option<Stored>, new: &[Term]) {
+        self.bytes += stored.as_ref().map_or(0, Stored::size);
+        let replaced = match stored {
+            Some(stored) => self.by_name.insert(name.clone(), stored),
             None => self.by_name.remove(name),
         };
         self.bytes -= replaced.as_ref().map_or(0, Stored::size);
@@ -125,8 +130,8 @@ impl Objects {
     pub fn restore(&mut self, name: &Arc<Name>, object: Arc<Object>, known: Option<&Stored>, compress: bool) {
         let same = known.filter(|known| known.revision() == object.revision && known.load() == object).cloned();
         let form = same.or_else(|| compress.then(|| self.compressor.compress(&object))?);
-        self.set(name, Some(object));
-        self.by_name.extend(form.map(|form| (name.clone(), form)));
+        let terms = terms(&object).unwrap_or_default();
+        self.replace(name, Some(form.unwrap_or_else(|| object.into())), &terms);
     }
 
     /// Visits at least the next `count` objects, and compresses those older than `revision`. It stops at the last

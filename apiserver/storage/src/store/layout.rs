@@ -22,7 +22,7 @@
 #[doc(hidden)]
 pub use crate::compat::layout::*;
 
-use super::disk::{Batch, Disk, DiskError};
+use super::disk::{Batch, Disk, DiskError, Row};
 use super::records;
 use super::staging::Staged;
 use crate::encryption::{KeyId, Keyring, UnsealError};
@@ -380,17 +380,17 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
     super::deltas::load(disk, generation, &mut snapshot, keyring)?;
     let superseded: HashSet<Key> = snapshot.undo[first_delta..].iter().map(|undo| undo.key.clone()).collect();
     snapshot.undo.retain(|undo| undo.revision >= log_first);
-    let mut state = State::with_limits(limits);
-    for row in rows(OBJECT) {
+    let read = |row: Result<Row, DiskError>| {
         let (row, value) = row?;
         let [resource, namespace, name] = split(&row[prefix..])?;
         let key = Key { resource: text(resource)?, namespace: text(namespace)?, name: text(name)? };
-        if !superseded.contains(&key) {
-            let object = Arc::new(decode::<Object>(&keyring.open(&row, &value)?)?);
-            state.restore_object(key, object, snapshot.log_first(), None);
+        if superseded.contains(&key) {
+            return Ok(None);
         }
-    }
-    let state = state.restore_rest(snapshot)?;
+        Ok(Some((key, decode::<Object>(&keyring.open(&row, &value)?)?)))
+    };
+    let objects = rows(OBJECT).map(read).filter_map(Result::transpose);
+    let state = super::restore::state_with(objects, limits, snapshot.log_first())?.restore_rest(snapshot)?;
     if digest(disk)?.is_some_and(|digest| digest != state.digest()) {
         return Err(DiskError::Damaged("the objects do not match their digest".to_owned()).into());
     }

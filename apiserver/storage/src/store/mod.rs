@@ -12,6 +12,7 @@ pub mod layout;
 mod local;
 mod parts;
 pub(crate) mod records;
+mod restore;
 mod sled_disk;
 mod space;
 pub(crate) mod staging;
