@@ -157,8 +157,11 @@ impl Objects {
         namespace: Option<&'a str>,
         after: Option<(&'a str, &'a str)>,
     ) -> impl Iterator<Item = Item<'a>> + use<'a> {
-        let range = self.by_name.range::<_, NameRef<'_>>((start(namespace, after), Bound::Unbounded));
-        range.take_while(move |(name, _)| is_within(name, namespace))
+        // The next possible namespace, as a bound, spares a comparison with each object's name.
+        let next = namespace.map(|namespace| [namespace, "\0"].concat());
+        let end =
+            next.as_deref().map_or(Bound::Unbounded, |namespace| Bound::Excluded(NameRef { namespace, name: "" }));
+        self.by_name.range::<_, NameRef<'_>>((start(namespace, after), end))
     }
 
     /// Like [`Objects::list`], for the objects that have `term`.
@@ -211,6 +214,28 @@ mod tests {
     fn pod((app, node): &(String, String)) -> Arc<Object> {
         let pod = json!({"metadata": {"labels": {"app": app, "spec.nodeName": "a"}}, "spec": {"nodeName": node}});
         Arc::new(Draft::encode(&kubus_proto::kinds::pod::ROW, &pod).expect("encodes").complete(1))
+    }
+
+    #[test]
+    fn list_stays_in_its_namespace_wherever_it_starts() {
+        let object = pod(&Default::default());
+        let mut objects = Objects::default();
+        // Every odd namespace is empty, some are prefixes of others, and the tree has three levels.
+        for number in (0..120).step_by(2) {
+            for name in 0..number % 19 {
+                let name = Name { namespace: number.to_string().into(), name: name.to_string().into() };
+                objects.set(&Arc::new(name), Some(object.clone()));
+            }
+        }
+        let all: Vec<&Arc<Name>> = objects.by_name.keys().collect();
+        for namespace in (0..120).map(|number| number.to_string()) {
+            for after in [("", ""), ("50", "3"), ("z", ""), (&namespace, "3"), (&namespace, "z")] {
+                let listed = objects.list(Some(&namespace), Some(after)).map(|(name, _)| name);
+                let is_expected =
+                    |name: &&Arc<Name>| *name.namespace == namespace && (&*name.namespace, &*name.name) > after;
+                assert!(listed.eq(all.iter().copied().filter(is_expected)), "{namespace} after {after:?}");
+            }
+        }
     }
 
     proptest! {
