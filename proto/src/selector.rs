@@ -48,10 +48,14 @@ impl Requirement {
 
     /// Whether `labels` satisfy it.
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
-        let value = labels.get(&self.key);
+        self.accepts(labels.get(&self.key).map(String::as_str))
+    }
+
+    fn accepts(&self, value: Option<&str>) -> bool {
+        let is_listed = |value: &str| self.values.iter().any(|listed| listed == value);
         match self.operator {
-            Operator::In => value.is_some_and(|v| self.values.contains(v)),
-            Operator::NotIn => value.is_none_or(|v| !self.values.contains(v)),
+            Operator::In => value.is_some_and(is_listed),
+            Operator::NotIn => !value.is_some_and(is_listed),
             Operator::Exists => value.is_some(),
             Operator::DoesNotExist => value.is_none(),
             Operator::Gt | Operator::Lt => {
@@ -127,6 +131,12 @@ impl Selector {
     /// Whether `labels` satisfy every requirement.
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         self.requirements.iter().all(|r| r.matches(labels))
+    }
+
+    /// Like [`Selector::matches`], for labels that `label` looks up by key.
+    #[doc(hidden)]
+    pub fn matches_with<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+        self.requirements.iter().all(|requirement| requirement.accepts(label(&requirement.key)))
     }
 }
 
@@ -256,7 +266,13 @@ impl FieldSelector {
 
     /// Whether `fields` satisfy it; a field that is not there is empty.
     pub fn matches(&self, fields: &BTreeMap<String, String>) -> bool {
-        self.terms.iter().all(|(path, equal, value)| (fields.get(path).map_or("", String::as_str) == value) == *equal)
+        self.matches_with(|path| fields.get(path).map(String::as_str))
+    }
+
+    /// Like [`FieldSelector::matches`], for fields that `field` looks up by path.
+    #[doc(hidden)]
+    pub fn matches_with<'a>(&self, field: impl Fn(&str) -> Option<&'a str>) -> bool {
+        self.terms.iter().all(|(path, equal, value)| (field(path).unwrap_or_default() == value) == *equal)
     }
 }
 

@@ -14,6 +14,7 @@ use futures::FutureExt;
 use kubus_proto::list_cache::{CachedList, UNCHANGED};
 use kubus_proto::selector::FieldSelector;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, clock};
+use kubus_storage::internal::SelectableRef;
 use kubus_storage::state::{Object, State, Stored, Term, View};
 use serde_json::{Value, json};
 
@@ -176,11 +177,9 @@ fn expired(position: Option<Continuation>) -> ApiResponse {
 
 /// Whether an object matches the list's selectors.
 pub(super) fn selects(options: &ListOptions, object: &Object) -> bool {
-    if options.labels.is_empty() && options.fields.is_empty() {
-        return true;
-    }
-    let selectable = object.selectable();
-    options.labels.matches(&selectable.labels) && options.fields.matches(&selectable.fields)
+    let selectable = SelectableRef::of(object);
+    options.labels.matches_with(|key| selectable.label(key))
+        && options.fields.matches_with(|path| selectable.field(path))
 }
 
 /// The indexed labels and fields that every selected object has.

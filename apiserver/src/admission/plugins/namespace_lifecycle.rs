@@ -39,7 +39,7 @@ fn require_active_namespace(request: &Request<'_>, object: &Value, output: &mut 
     let name = namespace_of(object);
     let key = Key::new(namespace::ROW.resource_key(), "", name);
     let stored = request.state.get(&key).ok_or_else(|| ApiError::not_found("", "namespaces", name))?;
-    if SelectableRef::of(stored).fields.get("status.phase") == Some(&"Terminating") {
+    if SelectableRef::of(stored).field("status.phase") == Some("Terminating") {
         let why = format!("unable to create new content in namespace {name} because it is being terminated");
         let cause = Cause {
             reason: "NamespaceTerminating".to_owned(),

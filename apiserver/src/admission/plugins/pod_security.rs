@@ -6,9 +6,13 @@ use crate::objects::namespace_of;
 use crate::webhook::cache::Stop;
 use kubus_proto::kinds::namespace;
 use kubus_storage::internal::SelectableRef;
-use kubus_storage::state::Key;
+use kubus_storage::state::{Key, Object};
 use kubus_validation::admission::pod_security;
 use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// A namespace with neither label is privileged.
+const LEVEL_LABELS: [&str; 2] = ["pod-security.kubernetes.io/enforce", "pod-security.kubernetes.io/warn"];
 
 /// A create is checked at commit, where NamespaceLifecycle pins the revision of the namespace and so its labels.
 pub static POD_SECURITY: Plugin = Plugin::new(
@@ -21,7 +25,10 @@ pub static POD_SECURITY: Plugin = Plugin::new(
 
 fn check(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
     let key = Key::new(namespace::ROW.resource_key(), "", namespace_of(object));
-    let labels = request.state.get(&key).map(|namespace| SelectableRef::of(namespace).labels).unwrap_or_default();
+    let selects_level =
+        |namespace: &&Arc<Object>| LEVEL_LABELS.iter().any(|label| SelectableRef::of(namespace).label(label).is_some());
+    let Some(namespace) = request.state.get(&key).filter(selects_level) else { return Ok(()) };
+    let labels = namespace.selectable().labels;
     let warnings = pod_security::check(request.row(), object, &json!({"metadata": {"labels": labels}}))?;
     output.outcome.warnings.extend(warnings);
     Ok(())

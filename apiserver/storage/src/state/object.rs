@@ -8,9 +8,9 @@ use bytes::Bytes;
 use kubus_proto::codec::{self, CodecError};
 use kubus_proto::event::Selectable;
 use kubus_proto::kinds::KindRow;
+use kubus_proto::msgpack::Reader;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 /// An empty MessagePack string. A string of up to 31 bytes (fixstr) starts with this byte plus its length.
 const EMPTY_STRING: u8 = 0xa0;
@@ -50,21 +50,24 @@ impl PackedSelectable {
     }
 }
 
-/// A [`Selectable`] that borrows its strings from the object.
-#[derive(Debug, Default, Deserialize)]
-pub struct SelectableRef<'a> {
-    /// metadata.labels
-    #[serde(borrow)]
-    pub labels: BTreeMap<&'a str, &'a str>,
-    /// The selectable fields of the kind, by path.
-    #[serde(borrow)]
-    pub fields: BTreeMap<&'a str, &'a str>,
-}
+/// Reads an object's [`Selectable`] in place. Like [`Object::selectable`], it finds nothing in damaged bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct SelectableRef<'a>(Reader<'a>);
 
 impl<'a> SelectableRef<'a> {
-    /// Like [`Object::selectable`].
+    /// The labels and fields of `object`.
     pub fn of(object: &'a Object) -> Self {
-        rmp_serde::from_slice(object.packed()).unwrap_or_default()
+        Self(Reader::new(object.packed()))
+    }
+
+    /// The value of a label.
+    pub fn label(self, key: &str) -> Option<&'a str> {
+        str::from_utf8(self.0.at(&["labels", key])?.text()?).ok()
+    }
+
+    /// The value of a selectable field of the kind.
+    pub fn field(self, path: &str) -> Option<&'a str> {
+        str::from_utf8(self.0.at(&["fields", path])?.text()?).ok()
     }
 }
 
@@ -249,8 +252,8 @@ mod tests {
         let namespace = json!({"metadata": {"name": "a", "labels": {"team": "b"}}, "status": {"phase": "Terminating"}});
         let object = Draft::encode(&kubus_proto::kinds::namespace::ROW, &namespace).expect("encodes").complete(1);
         let borrowed = SelectableRef::of(&object);
-        assert_eq!(borrowed.labels, BTreeMap::from([("team", "b")]));
-        assert_eq!(borrowed.fields["status.phase"], "Terminating");
+        assert_eq!(["team", "status.phase"].map(|key| borrowed.label(key)), [Some("b"), None]);
+        assert_eq!(["team", "status.phase"].map(|path| borrowed.field(path)), [None, Some("Terminating")]);
     }
 
     fn any_value() -> impl Strategy<Value = Value> {
