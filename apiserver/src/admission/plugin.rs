@@ -88,7 +88,7 @@ impl Plugin {
 
     /// Whether it has anything to do in `state`.
     pub fn is_active(&self, state: &State) -> bool {
-        self.configured_by.is_none_or(|row| state.list(&row.resource_key(), None, None).next().is_some())
+        self.configured_by.is_none_or(|row| state.has_any(row))
     }
 }
 

@@ -48,6 +48,9 @@ pub fn recount(stored: &Value, state: &State) -> Option<Value> {
 }
 
 fn charge_create(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
+    if !request.state.has_any(&resource_quota::ROW) {
+        return Ok(());
+    }
     // A duplicate must fail with AlreadyExists even if the quota is used up.
     if !request.row().namespaced || request.state.get(&key_of(request.row(), object)).is_some() {
         return Ok(());

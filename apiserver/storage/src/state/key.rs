@@ -1,6 +1,7 @@
 //! Object keys: the owned form in operations, and the shared form in maps.
 
 use equivalent::{Comparable, Equivalent};
+use kubus_proto::KindRow;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -54,5 +55,35 @@ impl Equivalent<Arc<Name>> for NameRef<'_> {
 impl Comparable<Arc<Name>> for NameRef<'_> {
     fn compare(&self, key: &Arc<Name>) -> Ordering {
         self.cmp(&NameRef { namespace: &key.namespace, name: &key.name })
+    }
+}
+
+/// Compares as [`KindRow::resource_key`], for lookups without allocation.
+pub(super) struct ResourceRef<'a>(pub &'a KindRow);
+
+impl Equivalent<Arc<str>> for ResourceRef<'_> {
+    fn equivalent(&self, key: &Arc<str>) -> bool {
+        self.compare(key).is_eq()
+    }
+}
+
+impl Comparable<Arc<str>> for ResourceRef<'_> {
+    fn compare(&self, key: &Arc<str>) -> Ordering {
+        self.0.group.bytes().chain(*b"/").chain(self.0.plural.bytes()).cmp(key.bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kubus_proto::kinds::KIND_TABLE;
+
+    #[test]
+    fn borrowed_resource_sorts_like_its_key() {
+        for row in KIND_TABLE.iter() {
+            for key in KIND_TABLE.iter().map(|other| other.resource_key()) {
+                assert_eq!(ResourceRef(row).compare(&key.as_str().into()), row.resource_key().cmp(&key));
+            }
+        }
     }
 }

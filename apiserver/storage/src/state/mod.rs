@@ -35,6 +35,8 @@ pub use view::View;
 
 use crate::history::History;
 use imbl::OrdMap;
+use key::ResourceRef;
+use kubus_proto::KindRow;
 use kubus_proto::event::Changes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -154,6 +156,12 @@ impl State {
     /// Whether there is no object.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether there is an object of this kind.
+    #[doc(hidden)]
+    pub fn has_any(&self, row: &KindRow) -> bool {
+        self.resources.get(&ResourceRef(row)).is_some_and(|rows| rows.objects.len() > 0)
     }
 
     /// One object. A compressed pod or Event stays decompressed for a while, which [`State::stored`] avoids.
