@@ -119,9 +119,9 @@ impl Replica {
 
     /// Returns the cause once this replica has failed, for example from a disk error. Only a restart can recover it.
     pub async fn failed(&self) -> String {
-        // Unlike the full metrics, these do not change with every write. Their channel closes when Raft ends.
-        let mut servers = self.raft.server_metrics();
-        while servers.changed().await.is_ok() {}
+        // Unlike any of the metrics, the vote does not change with every write. Its channel closes when Raft ends.
+        let mut vote = self.raft.watch_vote_progress();
+        while vote.changed().await.is_ok() {}
         let state = self.raft.metrics().borrow_watched().running_state.clone();
         state.map_or_else(|fatal| fatal.to_string(), |()| "stopped".to_owned())
     }

@@ -42,6 +42,8 @@ const FORWARD: &str = "forward ";
 const NATS_ONLY: [&str; 3] = [rpc::VOTE, rpc::PRE_VOTE, early_election::RPC];
 /// Timeout for opening a connection, with its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The shortest time between two checks for new and removed members.
+const MEMBERS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A member's address and key id.
 type Endpoint = (SocketAddr, String);
@@ -112,6 +114,8 @@ impl Direct {
                     .entry(id)
                     .or_insert_with(|| AbortOnDropHandle::new(kubus_client::internal::task::spawn(maintain())));
             }
+            // A follower's metrics change with every message of the leader.
+            tokio::time::sleep(MEMBERS_INTERVAL).await;
             if metrics.changed().await.is_err() {
                 return;
             }
