@@ -13,10 +13,10 @@ use kubus_proto::internal::json::text;
 use kubus_proto::kinds::{node, pod, secret, service_account};
 use kubus_proto::msgpack::Reader;
 use kubus_proto::user::UserInfo;
-use kubus_storage::state::{Key, Object, State};
+use kubus_storage::state::{Key, State, Stored};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::RangeInclusive;
 
 /// The issuer of tokens, and their default audience.
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
@@ -129,41 +129,83 @@ pub fn check(
     state: &State,
     now: Timestamp,
 ) -> Result<(UserInfo, Vec<String>), TokenError> {
-    match claims["iss"].as_str() {
-        Some(ISSUER) => check_bound(claims, state, now),
-        Some(LEGACY_ISSUER) => check_legacy(claims, token, state, now).map(|user| (user, vec![ISSUER.to_owned()])),
-        _ => Err(TokenError::Issuer),
+    let claims = Claims::parse(claims)?;
+    claims.check(token, state, now)?;
+    Ok((claims.user, claims.audiences))
+}
+
+/// What a token says. It never changes, so it can be cached, but each request must pass [`Claims::check`].
+pub(super) struct Claims {
+    pub user: UserInfo,
+    pub audiences: Vec<String>,
+    /// Seconds since the Unix epoch, with the leeway.
+    valid: RangeInclusive<i64>,
+    /// The Secret that must contain a legacy token.
+    secret: Option<Key>,
+    dependencies: Vec<Dependency>,
+}
+
+/// An object without which a token is invalid.
+struct Dependency {
+    /// Its kind, as errors name it.
+    kind: &'static str,
+    key: Key,
+    uid: String,
+}
+
+impl Dependency {
+    fn new(kind: &'static str, row: &KindRow, namespace: &str, reference: &Value) -> Self {
+        let key = Key::new(row.resource_key(), if row.namespaced { namespace } else { "" }, text(&reference["name"]));
+        Self { kind, key, uid: text(&reference["uid"]).to_owned() }
+    }
+
+    /// False if the object is gone, was replaced, or is past its deletion leeway.
+    fn is_live(&self, state: &State, now: Timestamp) -> bool {
+        let object = state.stored(&self.key).map(Stored::load);
+        let Some(object) = object.filter(|object| object.uid == self.uid) else { return false };
+        let leaving = Reader::new(&object.bytes).at(&["metadata", "deletionTimestamp"]);
+        let leaving = leaving.and_then(|mut time| std::str::from_utf8(time.text()?).ok()?.parse::<Timestamp>().ok());
+        leaving.is_none_or(|time| now.as_second() <= time.as_second() + DELETION_LEEWAY_SECONDS)
     }
 }
 
-/// The referenced object, unless it is gone, was replaced, or is past its deletion leeway.
-fn live_object(state: &State, row: &KindRow, namespace: &str, wanted: &Value, now: Timestamp) -> Option<Arc<Object>> {
-    let namespace = if row.namespaced { namespace } else { "" };
-    let object = state.stored(&Key::new(row.resource_key(), namespace, text(&wanted["name"])))?.load();
-    if object.uid != text(&wanted["uid"]) {
-        return None;
+impl Claims {
+    /// Reads the claims of a token whose signature is verified.
+    pub fn parse(claims: &Value) -> Result<Self, TokenError> {
+        let parsed = match claims["iss"].as_str() {
+            Some(ISSUER) => parse_bound(claims)?,
+            Some(LEGACY_ISSUER) => parse_legacy(claims),
+            _ => return Err(TokenError::Issuer),
+        };
+        if text(&claims["sub"]) == parsed.user.name { Ok(parsed) } else { Err(TokenError::Issuer) }
     }
-    let leaving = Reader::new(&object.bytes).at(&["metadata", "deletionTimestamp"]);
-    let leaving = leaving.and_then(|mut time| std::str::from_utf8(time.text()?).ok()?.parse::<Timestamp>().ok());
-    let gone = leaving.is_some_and(|time| now.as_second() > time.as_second() + DELETION_LEEWAY_SECONDS);
-    (!gone).then_some(object)
+
+    /// Fails unless `token`, which has these claims, is valid in `state` at `now`.
+    pub fn check(&self, token: &str, state: &State, now: Timestamp) -> Result<(), TokenError> {
+        if now.as_second() > *self.valid.end() {
+            return Err(TokenError::Expired);
+        }
+        if now.as_second() < *self.valid.start() {
+            return Err(TokenError::NotYet);
+        }
+        if let Some(key) = &self.secret {
+            let secret = state.get(key).and_then(|object| object.decode().ok()).unwrap_or_default();
+            let held = super::tokens::secret_text(&secret, "token");
+            if text(&secret["type"]) != SECRET_TYPE || held.as_deref() != Some(token) {
+                return Err(TokenError::Gone("secret"));
+            }
+        }
+        let gone = self.dependencies.iter().find(|dependency| !dependency.is_live(state, now));
+        gone.map_or(Ok(()), |dependency| Err(TokenError::Gone(dependency.kind)))
+    }
 }
 
-fn check_bound(claims: &Value, state: &State, now: Timestamp) -> Result<(UserInfo, Vec<String>), TokenError> {
-    let second = now.as_second();
-    if claims["exp"].as_i64().is_none_or(|end| second > end + LEEWAY_SECONDS) {
-        return Err(TokenError::Expired);
-    }
-    if claims["nbf"].as_i64().is_none_or(|start| second + LEEWAY_SECONDS < start) {
-        return Err(TokenError::NotYet);
-    }
+fn parse_bound(claims: &Value) -> Result<Claims, TokenError> {
+    let end = claims["exp"].as_i64().ok_or(TokenError::Expired)?.saturating_add(LEEWAY_SECONDS);
+    let start = claims["nbf"].as_i64().ok_or(TokenError::NotYet)?.saturating_sub(LEEWAY_SECONDS);
     let private = &claims["kubernetes.io"];
     let (namespace, account) = (text(&private["namespace"]), &private["serviceaccount"]);
-    let name = subject(namespace, text(&account["name"]));
-    if text(&claims["sub"]) != name {
-        return Err(TokenError::Issuer);
-    }
-    live_object(state, &service_account::ROW, namespace, account, now).ok_or(TokenError::Gone("service account"))?;
+    let mut dependencies = vec![Dependency::new("service account", &service_account::ROW, namespace, account)];
     let mut extra = BTreeMap::new();
     let mut known = |key: &str, value: String| extra.insert(format!("authentication.kubernetes.io/{key}"), vec![value]);
     known("credential-id", format!("JTI={}", text(&claims["jti"])));
@@ -174,7 +216,7 @@ fn check_bound(claims: &Value, state: &State, now: Timestamp) -> Result<(UserInf
         }
         // In a pod-bound token the node is only informational.
         if kind != "node" || private["pod"].is_null() {
-            live_object(state, row, namespace, reference, now).ok_or(TokenError::Gone(kind))?;
+            dependencies.push(Dependency::new(kind, row, namespace, reference));
         }
         if kind != "secret" {
             known(&format!("{kind}-name"), text(&reference["name"]).to_owned());
@@ -185,31 +227,25 @@ fn check_bound(claims: &Value, state: &State, now: Timestamp) -> Result<(UserInf
         Value::String(one) => vec![one.clone()],
         many => many.as_array().into_iter().flatten().filter_map(|a| a.as_str().map(str::to_owned)).collect(),
     };
-    Ok((user(name, text(&account["uid"]), namespace, extra), audiences))
+    Ok(Claims { user: user(namespace, account, extra), audiences, valid: start..=end, secret: None, dependencies })
 }
 
-fn user(name: String, uid: &str, namespace: &str, extra: BTreeMap<String, Vec<String>>) -> UserInfo {
+fn user(namespace: &str, account: &Value, extra: BTreeMap<String, Vec<String>>) -> UserInfo {
     let groups = groups(namespace).into_iter().chain([AUTHENTICATED.to_owned()]).collect();
-    UserInfo { name, uid: uid.to_owned(), groups, extra }
+    UserInfo { name: subject(namespace, text(&account["name"])), uid: text(&account["uid"]).to_owned(), groups, extra }
 }
 
-fn check_legacy(claims: &Value, token: &str, state: &State, now: Timestamp) -> Result<UserInfo, TokenError> {
-    let claim = |key: &str| text(&claims[format!("{LEGACY_PREFIX}{key}")]).to_owned();
-    let (namespace, uid) = (claim("namespace"), claim("service-account.uid"));
-    let account = json!({"name": claim("service-account.name"), "uid": uid});
-    let name = subject(&namespace, text(&account["name"]));
-    if text(&claims["sub"]) != name {
-        return Err(TokenError::Issuer);
+fn parse_legacy(claims: &Value) -> Claims {
+    let claim = |key: &str| text(&claims[format!("{LEGACY_PREFIX}{key}")]);
+    let namespace = claim("namespace");
+    let account = json!({"name": claim("service-account.name"), "uid": claim("service-account.uid")});
+    Claims {
+        user: user(namespace, &account, BTreeMap::new()),
+        audiences: vec![ISSUER.to_owned()],
+        valid: i64::MIN..=i64::MAX,
+        secret: Some(Key::new(secret::ROW.resource_key(), namespace, claim("secret.name"))),
+        dependencies: vec![Dependency::new("service account", &service_account::ROW, namespace, &account)],
     }
-    let key = Key::new(secret::ROW.resource_key(), namespace.as_str(), claim("secret.name"));
-    let secret = state.get(&key).and_then(|object| object.decode().ok()).ok_or(TokenError::Gone("secret"))?;
-    // A legacy token is valid only while its Secret contains it.
-    let held = super::tokens::secret_text(&secret, "token");
-    if text(&secret["type"]) != SECRET_TYPE || held.as_deref() != Some(token) {
-        return Err(TokenError::Gone("secret"));
-    }
-    live_object(state, &service_account::ROW, &namespace, &account, now).ok_or(TokenError::Gone("service account"))?;
-    Ok(user(name, &uid, &namespace, BTreeMap::new()))
 }
 
 #[cfg(test)]
@@ -297,6 +333,29 @@ mod tests {
         for (key, value) in [("pod-name", "web"), ("pod-uid", "u2"), ("node-name", "n1"), ("node-uid", "u3")] {
             assert_eq!(user.extra[&format!("authentication.kubernetes.io/{key}")], [value]);
         }
+    }
+
+    #[test]
+    fn cached_token_expires_and_ends_with_its_objects() {
+        let tokens = super::super::tokens::Tokens::ephemeral();
+        let spec = TokenSpec {
+            namespace: "a".to_owned(),
+            account: reference("robot", "u1"),
+            bound: vec![("pod", reference("web", "u2"))],
+            audiences: vec![ISSUER.to_owned()],
+            id: uuid::Uuid::nil(),
+            now: at(1_000),
+            seconds: 600,
+            warn_after_seconds: None,
+        };
+        let token = tokens.issue(&spec).expect("signs");
+        let error =
+            |audiences: &[String], state: State, second| tokens.check(&token, audiences, &state, at(second)).err();
+        assert_eq!(error(&[], state(false), 1_000), None);
+        assert_eq!(error(&[], state(false), 2_000), Some(TokenError::Expired));
+        assert_eq!(error(&[], state(true), 1_000), Some(TokenError::Gone("pod")));
+        assert_eq!(error(&[], State::default(), 1_000), Some(TokenError::Gone("service account")));
+        assert_eq!(error(&["other".to_owned()], state(false), 1_000), Some(TokenError::Audience));
     }
 
     #[test]

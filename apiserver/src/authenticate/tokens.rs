@@ -4,7 +4,7 @@
 pub use crate::compat::tokens::*;
 
 use super::jws::{JwsError, KeyError, SigningKey};
-use super::service_accounts::{self, ISSUER, TokenSpec};
+use super::service_accounts::{Claims, ISSUER, TokenSpec};
 use super::{AUTHENTICATED, bootstrap_tokens};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -65,7 +65,7 @@ pub struct Tokens {
     /// The cluster's CA certificate in PEM; may be empty.
     ca_certificate: String,
     /// The claims of verified tokens by their digest. Verifying a signature costs more than most requests.
-    verified: Mutex<HashMap<[u8; 32], Arc<Value>>>,
+    verified: Mutex<HashMap<[u8; 32], Arc<Claims>>>,
 }
 
 impl Tokens {
@@ -110,23 +110,25 @@ impl Tokens {
     ) -> Result<(UserInfo, Vec<String>), TokenError> {
         let own = [ISSUER.to_owned()];
         let wanted = if audiences.is_empty() { &own } else { audiences };
-        let (user, found) = if bootstrap_tokens::is_bootstrap_token(token) {
-            (bootstrap_tokens::check(token, state, now)?, own.to_vec())
-        } else {
-            let claims = self.claims(token)?;
-            service_accounts::check(&claims, token, state, now)?
+        let fitting = |found: &[String]| {
+            let fitting: Vec<String> = wanted.iter().filter(|audience| found.contains(audience)).cloned().collect();
+            if fitting.is_empty() { Err(TokenError::Audience) } else { Ok(fitting) }
         };
-        let fitting: Vec<String> = wanted.iter().filter(|audience| found.contains(audience)).cloned().collect();
-        if fitting.is_empty() { Err(TokenError::Audience) } else { Ok((user, fitting)) }
+        if bootstrap_tokens::is_bootstrap_token(token) {
+            return Ok((bootstrap_tokens::check(token, state, now)?, fitting(&own)?));
+        }
+        let claims = self.claims(token)?;
+        claims.check(token, state, now)?;
+        Ok((claims.user.clone(), fitting(&claims.audiences)?))
     }
 
-    fn claims(&self, token: &str) -> Result<Arc<Value>, JwsError> {
+    fn claims(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
         let key = sha256(token.as_bytes());
         let cache = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(claims) = cache().get(&key) {
             return Ok(claims.clone());
         }
-        let claims = Arc::new(self.key.verify(token)?);
+        let claims = Arc::new(Claims::parse(&self.key.verify(token)?)?);
         let mut cache = cache();
         if cache.len() >= VERIFIED_LIMIT {
             cache.clear();
