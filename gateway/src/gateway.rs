@@ -324,6 +324,6 @@ pub fn header_text(headers: &HeaderMap, name: header::HeaderName) -> String {
 
 fn audit_id(headers: &HeaderMap) -> header::HeaderValue {
     let own = headers.get(AUDIT_ID).filter(|id| !id.is_empty() && id.len() <= AUDIT_ID_BYTES).cloned();
-    own.or_else(|| uuid::Uuid::new_v4().to_string().parse().ok())
+    own.or_else(|| kubus_proto::rng::uuid().hyphenated().encode_lower(&mut uuid::Uuid::encode_buffer()).parse().ok())
         .unwrap_or_else(|| header::HeaderValue::from_static("none"))
 }

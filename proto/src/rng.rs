@@ -36,7 +36,8 @@ pub fn fraction() -> f64 {
 /// A random (version 4) uuid.
 pub fn uuid() -> Uuid {
     if SEED.get().is_none() {
-        return Uuid::new_v4();
+        // `Uuid::new_v4` makes a system call. This generator is cryptographically secure too.
+        return uuid::Builder::from_random_bytes(rand::random()).into_uuid();
     }
     uuid::Builder::from_u128(u128::from(random()) << 64 | u128::from(random()))
         .with_version(uuid::Version::Random)
