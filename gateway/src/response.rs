@@ -83,8 +83,12 @@ impl Encoding {
 
 /// Whether `path` is below a group version, and so names a resource.
 fn is_object(path: &str) -> bool {
-    let parts: Vec<&str> = path.trim_matches('/').splitn(5, '/').collect();
-    matches!(parts.as_slice(), ["api", _, _, ..] | ["apis", _, _, _, ..])
+    let mut segments = path.trim_matches('/').split('/');
+    match segments.next() {
+        Some("api") => segments.nth(1).is_some(),
+        Some("apis") => segments.nth(2).is_some(),
+        _ => false,
+    }
 }
 
 /// A 406 error that lists the supported media types.

@@ -96,21 +96,21 @@ impl Walk<'_> {
                         continue;
                     };
                     self.fields.push(name_of_field);
-                    let step = if self.path.is_empty() { key.clone() } else { format!(".{key}") };
-                    self.at(&step, |walk| walk.value(shape, value, Some(name)))?;
+                    let dot = if self.path.is_empty() { "" } else { "." };
+                    self.at(&[dot, key], |walk| walk.value(shape, value, Some(name)))?;
                     self.fields.pop();
                 }
                 Ok(())
             }
             (Shape::List(item), Value::Array(items)) => {
                 for (i, value) in items.iter().enumerate() {
-                    self.at(&format!("[{i}]"), |walk| walk.value(item, value, holder))?;
+                    self.at(&["[", &i.to_string(), "]"], |walk| walk.value(item, value, holder))?;
                 }
                 Ok(())
             }
             (Shape::Map(item), Value::Object(map)) => {
                 for (key, value) in map {
-                    self.at(&format!("[{key}]"), |walk| walk.value(item, value, holder))?;
+                    self.at(&["[", key, "]"], |walk| walk.value(item, value, holder))?;
                 }
                 Ok(())
             }
@@ -145,9 +145,9 @@ impl Walk<'_> {
         }
     }
 
-    fn at(&mut self, step: &str, inner: impl FnOnce(&mut Self) -> Result<(), Unreadable>) -> Result<(), Unreadable> {
+    fn at(&mut self, step: &[&str], inner: impl FnOnce(&mut Self) -> Result<(), Unreadable>) -> Result<(), Unreadable> {
         let length = self.path.len();
-        self.path.push_str(step);
+        self.path.extend(step.iter().copied());
         inner(self)?;
         self.path.truncate(length);
         Ok(())

@@ -32,6 +32,10 @@ impl SharedAnnotations {
     fn insert(&self, key: Cow<'static, str>, text: &str) {
         let Some(notes) = &self.0 else { return };
         let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
+        // A request is authorized several times, mostly with the same result.
+        if notes.get(&key).is_some_and(|known| known == text) {
+            return;
+        }
         if notes.len() < ANNOTATION_LIMIT || notes.contains_key(&key) {
             notes.insert(key, text.to_owned());
         }

@@ -129,7 +129,7 @@ fn user(info: &UserInfo) -> User<'_> {
 
 /// Formats a Kubernetes `MicroTime`.
 fn micro_time(time: Timestamp) -> String {
-    time.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
+    format!("{time:.6}")
 }
 
 impl Record {
@@ -166,8 +166,9 @@ impl Record {
             stage_timestamp: micro_time(self.at),
             annotations: &self.annotations,
         };
+        let mut line = Vec::with_capacity(RECORD_BYTES);
         // Cannot fail: all fields are strings, numbers or JSON values.
-        let mut line = serde_json::to_vec(&event).unwrap_or_default();
+        _ = serde_json::to_writer(&mut line, &event);
         line.push(b'\n');
         line
     }

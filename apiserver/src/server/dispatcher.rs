@@ -45,22 +45,23 @@ impl From<ApiResponse> for Outcome {
 /// Decodes requests, limits their concurrency and duration, and records their metrics.
 #[derive(Clone)]
 pub struct Dispatcher {
-    api: Api,
+    // Each request clones this, and a plain `Api` has twenty reference counts.
+    api: Arc<Api>,
     in_flight: Arc<Semaphore>,
     large_bytes: Arc<Semaphore>,
     attempts: InFlight,
-    requests: RequestMetrics,
+    requests: Arc<RequestMetrics>,
 }
 
 impl Dispatcher {
     /// Serves requests with `api` and adds metrics to `registry`.
     pub fn new(api: Api, registry: &mut Registry) -> Self {
         Self {
-            api,
+            api: Arc::new(api),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_LIMIT)),
             large_bytes: Arc::new(Semaphore::new(LARGE_LIMIT_BYTES)),
             attempts: InFlight::default(),
-            requests: RequestMetrics::register(registry),
+            requests: Arc::new(RequestMetrics::register(registry)),
         }
     }
 
