@@ -30,8 +30,18 @@ type Key = (String, String);
 #[derive(Clone)]
 struct Items {
     list: CachedList,
-    /// The end of the response, from [`ITEMS`] on.
+    /// The last response.
     json: Bytes,
+    /// The position of [`ITEMS`] in it.
+    start: usize,
+}
+
+impl Items {
+    /// The same items behind `head`, which has the list's metadata.
+    fn with_head(self, head: &[u8]) -> Self {
+        let (old_head, items) = self.json.split_at(self.start);
+        if old_head == head { self } else { Self { json: [head, items].concat().into(), start: head.len(), ..self } }
+    }
 }
 
 /// The cached lists, least recently used first.
@@ -65,7 +75,8 @@ impl ListCache {
             Some(cached) if response.content_type == UNCHANGED => {
                 let head = to_json(&response.body)?;
                 let head = head.strip_suffix(NO_ITEMS).ok_or_else(|| encoding_error(&"the list has no items field"))?;
-                ([head, &cached.json].concat().into(), Some(cached))
+                let items = cached.with_head(head);
+                (items.json.clone(), Some(items))
             }
             _ if response.code == 200
                 && response.content_type.is_empty()
@@ -107,5 +118,5 @@ fn items_of(msgpack: &[u8], json: &Bytes) -> Option<Items> {
     }
     // Quotes within a string are escaped, so the first match is the field.
     let start = json.windows(ITEMS.len()).position(|window| window == ITEMS)?;
-    Some(Items { list: CachedList { revision, count }, json: json.slice(start..) })
+    Some(Items { list: CachedList { revision, count }, json: json.clone(), start })
 }
