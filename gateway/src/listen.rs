@@ -1,6 +1,7 @@
 //! The gateway's HTTPS listeners. [`kubus_http`] provides the accept loop, limits and timeouts.
 
 use crate::credentials::Peer;
+use crate::frame_batches::FrameBatches;
 use crate::tls::Tls;
 use crate::{Gateway, response};
 use futures::FutureExt;
@@ -82,6 +83,7 @@ async fn connection(stream: TcpStream, address: SocketAddr, tls: &Tls, gateway: 
         let error = || ApiError::new(Reason::InternalError, "Internal error occurred: the request handler panicked");
         response.map(move |response| response.unwrap_or_else(|| response::from_error(&error())))
     };
-    serve_connection(stream, address, handle, activity, limit, &stop).await;
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    serve_connection(FrameBatches::new(stream, is_http2), address, handle, activity, limit, &stop).await;
     drop(guard);
 }
