@@ -13,6 +13,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const COMMIT: &str = env!("KUBUS_COMMIT");
 /// How often a component returns free memory to the kernel.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(10);
+/// mimalloc keeps free memory for four times this long. With its default of a second, sled's buffers pile up.
+const PURGE_DELAY_MS: std::ffi::c_long = 25;
 
 fn main() -> anyhow::Result<()> {
     kubus_apiserver::internal::set_commit(COMMIT);
@@ -30,21 +32,33 @@ fn main() -> anyhow::Result<()> {
             let release = Release::describe(kubus_cli::internal::version(), kubus_apiserver::internal::STORE_FORMAT);
             return Ok(writeln!(std::io::stdout(), "{release}")?);
         }
-        _ => std::process::exit(kubus_cli::run::main()),
+        _ => {
+            if std::env::args_os().nth(1).is_some_and(|command| command == "supervise") {
+                return_free_memory()?;
+            }
+            std::process::exit(kubus_cli::run::main())
+        }
     };
     if std::env::args_os().nth(1).is_some_and(|flag| flag == "--version" || flag == "-V") {
         return Ok(writeln!(std::io::stdout(), "{name} {}", kubus_cli::internal::version())?);
     }
     // Otherwise `ps` and `top` would list every component as `kubus`.
     nix::sys::prctl::set_name(&CString::new(name)?)?;
-    std::thread::Builder::new().name("return-memory".to_owned()).spawn(return_free_memory)?;
+    return_free_memory()?;
     component()
 }
 
-/// The allocator does so only during later allocations, so an idle process would keep the memory of its last burst.
-fn return_free_memory() {
-    loop {
-        std::thread::sleep(COLLECT_INTERVAL);
-        mimalloc::collect(true);
+/// Makes a long-running process return its free memory to the kernel.
+fn return_free_memory() -> std::io::Result<()> {
+    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
     }
+    // The allocator does so only during later allocations, so an idle process would keep the memory of its last burst.
+    let collect = || {
+        loop {
+            std::thread::sleep(COLLECT_INTERVAL);
+            mimalloc::collect(true);
+        }
+    };
+    std::thread::Builder::new().name("return-memory".to_owned()).spawn(collect).map(drop)
 }
