@@ -93,9 +93,10 @@ fn split(list: &Bytes) -> Result<(Vec<Bytes>, ListMeta), rmp_serde::decode::Erro
             "metadata" => metadata = ListMeta::deserialize(&mut reader)?,
             "items" => {
                 for _ in 0..rmp::decode::read_array_len(reader.get_mut())? {
-                    let start = list.len() - reader.get_ref().len();
-                    IgnoredAny::deserialize(&mut reader)?;
-                    items.push(list.slice(start..list.len() - reader.get_ref().len()));
+                    let mut rest = Reader::new(reader.get_ref());
+                    let malformed = || rmp_serde::decode::Error::Syntax("an item of the list is malformed".to_owned());
+                    items.push(list.slice_ref(rest.value().ok_or_else(malformed)?));
+                    *reader.get_mut() = rest.rest();
                 }
             }
             _ => _ = IgnoredAny::deserialize(&mut reader)?,
