@@ -153,6 +153,17 @@ impl<K: Cacheable> Store<K> {
         }
     }
 
+    /// Like [`Event::InitApply`], but the cache shows the object at once. The end of the list then need not decode it again.
+    pub(super) fn preload(&self, object: K) -> Vec<Transition<K>> {
+        let mut inner = self.write();
+        let object = Arc::new(object);
+        let held = inner.hold(&object);
+        if let Some((_, listing)) = &mut inner.listing {
+            listing.insert(Key::of(object.meta()), held.clone());
+        }
+        inner.put(held, object, true)
+    }
+
     /// Marks a list as complete once the results of [`Store::apply`] have reached the ownership graph, which callers
     /// that wait for the list also read.
     pub fn learned(&self) {
@@ -402,6 +413,23 @@ mod tests {
         store.apply(Event::Delete(pod("a", "1", 3, Some("o"), Some("n1"))), t0);
         assert_eq!((store.count(&Index::Owner("o".into())), store.revision()), (0, 3));
         assert!(store.nodes().is_empty());
+    }
+
+    #[test]
+    fn preloaded_pods_are_announced_once_and_an_interrupted_list_leaves_none() {
+        let store = Store::default();
+        store.apply(Event::Init, Duration::ZERO);
+        assert_eq!(store.preload(pod("deleted", "1", 1, Some("o"), None)).len(), 1);
+        assert_eq!(store.preload(pod("kept", "2", 2, Some("o"), None)).len(), 1);
+        store.learned();
+        assert!(!store.is_ready());
+
+        store.apply(Event::Init, Duration::ZERO);
+        assert!(store.preload(pod("kept", "2", 2, Some("o"), None)).is_empty());
+        let changed = store.apply(Event::InitDone, Duration::ZERO);
+        assert!(matches!(changed[..], [Difference { after: None, .. }]), "{changed:?}");
+        assert_eq!(store.count(&Index::Owner("o".into())), 1);
+        assert!(store.get(&Key::new("ns", "kept")).is_some());
     }
 
     #[test]

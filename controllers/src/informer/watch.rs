@@ -22,7 +22,7 @@ use kubus_client::Bus;
 use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::watch::{Progress, objects_without_managed_fields};
 use kubus_proto::KindRow;
-use kubus_proto::kinds::{KIND_TABLE, custom_resource_definition};
+use kubus_proto::kinds::{KIND_TABLE, custom_resource_definition, pod};
 use kubus_proto::path::ResourcePath;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -96,6 +96,11 @@ pub async fn follow<T, K, L>(
     while let Some(event) = events.next().await {
         let event = match event {
             Ok(Event::Init) => Event::Init,
+            // No controller acts before the first list of pods is complete, so none sees a part of it.
+            Ok(Event::InitApply(object)) if std::ptr::eq(row, &pod::ROW) && !store.is_ready() => {
+                announce(row, store, caches, listener, &store.preload(keep(object)));
+                continue;
+            }
             Ok(Event::InitApply(object)) => Event::InitApply(keep(object)),
             Ok(Event::InitDone) => Event::InitDone,
             Ok(Event::Apply(object)) => Event::Apply(keep(object)),
@@ -116,8 +121,17 @@ where
     Object: From<Arc<K>>,
     L: Listener,
 {
+    announce(row, store, caches, listener, &store.update(event, listener.monotonic()));
+}
+
+/// Passes what has changed in `store` to the ownership graph and the listener.
+fn announce<K, L>(row: &'static KindRow, store: &Store<K>, caches: &Caches, listener: &L, transitions: &[Transition<K>])
+where
+    K: Cacheable,
+    Object: From<Arc<K>>,
+    L: Listener,
+{
     let now = listener.monotonic();
-    let transitions = store.update(event, now);
     let changes = || {
         transitions.iter().map(Transition::difference).map(|Difference { before, after }| Change {
             row,
