@@ -19,6 +19,9 @@ pub struct WorkQueue {
     wanted: HashSet<Key>,
     /// Keys that a worker holds.
     active: HashSet<Key>,
+    /// Keys of a new leader's first pass. They take turns with `ready`, so that neither waits for all of the other.
+    backlog: VecDeque<Key>,
+    is_backlog_next: bool,
     later: BTreeSet<(Duration, Key)>,
     deadline: HashMap<Key, Duration>,
     failures: HashMap<Key, u32>,
@@ -30,6 +33,11 @@ impl WorkQueue {
         if self.wanted.insert(key.clone()) && !self.active.contains(&key) {
             self.ready.push_back(key);
         }
+    }
+
+    /// Enqueues a key that probably needs no work. The caller must add each only once.
+    pub(crate) fn add_to_backlog(&mut self, key: Key) {
+        self.backlog.push_back(key);
     }
 
     /// Enqueues `key` at `at`, unless it is already scheduled earlier.
@@ -68,10 +76,22 @@ impl WorkQueue {
             self.deadline.remove(&key);
             self.add(key);
         }
+        self.admit_from_backlog();
         let key = self.ready.pop_front()?;
         self.wanted.remove(&key);
         self.active.insert(key.clone());
         Some(key)
+    }
+
+    /// Enqueues one key of the backlog on every second call, and as many as keep the workers busy.
+    fn admit_from_backlog(&mut self) {
+        let mut has_turn = self.is_backlog_next;
+        self.is_backlog_next = !has_turn;
+        while has_turn || self.ready.is_empty() {
+            let Some(key) = self.backlog.pop_front() else { return self.backlog.shrink_to_fit() };
+            self.add(key);
+            has_turn = false;
+        }
     }
 
     /// Releases `key`, requeueing it if it was added in the meantime.
@@ -95,7 +115,7 @@ impl WorkQueue {
 
     /// Keys waiting, ready or delayed.
     pub fn len(&self) -> usize {
-        self.ready.len() + self.later.len()
+        self.ready.len() + self.backlog.len() + self.later.len()
     }
 
     /// Whether nothing waits.
@@ -113,6 +133,34 @@ mod tests {
     }
 
     const T0: Duration = Duration::ZERO;
+
+    #[test]
+    fn change_overtakes_the_backlog_without_starving_it() {
+        let mut queue = WorkQueue::default();
+        (0..100).for_each(|number| queue.add_to_backlog(Key::new("old", number.to_string())));
+        let mut taken = Vec::new();
+        for _ in 0..210 {
+            queue.add(Key::new("changing", "a"));
+            let key = queue.take(Duration::ZERO).expect("a key");
+            queue.done(&key);
+            taken.push(key.namespace);
+        }
+        assert!(taken.windows(3).all(|keys| keys.contains(&"changing".to_owned())), "{taken:?}");
+        assert_eq!(taken.iter().filter(|namespace| *namespace == "old").count(), 100);
+    }
+
+    #[test]
+    fn backlog_key_that_a_worker_holds_blocks_no_other() {
+        let mut queue = WorkQueue::default();
+        let [held, other] = ["held", "other"].map(|name| Key::new("", name));
+        queue.add(held.clone());
+        queue.take(Duration::ZERO);
+        queue.add_to_backlog(held.clone());
+        queue.add_to_backlog(other.clone());
+        assert_eq!([queue.take(Duration::ZERO), queue.take(Duration::ZERO)], [Some(other), None]);
+        queue.done(&held);
+        assert_eq!(queue.take(Duration::ZERO), Some(held));
+    }
 
     #[test]
     fn a_key_is_queued_once_and_never_worked_on_twice_at_once() {

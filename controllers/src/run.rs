@@ -19,7 +19,7 @@ use kubus_client::internal::panics;
 use kubus_client::internal::task::SpawnBoxed;
 use kubus_proto::clock;
 use kubus_proto::heartbeat::Heartbeat;
-use kubus_proto::rng::{self, HashMap};
+use kubus_proto::rng::{self, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -153,7 +153,18 @@ impl<A: ApiServer> Runtime<A> {
         }
         // Later changes enqueue their own keys, and earlier ones are in the caches.
         self.has_begun.store(true, Ordering::SeqCst);
-        self.caches.for_everything(|change| self.enqueue(&change));
+        let mut enqueued = vec![HashSet::default(); self.lanes.len()];
+        self.caches.for_everything(|change| {
+            for (lane, enqueued) in self.lanes.iter().zip(&mut enqueued) {
+                // The workers run meanwhile, and would reconcile a workload again for each of its pods.
+                for key in lane.controller.row.keys(&self.caches, &change) {
+                    if enqueued.insert(key.clone()) {
+                        lock(&lane.queue).add_to_backlog(key);
+                        lane.wake.notify_one();
+                    }
+                }
+            }
+        });
         for lane in &self.lanes {
             for key in (lane.controller.row.first_keys)() {
                 lock(&lane.queue).add(key);

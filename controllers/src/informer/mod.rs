@@ -26,7 +26,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kinds::{typed_kinds, with_store};
 use kube::core::DynamicObject;
 use kubus_proto::KindRow;
-use kubus_proto::kinds::{KIND_TABLE, Verb, by_kind, custom_resource_definition, event};
+use kubus_proto::kinds::{KIND_TABLE, Verb, by_kind, custom_resource_definition, event, pod};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -178,7 +178,9 @@ impl Caches {
 
     /// Visits [`Caches::everything`] without holding all of it in memory.
     pub(crate) fn for_everything(&self, mut visit: impl FnMut(Change)) {
-        for row in self.rows() {
+        // Pods come last, because decoding them takes seconds in a large cluster.
+        let others = self.rows().into_iter().filter(|row| !std::ptr::eq(*row, &pod::ROW));
+        for row in others.chain([&pod::ROW]) {
             let mut visit = |object: Object| visit(Change { row, before: None, after: Some(object) });
             with_store!(self, row, |store| store.each().map(Object::from).for_each(&mut visit), ());
         }
