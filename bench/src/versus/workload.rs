@@ -14,6 +14,10 @@ const NAMESPACES: &str = "/api/v1/namespaces";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/rollout/deployments";
 /// A pause in which the work that a phase has caused can finish.
 const SETTLE: Duration = Duration::from_secs(3);
+/// A system counts as quiet below this share of one core.
+const QUIET_CORES: f64 = 0.4;
+/// How many pauses a phase waits for that.
+const QUIET_ATTEMPTS: usize = 20;
 const NODES: usize = 1_000;
 const WATCHERS: usize = 100;
 /// Creates that each watcher receives.
@@ -75,7 +79,7 @@ pub async fn run(admin: &Client, processes: &Processes, pods: usize) -> anyhow::
     tokio::time::sleep(SETTLE).await;
     run.deployments().await?;
     run.memory("Memory, loaded")?;
-    tokio::time::sleep(SETTLE).await;
+    run.wait_until_quiet().await?;
     let (query, pod) = ("/api/v1/pods?labelSelector=app%3Dd0", format!("{NAMESPACES}/rollout/pods"));
     run.changing_list("Label query for 100 pods, one of them changing", query, &pod).await?;
     run.changing_list("List of 500, one of them changing", &reads, &reads).await?;
@@ -103,6 +107,19 @@ impl Run<'_> {
     fn record(&mut self, name: &str, unit: Unit, value: f64, detail: &str) {
         print_value(name, format!("{:>10}   {detail}", unit.format(value)));
         self.figures.push(Figure { name: name.to_owned(), unit, value });
+    }
+
+    /// Waits for the work that pods without a kubelet cause, such as their Events and Kubus' problem checks.
+    async fn wait_until_quiet(&self) -> anyhow::Result<()> {
+        for _ in 0..QUIET_ATTEMPTS {
+            let before = self.processes.cpu()?;
+            tokio::time::sleep(SETTLE).await;
+            if self.processes.cpu_since(&before)?.values().sum::<f64>() < QUIET_CORES * SETTLE.as_secs_f64() {
+                return Ok(());
+            }
+        }
+        println!("The system is still busy; the following figures include its other work");
+        Ok(())
     }
 
     fn record_p99(&mut self, name: &str, measurement: &Measurement) {
