@@ -237,7 +237,7 @@ impl SledDisk {
                 File::open(parent).and_then(|f| f.sync_all()).map_err(io)?;
             }
         }
-        Ok(Self {
+        let disk = Self {
             database,
             file,
             space,
@@ -245,7 +245,13 @@ impl SledDisk {
             object_bytes: AtomicU64::default(),
             ample_room: Mutex::default(),
             writing: Mutex::default(),
-        })
+        };
+        // Loading the state does not read history, whose damage would otherwise fail a write much later.
+        match disk.evicting(disk.database.scan_prefix([parts::PREFIX])).find_map(Result::err).map(failed) {
+            None => Ok(disk),
+            Some(DiskError::Damaged(reason)) => Err(damaged(reason)),
+            Some(DiskError::Failed(reason)) => Err(io(std::io::Error::other(reason))),
+        }
     }
 
     fn part(&self, part_key: &[u8]) -> Result<Option<sled::IVec>, DiskError> {
@@ -413,6 +419,22 @@ mod tests {
         assert!(fresh.get(b"kept") == Ok(Some(large)));
         let file_bytes = fresh.file_bytes().expect("a size");
         assert!(file_bytes < 5 << 20, "{file_bytes}");
+    }
+
+    #[test]
+    fn damaged_part_is_found_when_the_store_opens() {
+        use std::os::unix::fs::FileExt;
+        let directory = tempfile::tempdir().expect("a directory");
+        let disk = SledDisk::open(directory.path()).expect("opens");
+        let mut batch = Batch::default();
+        batch.put(b"k".to_vec(), value(3 * SEGMENT_BYTES));
+        disk.write(batch).and_then(|()| disk.sync()).expect("writes");
+        drop(disk);
+        // sled itself reads only what was written since it last opened.
+        let disk = SledDisk::open(directory.path()).expect("opens");
+        disk.file.write_all_at(&vec![0; SEGMENT_BYTES / 4], 3 * SEGMENT_BYTES as u64 / 2).expect("writes");
+        drop(disk);
+        assert!(matches!(SledDisk::open(directory.path()), Err(OpenError::Damaged { .. })));
     }
 
     #[test]
