@@ -14,6 +14,13 @@ const CUTS: u64 = 25;
 /// Keys that are written over and over.
 const KEYS: u32 = 200;
 
+/// The value of write `number`. One in sixteen is large enough to be stored in up to 25 parts.
+fn value_of(number: u64, seed: u64) -> Vec<u8> {
+    let limit = if number.is_multiple_of(16) { 100_000 } else { 3_000 };
+    let size = StdRng::seed_from_u64(seed ^ number).random_range(0..limit);
+    [number.to_be_bytes().to_vec(), vec![number as u8; size]].concat()
+}
+
 #[test]
 fn what_was_synced_is_there_after_a_power_cut() {
     kubus_testbed::require::that("/dev/fuse", Path::new("/dev/fuse").exists());
@@ -32,6 +39,11 @@ fn what_was_synced_is_there_after_a_power_cut() {
             let is_newer = found.as_ref().is_some_and(|found| found[..8] > value[..8]);
             assert!(found.as_ref() == Some(value) || is_newer, "life {life}: {key:?} is lost or old");
         }
+        for row in disk.range(&[], &KEYS.to_be_bytes()) {
+            let (key, value) = row.expect("reads");
+            let number = u64::from_be_bytes(*value.first_chunk().expect("a number"));
+            assert!(value == value_of(number, seed), "life {life}: {key:?} is torn");
+        }
         let mut number = life * 1_000_000;
         for _ in 0..random.random_range(1..60) {
             let mut batch = Batch { in_order: random.random_bool(0.5), ..Batch::default() };
@@ -39,8 +51,7 @@ fn what_was_synced_is_there_after_a_power_cut() {
             for _ in 0..random.random_range(1..20) {
                 number += 1;
                 let key = random.random_range(0..KEYS).to_be_bytes().to_vec();
-                let mut value = number.to_be_bytes().to_vec();
-                value.resize(8 + random.random_range(0..3_000), 7);
+                let value = value_of(number, seed);
                 batch.put(key.clone(), value.clone());
                 written.push((key, value));
             }
@@ -48,7 +59,7 @@ fn what_was_synced_is_there_after_a_power_cut() {
             if random.random_bool(0.7) {
                 disk.sync().expect("syncs");
                 // A sync is for everything before it.
-                safe = disk.range(&[], &[u8::MAX; 5]).map(|row| row.expect("reads")).collect();
+                safe = disk.range(&[], &KEYS.to_be_bytes()).map(|row| row.expect("reads")).collect();
             }
         }
         files = mounted.after_power_cut(&mut random);
