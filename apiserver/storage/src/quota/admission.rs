@@ -4,14 +4,13 @@
 //! quota. More important writes may use more of the margin, so that less important ones cannot use it up.
 
 use crate::history::{Author, Class, StatusUpdates};
-use crate::state::{Action, Draft, Key, State, Stored, Transaction};
+use crate::state::{Action, Draft, Key, LEASES, State, Stored, Transaction};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::typed;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
-const LEASES: &str = "coordination.k8s.io/leases";
 const NODES: &str = "/nodes";
 /// The unit of the margin, in bytes. It grows by the limit divided by [`MARGIN_SHARE`].
 const MARGIN_BYTES: u64 = 256 << 10;

@@ -41,6 +41,8 @@ use kubus_proto::event::Changes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The resource key of Leases.
+pub(crate) const LEASES: &str = "coordination.k8s.io/leases";
 /// Size of a change in a response without its object, in bytes.
 const CHANGE_BYTES: usize = 512;
 

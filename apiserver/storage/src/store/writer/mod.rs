@@ -13,7 +13,7 @@ use super::staging::Staged;
 use crate::encryption::Keyring;
 use crate::history::History;
 use crate::history::rows::Rows;
-use crate::state::{Entry, Snapshot};
+use crate::state::{Entry, LEASES, Snapshot};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,7 +41,6 @@ const STATE_BATCH_COUNT: usize = 512;
 /// Leases are all that an idle cluster writes, and a state write takes several times the disk pages of its log entry. So
 /// this many writes of Leases are collected without a time limit.
 const IDLE_BATCH_COUNT: usize = 64;
-const LEASES: &str = "coordination.k8s.io/leases";
 /// A lone state write below this size does not wake a thread that is collecting them. The next log write does.
 const UNANNOUNCED_BYTES: usize = 64 << 10;
 /// Interval between free space checks while the disk is full.
