@@ -37,6 +37,7 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
         "decode_applied",
         "reads a row of the store, which `damage_tests` corrupts",
     ),
+    ("apiserver/storage/src/store/parts.rs", "parse", "reads the tag of a row that the store wrote, behind sled's CRC"),
     ("apiserver/storage/src/store/records.rs", "decode", "reads the operator's backups and other members' snapshots"),
     ("client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
     ("formats/src/duration.rs", "parse_duration", "the user's own flag"),

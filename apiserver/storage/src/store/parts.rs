@@ -131,6 +131,13 @@ mod tests {
     }
 
     #[test]
+    fn malformed_head_is_reported_as_damage() {
+        for row in [&[][..], &[SPLIT], &[SPLIT, 0], &[SPLIT, 0, 1, 0], &[2, 0, 1]] {
+            assert!(matches!(Head::parse(row), Err(DiskError::Damaged(_))), "{row:?}");
+        }
+    }
+
+    #[test]
     fn crash_at_any_step_leaves_the_old_or_the_new_value() {
         let sizes = [None, Some(0), Some(PART_BYTES), Some(PART_BYTES + 1), Some(4 * PART_BYTES)];
         for (old_size, new_size) in sizes.into_iter().flat_map(|old| sizes.map(|new| (old, new))) {
