@@ -16,6 +16,9 @@ pub mod strategy;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::strategy::type_checking::type_checking;
+    pub mod pod_security {
+        pub use crate::admission::pod_security::labels::LEVEL_LABELS;
+    }
     pub mod quota {
         pub use crate::admission::quota::{item::Item, limits::Quota};
     }

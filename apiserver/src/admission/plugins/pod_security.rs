@@ -8,11 +8,9 @@ use kubus_proto::kinds::namespace;
 use kubus_storage::internal::SelectableRef;
 use kubus_storage::state::{Key, Object};
 use kubus_validation::admission::pod_security;
+use kubus_validation::internal::pod_security::LEVEL_LABELS;
 use serde_json::{Value, json};
 use std::sync::Arc;
-
-/// A namespace with neither label is privileged.
-const LEVEL_LABELS: [&str; 2] = ["pod-security.kubernetes.io/enforce", "pod-security.kubernetes.io/warn"];
 
 /// A create is checked at commit, where NamespaceLifecycle pins the revision of the namespace and so its labels.
 pub static POD_SECURITY: Plugin = Plugin::new(

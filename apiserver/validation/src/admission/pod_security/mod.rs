@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/security/pod-security-standards/>
 
 mod checks;
+pub(crate) mod labels;
 mod subject;
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
@@ -10,6 +11,7 @@ use kubus_proto::internal::pod::json::all_containers;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, KindRow, typed};
 use kubus_schema::causes;
+use labels::{ENFORCE_LABEL, LEVEL_LABELS};
 use serde_json::Value;
 
 /// Prefix of the labels.
@@ -55,18 +57,18 @@ fn minor_version(text: &str) -> Option<u32> {
     minor.parse().ok().filter(|_| is_plain)
 }
 
-/// The level and policy version that a namespace sets for `mode`.
-fn wanted(namespace: &Value, mode: &str) -> (Level, u32) {
-    let label = |key: String| namespace["metadata"]["labels"][key].as_str();
-    let level = match label(format!("{LABELS}/{mode}")) {
+/// The level and policy version that a namespace sets with one of [`LEVEL_LABELS`].
+fn wanted(namespace: &Value, level_label: &str) -> (Level, u32) {
+    let label = |key: &str| namespace["metadata"]["labels"][key].as_str();
+    let level = match label(level_label) {
         None => Level::Privileged,
-        Some(text) => Level::parse(text).unwrap_or(match mode {
+        Some(text) => Level::parse(text).unwrap_or(match level_label {
             // Fail closed on a misspelled level.
-            "enforce" => Level::Restricted,
+            ENFORCE_LABEL => Level::Restricted,
             _ => Level::Privileged,
         }),
     };
-    (level, label(format!("{LABELS}/{mode}-version")).and_then(minor_version).unwrap_or(LATEST))
+    (level, label(&format!("{level_label}-version")).and_then(minor_version).unwrap_or(LATEST))
 }
 
 /// Validates a namespace's Pod Security labels.
@@ -105,7 +107,7 @@ pub fn check(row: &KindRow, object: &Value, namespace: &Value) -> Result<Vec<Str
         ("batch", "cronjobs") => (&object["spec"]["jobTemplate"]["spec"]["template"], true),
         _ => return Ok(Vec::new()),
     };
-    let [enforced, warned] = ["enforce", "warn"].map(|mode| wanted(namespace, mode));
+    let [enforced, warned] = LEVEL_LABELS.map(|label| wanted(namespace, label));
     if enforced.0.max(warned.0) == Level::Privileged || !pod["spec"].is_object() {
         return Ok(Vec::new());
     }
