@@ -12,7 +12,7 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use super::compat::report::*;
 
-/// The build profile, which the cluster's binaries share with this one.
+/// The build profile, which the cluster's binaries share with this one unless `$KUBUS_BINARIES` names others.
 const BUILD: &str = if cfg!(debug_assertions) { "debug (slow, with assertions)" } else { "release" };
 
 /// Size of a chart in pixels.
@@ -73,9 +73,10 @@ impl Outcome {
 fn render_markdown(outcome: &Outcome) -> String {
     let (known, unknown) = outcome.record.writes();
     let reads = outcome.record.calls.iter().filter(|call| matches!(call.what, What::Read(_))).count();
+    let build = std::env::var("KUBUS_BINARIES").map_or(BUILD.to_owned(), |directory| format!("that of `{directory}`"));
     let mut text = format!(
         "# Chaos test report\n\nSeed {}; duration {:.0} s; {known} acknowledged writes, {unknown} writes with unknown outcome, {reads} reads. \
-         Build: {BUILD}.\n\n",
+         Build: {build}.\n\n",
         outcome.seed,
         outcome.record.length.as_secs_f64()
     );
