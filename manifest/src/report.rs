@@ -1,7 +1,7 @@
 //! Errors and warnings, each with its line.
 
 use crate::limits::WARNING_LIMIT;
-use std::fmt;
+use std::fmt::{self, Write};
 use std::mem::discriminant;
 
 /// Why a text cannot be read.
@@ -114,12 +114,17 @@ impl Warnings {
 }
 
 /// The path from a document's root to the value that is being read.
-#[derive(Default)]
-pub(crate) struct Path(Vec<Step>);
+pub(crate) struct Path {
+    /// Each step as `.key` or `[index]`.
+    text: String,
+    /// The length of `text` before each step.
+    starts: Vec<usize>,
+}
 
-enum Step {
-    Key(String),
-    Index(usize),
+impl Default for Path {
+    fn default() -> Self {
+        Self { text: String::with_capacity(Self::LIMIT_CHARS), starts: Vec::new() }
+    }
 }
 
 impl Path {
@@ -127,28 +132,45 @@ impl Path {
     const LIMIT_CHARS: usize = 512;
 
     pub(crate) fn push_key(&mut self, key: &str) {
-        self.0.push(Step::Key(key.chars().take(Self::LIMIT_CHARS).collect()));
+        self.push(format_args!(".{key:.0$}", Self::LIMIT_CHARS));
     }
 
     pub(crate) fn push_index(&mut self, index: usize) {
-        self.0.push(Step::Index(index));
+        self.push(format_args!("[{index}]"));
+    }
+
+    fn push(&mut self, step: fmt::Arguments<'_>) {
+        self.starts.push(self.text.len());
+        if self.text.len() <= Self::LIMIT_CHARS {
+            _ = self.text.write_fmt(step);
+        }
     }
 
     pub(crate) fn pop(&mut self) {
-        self.0.pop();
+        self.text.truncate(self.starts.pop().unwrap_or_default());
     }
 
     /// The path of a key in the current map.
     pub(crate) fn of(&self, key: &str) -> String {
-        let mut path = String::new();
-        for step in &self.0 {
-            match step {
-                _ if path.len() > Self::LIMIT_CHARS => break,
-                Step::Key(key) => path.extend([".", key]),
-                Step::Index(index) => path.push_str(&format!("[{index}]")),
-            }
-        }
-        path.extend([".", key]);
+        let path = format!("{}.{key}", self.text);
         path.strip_prefix('.').unwrap_or(&path).to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_is_cut_below_a_long_key_and_complete_again_after_it() {
+        let mut path = Path::default();
+        path.push_key("items");
+        path.push_index(3);
+        path.push_key(&"é".repeat(2 * Path::LIMIT_CHARS));
+        path.push_key("omitted");
+        assert_eq!(path.of("name"), format!("items[3].{}.name", "é".repeat(Path::LIMIT_CHARS)));
+        path.pop();
+        path.pop();
+        assert_eq!(path.of("name"), "items[3].name");
     }
 }
