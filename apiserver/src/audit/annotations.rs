@@ -47,6 +47,12 @@ impl SharedAnnotations {
         self.insert(REASON.into(), reason);
     }
 
+    /// Removes the annotations, for the request's last event.
+    pub(super) fn take(self) -> Annotations {
+        let Some(notes) = self.0 else { return Annotations::new() };
+        std::mem::take(&mut *notes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     /// The annotations added so far.
     pub(super) fn read(&self) -> Annotations {
         let notes = self.0.as_ref().map(|notes| notes.lock().unwrap_or_else(PoisonError::into_inner).clone());

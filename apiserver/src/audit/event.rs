@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use kubus_proto::codec;
 use kubus_proto::user::UserInfo;
 use kubus_schema::managed_fields;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::{Map, Value};
 use std::sync::Arc;
 
 /// Estimated size of a record without its bodies.
@@ -94,16 +94,36 @@ struct Event<'a> {
     user_agent: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     object_ref: Option<Reference>,
-    #[serde(skip_serializing_if = "Value::is_null")]
-    response_status: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_status: Option<Status>,
     #[serde(skip_serializing_if = "Value::is_null")]
     request_object: Value,
     #[serde(skip_serializing_if = "Value::is_null")]
     response_object: Value,
-    request_received_timestamp: String,
-    stage_timestamp: String,
+    #[serde(serialize_with = "micro_time")]
+    request_received_timestamp: Timestamp,
+    #[serde(serialize_with = "micro_time")]
+    stage_timestamp: Timestamp,
     #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     annotations: &'a Annotations,
+}
+
+/// The logged fields of a `Status`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Status {
+    #[serde(skip_deserializing)]
+    code: u16,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    details: Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    message: Value,
+    #[serde(skip_deserializing)]
+    metadata: Map<String, Value>,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    reason: Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    status: Value,
 }
 
 /// The kind and metadata of a body, decoded without the rest.
@@ -128,8 +148,8 @@ fn user(info: &UserInfo) -> User<'_> {
 }
 
 /// Formats a Kubernetes `MicroTime`.
-fn micro_time(time: Timestamp) -> String {
-    format!("{time:.6}")
+fn micro_time<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("{time:.6}"))
 }
 
 impl Record {
@@ -139,7 +159,8 @@ impl Record {
     }
 
     /// The event as one line of JSON, with its newline.
-    pub fn line(&self) -> Vec<u8> {
+    pub fn into_line(mut self) -> Vec<u8> {
+        let reference = self.reference.take();
         let (sender, acts_as) = match self.caller.as_deref() {
             Some(Caller { actor: Some(actor), user: other, .. }) => (Some(user(actor)), Some(user(other))),
             Some(caller) => (Some(user(&caller.user)), None),
@@ -158,12 +179,12 @@ impl Record {
             impersonated_user: acts_as,
             source_ips: (!source.is_empty()).then_some([source]),
             user_agent: &self.user_agent,
-            object_ref: self.reference.clone().map(|reference| reference.completed(&self.request)),
+            object_ref: reference.map(|reference| reference.completed(&self.request)),
             response_status: self.status(),
             request_object: self.object(Level::Request, &self.request),
             response_object: self.object(Level::RequestResponse, &self.response),
-            request_received_timestamp: micro_time(self.received),
-            stage_timestamp: micro_time(self.at),
+            request_received_timestamp: self.received,
+            stage_timestamp: self.at,
             annotations: &self.annotations,
         };
         let mut line = Vec::with_capacity(RECORD_BYTES);
@@ -174,24 +195,15 @@ impl Record {
     }
 
     /// `responseStatus`: the code, and the fields of a `Status` in the response.
-    fn status(&self) -> Value {
+    fn status(&self) -> Option<Status> {
         if self.code == 0 {
-            return Value::Null;
+            return None;
         }
         let may_be_status = self.code >= 400 || self.verb.starts_with("delete");
         let is_status =
             || codec::decode::<Head>(&self.response).is_ok_and(|head| head.kind.as_deref() == Some("Status"));
-        let mut status = json!({"metadata": {}});
-        if may_be_status && is_status() {
-            let sent: Value = codec::decode(&self.response).unwrap_or_default();
-            for key in ["status", "message", "reason", "details"] {
-                if !sent[key].is_null() {
-                    status[key] = sent[key].clone();
-                }
-            }
-        }
-        status["code"] = json!(self.code);
-        status
+        let sent = if may_be_status && is_status() { codec::decode(&self.response).ok() } else { None };
+        Some(Status { code: self.code, ..sent.unwrap_or_default() })
     }
 
     /// Decodes a body if the audit level is at least `level`.
@@ -230,6 +242,7 @@ impl Reference {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use serde_json::json;
 
     pub fn record() -> Record {
         let caller = Caller {
@@ -265,7 +278,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_line_is_an_event_of_kubernetes() {
-        let line = record().line();
+        let line = record().into_line();
         assert_eq!(line.iter().filter(|byte| **byte == b'\n').count(), 1);
         let event: Value = serde_json::from_slice(&line).expect("JSON");
         let expected = json!({
@@ -290,7 +303,7 @@ pub(super) mod tests {
         let response = codec::encode(&refusal).expect("encodes").into();
         let config = AuditConfig { level: Level::Metadata, ..record().config };
         let event: Value =
-            serde_json::from_slice(&Record { code: 403, response, config, ..record() }.line()).expect("JSON");
+            serde_json::from_slice(&Record { code: 403, response, config, ..record() }.into_line()).expect("JSON");
         let expected = json!({"metadata": {}, "status": "Failure", "message": "no", "reason": "Forbidden",
             "details": {"kind": "pods"}, "code": 403});
         assert_eq!(event["responseStatus"], expected);

@@ -139,7 +139,7 @@ impl Trail {
         open.record.reference = matches!(target, Target::Resource(_)).then(reference);
         open.is_long_running = is_long_running;
         if open.reaches(Stage::RequestReceived) {
-            open.auditor.log(open.record.clone());
+            open.auditor.log(Record { annotations: open.notes.read(), ..open.record.clone() });
         }
     }
 
@@ -184,8 +184,8 @@ impl Trail {
             _ => Stage::ResponseComplete,
         };
         if open.reaches(stage) {
-            let Open { auditor, record, .. } = *open;
-            auditor.log(record);
+            let Open { auditor, record, notes, .. } = *open;
+            auditor.log(Record { annotations: notes.take(), ..record });
         }
     }
 }
@@ -205,7 +205,6 @@ impl Open {
         }
         self.record.stage = stage;
         self.record.at = if stage == Stage::RequestReceived { self.record.received } else { Timestamp::now() };
-        self.record.annotations = self.notes.read();
         true
     }
 }

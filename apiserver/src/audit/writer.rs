@@ -108,7 +108,7 @@ impl Thread {
                 match next {
                     Ok(Message::Record(record)) => {
                         self.counts.waiting_bytes.fetch_sub(record.bytes(), Ordering::Relaxed);
-                        lines.extend(record.line());
+                        lines.extend(record.into_line());
                         count += 1;
                         if self.file.is_worth_writing(lines.len()) {
                             self.write(&mut lines, &mut count);
