@@ -90,15 +90,16 @@ impl Api {
             storage.shared_lock(row).or_else(|| admission::quota_lock(Operation::Create, &call.path, &self.current()));
         let mut commit_warnings = Vec::new();
         let written = self.commit(call.request_id(), lock.as_slice(), |state| {
-            if name.is_empty() {
-                regenerate_taken_name(row, &mut object, state)?;
+            let mut key = key_of(row, &object);
+            if name.is_empty() && state.get(&key).is_some() {
+                key.name = generate_free_name(row, &object, &key, state)?;
+                object["metadata"]["name"] = json!(key.name);
             }
             let mut ops = Vec::from_iter(call.require_crd(state)?);
             let request = call.admission(Operation::Create, &Value::Null, dry_run, state);
             let (admission_ops, warnings) = admission::commit(&request, &object)?;
             ops.extend(admission_ops);
             commit_warnings = warnings;
-            let key = key_of(row, &object);
             if state.get(&key).is_some() {
                 return Err(ApiError::already_exists(row.group, row.plural, &name).into());
             }
@@ -123,15 +124,10 @@ pub(super) fn refuse_invalid(row: &KindRow, object: &Value, causes: Vec<Cause>) 
     if causes.is_empty() { Ok(()) } else { Err(ApiError::invalid(row.group, row.kind, name_of(object), causes)) }
 }
 
-/// Generates another name from `generateName` if the object's is taken.
-fn regenerate_taken_name(row: &KindRow, object: &mut Value, state: &State) -> Result<(), ApiError> {
-    let key = key_of(row, object);
-    if state.get(&key).is_some() {
-        let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default();
-        let is_taken = |name: &str| state.get(&Key::new(&*key.resource, &*key.namespace, name)).is_some();
-        let free = names::generate_free(prefix, NAME_ATTEMPTS - 1, rng::random, is_taken);
-        object["metadata"]["name"] =
-            json!(free.map_err(|taken| ApiError::no_free_name(row.group, row.plural, &taken))?);
-    }
-    Ok(())
+/// Generates another name from `generateName`, for an object whose `key` is taken.
+fn generate_free_name(row: &KindRow, object: &Value, key: &Key, state: &State) -> Result<String, ApiError> {
+    let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default();
+    let is_taken = |name: &str| state.get(&Key::new(&*key.resource, &*key.namespace, name)).is_some();
+    let free = names::generate_free(prefix, NAME_ATTEMPTS - 1, rng::random, is_taken);
+    free.map_err(|taken| ApiError::no_free_name(row.group, row.plural, &taken))
 }

@@ -25,16 +25,15 @@ pub struct CreateInputs {
 
 /// Formats a Kubernetes `Time`: RFC 3339 in whole seconds.
 pub fn timestamp(moment: Timestamp) -> String {
-    moment.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    format!("{moment:.0}")
 }
 
 /// The object's `metadata`, inserted if it is missing; `None` if it is not a map.
 pub fn of(object: &mut Value) -> Option<&mut Map<String, Value>> {
-    let metadata = object.as_object_mut()?.entry("metadata").or_insert(Value::Null);
-    if metadata.is_null() {
-        *metadata = json!({});
+    if object["metadata"].is_null() {
+        object.as_object_mut()?.insert("metadata".to_owned(), json!({}));
     }
-    metadata.as_object_mut()
+    object.get_mut("metadata")?.as_object_mut()
 }
 
 fn text<'a>(object: &'a Value, key: &str) -> &'a str {
@@ -59,8 +58,10 @@ pub fn address(path: &ResourcePath, object: &mut Value) -> Result<(), ApiError> 
     if !kind.is_empty() && kind != path.row.kind {
         return bad(format!("{kind} in version {expected:?} cannot be handled as a {}", path.row.kind));
     }
-    object["apiVersion"] = json!(expected);
-    object["kind"] = json!(path.row.kind);
+    if version.is_empty() || kind.is_empty() {
+        object["apiVersion"] = json!(expected);
+        object["kind"] = json!(path.row.kind);
+    }
     let Some(metadata) = of(object) else { return bad("metadata is not an object".to_owned()) };
     for key in ["name", "namespace"] {
         if metadata.get(key).is_some_and(|v| !v.is_string()) {
@@ -110,8 +111,8 @@ pub fn prepare_create(object: &mut Value, inputs: &CreateInputs) -> Result<(), A
     for key in ["resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"] {
         metadata.remove(key);
     }
-    metadata.insert("uid".to_owned(), json!(inputs.uid.to_string()));
-    metadata.insert("creationTimestamp".to_owned(), json!(timestamp(inputs.now)));
+    metadata.insert("uid".to_owned(), inputs.uid.to_string().into());
+    metadata.insert("creationTimestamp".to_owned(), timestamp(inputs.now).into());
     name_generated(metadata, inputs.seed);
     Ok(())
 }
@@ -121,7 +122,7 @@ fn name_generated(metadata: &mut Map<String, Value>, seed: u64) {
     if !has("name") && has("generateName") {
         let prefix = metadata["generateName"].as_str().unwrap_or_default();
         let name = names::generate(prefix, seed);
-        metadata.insert("name".to_owned(), json!(name));
+        metadata.insert("name".to_owned(), name.into());
     }
 }
 
@@ -187,6 +188,12 @@ mod tests {
 
     fn inputs() -> CreateInputs {
         CreateInputs { now: Timestamp::UNIX_EPOCH, uid: uuid::Uuid::from_u128(7), seed: 12_345 }
+    }
+
+    #[test]
+    fn timestamp_drops_the_fraction_without_rounding() {
+        let moment = "2026-12-31T23:59:59.999999999Z".parse().expect("a time");
+        assert_eq!(timestamp(moment), "2026-12-31T23:59:59Z");
     }
 
     #[test]

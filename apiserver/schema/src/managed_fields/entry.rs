@@ -146,7 +146,7 @@ fn by_name(entry: &Entry) -> (&str, Operation, &str, &str) {
 fn written(entry: Entry) -> Value {
     let mut map = Map::new();
     let mut put = |key: &str, value: Value| map.insert(key.to_owned(), value);
-    put("apiVersion", json!(entry.api_version));
+    put("apiVersion", Value::String(entry.api_version));
     put("fieldsType", json!(FIELDS_TYPE));
     put("fieldsV1", entry.fields.into_value());
     for (key, text) in [("manager", entry.manager), ("subresource", entry.subresource), ("time", entry.time)] {
