@@ -151,7 +151,7 @@ pub(crate) fn check_applied(request: &kubus_proto::ApiRequest, body: &[u8]) -> R
 }
 
 fn format(method: Method, content_type: &str) -> Result<Format, ApiError> {
-    let kind = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    let kind = content_type.split(';').next().unwrap_or_default().trim();
     let (known, list): (&[(&str, Format)], &str) = match method {
         Method::Patch => (
             &[
@@ -173,7 +173,7 @@ fn format(method: Method, content_type: &str) -> Result<Format, ApiError> {
             "application/json, application/yaml, application/vnd.kubernetes.protobuf",
         ),
     };
-    known.iter().find(|(name, _)| *name == kind).map(|(_, format)| *format).ok_or_else(|| {
+    known.iter().find(|(name, _)| name.eq_ignore_ascii_case(kind)).map(|(_, format)| *format).ok_or_else(|| {
         let message =
             format!("the body of the request was in an unknown format - accepted media types include: {list}");
         ApiError::new(Reason::UnsupportedMediaType, message)

@@ -225,7 +225,7 @@ impl Gateway {
         let _permit = self.inner.in_flight.try_acquire().map_err(|_| busy())?;
         if !content.bytes.is_empty() && api.method != Method::Get {
             let bytes = content.bytes.clone();
-            if let Some(response) = Box::pin(preflight::early_response(self.bus()?, &api, &bytes)).await? {
+            if let Some(response) = preflight::early_response(self.bus()?, &api, &bytes).await? {
                 return Box::pin(response::convert(response, encoding, &parts.headers, false)).await;
             }
             let cost = if preflight::may_expand(&api.content_type, &bytes) { usize::MAX } else { bytes.len() };

@@ -16,7 +16,7 @@ const RESPONSE_LIMIT_BYTES: usize = 4 << 20;
 
 /// Whether the body may have YAML aliases, with which a short text expands to megabytes.
 pub(crate) fn may_expand(content_type: &str, body: &[u8]) -> bool {
-    content_type.to_ascii_lowercase().contains("yaml") && body.contains(&b'&') && body.contains(&b'*')
+    body.contains(&b'&') && body.contains(&b'*') && content_type.to_ascii_lowercase().contains("yaml")
 }
 
 /// The API server's response to `request`, if `body` is expensive and the response does not depend on it.
@@ -30,6 +30,6 @@ pub(crate) async fn early_response(
     }
     let preflight =
         ApiRequest { id: uuid::Uuid::new_v4(), body: Bytes::from_static(PREFLIGHT_BODY), ..request.clone() };
-    let response = request_within(bus, preflight, RESPONSE_LIMIT_BYTES).await.map_err(bus_error)?;
+    let response = Box::pin(request_within(bus, preflight, RESPONSE_LIMIT_BYTES)).await.map_err(bus_error)?;
     Ok((response.code != Reason::BadRequest.code()).then_some(response))
 }

@@ -104,19 +104,26 @@ pub fn authenticate(
     on_behalf: Option<&OnBehalf>,
     token: impl FnOnce(&str) -> Result<UserInfo, TokenError>,
 ) -> Result<Caller, AuthenticationError> {
-    let sender = Caller::of_identity(identity);
-    let Some(on_behalf) = on_behalf else { return Ok(sender) };
-    let user = match (sender.part, &on_behalf.credential) {
-        (Some(Role::Admin), Credential::Anonymous) => return Ok(sender),
-        (Some(Role::Admin | Role::Gateway), Credential::Bearer(text)) => token(text)?,
-        (Some(Role::Gateway), Credential::Anonymous) => anonymous(),
-        (Some(Role::Gateway), Credential::Certificate { name, groups }) => certified(name, groups)?,
+    let sender = || Caller::of_identity(identity);
+    let Some(on_behalf) = on_behalf else { return Ok(sender()) };
+    let user = match (Role::of(identity).0, &on_behalf.credential) {
+        (Role::Admin, Credential::Anonymous) => return Ok(sender()),
+        (Role::Admin | Role::Gateway, Credential::Bearer(text)) => token(text)?,
+        (Role::Gateway, Credential::Anonymous) => anonymous(),
+        (Role::Gateway, Credential::Certificate { name, groups }) => certified(name, groups)?,
         _ => {
-            let text = format!("forbidden: User {:?} cannot act on behalf of another user", sender.user.name);
+            let text = format!("forbidden: User {:?} cannot act on behalf of another user", sender().user.name);
             return Err(ApiError::new(Reason::Forbidden, text).into());
         }
     };
-    Ok(Caller { user, part: None, source_address: on_behalf.source_address.clone(), ..sender })
+    Ok(Caller {
+        identity: identity.to_owned(),
+        user,
+        part: None,
+        actor: None,
+        source_address: on_behalf.source_address.clone(),
+        notes: SharedAnnotations::default(),
+    })
 }
 
 fn anonymous() -> UserInfo {

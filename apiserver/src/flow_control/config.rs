@@ -13,7 +13,7 @@ use kubus_proto::{KindRow, names};
 use kubus_storage::state::State;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// Requests that one API server runs at once over all levels, as kube-apiserver does by default.
 const SEAT_LIMIT: usize = 600;
@@ -45,8 +45,9 @@ pub struct Config {
 
 impl Config {
     pub fn revision(state: &State) -> u64 {
-        let of = |row: &KindRow| state.resource_revision(&row.resource_key());
-        of(&flow_schema::ROW).max(of(&priority_level_configuration::ROW))
+        static SCHEMAS: LazyLock<String> = LazyLock::new(|| flow_schema::ROW.resource_key());
+        static LEVELS: LazyLock<String> = LazyLock::new(|| priority_level_configuration::ROW.resource_key());
+        state.resource_revision(&SCHEMAS).max(state.resource_revision(&LEVELS))
     }
 
     pub fn read(state: &State) -> Self {

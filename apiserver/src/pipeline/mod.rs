@@ -235,10 +235,10 @@ impl Api {
     }
 
     async fn audit_and_route(&self, identity: &str, mut request: ApiRequest) -> ApiResponse {
-        if let Some(response) = self.aggregated_watch(&mut request).boxed().await {
+        if let Some(response) = self.aggregated_watch(&mut request).await {
             return response;
         }
-        if let Some(response) = self.preflight(identity, &request).boxed().await {
+        if let Some(response) = self.preflight(identity, &request).await {
             return response;
         }
 

@@ -15,7 +15,7 @@ type SharedResponse = Shared<BoxFuture<'static, ApiResponse>>;
 /// What all attempts of one request have in common.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Key {
-    identity: String,
+    identity: Arc<str>,
     id: Uuid,
     /// A hash of what a read asks for. Only writes need unique ids.
     read: Option<u64>,
@@ -29,7 +29,7 @@ impl Key {
             (&request.path, &request.query, &request.accept).hash(&mut hasher);
             hasher.finish()
         });
-        Self { identity: identity.to_owned(), id: request.id, read }
+        Self { identity: identity.into(), id: request.id, read }
     }
 }
 

@@ -40,7 +40,7 @@ fn evaluate(index: &Index, user: &UserInfo, namespace: &str, allows: impl Fn(&Po
     for grant in index.grants(user, namespace) {
         match &grant.rules {
             Some(rules) if rules.iter().any(&allows) => {
-                return Outcome::Allowed(format!("RBAC: allowed by {}", grant.origin));
+                return Outcome::Allowed(["RBAC: allowed by ", &grant.origin].concat());
             }
             Some(_) => {}
             None => missing.push(grant.missing()),
