@@ -2,8 +2,10 @@
 //! root and FUSE.
 
 use crate::lossy_disk::{Files, LossyDisk};
+use kubus_storage::internal::{JOURNAL_FILE, JournaledDisk};
 use kubus_storage::store::SledDisk;
 use kubus_storage::store::disk::{Batch, Disk};
+use kubus_storage::store::layout::{log_end, log_key};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
@@ -60,6 +62,53 @@ fn what_was_synced_is_there_after_a_power_cut() {
                 disk.sync().expect("syncs");
                 // A sync is for everything before it.
                 safe = disk.range(&[], &KEYS.to_be_bytes()).map(|row| row.expect("reads")).collect();
+            }
+        }
+        files = mounted.after_power_cut(&mut random);
+        drop(disk);
+        drop(mounted);
+    }
+}
+
+#[test]
+fn journaled_log_keeps_synced_appends_and_purges_after_a_power_cut() {
+    kubus_testbed::require::that("/dev/fuse", Path::new("/dev/fuse").exists());
+    let seed: u64 = std::env::var("KUBUS_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut files = Files::default();
+    let mut synced = 0..0;
+    for life in 0..CUTS {
+        let place = tempfile::tempdir().expect("a directory");
+        let mounted = LossyDisk::mount(files, place.path()).expect("mounts");
+        let disk = SledDisk::open(&place.path().join("store")).unwrap_or_else(|error| panic!("life {life}: {error}"));
+        let mut log = synced.start..synced.start;
+        for row in disk.range(&log_key(0), &log_end()) {
+            assert!(row == Ok((log_key(log.end), value_of(log.end, seed))), "life {life}: entry {}", log.end);
+            log.end += 1;
+        }
+        assert!(log.end >= synced.end, "life {life}: the log is {log:?}, but {synced:?} was synced");
+
+        disk.sync().expect("syncs");
+        if life == 0 {
+            std::fs::write(place.path().join(JOURNAL_FILE), "").expect("writes");
+        }
+        let disk = JournaledDisk::wrap(disk, place.path()).ok().expect("a journal");
+        for _ in 0..random.random_range(1..60) {
+            let is_purge = random.random_bool(0.05);
+            let mut batch = Batch { in_order: !is_purge, ..Batch::default() };
+            if is_purge {
+                let first = random.random_range(log.start..=log.end);
+                (log.start..first).for_each(|index| batch.remove(log_key(index)));
+                log.start = first;
+            } else {
+                let end = log.end + random.random_range(1..4);
+                (log.end..end).for_each(|index| batch.put(log_key(index), value_of(index, seed)));
+                log.end = end;
+            }
+            disk.write(batch).expect("writes");
+            if is_purge || random.random_bool(0.8) {
+                disk.sync().expect("syncs");
+                synced = log.clone();
             }
         }
         files = mounted.after_power_cut(&mut random);

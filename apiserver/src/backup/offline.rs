@@ -3,7 +3,7 @@
 use super::file;
 use anyhow::Context;
 use kubus_storage::encryption::Keyring;
-use kubus_storage::internal::{Verified, backup_of_store, verify_backup};
+use kubus_storage::internal::{JOURNAL_FILE, Verified, backup_of_store, verify_backup};
 use kubus_storage::raft::{Mark, guarded};
 use kubus_storage::store::{SledDisk, StoreDirs};
 use std::path::{Path, PathBuf};
@@ -56,8 +56,14 @@ impl Offline {
         // Before the copy: a running member may move on.
         let (watermark, place) = (Mark::read(watermark)?, StoreDirs::within(data_dir));
         let copy = tempfile::tempdir_in(self.file.with_file_name("."))?;
-        copy_directory(&place.current()?, copy.path())?;
-        let (path, target) = (copy.path().to_owned(), self.file.clone());
+        // The journal first: a running member overwrites only those of its entries that are in the store by then.
+        let journal = data_dir.join(JOURNAL_FILE);
+        if journal.try_exists()? {
+            std::fs::copy(journal, copy.path().join(JOURNAL_FILE))?;
+        }
+        let path = copy.path().join("store");
+        copy_directory(&place.current()?, &path)?;
+        let target = self.file.clone();
         let backup = guarded(place.file_bytes()?, move || {
             let (mark, pieces) = backup_of_store(Arc::new(SledDisk::open(&path)?), watermark, keyring)?;
             Ok((mark, file::write(&target, pieces, |_| Ok(()))?))

@@ -24,7 +24,8 @@ pub mod internal {
     pub use crate::raft::start::start_with;
     pub use crate::raft::transfer::SNAPSHOT_STEP;
     pub use crate::raft::usage::memory_limit;
-    pub use crate::raft::verify::FORMAT as STORE_FORMAT;
     pub use crate::state::object::SelectableRef;
     pub use crate::state::verbatim::Verbatim;
+    pub use crate::store::format::FORMAT as STORE_FORMAT;
+    pub use crate::store::journal::{JOURNAL_FILE, JournaledDisk};
 }

@@ -4,6 +4,7 @@ use super::tests::{Cluster, connect, put, put_sized};
 use super::*;
 use crate::state::Require;
 use crate::store::disk::Batch;
+use crate::store::journal::JOURNAL_FILE;
 use crate::store::{SledDisk, layout};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -71,6 +72,7 @@ async fn no_corruption_loses_a_write_silently() {
             let files = std::fs::read_dir(directory.path().join("store")).expect("lists").flatten();
             let mut files: Vec<_> = files.map(|file| file.path()).filter(|file| file.is_file()).collect();
             files.sort();
+            files.push(directory.path().join(JOURNAL_FILE));
             files.resize(20, directory.path().join("store/db"));
             corrupt(&files[random.random_range(0..files.len())], &mut random);
         }
@@ -130,6 +132,21 @@ async fn wrong_rows_are_named() {
         assert!(error.contains(expected), "{error}");
     }
     assert!(data.join("store/db").exists(), "a newer store stays in place");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_store_needs_no_journal_and_only_a_new_store_gets_one() {
+    let mut cluster = Cluster::start(1).await;
+    for i in 0..5 {
+        cluster.write(put(i, &format!("n{i}"))).await;
+    }
+    cluster.stop_one(1).await;
+    let journal = cluster.directory.path().join("1").join(JOURNAL_FILE);
+    std::fs::remove_file(&journal).expect("a new store has a journal");
+    cluster.start_one(1, 1).await;
+    assert_eq!(cluster.leader().await.state().len(), 5);
+    assert!(!journal.exists());
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

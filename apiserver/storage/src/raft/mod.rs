@@ -34,7 +34,7 @@ pub(crate) mod transfer;
 mod transport;
 mod types;
 pub(crate) mod usage;
-pub(crate) mod verify;
+mod verify;
 mod watermark;
 pub mod wire;
 

@@ -6,6 +6,7 @@ use super::{backup, rewrite, verify};
 use crate::encryption::UnsealError;
 use crate::state::Limits;
 use crate::store::disk::{Disk, DiskError};
+use crate::store::journal::{self, JournaledDisk};
 use crate::store::layout::{self, LoadError};
 use crate::store::{CHECK_INTERVAL, CompactingDisk, OpenError, SLACK_BYTES, SledDisk, StoreDirs};
 use std::io::ErrorKind;
@@ -92,10 +93,12 @@ fn open(dirs: &StoreDirs, options: &RaftOptions, watermark: &Path) -> Result<Ope
         return Err(Damage::Refused(unusable(dirs, ErrorKind::Unsupported, text)));
     }
     let is_due = rewrite::is_due(&disk, keyring).map_err(Damage::Load)?;
-    if let Some(file) = &options.restore
-        && layout::is_new(&disk).map_err(|error| Damage::Load(error.into()))?
-    {
-        backup::restore(file, &disk, options).map_err(|error| Damage::Refused(error.into()))?;
+    if layout::is_new(&disk).map_err(|error| Damage::Load(error.into()))? {
+        // An older store gets none, so that its release can take over again even after a crash.
+        journal::enable(dirs.data_dir()).map_err(prepare)?;
+        if let Some(file) = &options.restore {
+            backup::restore(file, &disk, options).map_err(|error| Damage::Refused(error.into()))?;
+        }
     }
     let (state, applied) = layout::load(&disk, Limits::default(), keyring).map_err(Damage::Load)?;
     let found = verify::progress(&disk, &applied, recorded).map_err(Damage::Load)?;
@@ -110,7 +113,11 @@ fn open(dirs: &StoreDirs, options: &RaftOptions, watermark: &Path) -> Result<Ope
         layout::remove_other_generations(&disk, applied.generation).map_err(|error| Damage::Load(error.into()))?;
     }
     let disk = CompactingDisk::new(disk, dirs.clone(), SLACK_BYTES, CHECK_INTERVAL);
-    Ok(Opened { disk: Arc::new(disk), state, applied, watermark })
+    let disk: Arc<dyn Disk> = match JournaledDisk::wrap(disk, dirs.data_dir()) {
+        Ok(journaled) => Arc::new(journaled),
+        Err(plain) => Arc::new(plain),
+    };
+    Ok(Opened { disk, state, applied, watermark })
 }
 
 /// Returns the description of the damage, or the error to report if the store is not damaged.

@@ -6,12 +6,9 @@ use super::types::LogId;
 use super::watermark::Mark;
 use crate::state::State;
 use crate::store::disk::{Batch, Disk, DiskError};
+use crate::store::format::FORMAT;
 use crate::store::layout::{self, Applied, LoadError};
 use openraft::entry::RaftEntry;
-
-/// The format that this release writes. Format 2 added the rows for format, store id and digest, and format 3 the
-/// change segments and compressed log entries.
-pub const FORMAT: u32 = 3;
 
 /// Returns an error message if a newer release wrote the store.
 pub(super) fn newer_format(disk: &dyn Disk) -> Result<Option<String>, LoadError> {

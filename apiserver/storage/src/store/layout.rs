@@ -3,7 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | `l` index | an entry of the Raft log, compressed if it is large |
-//! | `m` name | vote, purged log id, [`Applied`], digest, format, store id |
+//! | `m` name | vote, purged log id, [`Applied`], digest, format, store id, the journal's round |
 //! | `s` generation `o` resource 0 namespace 0 name | an object |
 //! | `s` generation `d` revision revision | a segment of changes that are newer than the other rows; see `deltas.rs` |
 //! | `s` generation `u` | the first revision of the change log |
@@ -59,6 +59,8 @@ const APPLIED: &str = "applied";
 const DIGEST: &str = "digest";
 /// The store's format version. Format 1 has no such row.
 pub(crate) const FORMAT: &str = "format";
+/// The random number of the journal's last round.
+pub(super) const JOURNAL_ROUND: &str = "round";
 /// A random number that identifies this store.
 pub(crate) const STORE_ID: &str = "id";
 

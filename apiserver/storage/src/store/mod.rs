@@ -7,7 +7,9 @@ mod deltas;
 mod directories;
 pub mod disk;
 pub mod fenced;
+pub(crate) mod format;
 mod headroom;
+pub(crate) mod journal;
 pub mod layout;
 mod local;
 mod parts;
@@ -18,6 +20,8 @@ mod space;
 pub(crate) mod staging;
 pub mod writer;
 
+#[cfg(test)]
+mod recorder;
 #[cfg(test)]
 mod tests;
 

@@ -2,6 +2,7 @@
 
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
 use super::headroom::{self, Pressure, Room};
+use super::journal::{self, JOURNAL_FILE};
 use super::parts::{self, Head, PART_BYTES, Plan, part_key};
 use super::space::Space;
 use std::fs::File;
@@ -187,7 +188,7 @@ impl SledDisk {
         self.evicting(self.database.range(start..end)).map(move |row| disk.row(row))
     }
 
-    /// Opens or creates the database in `directory`.
+    /// Opens or creates the database in `directory`. After a crash, it adds the entries of the journal beside that.
     pub fn open(directory: &Path) -> Result<Self, OpenError> {
         let io = |source| OpenError::Io { folder: directory.to_owned(), source };
         let damaged = |reason| OpenError::Damaged { folder: directory.to_owned(), reason };
@@ -247,10 +248,11 @@ impl SledDisk {
             writing: Mutex::default(),
         };
         // Loading the state does not read history, whose damage would otherwise fail a write much later.
-        match disk.evicting(disk.database.scan_prefix([parts::PREFIX])).find_map(Result::err).map(failed) {
-            None => Ok(disk),
-            Some(DiskError::Damaged(reason)) => Err(damaged(reason)),
-            Some(DiskError::Failed(reason)) => Err(io(std::io::Error::other(reason))),
+        let checked = disk.evicting(disk.database.scan_prefix([parts::PREFIX])).try_for_each(|row| row.map(drop));
+        match checked.map_err(failed).and_then(|()| journal::recover(&disk, &directory.with_file_name(JOURNAL_FILE))) {
+            Ok(()) => Ok(disk),
+            Err(DiskError::Damaged(reason)) => Err(damaged(reason)),
+            Err(DiskError::Failed(reason)) => Err(io(std::io::Error::other(reason))),
         }
     }
 

@@ -3,12 +3,12 @@
 
 use super::*;
 use crate::state::{Action, Command, Draft, Key, Limits, Op, RequestId, Require, State, Transaction};
-use crate::store::disk::{MemoryDisk, Row, Rows};
+use crate::store::disk::MemoryDisk;
+use crate::store::recorder::Recorder;
 use kubus_proto::kinds::config_map;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use uuid::Uuid;
 
@@ -17,75 +17,6 @@ const SEEDS: u64 = 200;
 /// Writer operations per run.
 const STEPS: usize = 50;
 const LIMITS: Limits = Limits { count: 20, bytes: usize::MAX, age_ms: i64::MAX, floor: 0, answer_age_ms: 0 };
-
-/// A disk operation.
-enum Event {
-    Write(BTreeMap<Vec<u8>, Option<Vec<u8>>>),
-    Sync,
-}
-
-/// A disk that records every operation.
-#[derive(Default)]
-struct Recorder {
-    disk: MemoryDisk,
-    events: Mutex<Vec<Event>>,
-}
-
-impl Recorder {
-    fn note(&self, event: Event) {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
-    }
-
-    fn moment(&self) -> usize {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner).len()
-    }
-
-    /// The disk after a power failure at event `moment`: all synced writes and a prefix of the rest.
-    fn left_after(&self, moment: usize, random: &mut StdRng) -> MemoryDisk {
-        let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
-        let synced = events[..moment].iter().rposition(|event| matches!(event, Event::Sync)).map_or(0, |at| at + 1);
-        let kept = random.random_range(synced..=moment);
-        let left = MemoryDisk::default();
-        for event in &events[..kept] {
-            if let Event::Write(writes) = event {
-                left.write(Batch { writes: writes.clone(), ..Batch::default() }).expect("memory takes it");
-            }
-        }
-        left
-    }
-}
-
-impl Disk for Recorder {
-    fn write(&self, batch: Batch) -> Result<(), DiskError> {
-        batch.steps().into_iter().for_each(|writes| self.note(Event::Write(writes)));
-        self.disk.write(batch)
-    }
-
-    fn sync(&self) -> Result<(), DiskError> {
-        self.note(Event::Sync);
-        Ok(())
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
-        self.disk.get(key)
-    }
-
-    fn range(&self, start: &[u8], end: &[u8]) -> Rows<'_> {
-        self.disk.range(start, end)
-    }
-
-    fn last(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>, DiskError> {
-        self.disk.last(start, end)
-    }
-
-    fn full(&self) -> Option<String> {
-        None
-    }
-
-    fn exhausted(&self) -> bool {
-        false
-    }
-}
 
 fn command(index: u64) -> Command {
     let name = format!("n{}", index % 5);
