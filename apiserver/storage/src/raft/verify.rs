@@ -6,13 +6,16 @@ use super::types::LogId;
 use super::watermark::Mark;
 use crate::state::State;
 use crate::store::disk::{Batch, Disk, DiskError};
-use crate::store::format::FORMAT;
+use crate::store::format::{FORMAT, ROUND_FORMAT};
 use crate::store::layout::{self, Applied, LoadError};
 use openraft::entry::RaftEntry;
 
 /// Returns an error message if a newer release wrote the store.
 pub(super) fn newer_format(disk: &dyn Disk) -> Result<Option<String>, LoadError> {
     let found = layout::meta(disk, layout::FORMAT)?.unwrap_or(1);
+    if found == ROUND_FORMAT {
+        return Ok(None);
+    }
     Ok(kubus_proto::format::check("store", found, FORMAT).err().map(|error| error.to_string()))
 }
 

@@ -5,4 +5,4 @@
 pub const FORMAT: u32 = 3;
 /// Format 3 during a round of the journal. Release 0.3.0 refuses it, instead of opening the store without its last
 /// entries.
-pub(super) const ROUND_FORMAT: u32 = 1_003;
+pub(crate) const ROUND_FORMAT: u32 = 1_003;

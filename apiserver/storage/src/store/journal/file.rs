@@ -27,6 +27,7 @@ pub(super) fn open_cleared(path: &Path) -> io::Result<File> {
     for offset in (0..FILE_BYTES).step_by(PAGE_BYTES) {
         file.write_all_at(&[0; PAGE_BYTES], offset as u64)?;
     }
+    file.set_len(FILE_BYTES as u64)?;
     file.sync_all()?;
     File::open(path.with_file_name("."))?.sync_all()?;
     Ok(file)

@@ -36,7 +36,8 @@ pub(crate) fn enable(data_dir: &Path) -> io::Result<()> {
     file::create(&data_dir.join(JOURNAL_FILE))
 }
 
-/// Completes a round that a crash interrupted. Damage looks like the journal's end; the watermark tells them apart.
+/// Adds the entries of a round that a crash interrupted. Damage looks like the journal's end; the watermark tells them
+/// apart. Only `verify::migrate` ends the round, so the right journal can still complete a store that was refused.
 pub(super) fn recover(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
     let format = layout::meta(disk, layout::FORMAT).map_err(LoadError::into_disk_error)?;
     if format != Some(ROUND_FORMAT) {
@@ -46,21 +47,17 @@ pub(super) fn recover(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
     let round = round.ok_or_else(|| DiskError::Damaged("the journal's round is missing".to_owned()))?;
     let content = file::read(path).map_err(|error| {
         DiskError::Failed(format!(
-            "cannot read {}, which holds its last writes: {error}. Put that file back. If it is lost, create it empty; \
-             the next start then checks whether the store is complete",
-            path.display()
+            "cannot read {JOURNAL_FILE}, which holds its last writes: {error}. Put that file back in the member's data \
+             directory. If it is lost, create it empty; the store then counts as damaged if writes are missing"
         ))
     })?;
     let mut rest = content.as_slice();
-    // The format's key sorts after the log's, so an interrupted replay is repeated.
     let mut batch = Batch { in_order: true, ..Batch::default() };
     while let Some((index, row)) = file::take_record(&mut rest, round) {
         batch.put(layout::log_key(index), row.to_vec());
     }
     tracing::info!(entries = batch.writes.len(), "replaying the store's journal");
-    layout::put_meta(&mut batch, layout::FORMAT, &FORMAT);
-    disk.write(batch)?;
-    disk.sync()
+    disk.write(batch)
 }
 
 /// The indices and rows of a batch that only appends to the Raft log.
@@ -123,7 +120,10 @@ impl<D: Disk> JournaledDisk<D> {
         let path = data_dir.join(JOURNAL_FILE);
         match file::open_cleared(&path) {
             Ok(file) => Ok(Self { disk, file, progress: Mutex::default() }),
-            Err(error) if error.kind() == ErrorKind::NotFound => Err(disk),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                tracing::info!(?path, "the store has no journal, which would make writes faster; see docs/store.md");
+                Err(disk)
+            }
             Err(error) => {
                 tracing::warn!(%error, ?path, "cannot write the journal; writes are slower until the next start");
                 Err(disk)
