@@ -164,3 +164,27 @@ async fn large_list_is_opened_once_and_ends_with_its_client_or_its_revision() {
     let error = rest.expect("more parts").next().await.expect_err("the change log has moved on");
     assert!(error.to_string().contains("read too slowly"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn local_reads_follow_the_connection_to_another_nats_server_on_this_host() {
+    let (mut nats_server, nats) = bus().await;
+    let api = Api::new(Arc::new(Local::default()), Arc::new(Opened::default()));
+    let server = Server::new(nats, api, &mut kubus_client::metrics::Registry::default());
+    let (_leads, leadership) = watch::channel(false);
+    tokio::spawn(async move { server.serve(leadership, CancellationToken::new()).await });
+    let probe = async |url: String| {
+        let client = async_nats::connect(url).await.expect("a client");
+        let subject = subject::api_local("admin", &client.server_info().server_name);
+        let request = ApiRequest::new(Method::Get, "/readyz");
+        while exchange(&client, subject.clone(), client.new_inbox(), &request).await.is_none() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        subject
+    };
+    let timeout = Duration::from_millis(TIMEOUT_MS);
+    let first = tokio::time::timeout(timeout, probe(nats_server.url())).await.expect("a responder");
+    // A server without a configured name takes a random one.
+    nats_server.restart();
+    let second = tokio::time::timeout(timeout, probe(nats_server.url())).await.expect("a responder for the new name");
+    assert_ne!(first, second);
+}

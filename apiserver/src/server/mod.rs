@@ -26,6 +26,8 @@ use tokio_util::sync::CancellationToken;
 const DRAIN_MS: u64 = 2_000;
 /// Delay before a failed subscription is retried.
 const SUBSCRIBE_RETRY_MS: u64 = 200;
+/// Interval between checks of which NATS server the connection uses.
+const LOCAL_SERVER_POLL: Duration = Duration::from_secs(2);
 /// A response with a larger body takes the connection for large responses, and is not sent twice at once.
 const LARGE_BYTES: usize = 256 << 10;
 
@@ -67,18 +69,40 @@ impl Server {
     /// Serves reads, and writes while `leadership` is true, until `stop`. Then waits for the requests in flight.
     pub async fn serve(&self, leadership: watch::Receiver<bool>, stop: CancellationToken) {
         let (_always, reading) = watch::channel(true);
-        // After a reconnect to another NATS server this subject is no longer local, but it still works.
-        let local = subject::api_local_all(&self.nats.server_info().server_name);
         let pulls = parts::subject_all(self.dispatcher.parts_server());
         let [read, write] = [Route::Read, Route::Write].map(Subscription::Requests);
         tokio::join!(
             self.route(Subscription::Pulls, &pulls, reading.clone(), &stop),
-            self.route(read, &local, reading.clone(), &stop),
+            self.route_local(reading.clone(), &stop),
             self.route(read, subject::api_all(Route::Read), reading, &stop),
             self.route(write, subject::api_all(Route::Write), leadership, &stop)
         );
         if tokio::time::timeout(Duration::from_millis(DRAIN_MS), self.dispatcher.wait_idle()).await.is_err() {
             tracing::warn!("stopping with requests still in flight");
+        }
+    }
+
+    /// Serves the reads for this host's NATS server, which include the gateway's readiness probe. An API server that
+    /// starts before that NATS server learns its name only later. A failover to another host keeps the subject.
+    async fn route_local(&self, enabled: watch::Receiver<bool>, stop: &CancellationToken) {
+        let mut name = self.nats.server_info().server_name;
+        loop {
+            let subject = subject::api_local_all(&name);
+            name = tokio::select! {
+                () = self.route(Subscription::Requests(Route::Read), &subject, enabled.clone(), stop) => return,
+                next = self.next_local_server(&name) => next,
+            };
+        }
+    }
+
+    /// Waits for a connection to a NATS server on this host that is not called `known`, and returns its name.
+    async fn next_local_server(&self, known: &str) -> String {
+        loop {
+            tokio::time::sleep(LOCAL_SERVER_POLL).await;
+            let server = self.nats.server_info();
+            if server.host == server.client_ip && server.server_name != known {
+                return server.server_name;
+            }
         }
     }
 
