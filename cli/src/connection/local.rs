@@ -5,6 +5,7 @@ use kubus_client::internal::tls::to_sec1;
 use kubus_lifecycle::Home;
 use kubus_lifecycle::internal::ApiAddresses;
 use kubus_proto::user::{Credential, OnBehalf};
+use x509_parser::pem::parse_x509_pem;
 
 /// The cluster of a control plane's home directory.
 pub(super) struct LocalCluster {
@@ -44,11 +45,28 @@ impl LocalCluster {
         let credential = match (user.certificate.is_empty(), user.token.is_empty()) {
             (true, false) => Credential::Bearer(user.token.clone()),
             // Without a credential, a request is from the owner of the NATS connection.
-            (false, true) if is_file("admin.crt", &user.certificate) && is_file("admin.key", &user.key) => {
+            (false, true) if self.is_admin_certificate(&user.certificate) && is_file("admin.key", &user.key) => {
                 Credential::Anonymous
             }
             _ => return None,
         };
         Some(OnBehalf { credential, impersonate: user.impersonate.clone(), ..OnBehalf::default() })
     }
+
+    /// A renewal replaces the home's certificate before the one in a kubeconfig, so the previous one counts too.
+    fn is_admin_certificate(&self, certificate: &[u8]) -> bool {
+        let Ok(current) = std::fs::read(self.home.pki("admin.crt")) else { return false };
+        current == certificate
+            || valid_identity(certificate).is_some_and(|given| Some(given) == valid_identity(&current))
+    }
+}
+
+/// The issuer, subject and public key of a PEM certificate within its validity period. A renewal keeps all three.
+fn valid_identity(pem: &[u8]) -> Option<[Vec<u8>; 3]> {
+    let (_, pem) = parse_x509_pem(pem).ok()?;
+    let certificate = pem.parse_x509().ok().filter(|certificate| certificate.validity().is_valid())?;
+    Some(
+        [certificate.issuer().as_raw(), certificate.subject().as_raw(), certificate.public_key().raw]
+            .map(<[u8]>::to_vec),
+    )
 }

@@ -122,6 +122,29 @@ fn nats_is_used_only_for_the_same_cluster_and_identity() {
 }
 
 #[test]
+fn admin_certificate_from_before_a_renewal_selects_nats_until_it_expires() {
+    let machine = machine();
+    let [key, other_key] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("a key"));
+    let issue = |name: &str, key: &rcgen::KeyPair, last_year| {
+        let mut parameters = rcgen::CertificateParams::default();
+        parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+        parameters.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        parameters.self_signed(key).expect("a certificate").pem()
+    };
+    write(&machine.path().join(".kubus/pki/admin.crt"), &issue("admin", &key, 3001));
+    for (case, certificate, is_nats) in [
+        ("previous", issue("admin", &key, 3000), true),
+        ("expired", issue("admin", &key, 2000), false),
+        ("another user", issue("viewer", &key, 3000), false),
+        ("another key", issue("admin", &other_key, 3000), false),
+    ] {
+        let user = json!({"client-certificate-data": STANDARD.encode(certificate), "client-key-data": "a2V5"});
+        write(&machine.path().join("admin"), &kubeconfig(OWN, &user));
+        assert_eq!(select(machine.path(), "admin", "") == "NATS admin", is_nats, "{case}");
+    }
+}
+
+#[test]
 fn the_admin_key_selects_nats_in_either_encoding() {
     let machine = machine();
     let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
