@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 /// The script that runs the reference node of the tests, and this machine's address on the link to that node.
-const NODE: (&str, &str) = ("../tests/tests/kubernetes/node.sh", "192.0.2.1");
+const NODE: (&str, &str) = ("../tests/kubernetes/node.sh", "192.0.2.1");
 
 /// A running control plane. Dropping it kills its processes.
 pub struct ControlPlane {
