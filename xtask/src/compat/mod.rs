@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The commit of the last release.
-const LAST_RELEASE: &str = "e25edf45";
-const LAST_VERSION: &str = "0.3.0";
+const LAST_RELEASE: &str = "1ec5c038";
+const LAST_VERSION: &str = "0.4.0";
 
 /// What to check.
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
