@@ -46,6 +46,7 @@ pub mod pod_defaults;
 pub mod pod_references;
 pub mod pod_resources;
 pub mod policy_rule;
+mod protobuf;
 pub mod proxy;
 pub mod quantity;
 pub mod request;
@@ -89,6 +90,9 @@ pub mod internal {
     pub use crate::network_policy::ingress_pods::ingress_pods;
     pub mod policy_snapshot {
         pub use crate::network_policy::snapshot::*;
+    }
+    pub mod protobuf {
+        pub use crate::protobuf::{MAGIC, ProtobufError, decode};
     }
     pub mod pod {
         pub use crate::pod::*;

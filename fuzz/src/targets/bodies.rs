@@ -88,7 +88,7 @@ const KINDS: [(&str, &str); 8] = [
 pub static PROTOBUF: Target = Target {
     name: "protobuf-bodies",
     form: Form::Bytes,
-    parsers: &[("gateway/src/protobuf/mod.rs", "decode")],
+    parsers: &[("proto/src/protobuf/mod.rs", "decode")],
     words: &["k8s\0", "\x0a\x02", "\x12\x00", "\x0a\x00", "{\"a\":1}"],
     memory_multiple: 600,
     run: |input| {

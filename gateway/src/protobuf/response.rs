@@ -1,8 +1,8 @@
 //! Protobuf responses and watch events, for built-in kinds and for the metadata of any kind.
 
-use super::MAGIC;
 use super::encode::{bytes, message, nested};
 use kubus_proto::go_types::Table;
+use kubus_proto::internal::protobuf::MAGIC;
 use kubus_proto::msgpack::Reader;
 use kubus_proto::path::ResourcePath;
 

@@ -4,8 +4,8 @@
 
 use super::cases::{self, Mutation};
 use super::{known_differences, reference, requests, setting, stop_controllers};
-use kubus_gateway::protobuf;
 use kubus_proto::go_types::{Table, canonicalize};
+use kubus_proto::internal::protobuf;
 use kubus_proto::path::ResourcePath;
 use kubus_tests::Cluster;
 use kubus_tests::https::{Answer, Connection, request};

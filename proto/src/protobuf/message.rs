@@ -2,9 +2,9 @@
 
 use super::ProtobufError;
 use super::wire::{Fields, Item, text};
+use crate::go_types::{Form, JSON_SCHEMA, Presence, Table};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kubus_proto::go_types::{Form, JSON_SCHEMA, Presence, Table};
 use serde_json::{Map, Value, json};
 
 /// Maximum nesting depth. CRD schemas nest deepest and stay far below it.
