@@ -15,6 +15,11 @@ const HEADER: [u8; 9] = [8, 6, 0, 1, 8, 0, 6, 4, 0];
 const REQUEST: u8 = 1;
 const REPLY: u8 = 2;
 
+/// Formats an Ethernet address as `ip link` does.
+pub fn format_mac(mac: Mac) -> String {
+    mac.map(|byte| format!("{byte:02x}")).join(":")
+}
+
 /// A request or a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Packet {
@@ -27,6 +32,11 @@ pub struct Packet {
 }
 
 impl Packet {
+    /// A request from `mac` for the owner of `ip`. It has no sender address, so it changes no ARP cache.
+    pub fn probe(mac: Mac, ip: Ipv4Addr) -> Self {
+        Self { is_request: true, sender: (mac, Ipv4Addr::UNSPECIFIED), target: ([0; 6], ip) }
+    }
+
     /// Reads an Ethernet frame.
     pub fn from_frame(frame: &[u8]) -> Option<Self> {
         let (operation, addresses) = frame.get(12..)?.strip_prefix(&HEADER)?.split_first()?;

@@ -9,7 +9,7 @@ mod subprocess;
 #[doc(hidden)]
 pub mod internal {
     pub mod arp {
-        pub use crate::arp::{Interface, Mac, Packet};
+        pub use crate::arp::{Interface, Mac, Packet, format_mac};
     }
 
     pub mod docker {

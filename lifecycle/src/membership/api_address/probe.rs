@@ -4,7 +4,7 @@ use super::interface;
 use super::lease::HOLD_LIMIT;
 use crate::config::spec::ClusterSpec;
 use anyhow::{Context, bail};
-use kubus_host::internal::arp::{Interface, Mac, Packet};
+use kubus_host::internal::arp::{Interface, Mac, Packet, format_mac};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, LinkAddr, SockFlag, SockProtocol, SockType, recvfrom, socket};
 use std::collections::BTreeSet;
@@ -49,13 +49,13 @@ pub fn check_unused(spec: &ClusterSpec) -> anyhow::Result<()> {
     });
     let peers = claimants(&peers.collect::<Vec<_>>())?;
     if let Some(mac) = holders.difference(&peers).next() {
-        let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
+        let mac = format_mac(*mac);
         bail!("--api-address: another machine ({mac}) has {ip}; choose an unused address. Nothing was changed");
     }
     Ok(())
 }
 
-/// The other machines that say that they have one of `ips`. A probe has no sender address, so it changes no ARP cache.
+/// The other machines that say that they have one of `ips`.
 fn claimants(interface: &Interface, ips: &[Ipv4Addr]) -> anyhow::Result<BTreeSet<Mac>> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let socket = socket(AddressFamily::Packet, SockType::Raw, flags, SockProtocol::EthAll)?;
@@ -63,8 +63,7 @@ fn claimants(interface: &Interface, ips: &[Ipv4Addr]) -> anyhow::Result<BTreeSet
     let mut frame = [0; FRAME_BYTES];
     for _ in (0..PROBES).filter(|_| !ips.is_empty()) {
         for ip in ips {
-            let sender = (interface.mac, Ipv4Addr::UNSPECIFIED);
-            interface.send(&socket, &Packet { is_request: true, sender, target: ([0; 6], *ip) }.frame())?;
+            interface.send(&socket, &Packet::probe(interface.mac, *ip).frame())?;
         }
         let deadline = Instant::now() + PROBE_INTERVAL;
         while Instant::now() < deadline {

@@ -4,7 +4,7 @@
 
 use super::candidate::{Candidate, Need};
 use super::frames::{self, Frame, Message};
-use kubus_host::internal::arp::Mac;
+use kubus_host::internal::arp::{Mac, format_mac};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -91,7 +91,7 @@ impl Election {
     /// Describes the addresses that other machines use.
     pub fn conflicts(&self, now: Instant) -> impl Iterator<Item = String> {
         self.candidates.iter().filter_map(move |(address, candidate)| {
-            let mac = candidate.conflict(now)?.map(|byte| format!("{byte:02x}")).join(":");
+            let mac = format_mac(candidate.conflict(now)?);
             let effect = if candidate.is_holder() { "still" } else { "not" };
             Some(format!("{address} is used by {mac} and is {effect} announced"))
         })

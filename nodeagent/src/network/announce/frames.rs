@@ -3,7 +3,7 @@
 
 use super::election::{Rank, Standing};
 use kubus_host::internal::arp::{Mac, Packet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr};
 
 pub const ETHERTYPE_ARP: u16 = 0x0806;
 pub const ETHERTYPE_IPV6: u16 = 0x86dd;
@@ -110,9 +110,7 @@ pub fn heartbeat(sender: Rank, addresses: &[IpAddr]) -> Frame {
 /// Asks whether a machine uses `address`. It has no source address, so it changes no neighbor's cache.
 pub fn probe(mac: Mac, address: IpAddr) -> Frame {
     match address {
-        IpAddr::V4(ip) => {
-            Packet { is_request: true, sender: (mac, Ipv4Addr::UNSPECIFIED), target: ([0; 6], ip) }.frame()
-        }
+        IpAddr::V4(ip) => Packet::probe(mac, ip).frame(),
         IpAddr::V6(ip) => {
             let group = solicited_group(ip);
             let [.., a, b, c, d] = group.octets();
