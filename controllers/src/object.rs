@@ -111,7 +111,7 @@ pub fn created(metadata: &ObjectMeta) -> Timestamp {
 
 /// A moment as the API writes it: RFC 3339 in whole seconds.
 pub fn timestamp(at: Timestamp) -> String {
-    at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    kubus_proto::internal::time::timestamp(at)
 }
 
 /// `at` cut to whole seconds, as it comes back from the API.

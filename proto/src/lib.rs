@@ -61,6 +61,7 @@ pub mod storage;
 pub mod stream;
 pub mod subject;
 pub mod table;
+mod time;
 pub mod toleration;
 pub mod typed;
 pub mod unsupported;
@@ -125,6 +126,9 @@ pub mod internal {
     }
     pub mod sort {
         pub use crate::sort::SharedSort;
+    }
+    pub mod time {
+        pub use crate::time::timestamp;
     }
 
     /// The annotation of an object that runs in a federation's members instead of here. It names the placement policy.

@@ -13,6 +13,7 @@ use kubus_client::election::LEASE_LOST;
 use kubus_client::{Bus, BusError};
 use kubus_proto::binding::{BindingBatch, BindingResults};
 use kubus_proto::clock;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::request::FencingToken;
 use serde_json::json;
 
@@ -110,7 +111,7 @@ impl Cluster for BusCluster {
             "status": "True",
             "reason": PREEMPTED_REASON,
             "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
-            "lastTransitionTime": clock::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+            "lastTransitionTime": timestamp(clock::now()),
         });
         let patch = json!({"metadata": {"uid": &*victim.uid}, "status": {"conditions": [condition]}});
         let preconditions = Preconditions { uid: Some(victim.uid.to_string()), resource_version: None };

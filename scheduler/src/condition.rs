@@ -3,6 +3,7 @@
 
 use crate::pod::{POD_SCHEDULED, PodInfo, Refusal};
 use jiff::Timestamp;
+use kubus_proto::internal::time::timestamp;
 use serde_json::{Value, json};
 
 /// A condition to write.
@@ -51,7 +52,7 @@ impl ConditionWrite {
                 "status": "False",
                 "reason": self.refusal.reason,
                 "message": self.refusal.message,
-                "lastTransitionTime": self.since.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+                "lastTransitionTime": timestamp(self.since),
             }]},
         })
     }

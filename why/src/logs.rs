@@ -5,6 +5,7 @@ use crate::excerpt::Tail;
 use crate::fetch::{get, request, send, stream};
 use crate::finding::Log;
 use crate::source::Source;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -40,7 +41,7 @@ pub async fn read(source: &dyn Source, log: &Log) -> Tail {
 
 async fn from_container(source: &dyn Source, log: &Log, lines: usize) -> Option<Vec<u8>> {
     let path = ResourcePath::of(&pod::ROW, &log.of.namespace, &log.of.name, "log");
-    let since = log.since.filter(|_| log.is_of_ready).map(|since| format!("{since:.0}")).unwrap_or_default();
+    let since = log.since.filter(|_| log.is_of_ready).map(timestamp).unwrap_or_default();
     let parameters = [
         ("container", log.container.as_str()),
         ("tailLines", &lines.to_string()),

@@ -2,6 +2,7 @@
 
 use super::{Schema, Shape};
 use jiff::Timestamp;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};
 
@@ -39,8 +40,7 @@ fn rewrite(schema: &Schema, shape: &Shape, value: &mut Value) {
         }
         (Shape::Time | Shape::MicroTime, Value::String(text)) => {
             if let Ok(time) = text.parse::<Timestamp>() {
-                let format = if *shape == Shape::Time { "%Y-%m-%dT%H:%M:%SZ" } else { "%Y-%m-%dT%H:%M:%S.%6fZ" };
-                *text = time.strftime(format).to_string();
+                *text = if *shape == Shape::Time { timestamp(time) } else { format!("{time:.6}") };
             }
         }
         _ => {}

@@ -2,6 +2,7 @@
 //! name the revocations that a restore undoes.
 
 use crate::pipeline::stored_registry;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::{cluster_role, cluster_role_binding, node, role, role_binding, secret, service_account};
 use kubus_storage::encryption::Keyring;
 use kubus_storage::internal::{Timeline, backup_excerpt};
@@ -55,7 +56,7 @@ impl Access {
         }
         let time = jiff::Timestamp::from_millisecond(Timeline::of(&state).date(state.now_ms())).unwrap_or_default();
         let (revision, keys) = (state.revision(), stored_registry(&state).unwrap_or_default().0);
-        println!("{}", json!({"revision": revision, "time": format!("{time:.0}"), "keys": keys, "objects": objects}));
+        println!("{}", json!({"revision": revision, "time": timestamp(time), "keys": keys, "objects": objects}));
         Ok(())
     }
 }

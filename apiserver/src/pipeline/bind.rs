@@ -4,12 +4,13 @@
 use super::blocking::run_blocking;
 use super::call::{Call, PathCall, decode};
 use super::commit::Decision;
-use super::metadata::{self, timestamp};
+use super::metadata;
 use super::{Api, response, store_error};
 use crate::admission::plugins::pod_topology_labels;
 use crate::objects::{POD_BULK, decode_except, encode_for_response, encode_with};
 use jiff::Timestamp;
 use kubus_proto::binding::{BATCH_LIMIT, BindingBatch, BindingResults, PodBinding};
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::pod;
 use kubus_proto::{ApiError, ApiResponse, Reason, clock};
 use kubus_schema::causes;

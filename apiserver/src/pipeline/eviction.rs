@@ -4,7 +4,6 @@
 
 use super::call::{Call, decode};
 use super::commit::Decision;
-use super::metadata::timestamp;
 use super::options::{DeleteOptions, Query};
 use super::{Api, delete, response};
 use crate::admission;
@@ -13,6 +12,7 @@ use crate::objects::{decode_stored, encode_for_store};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kubus_proto::internal::pod::json::{is_finished, is_ready};
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::pod_disruption_budget;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::selector::Selector;

@@ -1,8 +1,8 @@
 //! Tracks which field manager owns the fields that a request writes.
 
 use super::call::Call;
-use super::metadata::timestamp;
 use super::strategy::Part;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::{ApiError, Reason, Verb, clock};
 use kubus_schema::causes;
 use kubus_schema::internal::{recreated, reverted};

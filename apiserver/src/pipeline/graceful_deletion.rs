@@ -1,11 +1,12 @@
 //! Graceful deletion: whether a delete removes an object, marks it as terminating or changes nothing.
 //! <https://kubernetes.io/docs/concepts/architecture/garbage-collection/>
 
-use super::metadata::{self, timestamp};
+use super::metadata;
 use super::options::{DeleteOptions, Propagation};
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::KindRow;
 use kubus_proto::internal::pod::json::is_finished;
+use kubus_proto::internal::time::timestamp;
 use serde_json::{Value, json};
 
 /// The finalizer that orphans an object's dependents.

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>
 
 use jiff::Timestamp;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, KindRow, Reason, names};
@@ -21,11 +22,6 @@ pub struct CreateInputs {
     pub uid: uuid::Uuid,
     /// Seeds generated names.
     pub seed: u64,
-}
-
-/// Formats a Kubernetes `Time`: RFC 3339 in whole seconds.
-pub fn timestamp(moment: Timestamp) -> String {
-    format!("{moment:.0}")
 }
 
 /// The object's `metadata`, inserted if it is missing; `None` if it is not a map.
@@ -188,12 +184,6 @@ mod tests {
 
     fn inputs() -> CreateInputs {
         CreateInputs { now: Timestamp::UNIX_EPOCH, uid: uuid::Uuid::from_u128(7), seed: 12_345 }
-    }
-
-    #[test]
-    fn timestamp_drops_the_fraction_without_rounding() {
-        let moment = "2026-12-31T23:59:59.999999999Z".parse().expect("a time");
-        assert_eq!(timestamp(moment), "2026-12-31T23:59:59Z");
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::pipeline::Api;
 use crate::usage::UsageCache;
 use jiff::Timestamp;
 use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::{lease, node};
 use kubus_proto::usage::NodeUsage;
 use kubus_proto::{KindRow, clock, rng};
@@ -85,7 +86,7 @@ fn plan(state: &State, reports: &[Arc<NodeUsage>], renews: bool, now: Timestamp)
         let mut lease = match current {
             Some(current) => current.decode().ok()?,
             None => json!({"apiVersion": lease::ROW.api_version(), "kind": lease::ROW.kind, "metadata": {
-                "namespace": NAMESPACE, "name": report.node, "uid": rng::uuid(), "creationTimestamp": format!("{now:.0}"),
+                "namespace": NAMESPACE, "name": report.node, "uid": rng::uuid(), "creationTimestamp": timestamp(now),
             }}),
         };
         if lease["spec"]["renewTime"] == renew_time(report) {

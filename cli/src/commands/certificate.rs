@@ -8,6 +8,7 @@ use crate::manifest::{self, FileArgs};
 use crate::printer::{OutputArgs, full_name};
 use clap::{Args, Subcommand};
 use kubus_proto::Reason;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::certificate_signing_request::ROW;
 use serde_json::{Value, json};
 
@@ -118,7 +119,7 @@ async fn decide(name: &str, decision: &Decision, force: bool, context: &Context)
         if !has(decision.condition) {
             let new = json!({
                 "type": decision.condition, "status": "True", "reason": decision.reason, "message": decision.message,
-                "lastUpdateTime": context.now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+                "lastUpdateTime": timestamp(context.now()),
             });
             request["status"]["conditions"] = json!([conditions, vec![new]].concat());
         }

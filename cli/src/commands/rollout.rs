@@ -12,6 +12,7 @@ use crate::printer::OutputArgs;
 use crate::selection::{Selected, Selection, SelectorArgs, select};
 use crate::watching::parse_duration;
 use clap::{Args, Subcommand};
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::deployment;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -153,7 +154,7 @@ async fn one(command: &RolloutCommand, selected: &Selected, context: &Context) -
                     selected.name()
                 );
             }
-            let now = context.now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+            let now = timestamp(context.now());
             let annotations = json!({"kubectl.kubernetes.io/restartedAt": now});
             let patch = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
             send(change, selected, &patch, "restarted", context).await

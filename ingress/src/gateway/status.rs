@@ -15,6 +15,7 @@ use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use kubus_proto::ingress::OWN_CLASS;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::items;
+use kubus_proto::internal::time::timestamp;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,10 +41,7 @@ impl Conditions<'_> {
     fn of(&self, kind: &str, is_true: bool, reason: &str, message: &str) -> Value {
         let status = if is_true { "True" } else { "False" };
         let same = items(self.previous).find(|old| old["type"] == kind && old["status"] == status);
-        let since = same.map_or_else(
-            || json!(self.now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()),
-            |old| old["lastTransitionTime"].clone(),
-        );
+        let since = same.map_or_else(|| json!(timestamp(self.now)), |old| old["lastTransitionTime"].clone());
         json!({"type": kind, "status": status, "reason": reason, "message": message,
             "observedGeneration": self.generation.unwrap_or_default(), "lastTransitionTime": since})
     }

@@ -12,6 +12,7 @@ use crate::pod::volumes::{self, Claimed};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Pod, SecretReference, Volume};
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::storage::{attachment_name, unique_volume_name};
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -221,7 +222,7 @@ impl Csi {
             let expiry = Timestamp::now() + SignedDuration::from_secs(need.seconds.min(i32::MAX.into()));
             let token =
                 self.api.service_account_token(pod, &need).await.map_err(cannot("get a token for the driver"))?;
-            tokens.insert(need.audience, json!({"token": token, "expirationTimestamp": format!("{expiry:.0}")}));
+            tokens.insert(need.audience, json!({"token": token, "expirationTimestamp": timestamp(expiry)}));
         }
         Ok((!tokens.is_empty()).then(|| json!(tokens).to_string()))
     }

@@ -4,6 +4,7 @@ use super::Snapshot;
 use super::disks::VolumeUsage;
 use crate::runtime::{SANDBOX, Statistics};
 use jiff::Timestamp;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::usage::DiskUsage;
 use serde_json::{Value, json};
 
@@ -71,7 +72,7 @@ fn volume(volume: &VolumeUsage, time: &str) -> Value {
 }
 
 pub(super) fn render(snapshot: &Snapshot) -> String {
-    let (time, host) = (format!("{:.0}", snapshot.at), snapshot.host);
+    let (time, host) = (timestamp(snapshot.at), snapshot.host);
     let pod = |(mut total, rows): (Statistics, Vec<&Statistics>)| {
         // A pod without a limit of its own is bound by those of its containers, if each has one.
         let limit = |row: &Statistics| row.limit_bytes.filter(|bytes| *bytes > 0);

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::status::Cause;
 use kubus_proto::user::UserInfo;
 use kubus_schema::causes::{duplicate, not_supported};
@@ -173,7 +174,7 @@ pub fn prepare_approval(new: &mut Value, old: &Value, now: Timestamp) {
         new["status"]["conditions"] = if decided.is_array() { decided.take() } else { json!([]) };
     }
     keep_conditions(new, old, &["Failed"]);
-    let now = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+    let now = timestamp(now);
     for condition in new["status"]["conditions"].as_array_mut().into_iter().flatten() {
         for key in ["lastUpdateTime", "lastTransitionTime"] {
             if condition.is_object() && condition[key].is_null() {

@@ -10,6 +10,7 @@ use crate::views::{Autoscaler, Condition, ResourceMetric};
 use jiff::{SignedDuration, Timestamp};
 use kubus_manifest::internal::json::remove_nulls;
 use kubus_proto::internal::json::items;
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};
 
@@ -74,7 +75,7 @@ fn measure(plan: &mut Plan<'_>, autoscaler: &Object, target: &Object) {
     let replicas = if is_divided { pods.len() } else { pods.len().div_ceil(clusters.len()) };
     let message = format!("{replicas} replicas were measured, in {}", clusters.join(", "));
     let mut condition = status::condition(autoscaler, MEASURED, true, "Measured", &message, view.now);
-    condition.last_transition_time = view.now.strftime("%FT%TZ").to_string();
+    condition.last_transition_time = timestamp(view.now);
     let metrics = autoscaler.view::<Autoscaler>().spec.metrics;
     let metrics = metrics.iter().map(|metric| match (&metric.resource, &metric.container_resource) {
         (Some(source), _) => json!({"type": "Resource", "resource": average(source, &pods)}),

@@ -7,6 +7,7 @@ use crate::objects::Object;
 use crate::views::{Condition, WorkloadStatus};
 use jiff::Timestamp;
 use kubus_proto::internal::json::number;
+use kubus_proto::internal::time::timestamp;
 use serde_json::{Value, json};
 
 /// The condition that lists each cluster's part. `kubus why` and the dashboard read it.
@@ -156,7 +157,7 @@ impl<'a> Share<'a> {
 pub fn condition(object: &Object, name: &str, is_true: bool, reason: &str, message: &str, now: Timestamp) -> Condition {
     let status = if is_true { "True" } else { "False" };
     let old = object.condition(name).filter(|old| old.status == status && !old.last_transition_time.is_empty());
-    let time = old.map_or_else(|| now.strftime("%FT%TZ").to_string(), |old| old.last_transition_time.clone());
+    let time = old.map_or_else(|| timestamp(now), |old| old.last_transition_time.clone());
     Condition {
         r#type: name.to_owned(),
         status: status.to_owned(),

@@ -9,6 +9,7 @@ use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::local_data::LAST_BACKUP;
 use kubus_proto::internal::sized_volumes::{CAPACITY, SIZED_SUFFIX};
+use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER};
@@ -105,7 +106,7 @@ impl LocalVolume {
         let event = json!({"metadata": {"name": name}, "type": "Warning", "reason": reason, "message": message,
             "involvedObject": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": claim["namespace"],
                 "name": claim["name"], "uid": claim["uid"]},
-            "source": {"component": "kubus-backup"}, "lastTimestamp": format!("{:.0}", jiff::Timestamp::now())});
+            "source": {"component": "kubus-backup"}, "lastTimestamp": timestamp(jiff::Timestamp::now())});
         let recorded = match unless(Reason::AlreadyExists, admin.api(Method::Post, &events, &event)) {
             Ok(None) => admin.api(Method::Patch, &format!("{events}/{name}"), &event).map(drop),
             created => created.map(drop),

@@ -14,6 +14,7 @@ use commands::PROTOCOL;
 use health::Silences;
 use ipnet::IpNet;
 use jiff::Timestamp;
+use kubus_proto::internal::time::timestamp;
 use peers::Peers;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -118,7 +119,7 @@ impl Device {
         }
         let private = kernel::filter("wg", &["genkey"], "").await?;
         let public = kernel::filter("wg", &["pubkey"], &private).await?;
-        let created = format!("{:.0}", Timestamp::now());
+        let created = timestamp(Timestamp::now());
         if !publish(api, json!({peers::KEY: public, peers::CREATED: created, peers::MTU: mtu.to_string()})).await {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 use super::versions::check_bundle;
 use jiff::Timestamp;
 use kubus_proto::KIND_TABLE;
+use kubus_proto::internal::time::timestamp;
 use serde_json::{Value, json};
 
 /// Keeps a deleted CRD until its custom resources are gone.
@@ -93,7 +94,7 @@ fn set_condition(definition: &mut Value, kind: &str, status: &str, reason: &str,
         *conditions = json!([]);
     }
     let Some(conditions) = conditions.as_array_mut() else { return };
-    let now = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+    let now = timestamp(now);
     match conditions.iter_mut().find(|condition| condition["type"] == kind) {
         Some(known) => {
             if known["status"] != status {
