@@ -35,6 +35,16 @@ pub fn read(file: &Path) -> Option<Summary> {
     Some(Summary { not_after, key_id: key_id(&certificate), issuer: certificate.issuer().to_string() })
 }
 
+/// The issuer, subject and public key of a PEM certificate within its validity period. A renewal keeps all three.
+pub fn valid_identity(pem: &[u8]) -> Option<[Vec<u8>; 3]> {
+    let (_, pem) = parse_x509_pem(pem).ok()?;
+    let certificate = pem.parse_x509().ok().filter(|certificate| certificate.validity().is_valid())?;
+    Some(
+        [certificate.issuer().as_raw(), certificate.subject().as_raw(), certificate.public_key().raw]
+            .map(<[u8]>::to_vec),
+    )
+}
+
 /// The `.crt` files of a directory by name.
 pub fn list(directory: &Path) -> std::collections::BTreeMap<String, Summary> {
     let names =

@@ -1,11 +1,11 @@
 //! The cluster in the home directory: whether a kubeconfig names it, and whether NATS can stand in for HTTPS.
 
 use super::entries::{Cluster, User};
+use kubus_client::certificate::valid_identity;
 use kubus_client::internal::tls::to_sec1;
 use kubus_lifecycle::Home;
 use kubus_lifecycle::internal::ApiAddresses;
 use kubus_proto::user::{Credential, OnBehalf};
-use x509_parser::pem::parse_x509_pem;
 
 /// The cluster of a control plane's home directory.
 pub(super) struct LocalCluster {
@@ -59,14 +59,4 @@ impl LocalCluster {
         current == certificate
             || valid_identity(certificate).is_some_and(|given| Some(given) == valid_identity(&current))
     }
-}
-
-/// The issuer, subject and public key of a PEM certificate within its validity period. A renewal keeps all three.
-fn valid_identity(pem: &[u8]) -> Option<[Vec<u8>; 3]> {
-    let (_, pem) = parse_x509_pem(pem).ok()?;
-    let certificate = pem.parse_x509().ok().filter(|certificate| certificate.validity().is_valid())?;
-    Some(
-        [certificate.issuer().as_raw(), certificate.subject().as_raw(), certificate.public_key().raw]
-            .map(<[u8]>::to_vec),
-    )
 }
