@@ -296,8 +296,9 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     tasks.spawn_boxed(optional(arguments.backups.run(store.clone())));
     let stop = CancellationToken::new();
     let mut serving = kubus_client::internal::task::spawn({
-        let server =
-            Server::new(nats.clone(), api, &mut registry).with_connection_for_large_responses(large_responses.clone());
+        let server = Server::new(nats.clone(), api, &mut registry)
+            .following(bus.clone())
+            .with_connection_for_large_responses(large_responses.clone());
         let (leadership, stop) = (store.leadership(), stop.clone());
         let replica = replica.clone();
         async move {

@@ -103,7 +103,7 @@ pub use credentials::Credentials;
 /// For Kubus' own crates; not part of the API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::bus::nearest::prefer_first_server;
+    pub use crate::bus::nearest::{local_server, next_local_server, prefer_first_server};
     pub use crate::bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
     pub use crate::bus::shortcut::{Destination, Shortcut, ShortcutSlot, use_shortcut};
 

@@ -5,6 +5,7 @@ use crate::Gateway;
 use crate::response;
 use http::{Response, StatusCode};
 use kubus_client::Bus;
+use kubus_client::internal::local_server;
 use kubus_http::Body;
 use kubus_proto::chunk::Joiner;
 use kubus_proto::path::query_pairs;
@@ -100,10 +101,11 @@ impl LastProbe {
 /// On a control plane host of a multi-host cluster, only that host's API server counts. Elsewhere, any one does.
 async fn apiserver(bus: &Bus) -> bool {
     let request = ApiRequest::new(Method::Get, "/readyz");
-    let own = bus.nats().map(|nats| (nats, nats.server_info())).filter(|(_, server)| {
-        server.host == server.client_ip && server.host.parse::<IpAddr>().is_ok_and(|address| !address.is_loopback())
-    });
-    let Some((nats, server)) = own else { return bus.with_deadline(PROBE_TIMEOUT).request_ok(request).await.is_ok() };
+    let local =
+        local_server(bus).filter(|server| server.host.parse::<IpAddr>().is_ok_and(|address| !address.is_loopback()));
+    let Some((nats, server)) = bus.nats().zip(local) else {
+        return bus.with_deadline(PROBE_TIMEOUT).request_ok(request).await.is_ok();
+    };
     let response = async {
         let subject = subject::api_local(bus.identity(), &server.server_name);
         let message = nats.request(subject, codec::encode(&request).ok()?.into()).await.ok()?;

@@ -13,6 +13,8 @@ use async_nats::connection::State;
 use dispatcher::{Outcome, Subscription};
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
+use kubus_client::Bus;
+use kubus_client::internal::next_local_server;
 use kubus_client::metrics::Registry;
 use kubus_proto::internal::parts;
 use kubus_proto::stream::OpenStream;
@@ -26,8 +28,6 @@ use tokio_util::sync::CancellationToken;
 const DRAIN_MS: u64 = 2_000;
 /// Delay before a failed subscription is retried.
 const SUBSCRIBE_RETRY_MS: u64 = 200;
-/// Interval between checks of which NATS server the connection uses.
-const LOCAL_SERVER_POLL: Duration = Duration::from_secs(2);
 /// A response with a larger body takes the connection for large responses, and is not sent twice at once.
 const LARGE_BYTES: usize = 256 << 10;
 
@@ -50,6 +50,8 @@ impl OpenStreams for BusStreams {
 #[derive(Clone)]
 pub struct Server {
     nats: async_nats::Client,
+    /// The owner of `nats`, which reports its reconnects.
+    bus: Option<Bus>,
     /// A second connection, so that Raft messages and small responses do not wait behind large ones.
     large: Option<async_nats::Client>,
     dispatcher: Dispatcher,
@@ -58,7 +60,12 @@ pub struct Server {
 impl Server {
     /// Serves the requests from `nats` with `api` and adds metrics to `registry`.
     pub fn new(nats: async_nats::Client, api: Api, registry: &mut Registry) -> Self {
-        Self { nats, large: None, dispatcher: Dispatcher::new(api, registry) }
+        Self { nats, bus: None, large: None, dispatcher: Dispatcher::new(api, registry) }
+    }
+
+    /// Follows the reconnects of `bus`, whose connection this server uses.
+    pub(crate) fn following(self, bus: Bus) -> Self {
+        Self { bus: Some(bus), ..self }
     }
 
     /// Sends large responses over `nats`.
@@ -90,19 +97,8 @@ impl Server {
             let subject = subject::api_local_all(&name);
             name = tokio::select! {
                 () = self.route(Subscription::Requests(Route::Read), &subject, enabled.clone(), stop) => return,
-                next = self.next_local_server(&name) => next,
+                Some(next) = async { Some(next_local_server(self.bus.as_ref()?, &name).await) } => next,
             };
-        }
-    }
-
-    /// Waits for a connection to a NATS server on this host that is not called `known`, and returns its name.
-    async fn next_local_server(&self, known: &str) -> String {
-        loop {
-            tokio::time::sleep(LOCAL_SERVER_POLL).await;
-            let server = self.nats.server_info();
-            if server.host == server.client_ip && server.server_name != known {
-                return server.server_name;
-            }
         }
     }
 
