@@ -4,6 +4,7 @@ pub mod chaos;
 pub mod cluster;
 pub mod history;
 pub mod https;
+mod isolated;
 pub mod lookup;
 pub mod operator;
 pub mod relay;
@@ -15,6 +16,14 @@ pub mod tutorial;
 
 pub use cluster::Cluster;
 pub use kubus_testbed::{self as testbed, images, require};
+
+/// Shared with other crates of the workspace; not API.
+#[doc(hidden)]
+pub mod internal {
+    pub mod isolated {
+        pub use crate::isolated::{kubectl, kubus, stdout};
+    }
+}
 
 /// The seed of a test: `$KUBUS_SEED`, or a new one, which is printed so that the test can be replayed.
 pub fn seed() -> u64 {

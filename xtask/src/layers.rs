@@ -81,10 +81,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),
+    // The cluster tests link no component, so an edit in one does not recompile them.
+    ("tests", &["proto", "client", "testbed"]),
     ("xtask", &["testbed"]),
 ];
 /// Test crates, which may depend on anything.
-const UNRESTRICTED: [&str; 5] = ["features", "simulation", "tests", "fuzz", "bench"];
+const UNRESTRICTED: [&str; 5] = ["features", "simulation", "contracts", "fuzz", "bench"];
 /// Crates that do no I/O, and the libraries that would let them.
 const PURE: [&str; 5] = ["proto", "manifest", "schema", "validation", "openapi"];
 const IO_LIBRARIES: [&str; 5] = ["tokio", "async-nats", "sled", "hyper", "nix"];

@@ -9,12 +9,9 @@ const CUPS: &str = "/apis/example.com/v1/namespaces/default/cups";
 #[tokio::test]
 async fn a_watch_streams_through() {
     let cluster = Cluster::up(&["--runtime=sim", "--nodes=0"]);
-    let front_proxy = format!(
-        "--requestheader-client-ca-file pki/ca.crt --requestheader-allowed-names {} \
-         --requestheader-username-headers X-Remote-User --requestheader-group-headers X-Remote-Group",
-        kubus_apiserver::aggregation::FRONT_PROXY
-    );
-    let (kubus, (extension, _processes)) = (cluster.https(1), reference(&cluster, &front_proxy).await);
+    let front_proxy = "--requestheader-client-ca-file pki/ca.crt --requestheader-allowed-names front-proxy-client \
+        --requestheader-username-headers X-Remote-User --requestheader-group-headers X-Remote-Group";
+    let (kubus, (extension, _processes)) = (cluster.https(1), reference(&cluster, front_proxy).await);
     let definition =
         cases::objects().into_iter().find(|object| object["kind"] == "CustomResourceDefinition").expect("a CRD");
     extension.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await;
