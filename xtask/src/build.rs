@@ -4,17 +4,6 @@ use anyhow::{Context, bail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// How programs are built.
-#[derive(Clone, Copy)]
-pub enum Profile {
-    /// For tests.
-    Dev,
-    /// For use, without what tests and measures them.
-    Use,
-    /// The same with the benchmarks.
-    Bench,
-}
-
 /// The Rust version that releases are built and linted with.
 const TOOLCHAIN: &str = env!("CARGO_PKG_RUST_VERSION");
 /// See `docs/benchmarks.md`.
@@ -32,20 +21,28 @@ pub fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// Builds every program and gives their folder.
-pub fn programs(profile: Profile) -> anyhow::Result<PathBuf> {
-    match profile {
-        Profile::Dev => cargo(&["build", "--workspace", "--bins"])?,
-        Profile::Use => {
-            eprintln!("Building the release. The first build takes about {RELEASE_BUILD_MINUTES} minutes on 2 cores");
-            cargo(&["build", "--release", "--package", "kubus"])?;
-        }
-        Profile::Bench => cargo(&["build", "--release", "--package", "kubus", "--package", "kubus-bench"])?,
-    }
-    Ok(target().join(match profile {
-        Profile::Dev => "debug",
-        Profile::Use | Profile::Bench => "release",
-    }))
+/// Builds `kubus` for use, and returns its directory.
+pub fn release() -> anyhow::Result<PathBuf> {
+    eprintln!("Building the release. The first build takes about {RELEASE_BUILD_MINUTES} minutes on 2 cores");
+    cargo(&["build", "--release", "--package", "kubus"])?;
+    Ok(target().join("release"))
+}
+
+/// The same with the benchmarks.
+pub fn benchmarks() -> anyhow::Result<PathBuf> {
+    // In one command, the benchmarks' library features would apply to `kubus` too, and cargo would compile it again.
+    let directory = release()?;
+    cargo(&["build", "--release", "--package", "kubus-bench"])?;
+    Ok(directory)
+}
+
+/// Builds the binaries of `packages` exactly as the tests do, and returns their directory.
+pub fn development(packages: &[&str]) -> anyhow::Result<PathBuf> {
+    // With examples, of which there are none, the libraries get the features that they have in tests.
+    let mut arguments = vec!["build", "--bins", "--examples", "-p", crate::features::CRATE];
+    arguments.extend(packages.iter().flat_map(|package| ["-p", package]));
+    strict_cargo(&arguments)?;
+    Ok(target().join("debug"))
 }
 
 /// Runs cargo in the project, with the tools that were installed for it in `PATH`.

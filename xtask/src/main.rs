@@ -4,7 +4,6 @@ mod build;
 mod compat;
 mod dist;
 mod features;
-mod fuzz;
 mod hosts;
 mod layers;
 mod tables;
@@ -27,6 +26,9 @@ struct Arguments {
 enum Command {
     /// Install missing tools, build, and start a cluster; arguments are passed to `kubus up`
     Up {
+        /// Use the build of the tests, which compiles sooner and runs more slowly
+        #[arg(long)]
+        dev: bool,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -86,13 +88,15 @@ fn main() -> anyhow::Result<()> {
         return compat::rustdoc(&directory);
     }
     match Arguments::parse().command {
-        Command::Up { arguments } => {
+        Command::Up { dev, mut arguments } => {
+            // Behind a flag of `kubus up`, clap takes it for another one.
+            let has_late_dev = arguments.extract_if(.., |argument| argument == "--dev").count() > 0;
             if !arguments.join("=").contains("--runtime=sim") {
                 tools::ensure_docker_daemon()?;
                 tools::ensure(tools::NETWORK)?;
             }
             tools::ensure(&[&tools::NATS_SERVER])?;
-            let directory = build::programs(build::Profile::Use)?;
+            let directory = if dev || has_late_dev { build::development(&["kubus"])? } else { build::release()? };
             eprintln!("The binaries are in {}; add that directory to PATH to run `kubus`", directory.display());
             build::run(std::process::Command::new(directory.join("kubus")).arg("up").args(arguments))
         }
@@ -109,7 +113,7 @@ fn main() -> anyhow::Result<()> {
                 Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
                 _ => {}
             }
-            let directory = build::programs(build::Profile::Bench)?;
+            let directory = build::benchmarks()?;
             // Benchmarks with containers need the sandbox's Docker daemon; the others also run without root.
             let wrapper = if tools::is_root() { build::root().join("tests/sandbox.sh") } else { "env".into() };
             build::run(std::process::Command::new(wrapper).arg(directory.join("kubus-bench")).args(arguments))
@@ -118,10 +122,13 @@ fn main() -> anyhow::Result<()> {
         Command::Chaos { arguments } => {
             tools::ensure(&[tools::SANDBOX, tools::FAULTS].concat())?;
             // Development builds check for overflows.
-            let directory = build::programs(build::Profile::Dev)?;
+            let directory = build::development(&["kubus", "kubus-tests"])?;
             build::run(std::process::Command::new(directory.join("kubus-chaos")).args(arguments))
         }
-        Command::Fuzz { arguments } => fuzz::run(&arguments),
+        Command::Fuzz { arguments } => {
+            let directory = build::development(&["kubus-fuzz"])?;
+            build::run(std::process::Command::new(directory.join("kubus-fuzz")).args(arguments))
+        }
         Command::Compat { only } => compat::run(only),
         Command::Dist { arm64: true, .. } => dist::run(dist::Build::Quick(dist::Target::ARM64)).map(drop),
         Command::Dist { quick: true, .. } => dist::run(dist::Build::Quick(dist::Target::Native)).map(drop),

@@ -28,7 +28,7 @@ pub fn run(command: &TestbedCommand) -> anyhow::Result<()> {
     match command {
         TestbedCommand::Up { control_planes, workers } => {
             tools::ensure(tools::SANDBOX)?;
-            let programs = build::programs(build::Profile::Use)?;
+            let programs = build::development(&["kubus"])?;
             let started = Instant::now();
             let size =
                 Size { control_planes: *control_planes, workers: *workers, has_engines: true, ..Size::default() };

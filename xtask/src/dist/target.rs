@@ -35,7 +35,7 @@ impl Target {
     /// Builds the release, and returns the directory of its binaries.
     pub(super) fn build(self) -> anyhow::Result<PathBuf> {
         if self == Self::Native {
-            return build::programs(build::Profile::Use);
+            return build::release();
         }
         let library = output(Command::new("rustc").args(["--print", "target-libdir", "--target", ARM64_TRIPLE]))?;
         ensure!(Path::new(library.trim()).exists(), "Rust lacks this target; run: rustup target add {ARM64_TRIPLE}");
