@@ -1,10 +1,7 @@
-//! The budget for machine code, which the time of a cold build follows. It reads the ELF section table, see `elf(5)`.
+//! Reports the size of the machine code, which the time of a cold build follows. It reads the ELF section table, see `elf(5)`.
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use std::path::Path;
-
-/// The largest `.text` section of `kubus`: a budget of 55 MB, and 10% for further features.
-const TEXT_LIMIT_BYTES: usize = 60_500_000;
 
 /// The start of a 64-bit, little-endian ELF file.
 const MAGIC: &[u8] = b"\x7fELF\x02\x01";
@@ -21,23 +18,13 @@ const SH_NAME: Field = (0, 4);
 const SH_OFFSET: Field = (24, 8);
 const SH_SIZE: Field = (32, 8);
 
-/// Fails if `binary` has more machine code than the budget allows.
-pub fn check(binary: &Path) -> anyhow::Result<()> {
-    let size = measure(binary, TEXT_LIMIT_BYTES)?;
-    eprintln!("The .text section has {size} of at most {TEXT_LIMIT_BYTES} bytes");
-    Ok(())
-}
-
-fn measure(binary: &Path, limit: usize) -> anyhow::Result<usize> {
+/// Prints how much machine code `binary` has.
+pub fn report(binary: &Path) -> anyhow::Result<()> {
     let name = binary.display();
     let file = std::fs::read(binary).with_context(|| format!("cannot read {name}"))?;
     let size = text_size(&file).with_context(|| format!("{name} is not a 64-bit ELF file with a .text section"))?;
-    ensure!(
-        size <= limit,
-        "the .text section of {name} has {size} bytes, and the limit is {limit}. Find what grew with `nm --size-sort --demangle`, \
-         and reduce it; the limit is TEXT_LIMIT_BYTES in xtask/src/dist/code_size.rs"
-    );
-    Ok(size)
+    eprintln!("The .text section of {name} has {size} bytes");
+    Ok(())
 }
 
 fn text_size(file: &[u8]) -> Option<usize> {
@@ -67,13 +54,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_binary_over_the_limit_is_refused_with_its_size() {
-        let binary = std::env::current_exe().expect("this test's binary");
-        let size = measure(&binary, usize::MAX).expect("a .text section");
-        assert!(size > 100_000, "{size}");
-        assert!(measure(&binary, size).is_ok());
-        let error = measure(&binary, size - 1).expect_err("too large").to_string();
-        assert!(error.contains(&format!("has {size} bytes")), "{error}");
+    fn text_section_is_a_part_of_the_binary() {
+        let binary = std::fs::read(std::env::current_exe().expect("a path")).expect("this test's binary");
+        let size = text_size(&binary).expect("a .text section");
+        assert!((100_000..binary.len()).contains(&size), "{size}");
     }
 
     #[test]

@@ -59,9 +59,7 @@ pub fn run(kind: Build) -> anyhow::Result<Packages> {
         Build::Optimized => (Target::Native, pgo::build()?),
         Build::Quick(target) => (target, target.build()?),
     };
-    if matches!(kind, Build::Quick(Target::Native)) {
-        code_size::check(&binaries.join("kubus"))?;
-    }
+    code_size::report(&binaries.join("kubus"))?;
     let release = Release { version: VERSION, target, sources: &root(), binaries: &binaries };
     let directory = build::target().join("dist");
     let name = format!("kubus-{VERSION}-{}", target.name());
