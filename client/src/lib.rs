@@ -65,6 +65,7 @@
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod backoff;
+mod backup_hold;
 pub mod backups;
 pub mod bus;
 pub mod bus_token;
@@ -72,6 +73,7 @@ pub mod certificate;
 mod compat;
 pub mod credentials;
 pub mod download;
+mod duration_flag;
 pub mod election;
 pub mod etag;
 pub mod events;
@@ -107,9 +109,14 @@ pub mod internal {
     pub use crate::bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
     pub use crate::bus::shortcut::{Destination, Shortcut, ShortcutSlot, use_shortcut};
 
+    pub use crate::duration_flag::duration_flag;
     pub use crate::rereads::rereads;
     pub use crate::retry_after::retry_after;
     pub use crate::system_tls::system_tls;
+
+    pub mod backup_hold {
+        pub use crate::backup_hold::{Hold, held};
+    }
 
     pub mod election {
         pub use crate::election::role::{Role, elected, standing_by};

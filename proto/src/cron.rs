@@ -134,6 +134,7 @@ pub fn parse(text: &str) -> Result<Schedule, ScheduleError> {
 
 fn descriptor(text: &str) -> Result<Schedule, ScheduleError> {
     if let Some(duration) = text.strip_prefix("@every ") {
+        #[allow(clippy::disallowed_methods, reason = "a format of Kubernetes")]
         let every = crate::duration::parse(duration).map(Schedule::Every);
         return every.ok_or_else(|| ScheduleError::Duration(text.to_owned()));
     }

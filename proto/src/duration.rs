@@ -1,7 +1,7 @@
 //! Durations: parsed as Go parses them, and printed as kubectl prints ages (`5m49s`, `6h18m`, `20d`).
 
 /// Nanoseconds per unit.
-const UNITS: [(&str, f64); 8] =
+pub(crate) const UNITS: [(&str, f64); 8] =
     [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("μs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 60e9), ("h", 3_600e9)];
 
 /// Parses a duration such as `-1.5h` or `1m30s` into nanoseconds, like Go's `time.ParseDuration`. Returns `None` if it
@@ -102,6 +102,7 @@ mod tests {
     }
 
     #[test]
+    #[allow(clippy::disallowed_methods, reason = "its own test")]
     fn durations_are_parsed_as_in_go() {
         for (text, expected) in [
             ("0", Some(0)),

@@ -62,6 +62,7 @@ pub mod stream;
 pub mod subject;
 pub mod table;
 mod time;
+mod time_span;
 pub mod toleration;
 pub mod typed;
 pub mod unsupported;
@@ -130,7 +131,12 @@ pub mod internal {
     pub mod time {
         pub use crate::time::timestamp;
     }
+    pub mod time_span {
+        pub use crate::time_span::*;
+    }
 
+    /// The default of the node agent's `--shutdown-grace-period`, which its supervisor waits for.
+    pub const SHUTDOWN_GRACE_PERIOD: &str = "30s";
     /// The annotation of an object that runs in a federation's members instead of here. It names the placement policy.
     pub const PLACEMENT: &str = "federation.kubus.io/placement";
     /// The ending of the name of the Service that serves a ServiceImport, and so `clusterset.local`.
