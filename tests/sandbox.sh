@@ -5,6 +5,12 @@
 # leaves, and every process ends with the command.
 set -eu
 
+# xtask sets this where there are no namespaces. It then selects only tests that leave the machine alone.
+if [ -n "${KUBUS_NO_SANDBOX:-}" ]; then
+    [ "$1" != --current-docker ] || shift
+    exec "$@"
+fi
+
 # With this option, tests start the Docker daemon that xtask has installed, and not the system's.
 if [ "$1" = --current-docker ]; then
     shift

@@ -54,7 +54,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
 
 /// Runs a script of `tests/hosts` in a sandbox.
 fn run_guest(script: &str, arguments: &[PathBuf]) -> anyhow::Result<()> {
-    tools::ensure(&[tools::SANDBOX, tools::FAULTS, tools::NODE_TESTS, tools::LONG_TESTS, tools::GUESTS].concat())?;
+    tools::ensure(&[&tools::all_tiers(), tools::GUESTS].concat())?;
     let tests = build::root().join("tests");
     let mut sandbox = Command::new(tests.join("sandbox.sh"));
     build::run(sandbox.arg("--current-docker").arg(tests.join("hosts").join(script)).args(arguments))

@@ -102,9 +102,9 @@ pub struct Package {
     /// The directory of its manifest.
     pub directory: PathBuf,
     /// The workspace crates and libraries that it depends on, except for its tests.
-    dependencies: Vec<String>,
+    pub dependencies: Vec<String>,
     /// The workspace crates that only its tests depend on.
-    test_dependencies: Vec<String>,
+    pub test_dependencies: Vec<String>,
 }
 
 /// Asks cargo for the members of the workspace.

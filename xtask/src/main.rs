@@ -32,7 +32,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Install missing tools, and run the static checks and the short tier of the tests, which covers every feature
+    /// Install missing tools, and run rustfmt, clippy and the short tier of the tests
     #[command(after_help = test::OPTIONS)]
     Test {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -106,10 +106,12 @@ fn main() -> anyhow::Result<()> {
             match arguments.first().map(String::as_str) {
                 Some("ingress") => tools::ensure(tools::INGRESS_BENCHMARK)?,
                 Some("node") => {
-                    tools::ensure(&[tools::CLUSTER_TESTS, tools::LONG_TESTS, tools::VERSUS_BENCHMARK].concat())?;
+                    tools::ensure(&[&tools::all_tiers(), tools::VERSUS_BENCHMARK].concat())?;
                     tools::ensure(&[&tools::NOMAD])?;
                 }
-                Some("volumes") => tools::ensure(&[tools::CLUSTER_TESTS, tools::VOLUME_BENCHMARK].concat())?,
+                Some("volumes") => {
+                    tools::ensure(&[tools::CLUSTER_TESTS, tools::SANDBOXED_TESTS, tools::VOLUME_BENCHMARK].concat())?
+                }
                 Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
                 _ => {}
             }

@@ -41,7 +41,7 @@ pub fn run(only: Option<Check>) -> anyhow::Result<()> {
 }
 
 fn upgrade() -> anyhow::Result<()> {
-    tools::ensure(&[tools::SANDBOX, &[&tools::NEXTEST]].concat())?;
+    tools::ensure(&[tools::SANDBOX, tools::LONG_NODE_TESTS, tools::CLUSTER_TESTS, &[&tools::NEXTEST]].concat())?;
     let binaries = released_binaries()?;
     let scope = ["-p", "kubus-tests", "-p", "kubus", "-p", crate::features::CRATE];
     build::strict_cargo(&[&["build", "--tests", "--bins"], &scope[..]].concat())?;

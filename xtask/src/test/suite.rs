@@ -1,6 +1,10 @@
 //! The sets of tests that a flag selects. Each is a profile of nextest.
 
+use super::privilege::Privilege;
 use anyhow::Context;
+
+/// The profile of the tests that [`leaving_out`] has taken from a suite.
+pub const LEFT_OUT: &str = "left-out";
 
 /// A set of tests. The three tiers together are [`Suite::All`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,19 +46,7 @@ impl Suite {
         }
     }
 
-    /// What runs, and for how long.
-    pub fn description(self) -> &'static str {
-        match self {
-            Self::Short => "the short tier, 10 to 13 minutes on 2 cores; --all adds the long scenarios",
-            Self::Long => "the long tier, up to 30 minutes on 2 cores",
-            Self::Nightly => "the nightly tier, about 10 minutes on 2 cores",
-            Self::All => "every tier; without a filter, about 50 minutes on 2 cores",
-            Self::Quick => "those that need no cluster, Docker or root",
-            Self::Ecosystem => "those with third-party software",
-        }
-    }
-
-    /// Whether it follows a run of the short tier, and so repeats no static check and no doc test.
+    /// Whether it follows a run of the short tier, and so repeats neither rustfmt nor the doc tests.
     pub fn follows_short_tier(self) -> bool {
         matches!(self, Self::Long | Self::Nightly)
     }
@@ -62,20 +54,42 @@ impl Suite {
 
 /// Adds the long tier's profile to nextest's configuration, in which one filter cannot refer to another.
 pub fn with_long_tier(configuration: &str) -> anyhow::Result<String> {
-    let all = filter(configuration, Suite::All)?;
-    let short = filter(configuration, Suite::Short)?;
-    let nightly = filter(configuration, Suite::Nightly)?;
+    let all = filter(configuration, Suite::All.profile())?;
+    let short = filter(configuration, Suite::Short.profile())?;
+    let nightly = filter(configuration, Suite::Nightly.profile())?;
     let long = format!("({all}) & not ({short}) & not ({nightly})");
-    Ok(format!("{configuration}\n[profile.{}]\n{FILTER_START}{long}{FILTER_END}\n", Suite::Long.profile()))
+    Ok(format!("{configuration}\n{}", profile(Suite::Long.profile(), &long)))
 }
 
-const FILTER_START: &str = "default-filter = '''\n";
-const FILTER_END: &str = "'''";
+/// Moves the tests that need a `lacking` privilege from the profile of `suite` to [`LEFT_OUT`].
+pub fn leaving_out(configuration: &str, suite: Suite, lacking: &[Privilege]) -> anyhow::Result<String> {
+    if lacking.is_empty() {
+        return Ok(configuration.to_owned());
+    }
+    let whole = filter(configuration, suite.profile())?;
+    let filters = lacking.iter().map(|privilege| filter(configuration, privilege.profile()));
+    let impossible = filters.collect::<anyhow::Result<Vec<_>>>()?.join(" | ");
+    let header = header(suite.profile());
+    let narrowed =
+        configuration.replace(&format!("{header}{whole}"), &format!("{header}({whole}) & not ({impossible})"));
+    Ok(format!("{narrowed}\n{}", profile(LEFT_OUT, &format!("({whole}) & ({impossible})"))))
+}
 
-fn filter(configuration: &str, suite: Suite) -> anyhow::Result<&str> {
-    let start = format!("[profile.{}]\n{FILTER_START}", suite.profile());
-    let filter = configuration.split_once(&start).and_then(|(_, rest)| rest.split_once(FILTER_END));
-    Ok(filter.with_context(|| format!(".config/nextest.toml lacks these lines:\n{start}"))?.0.trim())
+const QUOTES: &str = "'''";
+
+/// The lines in front of a profile's filter.
+fn header(profile: &str) -> String {
+    format!("[profile.{profile}]\ndefault-filter = {QUOTES}\n")
+}
+
+fn profile(name: &str, filter: &str) -> String {
+    format!("{}{filter}{QUOTES}\n", header(name))
+}
+
+fn filter<'a>(configuration: &'a str, profile: &str) -> anyhow::Result<&'a str> {
+    let header = header(profile);
+    let filter = configuration.split_once(&header).and_then(|(_, rest)| rest.split_once(QUOTES));
+    Ok(filter.with_context(|| format!(".config/nextest.toml lacks these lines:\n{header}"))?.0.trim_end())
 }
 
 #[cfg(test)]
@@ -83,8 +97,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_test_of_a_suite_is_either_run_or_listed_as_left_out() {
+        let listed =
+            [profile("short", "a | b"), profile("needs-fuse", "b"), profile("needs-loop-devices", "c")].concat();
+        let narrowed =
+            leaving_out(&listed, Suite::Short, &[Privilege::Fuse, Privilege::LoopDevices]).expect("profiles");
+        assert_eq!(filter(&narrowed, "short").expect("a profile"), "(a | b) & not (b | c)");
+        assert_eq!(filter(&narrowed, LEFT_OUT).expect("a profile"), "(a | b) & (b | c)");
+    }
+
+    #[test]
     fn the_long_tier_has_the_tests_of_no_other_tier() {
-        let profile = |name: &str, filter: &str| format!("[profile.{name}]\ndefault-filter = '''\n{filter}'''\n");
         let listed = [profile("default", "all()\n"), profile("nightly", "c\n"), profile("short", "a | b\n")].concat();
         let expected = format!("{listed}\n{}", profile("long", "(all()) & not (a | b) & not (c)"));
         assert_eq!(with_long_tier(&listed).expect("three profiles"), expected);

@@ -1,4 +1,4 @@
-//! Reads the times of tests from nextest's JUnit report.
+//! Reads the times and results of tests from nextest's JUnit report.
 
 /// How many tests the summary names.
 const SLOWEST: usize = 10;
@@ -10,6 +10,12 @@ pub fn slowest(junit: &str) -> String {
     let total: f64 = tests.iter().map(|(seconds, ..)| seconds).sum();
     let rows = tests.iter().take(SLOWEST).map(|(seconds, binary, name)| format!("{seconds:>8.1} s  {binary} {name}\n"));
     format!("The slowest of {} tests, whose times add up to {total:.0} s:\n{}", tests.len(), rows.collect::<String>())
+}
+
+/// The binary and the name of each test that failed.
+pub fn failures(junit: &str) -> Vec<String> {
+    let failed = junit.split("<testcase").skip(1).filter(|test| test.contains("<failure") || test.contains("<error"));
+    failed.filter_map(parse).map(|(_, binary, name)| format!("{binary} {name}")).collect()
 }
 
 /// The seconds, binary and name from the attributes at the start of `element`.
@@ -30,5 +36,6 @@ mod tests {
         let expected =
             "The slowest of 2 tests, whose times add up to 71 s:\n    61.5 s  cli b::slow\n     9.0 s  cli a::fast\n";
         assert_eq!(slowest(junit), expected);
+        assert_eq!(failures(junit), ["cli b::slow"]);
     }
 }

@@ -53,7 +53,7 @@ const CURRENT_DOCKER: Tool = Tool {
     name: "Docker of Debian unstable",
     why: "the daemon in the tests' sandboxes",
     probe: Probe::Installed("current-docker"),
-    source: Source::Other(install::current_docker),
+    source: Source::Unstable(install::current_docker),
 };
 const NFTABLES: Tool = debian("nftables netbase", &["nft"], "routes Service traffic");
 const IPROUTE: Tool = debian("iproute2", &["ip", "tc"], "configures the pod network");
@@ -80,8 +80,9 @@ pub const SANDBOX: &[&Tool] = &[
 pub const FAULTS: &[&Tool] = &[
     &debian("vde-switch vde-wirefilter", &["vde_switch", "wirefilter"], "delay packets between hosts"),
     &debian("faketime", &["faketime"], "sets the clock of a host"),
-    &debian("e2fsprogs", &["mkfs.ext4"], "formats the disk of a host"),
+    &E2FSPROGS,
 ];
+const E2FSPROGS: Tool = debian("e2fsprogs", &["mkfs.ext4"], "formats volumes and the disk of a host");
 
 pub const TIME_ZONES: Tool = Tool {
     probe: Probe::Check(|| Path::new("/usr/share/zoneinfo/Etc/UTC").exists()),
@@ -99,13 +100,16 @@ pub const SEMVER_CHECKS: Tool = Tool {
     probe: Probe::Installed("cargo-semver-checks"),
     source: Source::Other(install::semver_checks),
 };
-/// What the static checks of the full suite need.
+/// The linters of everything but Rust.
 pub const CHECKS: &[&Tool] = &[
     &unpacked("shellcheck", "usr/bin/shellcheck", &["shellcheck"], "lints shell scripts"),
     &any_conda("actionlint", &["actionlint"], "lints the GitHub Actions workflow"),
     &any_conda("cargo-deny", &["cargo-deny"], "checks licences and sources of dependencies"),
     &conda("biome=2.4 typescript=5.9", &["biome"], "lint and type-check the dashboard"),
+    &GRPC_PYTHON,
 ];
+const GRPC_PYTHON: Tool =
+    conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"], "run and lint a CSI driver and a device plugin");
 
 /// The conda environment of Biome and TypeScript.
 pub fn web_checkers() -> PathBuf {
@@ -114,8 +118,6 @@ pub fn web_checkers() -> PathBuf {
 
 /// What the node agent's tests need besides [`SANDBOX`].
 pub const NODE_TESTS: &[&Tool] = &[
-    &MMDEBSTRAP,
-    &CURRENT_DOCKER,
     &unpacked(
         "docker-registry",
         "usr/bin/docker-registry",
@@ -123,8 +125,10 @@ pub const NODE_TESTS: &[&Tool] = &[
         "a registry that tests pull images from",
     ),
     &debian("apache2-utils", &["htpasswd"], "writes password files"),
-    &debian("qemu-user", &["qemu-aarch64"], "runs the arm64 pause binary"),
 ];
+/// What they also need outside the short tier.
+pub const LONG_NODE_TESTS: &[&Tool] =
+    &[&MMDEBSTRAP, &CURRENT_DOCKER, &debian("qemu-user", &["qemu-aarch64"], "runs the arm64 pause binary")];
 
 const CURL: Tool = debian("curl", &["curl"], "an HTTP client");
 const TRAEFIK: Tool = any_conda("traefik", &["traefik"], "an in-cluster client of the API, and a baseline");
@@ -139,16 +143,41 @@ const CLIENTS: Tool = Tool {
     probe: Probe::Check(|| missing_clients().next().is_none()),
     source: Source::Other(|| missing_clients().try_for_each(wheels::ClientsWheel::install)),
 };
-/// What the cluster tests need besides [`NODE_TESTS`] and [`FAULTS`].
+/// The clients of the cluster tests.
 pub const CLUSTER_TESTS: &[&Tool] = &[
     &CURL,
     &debian("xz-utils", &["xz"], "unpacks the fixtures of earlier releases"),
     &debian("python3", &["python3"], "runs the Python client"),
     &debian("openssl", &["openssl"], "creates certificates and tokens"),
     &debian("git", &["git"], "fetches and serves the remote bases of kustomizations"),
+    &CLIENTS,
+];
+/// What those with root also need, besides [`NODE_TESTS`].
+pub const SANDBOXED_TESTS: &[&Tool] = &[
+    &debian("btrfs-progs", &["mkfs.btrfs"], "formats sized volumes"),
+    &E2FSPROGS,
+    &RESTIC,
+    &Tool {
+        name: "Alertmanager",
+        why: "receives notifications",
+        probe: Probe::Installed("prometheus-alertmanager"),
+        source: Source::Other(install::alertmanager),
+    },
+];
+
+const WIREGUARD_TOOLS: Tool = unpacked("wireguard-tools", "usr/bin/wg", &["wg"], "configures WireGuard");
+const WIREGUARD_GO: Tool = unpacked(
+    "wireguard-go",
+    "usr/bin/wireguard-go",
+    &["wireguard-go"],
+    "encrypts pod traffic without the kernel's module",
+);
+const RESTIC: Tool = debian("restic", &["restic"], "writes and reads incremental backups");
+
+/// What only cluster tests outside the short tier need, besides [`FAULTS`].
+pub const LONG_TESTS: &[&Tool] = &[
     &debian("ufw", &["ufw"], "a firewall that nodes are tested behind, enabled only inside a sandbox"),
     &debian("chromium-driver fonts-liberation", &["chromedriver"], "the browser that the dashboard is tested in"),
-    &debian("btrfs-progs", &["mkfs.btrfs"], "formats sized volumes"),
     &debian("sshfs", &["sshfs"], "the shared storage behind a CSI driver"),
     &Tool {
         name: "sftp-server",
@@ -174,9 +203,8 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
         name: "Pebble and Knot of Debian unstable",
         why: "the ACME CA and the DNS server of automatic certificates",
         probe: Probe::Installed("pebble"),
-        source: Source::Other(install::acme_servers),
+        source: Source::Unstable(install::acme_servers),
     },
-    &CLIENTS,
     &Tool {
         name: "the Python client of Kubernetes",
         why: "a client that the gateway is tested with",
@@ -187,31 +215,17 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
     &conda("prometheus", &["prometheus"], "an in-cluster client of the API"),
     &TRAEFIK,
     &conda("python=3.13", &["python3.13"], "verifies certificates strictly"),
-    &conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"], "run and lint a CSI driver and a device plugin"),
-];
-
-const WIREGUARD_TOOLS: Tool = unpacked("wireguard-tools", "usr/bin/wg", &["wg"], "configures WireGuard");
-const WIREGUARD_GO: Tool = unpacked(
-    "wireguard-go",
-    "usr/bin/wireguard-go",
-    &["wireguard-go"],
-    "encrypts pod traffic without the kernel's module",
-);
-const RESTIC: Tool = debian("restic", &["restic"], "writes and reads incremental backups");
-
-/// What only cluster tests outside the short tier need: the comparisons with Kubernetes, restic and MongoDB.
-pub const LONG_TESTS: &[&Tool] = &[
+    &GRPC_PYTHON,
     &KUBERNETES,
-    &RESTIC,
+    &Tool {
+        name: "restic of Debian unstable",
+        why: "the newest version that backups are tested with",
+        probe: Probe::Installed("restic-current"),
+        source: Source::Unstable(|| install::current_binary("restic", "restic")),
+    },
     &WIREGUARD_TOOLS,
     &WIREGUARD_GO,
     &any_conda("etcd", &["etcd"], "the store of that reference"),
-    &Tool {
-        name: "Alertmanager",
-        why: "receives notifications",
-        probe: Probe::Installed("prometheus-alertmanager"),
-        source: Source::Other(install::alertmanager),
-    },
     // An entry counts as installed once its first binary is, so these are not part of `KUBERNETES`.
     &conda("kubernetes-server=1.34", &["kubelet", "kube-proxy"], "the node that pods and Services are compared with"),
     &debian("containerd", &["containerd", "ctr"], "the container runtime of that node"),
@@ -224,7 +238,12 @@ pub const LONG_TESTS: &[&Tool] = &[
     &conda("mongodb=4.2", &["mongod", "mongo"], "a replicated database to run as a StatefulSet"),
 ];
 
-/// What the ecosystem tests need besides [`SANDBOX`], [`CLUSTER_TESTS`] and [`LONG_TESTS`].
+/// What the cluster tests of all tiers need.
+pub fn all_tiers() -> Vec<&'static Tool> {
+    [SANDBOX, FAULTS, NODE_TESTS, LONG_NODE_TESTS, CLUSTER_TESTS, SANDBOXED_TESTS, LONG_TESTS].concat()
+}
+
+/// What the ecosystem tests need besides [`all_tiers`].
 pub const ECOSYSTEM_TESTS: &[&Tool] = &[
     // Installing these packages would also install a kernel.
     &WIREGUARD_TOOLS,
@@ -264,17 +283,17 @@ pub const TRAINING: &[&Tool] = &[&NATS_SERVER, &NGINX, &H2LOAD, &IPROUTE, &CURL]
 /// For a toolchain without its own. The version is that of the release toolchain's LLVM.
 pub const LLVM_PROFDATA: Tool = conda("llvm-tools=22", &["llvm-profdata"], "merges the profile of the training");
 /// What the volume benchmark needs beyond the cluster tests.
-pub const VOLUME_BENCHMARK: &[&Tool] =
-    &[&RESTIC, &conda("minio-server", &["minio"], "the bucket of the volume benchmark")];
+pub const VOLUME_BENCHMARK: &[&Tool] = &[&conda("minio-server", &["minio"], "the bucket of the volume benchmark")];
 /// What the comparison with Kubernetes needs beyond the other benchmarks.
 pub const VERSUS_BENCHMARK: &[&Tool] = &[
     &H2LOAD,
     &KUBERNETES,
+    // With the etcd of conda-forge or Debian 12, kube-apiserver cannot serve consistent lists from its cache.
     &Tool {
         name: "etcd of Debian unstable",
         why: "the store of Kubernetes",
         probe: Probe::Installed("etcd-current"),
-        source: Source::Other(install::current_etcd),
+        source: Source::Unstable(|| install::current_binary("etcd-server", "etcd")),
     },
 ];
 
@@ -283,7 +302,7 @@ pub const GUESTS: &[&Tool] = &[
         name: "QEMU of Debian unstable",
         why: "runs guests with another kernel or architecture",
         probe: Probe::Installed("qemu-system-x86_64"),
-        source: Source::Other(install::qemu),
+        source: Source::Unstable(install::qemu),
     },
     &debian("openssh-client", &["ssh", "ssh-keygen"], "runs commands in a guest"),
     &CLIENTS,

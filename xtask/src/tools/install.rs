@@ -80,12 +80,12 @@ pub fn debian_unstable_with(options: &[&str], root: &Path) -> anyhow::Result<()>
     )
 }
 
-/// With the etcd of conda-forge or Debian 12, kube-apiserver cannot serve consistent lists from its cache.
-pub fn current_etcd() -> anyhow::Result<()> {
-    let root = folder().join("etcd-packages");
+/// Installs one binary of a package of Debian unstable as `BINARY-current`.
+pub fn current_binary(package: &str, binary: &str) -> anyhow::Result<()> {
+    let root = folder().join(format!("{binary}-packages"));
     _ = std::fs::remove_dir_all(&root);
-    debian_unstable("extract", "etcd-server", &root)?;
-    std::fs::rename(root.join("usr/bin/etcd"), folder().join("etcd-current"))?;
+    debian_unstable("extract", package, &root)?;
+    std::fs::rename(root.join("usr/bin").join(binary), folder().join(format!("{binary}-current")))?;
     Ok(std::fs::remove_dir_all(root)?)
 }
 

@@ -38,6 +38,8 @@ enum Source {
     Unpacked(&'static str, &'static str),
     /// Packages, and the binaries to link.
     Conda(&'static str, &'static [&'static str]),
+    /// Installs from Debian unstable into [`folder`].
+    Unstable(fn() -> anyhow::Result<()>),
     /// Installs into [`folder`].
     Other(fn() -> anyhow::Result<()>),
 }
@@ -60,7 +62,7 @@ impl Tool {
             Source::Apt(packages) => apt(packages),
             Source::Unpacked(package, path) => install::apt_binary(package, path),
             Source::Conda(packages, binaries) => install::conda(packages, binaries),
-            Source::Other(install) => install(),
+            Source::Unstable(install) | Source::Other(install) => install(),
         }
     }
 }
@@ -121,9 +123,9 @@ fn check_installers(missing: &[&Tool], has: impl Fn(&str) -> bool) -> anyhow::Re
     ensure!(
         conda.is_empty() || has("micromamba"),
         "micromamba is missing; it installs {conda}. Put it into PATH (see https://mamba.readthedocs.io) and run this \
-         again. `cargo xtask test --quick` does not need it"
+         again. The short tier, `cargo xtask test`, does not need it"
     );
-    let debian = names(|source| matches!(source, Source::Apt(_) | Source::Unpacked(..)));
+    let debian = names(|source| matches!(source, Source::Apt(_) | Source::Unpacked(..) | Source::Unstable(_)));
     ensure!(
         debian.is_empty() || has("apt-get"),
         "install the equivalents of these Debian packages and run this again: {debian}"
@@ -182,6 +184,14 @@ mod tests {
         );
         assert_eq!(list(&[&NEXTEST, &TIME_ZONES]), expected);
         assert_eq!(list(&[]), "");
+    }
+
+    #[test]
+    fn short_tier_needs_no_conda_debian_unstable_browser_or_firewall() {
+        for tool in [SANDBOX, NODE_TESTS, CLUSTER_TESTS, SANDBOXED_TESTS].concat() {
+            assert!(!matches!(tool.source, Source::Conda(..) | Source::Unstable(_)), "{}", tool.name);
+            assert!(!tool.name.contains("chromium") && !tool.name.contains("ufw"), "{}", tool.name);
+        }
     }
 
     #[test]
