@@ -225,7 +225,9 @@ pub fn copy_exactly(source: &Path, target: &Path, check: impl FnMut() -> io::Res
     let mut copy = tool("cp")?;
     // restic before 0.15 restores holes as zeros, which may not fit.
     copy.args(["--archive", "--reflink=auto", "--sparse=always", "--"]).arg(source.join(".")).arg(target.join("."));
-    run_checked(copy, COPY_TIMEOUT, check).map(drop)
+    run_checked(copy, COPY_TIMEOUT, check)?;
+    // cp silently leaves out the attributes that the target refuses, and those that `/etc/xattr.conf` lists.
+    crate::sync::copy_extended(source, target)
 }
 
 /// A path to an open directory, which works after its mount has left the mount table.

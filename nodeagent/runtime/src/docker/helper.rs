@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 const ENTRYPOINT: &str = "/kubus-nodeagent";
 /// Where the dynamic loader and libc may be.
 const LIBRARIES: [&str; 6] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache", "/nix/store"];
-/// Enough to change and remove the files of any user.
-const CAPABILITIES: [&str; 4] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID"];
+/// Enough to change and remove the files of any user, and to copy a file with its capabilities.
+const CAPABILITIES: [&str; 5] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "SETFCAP"];
 /// Lines of a failed helper's output that are reported.
 const LOG_LINES: usize = 5;
 

@@ -1,18 +1,29 @@
 //! A file's owner, mode, modification time and extended attributes, ACLs included.
 
+use rustix::buffer::{SpareCapacity, spare_capacity};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
+use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Linux's limit for a file's names of extended attributes, and for each value.
 const EXTENDED_LIMIT_BYTES: usize = 64 << 10;
-/// Each host labels its own files.
-const SELINUX_LABEL: &[u8] = b"security.selinux";
+/// The limit for all values of one file, which must fit into a record.
+const TOTAL_LIMIT_BYTES: usize = 3 << 20;
+/// Neither copied nor removed. Each host labels and signs its own files, and XFS lists each ACL under a second name.
+const LOCAL_NAMES: [&[u8]; 4] =
+    [b"security.selinux", b"security.evm", b"trusted.SGI_ACL_FILE", b"trusted.SGI_ACL_DEFAULT"];
+/// A setting of Btrfs, which means nothing to other file systems.
+const BTRFS_COMPRESSION: &[u8] = b"btrfs.compression";
+const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
+
+/// The names and values of a file's extended attributes.
+type Extended = Vec<(ByteBuf, ByteBuf)>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Attributes {
@@ -21,22 +32,97 @@ pub struct Attributes {
     owner: u32,
     group: u32,
     modified: (i64, i64),
-    extended: Vec<(ByteBuf, ByteBuf)>,
+    extended: Extended,
 }
 
-/// The names that `list` writes into a buffer.
-fn names(list: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> io::Result<Vec<Vec<u8>>> {
-    if matches!(list(&mut []), Ok(0) | Err(Errno::OPNOTSUPP)) {
-        return Ok(Vec::new());
+fn read_extended(
+    list: impl Fn(SpareCapacity<'_, u8>) -> Result<usize, Errno>,
+    get: impl Fn(&[u8], SpareCapacity<'_, u8>) -> Result<usize, Errno>,
+) -> io::Result<Extended> {
+    // The largest buffers need no query for the size, which a pod could outdate.
+    let mut names = Vec::with_capacity(EXTENDED_LIMIT_BYTES);
+    match list(spare_capacity(&mut names)) {
+        Ok(_) | Err(Errno::OPNOTSUPP) => {}
+        Err(error) => return Err(error.into()),
     }
-    let mut buffer = vec![0; EXTENDED_LIMIT_BYTES];
-    let length = list(&mut buffer)?;
-    let names = buffer[..length].split(|byte| *byte == 0);
-    Ok(names.filter(|name| !name.is_empty() && *name != SELINUX_LABEL).map(<[u8]>::to_vec).collect())
+    let mut extended = Extended::new();
+    let mut total_bytes = 0;
+    for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty() && !LOCAL_NAMES.contains(name)) {
+        let mut value = Vec::with_capacity(EXTENDED_LIMIT_BYTES);
+        total_bytes += match get(name, spare_capacity(&mut value)) {
+            // A pod has just removed it.
+            Err(Errno::NODATA) => continue,
+            length => length?,
+        };
+        if total_bytes > TOTAL_LIMIT_BYTES {
+            let message = format!("its extended attributes have more than {TOTAL_LIMIT_BYTES} bytes; remove some");
+            return Err(io::Error::other(message));
+        }
+        extended.push((ByteBuf::from(name), ByteBuf::from(value.as_slice())));
+    }
+    Ok(extended)
+}
+
+/// Those of `path` itself, if it is a symbolic link.
+fn extended_at(path: &Path) -> io::Result<Extended> {
+    read_extended(|names| rustix::fs::llistxattr(path, names), |name, value| rustix::fs::lgetxattr(path, name, value))
+}
+
+/// Leaves `path` with exactly these extended attributes.
+fn replace_extended(path: &Path, wanted: &Extended) -> io::Result<()> {
+    let present = extended_at(path)?;
+    if HashSet::<_>::from_iter(&present) == HashSet::from_iter(wanted) {
+        return Ok(());
+    }
+    // They are inherited ACLs, or from an earlier pass. All go first, since old and new values may not fit together.
+    for (name, _) in &present {
+        rustix::fs::lremovexattr(path, name.as_slice())?;
+    }
+    // The ACL is last, because it can take away the write permission that a user needs to set the others.
+    let (acl, others): (Vec<_>, Vec<_>) = wanted.iter().partition(|(name, _)| name.as_slice() == ACCESS_ACL);
+    for (name, value) in others.into_iter().chain(acl) {
+        match rustix::fs::lsetxattr(path, name.as_slice(), value, XattrFlags::empty()) {
+            Ok(()) => {}
+            Err(Errno::OPNOTSUPP) if name.as_slice() == BTRFS_COMPRESSION => {}
+            Err(error) => {
+                return Err(io::Error::other(format!(
+                    "the target cannot store the extended attribute {} ({} bytes) of {:?}: {error}; remove the \
+                     attribute, or use a file system that can store it",
+                    name.escape_ascii(),
+                    value.len(),
+                    path.file_name().unwrap_or_default(),
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Compares the extended attributes of everything in the directory `copy` with those in `source`, and makes them equal.
+pub fn copy_extended(source: &Path, copy: &Path) -> io::Result<()> {
+    let copy_entry = |path: &Path| {
+        extended_at(&source.join(path))
+            .and_then(|wanted| replace_extended(&copy.join(path), &wanted))
+            .map_err(|error| io::Error::other(format!("cannot copy {path:?}: {error}")))
+    };
+    let mut directories = vec![PathBuf::from(".")];
+    while let Some(directory) = directories.pop() {
+        copy_entry(&directory)?;
+        for entry in fs::read_dir(copy.join(&directory))? {
+            let entry = entry?;
+            let path = directory.join(entry.file_name());
+            if entry.file_type()?.is_dir() {
+                directories.push(path);
+            } else {
+                copy_entry(&path)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 impl Attributes {
-    /// Without extended attributes, for what is not opened.
+    /// Without extended attributes.
     pub fn from_metadata(metadata: &Metadata) -> Self {
         Self {
             mode: metadata.mode(),
@@ -48,30 +134,24 @@ impl Attributes {
     }
 
     pub fn from_file(file: &File, metadata: &Metadata) -> io::Result<Self> {
-        let mut attributes = Self::from_metadata(metadata);
-        for name in names(|buffer| rustix::fs::flistxattr(file, buffer))? {
-            let mut value = vec![0; EXTENDED_LIMIT_BYTES];
-            match rustix::fs::fgetxattr(file, name.as_slice(), value.as_mut_slice()) {
-                Ok(length) => attributes.extended.push((name.into(), value[..length].to_vec().into())),
-                Err(Errno::NODATA) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(attributes)
+        let extended = read_extended(
+            |names| rustix::fs::flistxattr(file, names),
+            |name, value| rustix::fs::fgetxattr(file, name, value),
+        )?;
+        Ok(Self { extended, ..Self::from_metadata(metadata) })
+    }
+
+    /// For symbolic links and special files, which cannot be opened.
+    pub fn from_path(path: &Path, metadata: &Metadata) -> io::Result<Self> {
+        Ok(Self { extended: extended_at(path)?, ..Self::from_metadata(metadata) })
     }
 
     /// Gives them to `path`, which no other process may change.
     pub fn apply(&self, path: &Path) -> io::Result<()> {
         // First, because it clears the setuid bit and capabilities.
         lchown(path, Some(self.owner), Some(self.group))?;
+        replace_extended(path, &self.extended)?;
         if !path.is_symlink() {
-            // A new file may have inherited an ACL that the original lacks.
-            for name in names(|buffer| rustix::fs::llistxattr(path, buffer))? {
-                rustix::fs::lremovexattr(path, name.as_slice())?;
-            }
-            for (name, value) in &self.extended {
-                rustix::fs::lsetxattr(path, name.as_slice(), value, XattrFlags::empty())?;
-            }
             fs::set_permissions(path, fs::Permissions::from_mode(self.mode & 0o7777))?;
         }
         let time = Timespec { tv_sec: self.modified.0, tv_nsec: self.modified.1 };

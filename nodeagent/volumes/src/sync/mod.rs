@@ -12,6 +12,7 @@ mod send;
 #[cfg(test)]
 mod tests;
 
+pub use attributes::copy_extended;
 pub use receive::receive;
 pub use send::{Index, send};
 

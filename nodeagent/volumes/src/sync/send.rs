@@ -97,6 +97,10 @@ fn encoded(text: impl AsRef<OsStr>) -> ByteBuf {
     ByteBuf::from(text.as_ref().as_bytes())
 }
 
+fn read_error(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::other(format!("cannot read {path:?}: {error}"))
+}
+
 impl Sender<'_> {
     fn directory(&mut self, directory: &File, path: &Path) -> io::Result<()> {
         if path.iter().count() > DEPTH_LIMIT {
@@ -110,7 +114,9 @@ impl Sender<'_> {
             };
             self.entry(directory, &entry, &path.join(entry.file_name()))?;
         }
-        Record::Leave { attributes: Attributes::from_file(directory, &directory.metadata()?)? }.write(self.output)
+        let attributes =
+            Attributes::from_file(directory, &directory.metadata()?).map_err(|error| read_error(path, &error))?;
+        Record::Leave { attributes }.write(self.output)
     }
 
     /// Leaves out an entry that a pod has just removed or replaced. The last pass runs without pods.
@@ -118,20 +124,23 @@ impl Sender<'_> {
         let name = encoded(entry.file_name());
         let unreadable = |error: io::Error| match error.raw_os_error().map(Errno::from_raw) {
             Some(Errno::ENOENT | Errno::ELOOP | Errno::EINVAL | Errno::ENXIO) => Ok(()),
-            _ => Err(io::Error::other(format!("cannot read {path:?}: {error}"))),
+            _ => Err(read_error(path, &error)),
         };
         let listed = match entry.metadata() {
             Ok(listed) => listed,
             Err(error) => return unreadable(error),
         };
-        let attributes = Attributes::from_metadata(&listed);
-        if listed.is_symlink() {
-            return match fs::read_link(entry.path()) {
-                Ok(target) => Record::Symlink { name, target: encoded(target), attributes }.write(self.output),
-                Err(error) => unreadable(error),
-            };
-        }
         if !listed.is_dir() && !listed.is_file() {
+            let attributes = match Attributes::from_path(&entry.path(), &listed) {
+                Ok(attributes) => attributes,
+                Err(error) => return unreadable(error),
+            };
+            if listed.is_symlink() {
+                return match fs::read_link(entry.path()) {
+                    Ok(target) => Record::Symlink { name, target: encoded(target), attributes }.write(self.output),
+                    Err(error) => unreadable(error),
+                };
+            }
             let special = Record::Special { name, device: listed.rdev(), attributes };
             return if self.send_link(&listed, path)? { Ok(()) } else { special.write(self.output) };
         }
@@ -179,7 +188,8 @@ impl Sender<'_> {
             earlier => {
                 Record::Open { name, bytes: metadata.len(), is_new: earlier.is_none() }.write(self.output)?;
                 let digests = self.chunks(&file, &metadata, &earlier.map(|entry| entry.digests).unwrap_or_default())?;
-                Record::Close { attributes: Attributes::from_file(&file, &metadata)? }.write(self.output)?;
+                let attributes = Attributes::from_file(&file, &metadata).map_err(|error| read_error(path, &error))?;
+                Record::Close { attributes }.write(self.output)?;
                 digests
             }
         };

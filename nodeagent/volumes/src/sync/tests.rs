@@ -3,14 +3,46 @@
 use super::attributes::Attributes;
 use super::record::{CHUNK_BYTES, Record};
 use super::{Index, receive, send};
+use crate::view::copy_exactly;
+use rustix::fs::{XattrFlags, lgetxattr, llistxattr, lremovexattr, lsetxattr};
 use serde_bytes::ByteBuf;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// Each entry's mode, modification time, link count and digest or target.
+const ACCESS_ACL: &str = "system.posix_acl_access";
+const DEFAULT_ACL: &str = "system.posix_acl_default";
+/// That of moves and live clones, and that of snapshots.
+const COPIERS: [fn(&Path, &Path) -> io::Result<()>; 2] =
+    [super::copy, |source, target| copy_exactly(source, target, || Ok(()))];
+
+fn set(path: &Path, name: &str, value: &[u8]) -> io::Result<()> {
+    Ok(lsetxattr(path, name, value, XattrFlags::empty())?)
+}
+
+/// `u::rwx,u:USER:rw,g::-,m::rw,o::-` in the kernel's encoding.
+fn acl(user: u32) -> Vec<u8> {
+    let entries = [(1, 7, u32::MAX), (2, 6, user), (4, 0, u32::MAX), (16, 6, u32::MAX), (32, 0, u32::MAX)];
+    let words = entries.into_iter().flat_map(|(tag, permissions, id)| [tag | (permissions << 16), id]);
+    [2].into_iter().chain(words).flat_map(u32::to_le_bytes).collect()
+}
+
+/// Shares no code with the copy, whose faults it must show.
+fn extended(path: &Path) -> BTreeMap<String, Vec<u8>> {
+    let mut buffer = vec![0; 1 << 16];
+    let length = llistxattr(path, &mut buffer[..]).expect("listed");
+    let names = String::from_utf8_lossy(&buffer[..length]).into_owned();
+    let with_value = |name: &str| {
+        let length = lgetxattr(path, name, &mut buffer[..]).expect("read");
+        (name.to_owned(), buffer[..length].to_vec())
+    };
+    names.split_terminator('\0').filter(|name| *name != "security.selinux").map(with_value).collect()
+}
+
+/// Each entry's mode, owner, modification time, extended attributes, link count and digest or target.
 fn describe(top: &Path) -> BTreeMap<PathBuf, String> {
     let mut described = BTreeMap::new();
     let mut pending = vec![top.to_owned()];
@@ -24,7 +56,9 @@ fn describe(top: &Path) -> BTreeMap<PathBuf, String> {
         } else {
             format!("{:?}", fs::read_link(&path).ok())
         };
-        let facts = format!("{:o} {:?} {content}", found.mode(), found.modified().expect("a time"));
+        let modified = found.modified().expect("a time");
+        let facts =
+            format!("{:o} {}:{} {modified:?} {:?} {content}", found.mode(), found.uid(), found.gid(), extended(&path));
         described.insert(path.strip_prefix(top).expect("inside").to_owned(), facts);
     }
     described
@@ -50,13 +84,15 @@ fn the_copy_equals_the_source_after_each_pass_of_random_changes() {
     let names = ["a", "b", "c", "a/a", "a/b", "b/a"];
     let mut index = Index::default();
     for _ in 0..40 {
-        for _ in 0..8 {
+        for _ in 0..12 {
             let path = source.path().join(names[below(6) as usize]);
             let other = source.path().join(names[below(6) as usize]);
             let offset = below(6) * CHUNK_BYTES as u64 / 2;
             let open = || File::options().write(true).create(true).truncate(false).open(&path);
+            let attribute = ["user.a", "user.b", "trusted.a", ACCESS_ACL, DEFAULT_ACL][below(5) as usize];
+            let path_or_top = if below(4) == 0 { source.path() } else { &path };
             // Many do not apply to what is at the path, and fail.
-            let _ = match below(10) {
+            let _ = match below(15) {
                 0 | 1 => open().and_then(|file| file.write_all_at(&[1 + below(2) as u8; 9], offset)),
                 2 => open().and_then(|file| file.write_all_at(&[0; 9], offset)),
                 3 => open().and_then(|file| file.set_len(offset + below(2))),
@@ -65,6 +101,8 @@ fn the_copy_equals_the_source_after_each_pass_of_random_changes() {
                 6 if other.is_file() => fs::hard_link(&other, &path),
                 7 => fs::rename(&other, &path),
                 8 => symlink("missing/file", &path),
+                9..=11 => set(path_or_top, attribute, &acl(below(3) as u32)),
+                12 | 13 => lremovexattr(path_or_top, attribute).map_err(io::Error::from),
                 _ => fs::set_permissions(&path, fs::Permissions::from_mode(0o700 + below(0o100) as u32)),
             };
         }
@@ -105,6 +143,66 @@ fn a_copy_keeps_links_special_files_and_holes() {
     assert_eq!(describe(source.path()), describe(target.path()));
     let copied = |name: &str| target.path().join(name).metadata().expect("a file");
     assert_eq!((copied("sparse").blocks(), copied("fifo").nlink()), (0, 2));
+}
+
+#[test]
+fn every_kind_of_file_keeps_its_extended_attributes_and_inherits_none() {
+    let source = tempfile::tempdir().expect("a directory");
+    let at = |name: &str| source.path().join(name);
+    fs::create_dir_all(at("shared/without")).expect("created");
+    for name in ["binary", "read-only", "shared/private"] {
+        fs::write(at(name), name).expect("written");
+    }
+    nix::unistd::mkfifo(&at("fifo"), nix::sys::stat::Mode::S_IRWXU).expect("created");
+    symlink("binary", at("link")).expect("linked");
+    for name in [".", "shared", "read-only", "fifo"] {
+        set(&at(name), ACCESS_ACL, &acl(77)).expect("set");
+    }
+    for name in [".", "shared", "read-only"] {
+        set(&at(name), "user.empty", b"").expect("set");
+        // Debian's `/etc/xattr.conf` has cp skip this name.
+        set(&at(name), "user.Beagle.index", &[0xff; 3_000]).expect("set");
+    }
+    set(&at("shared"), DEFAULT_ACL, &acl(78)).expect("set");
+    if nix::unistd::geteuid().is_root() {
+        fs::set_permissions(at("read-only"), fs::Permissions::from_mode(0o440)).expect("changed");
+        lchown(at("binary"), Some(5), Some(6)).expect("changed");
+        fs::set_permissions(at("binary"), fs::Permissions::from_mode(0o6755)).expect("changed");
+        let net_bind_service = [0x0200_0001, 1 << 10, 0, 0, 0].map(u32::to_le_bytes).concat();
+        set(&at("binary"), "security.capability", &net_bind_service).expect("set");
+        // Root in a container may lack the right.
+        _ = set(&at("link"), "trusted.origin", b"link");
+    }
+    for copy in COPIERS {
+        let target = tempfile::tempdir().expect("a directory");
+        set(target.path(), DEFAULT_ACL, &acl(79)).expect("set");
+        copy(source.path(), target.path()).expect("copied");
+        assert_eq!(describe(source.path()), describe(target.path()));
+        assert_eq!(extended(&target.path().join("fifo"))[ACCESS_ACL], acl(77));
+    }
+}
+
+#[test]
+fn the_largest_attribute_is_copied_or_fails_the_copy() {
+    let value = vec![7; 1 << 16];
+    let source = tempfile::tempdir_in("/dev/shm").expect("a directory");
+    let file = source.path().join("file");
+    fs::write(&file, "").expect("written");
+    if let Err(error) = set(&file, "user.large", &value) {
+        eprintln!("skipped, since this kernel's tmpfs has no user attributes: {error}");
+        return;
+    }
+    // ext4 and Btrfs cannot store it.
+    for parent in ["/dev/shm", "/var/tmp"] {
+        for copy in COPIERS {
+            let target = tempfile::tempdir_in(parent).expect("a directory");
+            let fits = set(target.path(), "user.probe", &value).is_ok();
+            match copy(source.path(), target.path()) {
+                Ok(()) => assert!(describe(source.path()) == describe(target.path())),
+                Err(error) => assert!(!fits && error.to_string().contains("user.large (65536 bytes)"), "{error}"),
+            }
+        }
+    }
 }
 
 #[test]
