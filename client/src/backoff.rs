@@ -1,5 +1,6 @@
 //! The backoff before a failed watch is restarted.
 
+use crate::retry;
 use kube::runtime::utils::Backoff;
 use kubus_proto::rng;
 use std::time::Duration;
@@ -24,7 +25,7 @@ impl Iterator for WatchBackoff {
     type Item = Duration;
     fn next(&mut self) -> Option<Duration> {
         let delay = self.next;
-        self.next = (delay * 2).min(MAX_DELAY);
+        self.next = retry::Backoff::new(FIRST_DELAY, MAX_DELAY).after(delay);
         Some(delay.mul_f64(0.5 + 0.5 * rng::fraction()))
     }
 }

@@ -1,5 +1,6 @@
 //! Downloads manifests by URL, for `-f` and for static pods.
 
+use crate::http_client::{ClientBuilder, Redirects, Timeout};
 use std::time::Duration;
 
 /// Attempts for a server that responds with 5xx.
@@ -41,7 +42,7 @@ pub async fn read(address: &str) -> Result<String, DownloadError> {
 
 fn fetch(address: &str) -> Result<String, DownloadError> {
     let unreadable = |reason: String| DownloadError::Unreadable { address: address.to_owned(), reason };
-    let agent = agent();
+    let agent = ClientBuilder::external().blocking(Timeout::Request(TIMEOUT), Redirects::Follow);
     for attempt in 1.. {
         let mut response = agent.get(address).call().map_err(|error| unreadable(error.to_string()))?;
         let status = response.status();
@@ -55,16 +56,6 @@ fn fetch(address: &str) -> Result<String, DownloadError> {
         }
     }
     unreachable!("the last attempt returns")
-}
-
-/// An HTTP client that uses the system's CA certificates and the proxy environment variables.
-fn agent() -> ureq::Agent {
-    let config = ureq::Agent::config_builder()
-        .tls_config(crate::system_tls::system_tls())
-        .timeout_global(Some(TIMEOUT))
-        .http_status_as_error(false)
-        .user_agent(format!("kubus/{}", kubus_proto::VERSION));
-    config.build().into()
 }
 
 #[cfg(test)]

@@ -78,6 +78,7 @@ pub mod election;
 pub mod etag;
 pub mod events;
 pub mod heartbeat;
+mod http_client;
 pub mod identity;
 pub mod insecure_tls;
 pub mod invalidation;
@@ -88,11 +89,11 @@ pub mod open_files;
 mod panics;
 pub mod process;
 mod rereads;
+mod retry;
 mod retry_after;
 pub mod secondary_connection;
 pub mod stored;
 pub mod stream;
-mod system_tls;
 mod task;
 mod tls;
 pub mod transcode;
@@ -112,7 +113,6 @@ pub mod internal {
     pub use crate::duration_flag::duration_flag;
     pub use crate::rereads::rereads;
     pub use crate::retry_after::retry_after;
-    pub use crate::system_tls::system_tls;
 
     pub mod backup_hold {
         pub use crate::backup_hold::{Hold, held};
@@ -122,8 +122,20 @@ pub mod internal {
         pub use crate::election::role::{Role, elected, standing_by};
     }
 
+    pub mod http {
+        pub use crate::http_client::{
+            Client, ClientBuilder, Idle, Proxies, ProxyError, Redirects, RequestError, Timeout, basic_authorization,
+            excerpt, status_with_reason,
+        };
+    }
+
     pub mod panics {
         pub use crate::panics::{contain, fatal, fatal_in_threads};
+    }
+
+    pub mod retry {
+        pub use crate::retry::Backoff;
+        pub use backon::{BlockingRetryable, Retryable};
     }
 
     pub mod task {
@@ -131,7 +143,7 @@ pub mod internal {
     }
 
     pub mod tls {
-        pub use crate::tls::{CertificateRequest, ClientCa, ServerVerifier, agent_trusting, certified_key, to_sec1};
+        pub use crate::tls::{CertificateRequest, ClientCa, ServerVerifier, certified_key, client_config, to_sec1};
     }
 }
 

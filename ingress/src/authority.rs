@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub struct Authority {
     pub roots: Arc<RootCertStore>,
     pub revocations: Vec<CertificateRevocationListDer<'static>>,
-    clients: ClientCa,
+    pub(crate) clients: Arc<ClientCa>,
 }
 
 impl Authority {
@@ -31,7 +31,7 @@ impl Authority {
         let roots = Arc::new(roots);
         let clients = ClientCa::new(certificates, roots.clone(), &lists)
             .map_err(|error| format!("ca.crt or ca.crl cannot be used: {error}"))?;
-        Ok(Self { roots, revocations: lists, clients })
+        Ok(Self { roots, revocations: lists, clients: Arc::new(clients) })
     }
 
     pub fn accepts_client(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> bool {

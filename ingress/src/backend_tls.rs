@@ -1,20 +1,14 @@
 //! Clients for backends and authentication servers that may use TLS. Connections are pooled per address and per
 //! setting, so that a route never reuses one that was made with another's certificate or without verification.
 
-mod alternative_names;
-
-use crate::certificates::provider;
 use crate::http2::{IDLE_TIMEOUT, PodConnector};
 use crate::proxy::{KEEPALIVE_INTERVAL, client_builder};
 use crate::secrets::Contents;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
 use hyper_util::client::legacy::Client;
-use kubus_client::internal::tls::ServerVerifier;
+use kubus_client::internal::tls::{ServerVerifier, client_config};
 use rustls::ClientConfig;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,29 +30,18 @@ pub struct BackendTls {
 
 impl BackendTls {
     fn configuration(&self, is_http2: bool) -> Result<ClientConfig, rustls::Error> {
-        let provider = Arc::new(provider());
-        let verifier: Arc<dyn ServerCertVerifier> = if self.verifies {
+        let verifier = if self.verifies {
             let authority = self.secret.as_ref().and_then(|secret| secret.authority.as_ref().ok());
             let authority = authority.ok_or_else(|| rustls::Error::General("there is no CA".to_owned()))?;
-            let builder = WebPkiServerVerifier::builder_with_provider(authority.roots.clone(), provider.clone());
-            let builder = builder.with_crls(authority.revocations.clone());
-            let chain = builder.build().map_err(|error| rustls::Error::General(error.to_string()))?;
-            match self.alternative_names.clone() {
-                names if names.is_empty() => chain,
-                names => Arc::new(alternative_names::Verifier { chain, names }),
-            }
+            let names = self.alternative_names.clone();
+            ServerVerifier::for_backend(authority.roots.clone(), authority.revocations.clone(), names)
+                .map_err(|error| rustls::Error::General(error.to_string()))?
         } else {
-            Arc::new(ServerVerifier::insecure())
+            ServerVerifier::insecure()
         };
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let client = self.client.as_ref().or(self.secret.as_ref());
-        let mut configuration = match client.and_then(|secret| secret.certificate.as_ref().ok()) {
-            Some(certificate) => {
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certificate.clone())))
-            }
-            None => builder.with_no_client_auth(),
-        };
+        let identity = client.and_then(|secret| secret.certificate.as_ref().ok());
+        let mut configuration = client_config(verifier, identity.cloned());
         configuration.enable_sni = self.sends_name;
         configuration.alpn_protocols = if is_http2 { vec![b"h2".to_vec()] } else { Vec::new() };
         Ok(configuration)

@@ -3,7 +3,7 @@
 
 use crate::authority::Authority;
 use crate::table::{Key, Query, Table};
-use crate::termination::{RequiredCertificate, Termination};
+use crate::termination::Termination;
 use arc_swap::ArcSwap;
 use k8s_openapi::api::core::v1::Secret;
 use kubus_client::internal::tls::{CertificateRequest, certified_key};
@@ -158,9 +158,14 @@ fn verifier<'a>(
     authorities: impl Iterator<Item = &'a Arc<Authority>>,
     is_required: bool,
 ) -> Arc<dyn ClientCertVerifier> {
-    let authorities: Vec<_> = authorities.cloned().collect();
-    let request = CertificateRequest { hints: authorities.iter().flat_map(|one| one.roots.subjects()).collect() };
-    if is_required { Arc::new(RequiredCertificate { request, authorities }) } else { Arc::new(request) }
+    let authorities: Vec<_> = authorities.collect();
+    let hints = authorities.iter().flat_map(|authority| authority.roots.subjects()).collect();
+    let issuers = authorities.iter().map(|authority| authority.clients.clone()).collect();
+    Arc::new(if is_required {
+        CertificateRequest::required(hints, issuers)
+    } else {
+        CertificateRequest::optional(hints)
+    })
 }
 
 pub(crate) fn has_name(certificate: &CertifiedKey, name: &str) -> bool {

@@ -105,6 +105,7 @@ impl Front {
         while TcpStream::connect(address).await.is_err() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+        #[expect(clippy::disallowed_methods, reason = "it stands for a user's client")]
         let client = |is_http2| Client::builder(TokioExecutor::new()).http2_only(is_http2).build(HttpConnector::new());
         Self { address, client: client(false), client2: client(true), metrics, _open: open }
     }

@@ -2,7 +2,7 @@
 
 use super::{Aggregation, Remote};
 use crate::webhook::USER_AGENT;
-use crate::webhook::exchange::{ExchangeError, Server, collect, send, service_host};
+use crate::webhook::exchange::{ExchangeError, Location, Server, collect, send, service_host};
 use http::{HeaderName, HeaderValue, Request, Response, header};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -90,7 +90,7 @@ impl Aggregation {
         let tls = self.tls_configs.of(remote.authorities.as_deref()).map_err(|error| error.to_string())?;
         let server = Server { host, port: remote.port, name };
         let request = request.into_http(&server.name).map_err(|error| error.to_string())?;
-        let response = async { read(send(&server, tls, request).await?).await };
+        let response = async { read(send(&server, Location::Cluster, tls, request).await?).await };
         let response = tokio::time::timeout(TIMEOUT, response).await;
         response.map_err(|_| "context deadline exceeded".to_owned())?.map_err(|error| error.to_string())
     }

@@ -1,6 +1,6 @@
 //! The HTTPS client for webhooks.
 
-use super::exchange::{ExchangeError, Server, collect, service_host};
+use super::exchange::{ExchangeError, Location, Server, collect, service_host};
 use super::pool::Pool;
 use super::tls::TlsConfigs;
 use super::{Address, USER_AGENT, WebhookError, WebhookRequest, WebhookResult};
@@ -39,6 +39,7 @@ impl Default for Webhooks {
 struct Target {
     /// The server to connect to.
     server: Server,
+    location: Location,
     /// Path and query.
     path: String,
     /// The URL for error messages.
@@ -72,7 +73,7 @@ fn target(place: &Address, seconds: u64, state: &State) -> Result<Target, Webhoo
             let path = format!("{}?timeout={seconds}s", uri.path());
             let url = format!("https://{authority}{path}");
             let server = Server { host: host.clone(), port: uri.port_u16().unwrap_or(443), name: host };
-            Ok(Target { server, path, url })
+            Ok(Target { server, location: Location::External, path, url })
         }
         Address::Service { namespace, name, path, port } => {
             let name_inside = format!("{name}.{namespace}.svc");
@@ -80,7 +81,12 @@ fn target(place: &Address, seconds: u64, state: &State) -> Result<Target, Webhoo
             let url = format!("https://{name_inside}:{port}{path}");
             let host = service_host(state, namespace, name);
             let host = host.map_err(|why| WebhookError::Service { url: url.clone(), why })?;
-            Ok(Target { server: Server { host, port: *port, name: name_inside }, path, url })
+            Ok(Target {
+                server: Server { host, port: *port, name: name_inside },
+                location: Location::Cluster,
+                path,
+                url,
+            })
         }
     }
 }
@@ -94,8 +100,9 @@ async fn post(pool: &Pool, target: &Target, tls: Arc<ClientConfig>, body: Vec<u8
         .header(header::USER_AGENT, USER_AGENT)
         .body(Full::new(Bytes::from(body)))
         .map_err(|error| broken(error.to_string()))?;
-    let exchange =
-        async { collect(pool.send(&target.server, tls, request).await?, RESPONSE_LIMIT_BYTES, |_| Ok(())).await };
+    let exchange = async {
+        collect(pool.send(&target.server, target.location, tls, request).await?, RESPONSE_LIMIT_BYTES, |_| Ok(())).await
+    };
     let response = exchange.await.map_err(|error| match error {
         ExchangeError::Broken(why) => broken(why),
         ExchangeError::TooLarge(limit) => WebhookError::TooLarge(limit),

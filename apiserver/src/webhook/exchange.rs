@@ -1,15 +1,12 @@
 //! One HTTPS request to a webhook or an aggregated API server, with a limit on the response size.
 
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper_util::rt::TokioIo;
+use kubus_client::internal::http::{Client, ClientBuilder, Idle, RequestError};
 use kubus_storage::state::{Key, State};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use std::sync::Arc;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 /// The resource key of Services.
 const SERVICES: &str = "/services";
@@ -23,6 +20,15 @@ pub struct Server {
     pub port: u16,
     /// The name that its certificate must have, and the `Host` header.
     pub name: String,
+}
+
+/// Where a server is, which decides whether a proxy applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Location {
+    /// Behind a Service, and so reached directly.
+    Cluster,
+    /// At a URL.
+    External,
 }
 
 /// No complete response was received.
@@ -46,14 +52,14 @@ pub fn service_host(state: &State, namespace: &str, name: &str) -> Result<String
     host.map(str::to_owned).ok_or_else(|| format!("no endpoints available for service {name:?}"))
 }
 
-/// Sends a request over a new connection and reads the whole response, of at most `limit_bytes`.
+/// Sends a request over a new, direct connection and reads the whole response, of at most `limit_bytes`.
 pub async fn exchange(
     server: &Server,
     tls: Arc<ClientConfig>,
     request: Request<Full<Bytes>>,
     limit_bytes: usize,
 ) -> Result<Response<Bytes>, ExchangeError> {
-    collect(send(server, tls, request).await?, limit_bytes, |_| Ok(())).await
+    collect(send(server, Location::Cluster, tls, request).await?, limit_bytes, |_| Ok(())).await
 }
 
 /// Reads a response's whole body, of at most `limit_bytes`. `charge` gets the size of each chunk, and may refuse it.
@@ -74,35 +80,61 @@ pub(crate) async fn collect(
     Ok(Response::from_parts(head, whole.into()))
 }
 
-pub(super) fn broken(error: &dyn std::fmt::Display) -> ExchangeError {
+fn broken(error: &dyn std::fmt::Display) -> ExchangeError {
     ExchangeError::Broken(error.to_string())
 }
 
 /// Sends a request over a connection of its own and returns as soon as the response begins.
 pub(crate) async fn send(
     server: &Server,
+    location: Location,
     tls: Arc<ClientConfig>,
     request: Request<Full<Bytes>>,
 ) -> Result<Response<Incoming>, ExchangeError> {
-    let (host, port) = (server.host.as_str(), server.port);
-    let name = ServerName::try_from(server.name.clone()).map_err(|error| broken(&error))?;
-    let stream = TcpStream::connect((host, port)).await.map_err(|error| broken(&dial_failure(host, port, &error)))?;
-    let stream = TlsConnector::from(tls).connect(name, stream).await.map_err(|error| broken(&tls_failure(&error)))?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(&error))?;
-    // It ends when the request or the response is dropped, and its errors reach them.
-    kubus_client::internal::task::spawn(connection);
-    sender.send_request(request).await.map_err(|error| broken(&error))
+    let client = client(server, location, tls, Idle { limit: 0, ..Idle::default() })?;
+    client.request(addressed(server, request)?).await.map_err(|error| failure(server, &error))
 }
 
-pub(super) fn dial_failure(host: &str, port: u16, error: &std::io::Error) -> String {
+pub(super) fn client(
+    server: &Server,
+    location: Location,
+    tls: Arc<ClientConfig>,
+    idle: Idle,
+) -> Result<Client<Full<Bytes>>, ExchangeError> {
+    let builder = match location {
+        Location::Cluster => ClientBuilder::direct(),
+        Location::External => ClientBuilder::external(),
+    };
+    Ok(builder.tls(tls).server_name(&server.name).map_err(|error| broken(&error))?.pooled(idle))
+}
+
+/// Puts the server's address before the request's path.
+pub(super) fn addressed<B>(server: &Server, mut request: Request<B>) -> Result<Request<B>, ExchangeError> {
+    let Server { host, port, .. } = server;
+    let authority = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+    let url = Uri::builder().scheme("https").authority(authority).path_and_query(path).build();
+    *request.uri_mut() = url.map_err(|error| broken(&error))?;
+    Ok(request)
+}
+
+/// With Kubernetes' message.
+pub(super) fn failure(server: &Server, error: &RequestError) -> ExchangeError {
+    ExchangeError::Broken(match error {
+        RequestError::Connect(error) => dial_failure(&server.host, server.port, error),
+        RequestError::Handshake(error) => tls_failure(error),
+        RequestError::Proxy(_) | RequestError::Broken(_) => error.to_string(),
+    })
+}
+
+fn dial_failure(host: &str, port: u16, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::ConnectionRefused => format!("dial tcp {host}:{port}: connect: connection refused"),
         _ => format!("dial tcp {host}:{port}: {error}"),
     }
 }
 
-pub(super) fn tls_failure(error: &std::io::Error) -> String {
+fn tls_failure(error: &std::io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {

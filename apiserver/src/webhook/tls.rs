@@ -1,7 +1,7 @@
 //! TLS client configurations for webhooks and aggregated API servers.
 
 use super::WebhookError;
-use kubus_client::internal::tls::ServerVerifier;
+use kubus_client::internal::tls::{ServerVerifier, certified_key, client_config};
 use kubus_validation::ca_bundle;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -10,9 +10,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Maximum number of cached configurations. The cache is cleared when it is full.
 const CACHE_LIMIT: usize = 256;
-/// The usual paths of the system's CA bundle. The first readable one is used.
-const SYSTEM_BUNDLES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 /// A cache of TLS configurations by CA bundle. The key `None` is the one that skips verification.
 #[derive(Default)]
@@ -57,27 +54,15 @@ fn trust_error(error: impl std::fmt::Display) -> WebhookError {
 }
 
 fn config(bundle: Option<&[u8]>, client_certificate: Option<&ClientCertificate>) -> Result<ClientConfig, WebhookError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(trust_error)?;
-    let verifier = Arc::new(bundle.map_or(Ok(ServerVerifier::insecure()), verifier)?);
-    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-    match client_certificate {
-        Some(client_certificate) => builder
-            .with_client_auth_cert(client_certificate.chain.clone(), client_certificate.key.clone_key())
-            .map_err(trust_error),
-        None => Ok(builder.with_no_client_auth()),
-    }
+    let verifier = bundle.map_or(Ok(ServerVerifier::insecure()), verifier)?;
+    let identity = client_certificate.map(|client| certified_key(client.chain.clone(), client.key.clone_key()));
+    Ok(client_config(verifier, identity.transpose().map_err(trust_error)?.map(Arc::new)))
 }
 
 fn verifier(bundle: &[u8]) -> Result<ServerVerifier, WebhookError> {
-    let system;
-    let bundle = if bundle.is_empty() {
-        system = SYSTEM_BUNDLES.iter().find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
-        system.as_slice()
-    } else {
-        bundle
-    };
+    if bundle.is_empty() {
+        return Ok(ServerVerifier::system_and(Vec::new()));
+    }
     let (trusted, roots) = ca_bundle::parse(bundle).map_err(trust_error)?;
     ServerVerifier::trusting(trusted, roots).map_err(trust_error)
 }

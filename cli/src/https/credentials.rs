@@ -8,6 +8,7 @@ use crate::error::{Result, go_error_text};
 use crate::fail;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use jiff::{SignedDuration, Timestamp};
+use kubus_client::internal::http::basic_authorization;
 use kubus_proto::user::UserInfo;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -72,7 +73,7 @@ impl Credentials {
             (user.token, expires) = (issued.token, issued.expiration_timestamp);
         }
         let authorization = match &user.basic {
-            Some((name, password)) => Some(connect::basic(name, password)),
+            Some((name, password)) => Some(basic_authorization(name, password)),
             None => (!user.token.is_empty()).then(|| format!("Bearer {}", user.token)),
         };
         let headers = identity_headers(authorization.as_deref(), user.impersonate.as_ref())?;

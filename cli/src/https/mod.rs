@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use kubus_client::internal::http::RequestError;
 use kubus_client::transcode;
 use kubus_http::Body;
 use kubus_proto::request::Method;
@@ -97,8 +98,8 @@ impl HttpsServer {
     fn unreachable(&self, error: &(dyn std::error::Error + 'static)) -> CliError {
         let cause = std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
         let (url, text) = (self.url(), cause.to_string());
-        CliError::Connection(match cause.downcast_ref::<std::io::Error>().map(std::io::Error::kind) {
-            Some(std::io::ErrorKind::ConnectionRefused) => {
+        CliError::Connection(match cause.downcast_ref() {
+            Some(RequestError::Connect(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
                 let address = url.split('/').nth(2).unwrap_or(url);
                 format!("The connection to the server {address} was refused - did you specify the right host or port?")
             }

@@ -1,10 +1,9 @@
 //! The TLS configuration for one registry.
 
 use crate::settings::Tls;
-use kubus_client::internal::tls::{ServerVerifier, certified_key};
+use kubus_client::internal::tls::{self as shared, ServerVerifier, certified_key};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 
@@ -25,22 +24,11 @@ pub(crate) fn client_config(tls: &Tls) -> Result<ClientConfig, TlsError> {
     let private = tls.ca.as_deref().map(|pem| certificates(pem, "ca_file")).transpose()?.unwrap_or_default();
     let mut roots = RootCertStore::empty();
     private.iter().try_for_each(|certificate| roots.add(certificate.clone())).map_err(invalid("ca_file"))?;
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default versions");
-    let builder = if tls.is_insecure {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerVerifier::insecure()))
-    } else if private.is_empty() {
-        builder.with_root_certificates(roots)
-    } else {
-        let verifier = ServerVerifier::trusting(private, roots).map_err(invalid("ca_file"))?;
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-    };
-    let Some((chain, key)) = &tls.client else { return Ok(builder.with_no_client_auth()) };
+    let verifier = if tls.is_insecure { ServerVerifier::insecure() } else { ServerVerifier::system_and(private) };
+    let Some((chain, key)) = &tls.client else { return Ok(shared::client_config(verifier, None)) };
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).or(Err("it has no unencrypted key in PEM format"));
     let identity = certified_key(certificates(chain, "cert_file")?, key.map_err(invalid("key_file"))?);
-    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.map_err(invalid("key_file"))?))))
+    Ok(shared::client_config(verifier, Some(Arc::new(identity.map_err(invalid("key_file"))?))))
 }
 
 fn certificates(pem: &str, field: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {

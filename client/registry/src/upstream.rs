@@ -3,20 +3,14 @@
 
 use crate::settings::{Credentials, Source};
 use crate::tls;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION, USER_AGENT, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_auth::ChallengeRef;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use kubus_client::internal::http::{Client, ClientBuilder, Idle, RequestError, basic_authorization};
 use serde::Deserialize;
-use std::error::Error;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use url::Url;
@@ -55,18 +49,15 @@ struct TokenResponse {
 /// A client of one [`Source`].
 pub struct Upstream {
     source: Source,
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: Client<Full<Bytes>>,
     authorization: Mutex<Option<HeaderValue>>,
 }
 
 impl Upstream {
     /// Succeeds if the source lets its credentials read the manifest with this tag or digest.
     pub async fn open(source: Source, version: &str) -> Result<Self> {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let connector = HttpsConnector::from((tcp, tls::client_config(&source.host.tls).map_err(refused)?));
-        let client = Client::builder(TokioExecutor::new()).build(connector);
+        let tls = tls::client_config(&source.host.tls).map_err(refused)?;
+        let client = ClientBuilder::external().tls(tls).connect_timeout(CONNECT_TIMEOUT).pooled(Idle::default());
         let upstream = Self { source, client, authorization: Mutex::default() };
 
         let path = format!("manifests/{version}");
@@ -168,9 +159,10 @@ impl Upstream {
         let mut request = request.body(body.into()).map_err(refused)?;
         request.headers_mut().extend(headers);
         self.client.request(request).await.map_err(|error| {
-            let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-            let text = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-            if text.contains("InvalidContentType") {
+            let text = error.to_string();
+            if matches!(error, RequestError::Proxy(_)) {
+                UpstreamError::Unreachable(text)
+            } else if text.contains("InvalidContentType") {
                 // Docker's words for it.
                 refused("server gave HTTP response to HTTPS client")
             } else if text.to_lowercase().contains("certificate") {
@@ -193,5 +185,5 @@ impl Upstream {
 }
 
 fn basic(Credentials { username, password, .. }: &Credentials) -> Result<HeaderValue> {
-    format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))).try_into().map_err(refused)
+    basic_authorization(username, password).try_into().map_err(refused)
 }

@@ -1,17 +1,16 @@
 //! The retry policy for requests. No I/O.
 
+use crate::retry::Backoff;
 use kubus_proto::Reason;
 use std::time::Duration;
 
-/// The first delay between attempts, in milliseconds.
-const FIRST_DELAY_MS: u64 = 10;
-/// The maximum delay in milliseconds. It is short so that writes resume soon after an election.
-const MAX_DELAY_MS: u64 = 200;
+/// The limit is short so that writes resume soon after an election.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 /// The delay before attempt `attempt`, counted from 0. `random` picks from the upper half of the range, so that clients
 /// do not retry in step.
 pub(super) fn pause(attempt: u32, random: f64) -> Duration {
-    let ceiling = FIRST_DELAY_MS.saturating_mul(1 << attempt.min(16)).min(MAX_DELAY_MS) as f64;
+    let ceiling = BACKOFF.delay(attempt).as_millis() as f64;
     Duration::from_secs_f64((ceiling / 2.0 + ceiling / 2.0 * random) / 1_000.0)
 }
 

@@ -4,6 +4,7 @@ use super::incoming::{Incoming, Sequencer};
 use super::{Received, StreamError};
 use crate::Bus;
 use crate::bus::transport::Subscription;
+use crate::retry::Backoff;
 use futures::StreamExt;
 use kubus_proto::stream::{Frame, OPEN_TIMEOUT_MS, WINDOW_FRAMES};
 use kubus_proto::{codec, typed};
@@ -106,7 +107,8 @@ impl Pump {
     async fn receive_frames(&mut self) -> Result<Outcome, StreamError> {
         let begun = Instant::now();
         let mut last_received = begun;
-        let mut pause = Duration::from_millis(FIRST_RESEND_MS);
+        let backoff = Backoff::new(Duration::from_millis(FIRST_RESEND_MS), self.keepalive);
+        let mut pause = backoff.first;
         let mut keepalive_at = begun + if self.peer_seen { Duration::ZERO } else { pause };
         loop {
             let timeout = if self.peer_seen {
@@ -126,7 +128,7 @@ impl Pump {
                 }
                 () = tokio::time::sleep_until(keepalive_at) => {
                     self.shared.publish(&self.shared.keep_alive()).await?;
-                    pause = if self.peer_seen { self.keepalive } else { (pause * 2).min(self.keepalive) };
+                    pause = if self.peer_seen { self.keepalive } else { backoff.after(pause) };
                     keepalive_at = Instant::now() + pause;
                 }
                 () = tokio::time::sleep_until(last_received + timeout) => return Err(StreamError::Silent),

@@ -58,16 +58,29 @@ fn has_issued(issuer: &X509Certificate<'_>, leaf: &X509Certificate<'_>) -> bool 
         && algorithms().all.iter().any(|one| one.verify_signature(key, signed, &leaf.signature_value.data).is_ok())
 }
 
-/// Asks for a certificate, and accepts none, or any whose key the client has.
-#[derive(Debug)]
+/// Asks a client for its certificate.
+#[derive(Clone, Debug)]
 pub struct CertificateRequest {
     /// The CAs that a client should choose its certificate by.
-    pub hints: Vec<DistinguishedName>,
+    hints: Vec<DistinguishedName>,
+    required_issuers: Option<Vec<Arc<ClientCa>>>,
+}
+
+impl CertificateRequest {
+    /// Accepts no certificate, or any whose key the client has.
+    pub fn optional(hints: Vec<DistinguishedName>) -> Self {
+        Self { hints, required_issuers: None }
+    }
+
+    /// Fails the handshake of a client without a certificate from one of `issuers`.
+    pub fn required(hints: Vec<DistinguishedName>, issuers: Vec<Arc<ClientCa>>) -> Self {
+        Self { hints, required_issuers: Some(issuers) }
+    }
 }
 
 impl ClientCertVerifier for CertificateRequest {
     fn client_auth_mandatory(&self) -> bool {
-        false
+        self.required_issuers.is_some()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -76,11 +89,13 @@ impl ClientCertVerifier for CertificateRequest {
 
     fn verify_client_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        Ok(ClientCertVerified::assertion())
+        let Some(issuers) = &self.required_issuers else { return Ok(ClientCertVerified::assertion()) };
+        let is_valid = issuers.iter().any(|issuer| issuer.check(leaf, intermediates, now).is_ok());
+        is_valid.then(ClientCertVerified::assertion).ok_or(CertificateError::UnknownIssuer.into())
     }
 
     fn verify_tls12_signature(

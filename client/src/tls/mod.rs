@@ -3,7 +3,6 @@
 //! rustls rejects X.509 version 1, which `openssl x509 -req` writes before OpenSSL 3.2. Go and nginx accept it, so a
 //! certificate that rustls cannot parse is parsed here.
 
-mod agent;
 mod clients;
 mod sec1;
 mod servers;
@@ -11,10 +10,9 @@ pub(crate) mod signature;
 #[cfg(test)]
 mod tests;
 
-pub use agent::agent_trusting;
 pub use clients::{CertificateRequest, ClientCa};
 pub use sec1::to_sec1;
-pub use servers::ServerVerifier;
+pub use servers::{ServerVerifier, client_config};
 
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};

@@ -4,10 +4,12 @@ use super::{algorithms, check_time, parse, signature};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::sync::Arc;
+use x509_parser::extensions::GeneralName;
 use x509_parser::public_key::PublicKey;
 
 /// The shortest RSA modulus that ring verifies.
@@ -22,7 +24,41 @@ pub struct ServerVerifier(Option<Bundle>);
 #[derive(Debug)]
 struct Bundle {
     certificates: Vec<CertificateDer<'static>>,
-    chains: Arc<WebPkiServerVerifier>,
+    /// `None` on a system without CAs, which can still use plain HTTP.
+    chains: Option<Arc<WebPkiServerVerifier>>,
+    alternative_names: Vec<String>,
+}
+
+/// The configuration of a client that presents `identity` if the server asks for a certificate.
+#[expect(clippy::disallowed_methods)]
+pub fn client_config(verifier: ServerVerifier, identity: Option<Arc<CertifiedKey>>) -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    match identity {
+        Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+        None => builder.with_no_client_auth(),
+    }
+}
+
+fn chain_verifier(
+    roots: Arc<RootCertStore>,
+    revocations: Vec<CertificateRevocationListDer<'static>>,
+) -> Result<Arc<WebPkiServerVerifier>, VerifierBuilderError> {
+    WebPkiServerVerifier::builder_with_provider(roots, Arc::new(ring::default_provider()))
+        .with_crls(revocations)
+        .build()
+}
+
+fn has_name(certificate: &CertificateDer<'_>, wanted: &str) -> Option<bool> {
+    if let Ok(host) = ServerName::try_from(wanted) {
+        return Some(verify_server_name(&ParsedCertificate::try_from(certificate).ok()?, &host).is_ok());
+    }
+    let parsed = parse(certificate).ok()?;
+    let mut names = parsed.subject_alternative_name().ok()??.value.general_names.iter();
+    Some(names.any(|name| matches!(name, GeneralName::URI(name) | GeneralName::DNSName(name) if *name == wanted)))
 }
 
 impl ServerVerifier {
@@ -37,9 +73,29 @@ impl ServerVerifier {
         certificates: Vec<CertificateDer<'static>>,
         roots: RootCertStore,
     ) -> Result<Self, VerifierBuilderError> {
-        let provider = Arc::new(ring::default_provider());
-        let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
-        Ok(Self(Some(Bundle { certificates, chains })))
+        let chains = Some(chain_verifier(Arc::new(roots), Vec::new())?);
+        Ok(Self(Some(Bundle { certificates, chains, alternative_names: Vec::new() })))
+    }
+
+    /// Trusts the system's CAs, and also `certificates`.
+    #[expect(clippy::disallowed_methods)]
+    pub fn system_and(mut certificates: Vec<CertificateDer<'static>>) -> Self {
+        certificates.extend(rustls_native_certs::load_native_certs().certs);
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates.iter().cloned());
+        let chains = chain_verifier(Arc::new(roots), Vec::new()).ok();
+        Self(Some(Bundle { certificates, chains, alternative_names: Vec::new() }))
+    }
+
+    /// Accepts a chain that ends in `roots` and is not revoked. If there are `alternative_names`, the certificate must
+    /// have one of these DNS names or URIs instead of the server's name.
+    pub fn for_backend(
+        roots: Arc<RootCertStore>,
+        revocations: Vec<CertificateRevocationListDer<'static>>,
+        alternative_names: Vec<String>,
+    ) -> Result<Self, VerifierBuilderError> {
+        let chains = Some(chain_verifier(roots, revocations)?);
+        Ok(Self(Some(Bundle { certificates: Vec::new(), chains, alternative_names })))
     }
 
     /// Where any certificate is accepted, the signature authenticates nobody. So one that Go can verify and ring
@@ -66,12 +122,23 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(bundle) = &self.0 else { return Ok(ServerCertVerified::assertion()) };
-        if !bundle.certificates.contains(certificate) {
-            return bundle.chains.verify_server_cert(certificate, intermediates, name, revocation, now);
+        if bundle.certificates.contains(certificate) {
+            check_time(&parse(certificate)?, now)?;
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+            return Ok(ServerCertVerified::assertion());
         }
-        check_time(&parse(certificate)?, now)?;
-        verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-        Ok(ServerCertVerified::assertion())
+        let chains = bundle.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        match chains.verify_server_cert(certificate, intermediates, name, revocation, now) {
+            // rustls checks the name only after the chain.
+            Ok(_)
+            | Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if !bundle.alternative_names.is_empty() => {
+                let is_named = bundle.alternative_names.iter().any(|name| has_name(certificate, name) == Some(true));
+                is_named.then(ServerCertVerified::assertion).ok_or(CertificateError::NotValidForName.into())
+            }
+            result => result,
+        }
     }
 
     fn verify_tls12_signature(

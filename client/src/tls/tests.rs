@@ -2,7 +2,9 @@
 
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, PublicKeyData, SigningKey};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
@@ -41,12 +43,13 @@ fn private(key: &KeyPair) -> PrivateKeyDer<'static> {
     key.serialize_der().try_into().expect("PKCS #8")
 }
 
+#[expect(clippy::disallowed_methods, reason = "it selects the protocol version")]
 async fn shakes_hands(version: &'static SupportedProtocolVersion, server: CertifiedKey, client: CertifiedKey) -> bool {
     let provider = Arc::new(ring::default_provider());
     let server = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[version])
         .expect("supported")
-        .with_client_cert_verifier(Arc::new(CertificateRequest { hints: Vec::new() }))
+        .with_client_cert_verifier(Arc::new(CertificateRequest::optional(Vec::new())))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(server)));
     let client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
@@ -90,5 +93,44 @@ fn version_1_client_certificate_needs_a_trusted_issuer_and_a_valid_date() {
     ] {
         let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * YEAR_SECONDS));
         assert_eq!(ca.check(&version_1(&key, issuer), std::slice::from_ref(&issuer.0), now), expected, "{year}");
+    }
+}
+
+#[test]
+fn required_client_certificate_needs_a_listed_ca() {
+    let trusted = new_ca();
+    let mut roots = RootCertStore::empty();
+    roots.add(trusted.0.clone()).expect("a root");
+    let ca = ClientCa::new(vec![trusted.0.clone()], Arc::new(roots), &[]).expect("a verifier");
+    let key = KeyPair::generate().expect("a key");
+    let certificates = [version_1(&key, &trusted), version_1(&key, &new_ca())];
+    for (request, is_mandatory, expected) in [
+        (CertificateRequest::optional(Vec::new()), false, [true, true]),
+        (CertificateRequest::required(Vec::new(), vec![Arc::new(ca)]), true, [true, false]),
+        (CertificateRequest::required(Vec::new(), Vec::new()), true, [false, false]),
+    ] {
+        let accepted =
+            certificates.each_ref().map(|leaf| request.verify_client_cert(leaf, &[], UnixTime::now()).is_ok());
+        assert_eq!((request.client_auth_mandatory(), accepted), (is_mandatory, expected));
+    }
+}
+
+#[test]
+fn alternative_names_replace_the_server_name_but_not_the_chain() {
+    let certificate = rcgen::generate_simple_self_signed(["web.test".to_owned()]).expect("a certificate").cert;
+    for (root, names, server, expected) in [
+        (certificate.der(), "", "web.test", true),
+        (certificate.der(), "", "other.test", false),
+        (certificate.der(), "spiffe://a web.test", "other.test", true),
+        (certificate.der(), "other.test", "web.test", false),
+        (&new_ca().0, "web.test", "other.test", false),
+    ] {
+        let mut roots = RootCertStore::empty();
+        roots.add(root.clone()).expect("a root");
+        let alternatives = names.split_whitespace().map(str::to_owned).collect();
+        let verifier = ServerVerifier::for_backend(Arc::new(roots), Vec::new(), alternatives).expect("a verifier");
+        let name = ServerName::try_from(server).expect("a name");
+        let result = verifier.verify_server_cert(certificate.der(), &[], &name, &[], UnixTime::now());
+        assert_eq!(result.is_ok(), expected, "{names} {server}: {result:?}");
     }
 }

@@ -4,11 +4,16 @@ use crate::api::MANAGER;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use http::Method;
+use kube::client::{Body, ConfigExt};
+use kubus_client::internal::http::{ClientBuilder, Idle};
 use kubus_proto::internal::json::text;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tower::{BoxError, ServiceBuilder};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Shorter than a request's timeout, so that the error can name a silent proxy.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(9);
 const PAGE_SIZE: usize = 500;
 /// The parts of the messages with which an API server refuses to change a field.
 const IMMUTABLE: [&str; 5] = [
@@ -51,10 +56,37 @@ impl Error {
     }
 }
 
+/// The path of an object that `kubus federation join` installs.
+pub fn path_of(object: &Value) -> String {
+    let version = text(&object["apiVersion"]);
+    let kind = text(&object["kind"]).to_lowercase();
+    let resource = kind.strip_suffix('y').map_or(format!("{kind}s"), |stem| format!("{stem}ies"));
+    let scope = object["metadata"]["namespace"].as_str().map(|name| format!("/namespaces/{name}"));
+    let root = if version == "v1" { "api" } else { "apis" };
+    format!("/{root}/{version}{}/{resource}/{}", scope.unwrap_or_default(), text(&object["metadata"]["name"]))
+}
+
 #[derive(Clone)]
 pub struct Client(pub kube::Client);
 
 impl Client {
+    /// A client for a member. It takes its proxy from the environment, not from `config`, and does not retry.
+    pub fn for_member(config: &kube::Config) -> anyhow::Result<Self> {
+        let mut builder =
+            ClientBuilder::external().connect_timeout(CONNECT_TIMEOUT).tls(config.rustls_client_config()?);
+        if let Some(name) = &config.tls_server_name {
+            builder = builder.server_name(name)?;
+        }
+        let client = builder.pooled::<Body>(Idle::default());
+        let service = ServiceBuilder::new()
+            .layer(config.base_uri_layer())
+            .option_layer(config.auth_layer()?)
+            .layer(config.extra_headers_layer()?)
+            .map_err(BoxError::from)
+            .service_fn(move |request| client.request(request));
+        Ok(Self(kube::Client::new(service, config.default_namespace.clone())))
+    }
+
     pub async fn get(&self, path: &str) -> Result<Value, Error> {
         self.send(Method::GET, path, &Value::Null).await
     }
@@ -76,12 +108,7 @@ impl Client {
 
     /// Applies an object of any kind that `kubus federation join` installs.
     pub async fn apply(&self, object: &Value) -> Result<Value, Error> {
-        let (version, kind) = (text(&object["apiVersion"]), text(&object["kind"]).to_lowercase());
-        let resource = kind.strip_suffix('y').map_or(format!("{kind}s"), |stem| format!("{stem}ies"));
-        let scope = object["metadata"]["namespace"].as_str().map(|name| format!("/namespaces/{name}"));
-        let (root, name) = (if version == "v1" { "api" } else { "apis" }, text(&object["metadata"]["name"]));
-        let path = format!("/{root}/{version}{}/{resource}/{name}", scope.unwrap_or_default());
-        let path = format!("{path}?fieldManager={MANAGER}&force=true");
+        let path = format!("{}?fieldManager={MANAGER}&force=true", path_of(object));
         self.request(Method::PATCH, &path, "application/apply-patch+yaml", object).await
     }
 

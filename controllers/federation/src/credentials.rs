@@ -51,9 +51,9 @@ impl Access {
         let authorities = spec.certificate_authorities.iter().map(|one| STANDARD.decode(one));
         config.root_cert = Some(authorities.collect::<Result<Vec<_>, _>>()?).filter(|all| !all.is_empty());
         config.tls_server_name = Some(spec.tls_server_name.clone()).filter(|name| !name.is_empty());
-        (config.accept_invalid_certs, config.default_retry) = (spec.insecure_skip_tls_verify, false);
+        config.accept_invalid_certs = spec.insecure_skip_tls_verify;
         config.auth_info.token = Some(self.token.clone().into());
-        Ok(Client(config.try_into()?))
+        Client::for_member(&config)
     }
 }
 

@@ -150,7 +150,7 @@ impl Message {
 }
 
 /// The user and password of a URL. ureq would send them without decoding their percent escapes.
-fn basic_credentials(url: &str) -> Option<String> {
+pub fn basic_credentials(url: &str) -> Option<String> {
     let uri: http::Uri = url.parse().ok()?;
     let (credentials, _) = uri.authority()?.as_str().rsplit_once('@')?;
     let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));

@@ -1,29 +1,31 @@
-//! Sends a message over HTTP. No error repeats the URL or the response's body, which can repeat the URL.
+//! Sends a message over HTTP. No error repeats the URL's path, query or login, or the token.
 
-use crate::message::Message;
+use crate::message::{Message, basic_credentials};
 use crate::notifier::Failure;
 use crate::text::line;
-use kubus_client::internal::{retry_after, system_tls, tls::agent_trusting};
+use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout, status_with_reason};
+use kubus_client::internal::retry_after;
 use kubus_proto::clock;
+use kubus_proto::path::decode;
+use std::io::Read;
 use std::time::Duration;
-use ureq::{Agent, Error};
+use ureq::Error;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// A longer body is a web page rather than a reason.
+const REASON_LIMIT_BYTES: usize = 4 << 10;
+/// A shorter part of a secret occurs inside ordinary words.
+const DISTINCT_BYTES: usize = 6;
 
 /// Blocks.
 pub fn send(message: &Message) -> Result<(), Failure> {
     let origin = message.receiver.origin().unwrap_or_default();
     let failure = |error: Error| Failure { cause: format!("{origin}: {}", describe(&error)), ..Failure::default() };
-    // A redirect would turn the POST into a GET, whose success would hide that nothing was delivered.
-    let config = Agent::config_builder()
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .user_agent("kubus")
-        .timeout_global(Some(REQUEST_TIMEOUT));
-    let agent = match message.receiver.ca.as_str() {
-        "" => Agent::from(config.tls_config(system_tls()).build()),
-        pem => agent_trusting(config.build(), pem.as_bytes()).map_err(|error| failure(error.into()))?,
+    let builder = match message.receiver.ca.as_str() {
+        "" => ClientBuilder::external(),
+        pem => ClientBuilder::external().trusting(pem.as_bytes()).map_err(|error| failure(error.into()))?,
     };
+    let agent = builder.blocking(Timeout::Request(REQUEST_TIMEOUT), Redirects::Never);
     for request in message.requests(clock::now()).map_err(|error| failure(error.into()))? {
         let response = if request.body().is_empty() { agent.run(request.map(drop)) } else { agent.run(request) };
         let response = response.map_err(failure)?;
@@ -35,9 +37,30 @@ pub fn send(message: &Message) -> Result<(), Failure> {
             _ => "",
         };
         let retry_after = retry_after(response.headers(), clock::now()).unwrap_or_default();
-        return Err(Failure { cause: format!("{origin} responded with {}{advice}", response.status()), retry_after });
+        let (head, body) = response.into_parts();
+        let body = std::io::read_to_string(body.into_reader().take(REASON_LIMIT_BYTES as u64));
+        let body = body.ok().filter(|body| body.len() < REASON_LIMIT_BYTES).unwrap_or_default();
+        let status = status_with_reason(head.status, without_secrets(&body, message).as_bytes());
+        return Err(Failure { cause: format!("{origin} responded with {status}{advice}"), retry_after });
     }
     Ok(())
+}
+
+/// Hides each word that has a part of the URL or of the credentials. Parts survive whatever escaping the server applies.
+fn without_secrets(body: &str, message: &Message) -> String {
+    let url = &message.receiver.url;
+    let login = basic_credentials(url).unwrap_or_default();
+    let secrets = parts(&format!("{url} {} {login} {}", decode(url), message.receiver.token));
+    let is_secret = |part: &String| {
+        secrets.iter().any(|secret| part == secret || (secret.len() >= DISTINCT_BYTES && part.contains(secret)))
+    };
+    let words = body.split_whitespace().map(|word| if parts(&decode(word)).iter().any(is_secret) { "…" } else { word });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+fn parts(text: &str) -> Vec<String> {
+    let parts = text.split(|character: char| !character.is_alphanumeric());
+    parts.filter(|part| !part.is_empty()).map(str::to_lowercase).collect()
 }
 
 fn describe(error: &Error) -> String {

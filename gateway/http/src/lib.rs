@@ -8,7 +8,6 @@ mod activity;
 mod body;
 mod compat;
 mod limit;
-mod proxy;
 mod server;
 mod write_timeout;
 
@@ -25,9 +24,5 @@ pub use write_timeout::{TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout};
 pub mod internal {
     pub mod body {
         pub use crate::body::head_filter;
-    }
-
-    pub mod proxy {
-        pub use crate::proxy::from_environment;
     }
 }

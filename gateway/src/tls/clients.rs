@@ -6,11 +6,9 @@
 use super::{TlsError, read_certificates};
 use kubus_client::certificate::{REVOKED_FILE, key_id};
 use kubus_client::internal::tls::{CertificateRequest, ClientCa};
-use rustls::client::danger::HandshakeSignatureValid;
+use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -40,7 +38,7 @@ pub enum ClientCertificate {
 #[derive(Debug)]
 pub struct ClientVerifier {
     ca: ClientCa,
-    request: CertificateRequest,
+    pub(crate) request: CertificateRequest,
     /// The revocation list, read on each handshake.
     revoked: PathBuf,
 }
@@ -52,7 +50,7 @@ impl ClientVerifier {
         for certificate in &certificates {
             roots.add(certificate.clone())?;
         }
-        let request = CertificateRequest { hints: roots.subjects() };
+        let request = CertificateRequest::optional(roots.subjects());
         let ca = ClientCa::new(certificates, Arc::new(roots), &[])?;
         Ok(Self { ca, request, revoked: authority.with_file_name(REVOKED_FILE) })
     }
@@ -86,50 +84,4 @@ fn subject(certificate: &X509Certificate<'_>) -> ClientCertificate {
     }
     let groups = subject.iter_organization().filter_map(|group| group.as_str().ok()).map(str::to_owned).collect();
     ClientCertificate::Subject { name, groups, not_after_s: certificate.validity().not_after.timestamp() }
-}
-
-impl ClientCertVerifier for ClientVerifier {
-    fn offer_client_auth(&self) -> bool {
-        true
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.request.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        // The signature methods below prove possession of the key. `verify` checks the certificate itself.
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.request.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.request.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.request.supported_verify_schemes()
-    }
 }

@@ -61,7 +61,7 @@ pub fn configuration(serving: &Arc<ServingCertificate>) -> Result<Tls, TlsError>
     let clients = Arc::new(ClientVerifier::new(&serving.files().authority, provider.clone())?);
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(clients.clone())
+        .with_client_cert_verifier(Arc::new(clients.request.clone()))
         .with_cert_resolver(serving.clone());
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Tls { server: Arc::new(server), clients })

@@ -34,7 +34,8 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Builder, Client};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
+use kubus_client::internal::http::{ClientBuilder, Idle};
 use kubus_http::{Body, full};
 use recorded::Recorded;
 use std::net::IpAddr;
@@ -340,18 +341,13 @@ impl Proxy {
 
 /// Creates the TCP connector for backends.
 pub fn connector() -> HttpConnector {
-    let mut connector = HttpConnector::new();
-    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    connector.set_nodelay(true);
-    connector.set_keepalive(Some(KEEPALIVE_INTERVAL));
-    connector
+    ClientBuilder::direct_connector(CONNECT_TIMEOUT, KEEPALIVE_INTERVAL)
 }
 
 /// The settings shared by the HTTP/1.1 and HTTP/2 backend clients.
 pub fn client_builder() -> Builder {
-    let mut builder = Client::builder(TokioExecutor::new());
-    builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(POOL_IDLE_TIMEOUT);
-    builder.pool_max_idle_per_host(POOL_IDLE_LIMIT).http1_max_headers(direct::HEADERS_LIMIT);
+    let mut builder = ClientBuilder::pool(Idle { limit: POOL_IDLE_LIMIT, timeout: POOL_IDLE_TIMEOUT });
+    builder.http1_max_headers(direct::HEADERS_LIMIT);
     builder
 }
 

@@ -1,7 +1,8 @@
 //! Posts to a receiver, with its headers and through its proxy.
 
 use jiff::Timestamp;
-use kubus_client::internal::{retry_after, system_tls};
+use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout, excerpt};
+use kubus_client::internal::retry_after;
 use std::path::PathBuf;
 use std::time::Duration;
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
@@ -11,9 +12,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_LIMIT_BYTES: u64 = 8 << 20;
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_LIMIT: Duration = Duration::from_secs(300);
-const USER_AGENT: &str = concat!("kubus/", env!("CARGO_PKG_VERSION"));
-/// How much of a response goes into the agent's log.
-const EXCERPT_CHARACTERS: usize = 300;
 
 /// A file of headers cannot be used. It never quotes the file, which holds credentials.
 #[derive(Debug, thiserror::Error)]
@@ -45,33 +43,8 @@ pub(crate) enum Failure {
     Response(String),
 }
 
-/// Without control characters, which also frame the message in an OTLP `Status`.
-pub(crate) fn excerpt(text: &str) -> String {
-    text.trim().chars().filter(|character| !character.is_control()).take(EXCERPT_CHARACTERS).collect()
-}
-
 fn retry_delay(headers: &HeaderMap, now: Timestamp) -> Duration {
     retry_after(headers, now).unwrap_or_default().min(RETRY_AFTER_LIMIT)
-}
-
-fn proxy(url: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<ureq::Proxy> {
-    let is_plain = url.scheme_str() == Some("http");
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_ascii_lowercase();
-    let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-    // The lower-case names are read last, so `ALL_PROXY` applies only if the scheme has no proxy of its own.
-    let with_fallback = |name: &str| match name {
-        "http_proxy" | "https_proxy" => [name, "ALL_PROXY", "all_proxy"].into_iter().find_map(&variable),
-        _ => variable(name),
-    };
-    let address = kubus_http::internal::proxy::from_environment(is_plain, &host, port, with_fallback)?;
-    let is_http =
-        |proxy: &ureq::Proxy| matches!(proxy.protocol(), ureq::ProxyProtocol::Http | ureq::ProxyProtocol::Https);
-    let proxy = ureq::Proxy::new(&address).ok().filter(is_http);
-    if proxy.is_none() {
-        // The variable is for the whole host, so it must not keep the agent from starting.
-        tracing::warn!(host, "exporting without the proxy, which is not an http:// or https:// URL");
-    }
-    proxy
 }
 
 /// A receiver.
@@ -83,13 +56,9 @@ pub struct Destination {
 
 impl Destination {
     pub(crate) fn new(url: &Uri, headers: Option<PathBuf>) -> Result<Self, HeadersError> {
-        // A redirect would turn the POST into a GET, whose success would count as delivery.
-        let config =
-            ureq::Agent::config_builder().tls_config(system_tls()).http_status_as_error(false).max_redirects(0);
-        let config = config.proxy(proxy(url, |name| std::env::var(name).ok())).user_agent(USER_AGENT);
-        let own =
-            Self { url: url.clone(), headers, agent: config.timeout_global(Some(REQUEST_TIMEOUT)).build().into() };
-        own.headers().map(|_| own)
+        let agent = ClientBuilder::external().blocking(Timeout::Request(REQUEST_TIMEOUT), Redirects::Never);
+        let destination = Self { url: url.clone(), headers, agent };
+        destination.headers().map(|_| destination)
     }
 
     /// Reads the file for each request, so that a token can be replaced.
@@ -129,21 +98,6 @@ impl Destination {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn proxy_depends_on_the_scheme_and_on_no_proxy() {
-        let variable = |name: &str| match name {
-            "HTTPS_PROXY" => Some("http://proxy.test:3128".to_owned()),
-            "no_proxy" => Some("10.0.0.0/8, fd00::/8,corp.test".to_owned()),
-            _ => None,
-        };
-        let is_proxied = |url| proxy(&Uri::from_static(url), variable).is_some();
-        assert!(is_proxied("https://logs.test/v1"));
-        for url in ["http://logs.test/v1", "https://10.1.2.3/v1", "https://[fd00::1]:4318/v1", "https://a.Corp.test/v1"]
-        {
-            assert!(!is_proxied(url), "{url}");
-        }
-    }
 
     #[test]
     fn retry_after_takes_seconds_and_dates_within_a_limit() {

@@ -1,9 +1,10 @@
 //! Logs by the Elasticsearch bulk API. Each line has a fixed ID, so that a repeated request adds no duplicates.
 
 use crate::delivery::Batch;
-use crate::destination::{Destination, Failure, Rejected, excerpt};
+use crate::destination::{Destination, Failure, Rejected};
 use crate::logs::{Container, Logs, Record};
 use crate::options::Origin;
+use kubus_client::internal::http::excerpt;
 use kubus_telemetry::internal::timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};

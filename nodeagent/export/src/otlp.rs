@@ -1,9 +1,10 @@
 //! Logs by OTLP over HTTP, with the attributes of OpenTelemetry's conventions for Kubernetes.
 
 use crate::delivery::Batch;
-use crate::destination::{Destination, Failure, Rejected, excerpt};
+use crate::destination::{Destination, Failure, Rejected};
 use crate::logs::{Container, Logs, Record};
 use crate::options::Origin;
+use kubus_client::internal::http::excerpt;
 use kubus_telemetry::internal::{Severity, nanoseconds};
 use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsServiceRequest, ExportLogsServiceResponse};
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};

@@ -47,7 +47,7 @@ impl Tls {
         let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
         let mut server = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(Arc::new(CertificateRequest { hints: roots.subjects() }))
+            .with_client_cert_verifier(Arc::new(CertificateRequest::optional(roots.subjects())))
             .with_single_cert(vec![own.cert.der().clone()], key.into())?;
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Self { server: Arc::new(server), clients: ClientCa::new(authorities, Arc::new(roots), &[])? })

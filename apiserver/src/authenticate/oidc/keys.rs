@@ -3,13 +3,14 @@
 
 use super::Header;
 use crate::webhook::USER_AGENT;
-use crate::webhook::exchange::{Server, exchange};
+use crate::webhook::exchange::{Location, Server, collect, send};
 use crate::webhook::tls::TlsConfigs;
 use anyhow::{Context, ensure};
 use http::{Request, Uri, header};
 use http_body_util::Full;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey};
+use kubus_client::internal::http::status_with_reason;
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::PathBuf;
@@ -167,8 +168,10 @@ impl Provider {
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, USER_AGENT)
             .body(Full::default())?;
-        let response = exchange(&server, self.tls_configs.of(Some(&ca))?, request, DOCUMENT_LIMIT_BYTES).await?;
-        ensure!(response.status().is_success(), "the provider responded with {}", response.status());
+        let response = send(&server, Location::External, self.tls_configs.of(Some(&ca))?, request).await?;
+        let response = collect(response, DOCUMENT_LIMIT_BYTES, |_| Ok(())).await?;
+        let status = response.status();
+        ensure!(status.is_success(), "the provider responded with {}", status_with_reason(status, response.body()));
         Ok(serde_json::from_slice(response.body())?)
     }
 }

@@ -4,6 +4,7 @@ use super::Attempt;
 use crate::api;
 use futures::future::join_all;
 use kubus_acme_types::internal::{Challenge, Reason, Report};
+use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
@@ -94,8 +95,7 @@ async fn fetch(address: IpAddr, challenge: Challenge) -> (IpAddr, Fetched) {
         return (address, Fetched::OtherResponse);
     }
     let request = move || {
-        let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
-        let agent = config.timeout_global(Some(FETCH_TIMEOUT)).build().new_agent();
+        let agent = ClientBuilder::direct().blocking(Timeout::Request(FETCH_TIMEOUT), Redirects::Never);
         let url =
             format!("http://{}/.well-known/acme-challenge/{}", SocketAddr::new(address, HTTP_PORT), challenge.token);
         let Ok(response) = agent.get(url).header("host", &challenge.host).call() else { return Fetched::NoResponse };

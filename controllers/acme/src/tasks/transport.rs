@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use http::header::{ACCEPT_ENCODING, HeaderValue};
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
 use jiff::Timestamp;
-use kubus_client::internal::{retry_after, system_tls, tls::agent_trusting};
+use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout, status_with_reason};
+use kubus_client::internal::retry_after;
 use kubus_proto::clock;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -31,9 +33,9 @@ pub enum TransportError {
     #[error(transparent)]
     Url(#[from] http::Error),
     #[error("the response has the status {0}")]
-    Status(StatusCode),
-    #[error("{url} responded with the status {status}")]
-    NotAcme { url: String, status: StatusCode },
+    Status(String),
+    #[error("{url} responded with the status {}", status_with_reason(*.status, .body))]
+    NotAcme { url: String, status: StatusCode, body: Bytes },
     #[error("the response is not valid: {0}")]
     Json(#[from] serde_json::Error),
     #[error(transparent)]
@@ -62,7 +64,7 @@ impl Transport {
     pub async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<(T, Option<Timestamp>), TransportError> {
         let response = self.clone().send(Request::get(url).body(Vec::new())?).await?;
         if !response.status().is_success() {
-            return Err(TransportError::Status(response.status()));
+            return Err(TransportError::Status(status_with_reason(response.status(), response.body())));
         }
         Ok((serde_json::from_slice(response.body())?, retry_time(response.headers())))
     }
@@ -86,8 +88,10 @@ impl Transport {
         }
     }
 
-    fn send_blocking(&self, request: Request<Vec<u8>>) -> Result<Response<Bytes>, TransportError> {
+    fn send_blocking(&self, mut request: Request<Vec<u8>>) -> Result<Response<Bytes>, TransportError> {
         let agent = self.agent().map_err(TransportError::CaFile)?;
+        // The size limit counts compressed bytes.
+        request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         let response = if request.body().is_empty() { agent.run(request.map(drop)) } else { agent.run(request) };
         let (head, mut body) = response?.into_parts();
         Ok(Response::from_parts(head, body.with_config().limit(RESPONSE_LIMIT_BYTES).read_to_vec()?.into()))
@@ -97,16 +101,11 @@ impl Transport {
         if let Some(agent) = self.agent.get() {
             return Ok(agent);
         }
-        let config = Agent::config_builder()
-            .https_only(true)
-            .http_status_as_error(false)
-            .accept_encoding("identity")
-            .timeout_global(Some(REQUEST_TIMEOUT));
-        let agent = match &self.ca_file {
-            Some(file) => agent_trusting(config.build(), &std::fs::read(file)?)?,
-            None => config.tls_config(system_tls()).build().into(),
+        let builder = match &self.ca_file {
+            Some(file) => ClientBuilder::external().trusting(&std::fs::read(file)?)?,
+            None => ClientBuilder::external(),
         };
-        Ok(self.agent.get_or_init(|| agent))
+        Ok(self.agent.get_or_init(|| builder.blocking(Timeout::Request(REQUEST_TIMEOUT), Redirects::HttpsOnly)))
     }
 }
 
@@ -141,7 +140,11 @@ impl HttpClient for Transport {
             let response = response.and_then(|response| {
                 let status = response.status();
                 let is_acme = status.is_success() || response.body().trim_ascii_start().starts_with(b"{");
-                if is_acme { Ok(response) } else { Err(TransportError::NotAcme { url, status }) }
+                if is_acme {
+                    Ok(response)
+                } else {
+                    Err(TransportError::NotAcme { url, status, body: response.into_body() })
+                }
             });
             Ok(response.map_err(|error| instant_acme::Error::Other(error.into()))?.map(Full::new).into())
         })

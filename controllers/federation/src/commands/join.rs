@@ -83,11 +83,9 @@ impl JoinArgs {
         let cluster_name = context.as_deref().and_then(|name| Some(&context_named(name)?.context.as_ref()?.cluster));
         let cluster = kubeconfig.clusters.iter().find(|cluster| Some(&cluster.name) == cluster_name);
         let has_proxy = cluster.and_then(|named| named.cluster.as_ref()?.proxy_url.as_ref()).is_some();
-        ensure!(!has_proxy, "the kubeconfig has a proxy-url, but the hub connects to members directly");
+        ensure!(!has_proxy, "the kubeconfig has a proxy-url, which the hub cannot use; set HTTPS_PROXY on its hosts");
         let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
-        let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &options).await?;
-        config.proxy_url = None;
-        config.default_retry = false;
+        let config = kube::Config::from_custom_kubeconfig(kubeconfig, &options).await?;
         let address = config.cluster_url.to_string();
         let kept = Some(earlier.server).filter(|server| !server.is_empty());
         if let Some(server) = kept.as_ref().filter(|server| self.member_server.is_none() && **server != address) {
@@ -106,7 +104,7 @@ impl JoinArgs {
             ..earlier
         };
         ensure!(spec.server.starts_with("https://"), "{} is not an https:// URL; pass --member-server", spec.server);
-        let client = Client(config.try_into()?);
+        let client = Client::for_member(&config)?;
         let id = client.cluster_id().await.with_context(|| format!("cannot reach {}", self.member))?;
         let multi_cluster_services = text(&client.get("/version").await?["gitVersion"]).contains("+kubus");
         Ok((client, MemberSpec { id, multi_cluster_services, ..spec }))

@@ -47,13 +47,14 @@ fn refusal_and_redirect_fail_without_naming_the_url() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let request: String = lines.take_while(|line| !line.is_empty()).collect();
             stream
-                .write_all(format!("HTTP/1.1 {head}\r\nContent-Length: 6\r\n\r\nhunter").as_bytes())
+                .write_all(format!("HTTP/1.1 {head}\r\n\r\nno_channel hunter %2Fhunter dTpodW50ZXJALw==").as_bytes())
                 .expect("a response");
             request
         });
         let message = Message::new("r", &Receiver { url, ..receiver(Format::Heartbeat) }, CLUSTER, &[]);
         let failure = crate::transport::send(&message).expect_err(head);
         assert!(failure.cause.contains(cause) && !failure.cause.contains("hunter"), "{failure:?}");
+        assert!(cause == "redirects" || failure.cause.ends_with(": no_channel … … …"), "{failure:?}");
         assert_eq!(failure.retry_after.as_secs(), retry_after_s);
         assert!(server.join().expect("a request").contains("Basic dTpodW50ZXJALw=="));
     }

@@ -1,4 +1,5 @@
-//! GET requests to pods. Redirects are followed within the same host, as Kubernetes does.
+//! GET requests to pods, over the runtime's direct connection and never through a proxy.
+//! Redirects are followed within the same host, as Kubernetes does.
 
 use super::url::Url;
 use super::{DEFAULT_PORT, OUTPUT_LIMIT, Target, authority, dial_text};

@@ -12,6 +12,7 @@ pub use upload::Upload;
 use super::read_small_file;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::{Method, Response, StatusCode};
+use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
 use response::{Refusal, with_s3_namespace};
 use retry::{Failure, QUERY_TIMEOUT, TRANSFER_TIMEOUT, retry};
 use rusty_s3::actions::ListObjectsV2;
@@ -69,11 +70,10 @@ fn credentials(file: Option<&Path>) -> anyhow::Result<Credentials> {
     }
 }
 
-/// An HTTP client that trusts only the certificates in a PEM file.
-pub fn trusting(config: ureq::config::Config, ca_file: &Path) -> anyhow::Result<ureq::Agent> {
+/// Makes a client trust only the certificates in a PEM file.
+pub fn trusting(builder: ClientBuilder, ca_file: &Path) -> anyhow::Result<ClientBuilder> {
     let pem = read_small_file(ca_file)?;
-    kubus_client::internal::tls::agent_trusting(config, pem.as_bytes())
-        .map_err(|_| anyhow!("{} has no certificate in PEM format", ca_file.display()))
+    builder.trusting(pem.as_bytes()).map_err(|_| anyhow!("{} has no certificate in PEM format", ca_file.display()))
 }
 
 /// The bucket and the prefix that a URL names.
@@ -98,16 +98,11 @@ impl Bucket {
                  virtual-hosted, without a user or a query"
             )
         })?;
-        let config = ureq::Agent::config_builder()
-            .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_per_read(Some(SILENCE_TIMEOUT))
-            .timeout_per_write(Some(SILENCE_TIMEOUT))
-            .http_status_as_error(false)
-            .max_redirects(0);
-        let agent = match location.ca_file {
-            Some(file) => trusting(config.build(), file).context("cannot use the bucket's CA file")?,
-            None => config.tls_config(kubus_client::internal::system_tls()).build().into(),
-        };
+        let mut builder = ClientBuilder::external().connect_timeout(CONNECT_TIMEOUT);
+        if let Some(file) = location.ca_file {
+            builder = trusting(builder, file).context("cannot use the bucket's CA file")?;
+        }
+        let agent = builder.blocking(Timeout::Silence(SILENCE_TIMEOUT), Redirects::Never);
         Ok(Self { bucket, prefix, credentials: credentials(location.credentials_file)?, agent })
     }
 

@@ -22,8 +22,7 @@ fn serve(responses: Vec<String>) -> (Bucket, JoinHandle<Vec<String>>) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").expect("writes");
     let location = Location { url: &url, region: "r", credentials_file: Some(file.path()), ..Location::default() };
-    let mut bucket = Bucket::new(location).expect("valid");
-    bucket.agent = ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().into();
+    let bucket = Bucket::new(location).expect("valid");
     let respond = move |response: String| {
         let mut stream = BufReader::new(listener.accept().expect("a client").0);
         let mut request = String::new();

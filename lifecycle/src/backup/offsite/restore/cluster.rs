@@ -21,6 +21,7 @@ use crate::remote::{Admin, Host, Request};
 use crate::{Home, home};
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
+use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
 use kubus_host::internal::arp::Interface;
 use serde_json::json;
 use std::net::{IpAddr, SocketAddr};
@@ -115,9 +116,8 @@ fn download(source: &Source, chosen: &Candidate, directory: &Path) -> anyhow::Re
 /// The first of `endpoints` that responds with a certificate of the original's CA.
 fn responder(endpoints: impl Iterator<Item = SocketAddr>, ca_file: &Path) -> anyhow::Result<Option<SocketAddr>> {
     let _progress = step("Looking for the original cluster");
-    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0);
-    let agent =
-        bucket::trusting(config.timeout_global(Some(PROBE_TIMEOUT)).http_status_as_error(false).build(), ca_file)?;
+    let builder = bucket::trusting(ClientBuilder::direct(), ca_file)?;
+    let agent = builder.blocking(Timeout::Request(PROBE_TIMEOUT), Redirects::Never);
     let probe = |address: SocketAddr| agent.get(format!("https://{address}/livez")).call().ok().map(|_| address);
     Ok(std::thread::scope(|scope| {
         let probes: Vec<_> = endpoints.map(|address| scope.spawn(move || probe(address))).collect();
