@@ -1,5 +1,6 @@
 //! Exponential backoff for replacing a DaemonSet's failed pods, per node.
 
+use kubus_client::internal::retry::Backoff;
 use kubus_proto::rng::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -34,7 +35,7 @@ impl BackOffs {
         let delay = match failures.get(&key) {
             Some(last) if last.pod == pod => return Duration::ZERO,
             Some(last) if now < last.at + last.delay => return last.at + last.delay - now,
-            Some(last) => (last.delay * 2).min(LAST),
+            Some(last) => Backoff::new(FIRST, LAST).after(last.delay),
             None => FIRST,
         };
         failures.insert(key, LastFailure { pod: pod.to_owned(), at: now, delay });

@@ -2,6 +2,7 @@
 //! exponential backoff. Deduplication bounds its size by the number of objects.
 
 use crate::object::Key;
+use kubus_client::internal::retry::Backoff;
 use kubus_proto::rng::{HashMap, HashSet};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -56,7 +57,7 @@ impl WorkQueue {
     /// Enqueues `key` after a delay that doubles with each failure.
     pub fn retry(&mut self, key: Key, now: Duration) {
         let failures = self.failures.entry(key.clone()).or_default();
-        let delay = FIRST_DELAY.saturating_mul(1u32 << (*failures).min(20)).min(LAST_DELAY);
+        let delay = Backoff::new(FIRST_DELAY, LAST_DELAY).delay(*failures);
         *failures = failures.saturating_add(1);
         self.add_at(key, now + delay);
     }

@@ -4,15 +4,19 @@
 use crate::cluster_event::ClusterEvent;
 use crate::plugins::{AFFECTED_BY_BINDINGS, PluginSet};
 use crate::pod::PodInfo;
+use kubus_client::internal::retry::Backoff;
 use kubus_proto::rng::HashMap;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The backoff after the first attempt, in milliseconds. It doubles with each further one.
 pub const FIRST_BACKOFF_MS: u64 = 1_000;
 /// The maximum backoff in milliseconds.
 pub const LONGEST_BACKOFF_MS: u64 = 10_000;
+const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(FIRST_BACKOFF_MS), Duration::from_millis(LONGEST_BACKOFF_MS));
 /// An unschedulable pod is retried after this many milliseconds even without a helpful event.
 pub const LONGEST_UNSCHEDULABLE_MS: u64 = 300_000;
 
@@ -53,9 +57,7 @@ impl Entry {
         if self.attempts == 0 {
             return self.tried_ms;
         }
-        let doublings = (self.attempts - 1).min(u64::BITS - 1);
-        let wait = FIRST_BACKOFF_MS.saturating_mul(1u64.checked_shl(doublings).unwrap_or(u64::MAX));
-        self.tried_ms + wait.min(LONGEST_BACKOFF_MS)
+        self.tried_ms + BACKOFF.delay(self.attempts - 1).as_millis() as u64
     }
 }
 

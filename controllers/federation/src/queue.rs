@@ -3,10 +3,12 @@
 use crate::kinds::Kind;
 use crate::objects::Key;
 use crate::plan::{Operation, Write};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
+use kubus_client::internal::retry::Backoff;
 use kubus_proto::internal::sort::SharedSort;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::{Discriminant, discriminant};
+use std::time::Duration;
 
 /// The writes in flight for one kind in one namespace of one cluster, which is what a webhook usually matches.
 const LANE_LIMIT: usize = 24;
@@ -14,8 +16,7 @@ const LANE_LIMIT: usize = 24;
 const RETRY_LIMIT: usize = 16;
 /// All writes in flight for one cluster.
 const CLUSTER_LIMIT: usize = 256;
-const FIRST_BACKOFF: SignedDuration = SignedDuration::from_millis(200);
-const BACKOFF_LIMIT: SignedDuration = SignedDuration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 
 /// An object in a cluster.
 pub type Target = (String, Key);
@@ -37,7 +38,7 @@ pub struct Failure {
     /// The hash of the copy that was sent, if any.
     pub hash: String,
     operation: Discriminant<Operation>,
-    backoff: SignedDuration,
+    backoff: Duration,
     retry_at: Timestamp,
 }
 
@@ -124,7 +125,7 @@ impl Queue {
         self.in_flight.remove(&target);
         let earlier = self.failures.remove(&target);
         if let Err((reason, message)) = result {
-            let backoff = earlier.map_or(FIRST_BACKOFF, |failure| BACKOFF_LIMIT.min(failure.backoff * 2));
+            let backoff = earlier.map_or(BACKOFF.first, |failure| BACKOFF.after(failure.backoff));
             let operation = discriminant(&write.operation);
             let hash = write.operation.hash().to_owned();
             self.failures
@@ -168,8 +169,8 @@ mod tests {
             started.iter().for_each(|write| queue.finish(write, Err((Reason::Other, String::new())), now));
             started.len()
         };
-        assert_eq!([now, now, now + FIRST_BACKOFF].map(|now| attempt(&refused, now)), [1, 0, 1]);
+        assert_eq!([now, now, now + BACKOFF.first].map(|now| attempt(&refused, now)), [1, 0, 1]);
         let changed = Write { operation: Operation::Patch(serde_json::json!({})), ..refused };
-        assert_eq!(attempt(&changed, now + FIRST_BACKOFF), 1);
+        assert_eq!(attempt(&changed, now + BACKOFF.first), 1);
     }
 }

@@ -7,6 +7,7 @@ use crate::elapsed;
 use crate::message::Message;
 use crate::symptom::{RETRY_DELAY, Symptom};
 use jiff::Timestamp;
+use kubus_client::internal::retry::Backoff;
 use kubus_problems_types::internal::{Delivery, Format, Problem, Receiver, ReceiverStatus, Settings, Subject};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -173,7 +174,7 @@ impl Notifier {
         pace.attempted = now;
         if let Err(failure) = result {
             // Even a refusal is retried: the administrator may correct the receiver, and nothing is lost then.
-            let backoff = FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(pace.failures)).min(BACKOFF_LIMIT);
+            let backoff = Backoff::new(FIRST_BACKOFF, BACKOFF_LIMIT).delay(pace.failures);
             pace.pause = backoff.max(failure.retry_after.min(RETRY_AFTER_LIMIT));
             pace.failures += 1;
             return;

@@ -6,11 +6,11 @@ use crate::object;
 use crate::pods;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kubus_client::internal::retry::Backoff;
 use std::sync::Arc;
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_secs(10);
-const LAST: Duration = Duration::from_secs(600);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 
 /// When a pod finished: its last container's exit, or else the best available timestamp.
 pub fn finished_at(pod: &Pod) -> Timestamp {
@@ -38,6 +38,6 @@ pub fn left_of_index(now: Timestamp, last: &Pod) -> Duration {
 }
 
 fn remaining(now: Timestamp, last: Timestamp, failures: u32) -> Duration {
-    let delay = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(LAST);
+    let delay = BACKOFF.delay(failures.saturating_sub(1));
     delay.saturating_sub(Duration::try_from(now.duration_since(last)).unwrap_or(Duration::ZERO))
 }

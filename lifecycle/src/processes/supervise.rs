@@ -7,6 +7,7 @@ use crate::processes::components;
 use crate::processes::process::{self, Process};
 use crate::processes::{down, exits, maintenance, up};
 use anyhow::{Context, bail};
+use kubus_client::internal::retry::Backoff;
 use kubus_client::internal::task;
 use kubus_host::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
@@ -28,10 +29,7 @@ pub const BACKGROUND: &str = "supervisor";
 const REST: Duration = Duration::from_secs(5);
 /// Interval between checks while one does not.
 const POLL: Duration = Duration::from_millis(100);
-/// Initial restart backoff, which doubles with each restart.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum restart backoff.
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// Timeout for the supervisor to stop everything and exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the supervisor to re-execute as a new binary.
@@ -46,7 +44,7 @@ const BACKOFF_RESET: Duration = Duration::from_secs(30);
 const OOM_SCORE_ADJUSTMENT: &str = "-999";
 
 /// The restart state of one process.
-struct Backoff {
+struct Restart {
     started: Instant,
     pause: Duration,
     ended: Option<Instant>,
@@ -287,7 +285,7 @@ struct Restarter {
     wanted: Wanted,
     /// The last error that was printed.
     printed: String,
-    backoffs: HashMap<String, Backoff>,
+    backoffs: HashMap<String, Restart>,
     /// The ids of all processes, if the last step found them running.
     alive: Option<Vec<i32>>,
 }
@@ -321,7 +319,7 @@ impl Restarter {
         *alive = ids.iter().copied().collect();
         for (process, is_alive) in wanted.processes.iter().zip(ids.iter().map(Option::is_some)) {
             // The command that just added this process is about to start it.
-            let fresh = || Backoff { started: now, pause: INITIAL_BACKOFF, ended: (!is_alive).then_some(now) };
+            let fresh = || Restart { started: now, pause: RESTART_BACKOFF.first, ended: (!is_alive).then_some(now) };
             let backoff = backoffs.entry(process.name.clone()).or_insert_with(fresh);
             if is_alive {
                 // Another command may have restarted it.
@@ -333,7 +331,7 @@ impl Restarter {
                 now
             });
             if backoff.started.elapsed() > BACKOFF_RESET {
-                backoff.pause = INITIAL_BACKOFF;
+                backoff.pause = RESTART_BACKOFF.first;
             }
             if ended.elapsed() < backoff.pause {
                 continue;
@@ -341,7 +339,7 @@ impl Restarter {
             if let Err(error) = process::start(home, process) {
                 eprintln!("{}: {error:#}", process.name);
             }
-            *backoff = Backoff { started: now, pause: (backoff.pause * 2).min(MAX_BACKOFF), ended: None };
+            *backoff = Restart { started: now, pause: RESTART_BACKOFF.after(backoff.pause), ended: None };
         }
     }
 }

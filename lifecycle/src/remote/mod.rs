@@ -22,6 +22,7 @@ use crate::{Home, image, upgrade};
 use anyhow::Context;
 use futures::StreamExt;
 use kubus_client::Bus;
+use kubus_client::internal::retry::{Backoff, BlockingRetryable};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
@@ -44,7 +45,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeouts of the attempts to describe a host when all are listed. The first may fall into a reconnect of NATS.
 const LISTING_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), CONNECT_TIMEOUT];
 /// How often [`Admin::retrying`] starts a transfer.
-const TRANSFER_ATTEMPTS: u32 = 4;
+const TRANSFER_ATTEMPTS: usize = 4;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest response other than the contents of volumes.
 const RESPONSE_LIMIT_BYTES: u64 = 4 << 20;
@@ -253,15 +254,11 @@ impl Admin {
 
     /// Repeats `work` while one of its transfers breaks, a few times. An error that a host reported ends it. A transfer
     /// resumes by itself, unless the host's supervisor restarts or is of release 0.3.0.
-    pub fn retrying<T>(&self, mut work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        for _ in 1..TRANSFER_ATTEMPTS {
-            match work() {
-                Err(error) if Failure::is_break(&error) => eprintln!("Starting the transfer again: {error:#}"),
-                result => return result,
-            }
-            std::thread::sleep(RETRY_DELAY);
-        }
-        work()
+    pub fn retrying<T>(&self, work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        work.retry(Backoff::constant(RETRY_DELAY).delays().take(TRANSFER_ATTEMPTS - 1))
+            .when(Failure::is_break)
+            .notify(|error, _| eprintln!("Starting the transfer again: {error:#}"))
+            .call()
     }
 
     /// Sends a request with its `input`, and decodes the response.

@@ -16,6 +16,7 @@ use crate::progress::step;
 use crate::remote::{Admin, Host, Request};
 use anyhow::{Context, anyhow, bail, ensure};
 use archives::{Archive, Archives};
+use kubus_client::internal::retry::{Backoff, BlockingRetryable};
 use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::server_status::Health;
 use lock::UpgradeLock;
@@ -279,11 +280,5 @@ fn has_failed(host: &Host) -> bool {
 }
 
 fn retry<T>(timeout: Duration, attempt: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + timeout;
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(POLL),
-            result => return result,
-        }
-    }
+    attempt.retry(Backoff::constant(POLL).within(timeout)).call()
 }

@@ -3,6 +3,8 @@
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-policy>
 
 use jiff::{SignedDuration, Timestamp};
+use kubus_client::internal::retry;
+use std::time::Duration;
 
 /// First delay in seconds.
 pub const INITIAL_S: i64 = 10;
@@ -10,6 +12,8 @@ pub const INITIAL_S: i64 = 10;
 pub const MAXIMUM_S: i64 = 300;
 /// A container that ran this long since its last start is not a crashing one, in seconds.
 pub const RESET_AFTER_S: i64 = 600;
+const SCHEDULE: retry::Backoff =
+    retry::Backoff::new(Duration::from_secs(INITIAL_S as u64), Duration::from_secs(MAXIMUM_S as u64));
 
 /// Back-off of one container or image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,7 +23,7 @@ pub struct Backoff {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
-    delay_s: i64,
+    delay: Duration,
     updated_at: Timestamp,
 }
 
@@ -30,19 +34,18 @@ impl Backoff {
         if failures == 0 {
             return Self::default();
         }
-        let doublings = (failures - 1).min(16);
-        Self { entry: Some(Entry { delay_s: (INITIAL_S << doublings).min(MAXIMUM_S), updated_at: at }) }
+        Self { entry: Some(Entry { delay: SCHEDULE.delay(failures - 1), updated_at: at }) }
     }
 
     /// Until when something that failed at `failed_at` must wait; `None` when it need not.
     pub fn until(&self, failed_at: Timestamp) -> Option<Timestamp> {
         let entry = self.entry.filter(|e| !expired(e, failed_at))?;
-        Some(failed_at + SignedDuration::from_secs(entry.delay_s))
+        Some(failed_at + entry.delay)
     }
 
     /// The delay in force, in seconds.
     pub fn delay_s(&self) -> i64 {
-        self.entry.map_or(INITIAL_S, |e| e.delay_s)
+        self.entry.map_or(INITIAL_S, |entry| entry.delay.as_secs() as i64)
     }
 
     /// The delay in force as Go writes it: `10s`, `1m20s`, `5m0s`.
@@ -53,11 +56,11 @@ impl Backoff {
 
     /// Notes one more try at `now` after a failure at `failed_at`: the next failure waits longer.
     pub fn advance(&mut self, failed_at: Timestamp, now: Timestamp) {
-        let delay_s = match self.entry {
-            Some(entry) if !expired(&entry, failed_at) => (entry.delay_s * 2).min(MAXIMUM_S),
-            _ => INITIAL_S,
+        let delay = match self.entry {
+            Some(entry) if !expired(&entry, failed_at) => SCHEDULE.after(entry.delay),
+            _ => SCHEDULE.first,
         };
-        self.entry = Some(Entry { delay_s, updated_at: now });
+        self.entry = Some(Entry { delay, updated_at: now });
     }
 }
 

@@ -27,6 +27,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use futures::{FutureExt, future};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubus_client::internal::retry::Backoff;
 use kubus_client::internal::task;
 use kubus_proto::internal::pod::is_terminal;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 /// Notices that wait for a pod's task.
 const INBOX_LIMIT: usize = 256;
 /// First and last pause before a failed write is tried again.
-const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 /// How long a non-urgent status change waits for the next one, since each write is a Raft commit.
 const HOLD: Duration = Duration::from_millis(250);
@@ -114,7 +115,7 @@ pub(crate) fn start(
         writer: StatusWriter::default(),
         status: known,
         write: None,
-        pause: RETRY.0,
+        pause: RETRY.first,
         write_after: None,
         hold: None,
         delete_wanted: false,
@@ -468,11 +469,11 @@ impl Task {
             Write::Status(_, Err(error)) | Write::Delete(Err(error)) => Some(error),
         };
         match failed {
-            None => self.pause = RETRY.0,
+            None => self.pause = RETRY.first,
             Some(error) => {
                 tracing::warn!(pod = %self.state.display(), %error, "cannot write the pod; retrying");
                 self.write_after = Some(Instant::now() + self.pause);
-                self.pause = (self.pause * 2).min(RETRY.1);
+                self.pause = RETRY.after(self.pause);
             }
         }
         self.write_if_needed();

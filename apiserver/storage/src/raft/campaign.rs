@@ -12,6 +12,7 @@ use super::network::Peers;
 use super::types::{Raft, TypeConfig, Vote};
 use super::wire::rpc;
 use futures::stream::{FuturesUnordered, StreamExt};
+use kubus_client::internal::retry::Backoff;
 use kubus_proto::rng::random;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
@@ -22,11 +23,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// Maximum random delay before an election, in milliseconds. It makes split votes rare.
 const JITTER_MS: u64 = 120;
-/// Initial retry delay in milliseconds, doubled after each failure. With pre-vote, a retry without a majority starts no
-/// new term.
-const RETRY_MS: u64 = 200;
-/// Limit on the backoff. A member that restarts may be able to vote only for this one, so retries must stay frequent.
-const MAX_DOUBLINGS: u32 = 2;
+/// With pre-vote, a retry without a majority starts no new term. A member that restarts may be able to vote only for this
+/// one, so retries must stay frequent.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(800));
 /// How long this member waits for the result of an election in which it voted.
 const ELECTION_GRACE: Duration = Duration::from_millis(250);
 /// It also waits this multiple of the time its own vote took to write: the other members write their votes, and the
@@ -44,7 +43,7 @@ pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: 
         return;
     }
     let metrics = raft.metrics();
-    let mut refusals = 0;
+    let mut refusals: u32 = 0;
     loop {
         let jitter = Duration::from_millis(random() % JITTER_MS);
         let due = *leader_contact.borrow_and_update() + lease + jitter;
@@ -72,11 +71,11 @@ pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: 
         }
         // The next leader's heartbeat ends the backoff. A member that refused may agree soon: after a restart it waits
         // before it votes.
-        let retry = Duration::from_millis((RETRY_MS << refusals) + random() % JITTER_MS);
+        let retry = BACKOFF.delay(refusals) + Duration::from_millis(random() % JITTER_MS);
         refusals = match timeout(retry, leader_contact.changed()).await {
             Ok(Ok(())) => 0,
             Ok(Err(_)) => return,
-            Err(_) if campaigns => MAX_DOUBLINGS.min(refusals + 1),
+            Err(_) if campaigns => refusals.saturating_add(1),
             Err(_) => 0,
         };
     }

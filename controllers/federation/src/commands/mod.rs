@@ -9,11 +9,12 @@ use crate::controller;
 use crate::kinds::Kind;
 use crate::objects::Object;
 use anyhow::{Context, ensure};
+use kubus_client::internal::retry::{Backoff, Retryable};
 use kubus_client::{Bus, Credentials};
 use kubus_formats::internal::parse_duration;
 use kubus_lifecycle::Home;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -78,13 +79,7 @@ impl Command {
 }
 
 async fn retry<T>(timeout: Duration, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Err(_) if began.elapsed() < timeout => tokio::time::sleep(POLL).await,
-            result => return result,
-        }
-    }
+    (|| attempt()).retry(Backoff::constant(POLL).within(timeout)).await
 }
 
 /// None if the cluster is no hub yet.

@@ -13,6 +13,7 @@ use crate::remote::Admin;
 use crate::{Home, home};
 use anyhow::ensure;
 use jiff::Timestamp;
+use kubus_client::internal::retry::Backoff;
 use serde_json::json;
 use std::time::Duration;
 
@@ -186,7 +187,7 @@ pub async fn follow(home: Home) {
                 Some(Outcome::Partial) | None => (Timestamp::now(), backoff.min(interval)),
             };
             let has_failed = matches!(outcome, Some(Outcome::Partial) | None);
-            backoff = if has_failed { (backoff * 2).min(LONGEST_RETRY) } else { FIRST_RETRY };
+            backoff = if has_failed { Backoff::new(FIRST_RETRY, LONGEST_RETRY).after(backoff) } else { FIRST_RETRY };
             due = from.saturating_add(pause).unwrap_or(Timestamp::MAX);
         }
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -1,14 +1,14 @@
 //! Repeats the requests that fail for a temporary reason.
 
 use anyhow::anyhow;
+use kubus_client::internal::retry::Backoff;
 use std::time::{Duration, Instant};
 
 /// How long a request of a transfer is retried. Giving up would discard hours of work.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// The same for other requests, whose failure should be reported soon.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
-const FIRST_BACKOFF: Duration = Duration::from_millis(250);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(15);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
 
 /// A failed attempt.
 pub struct Failure {
@@ -40,10 +40,11 @@ impl Failure {
     }
 }
 
-/// Calls `attempt` with exponential backoff, until it succeeds, fails for good or `timeout` has passed.
+/// Calls `attempt` with exponential backoff, until it succeeds, fails for good or `timeout` has passed. backon's
+/// blocking loop cannot wait for a server's `Retry-After`.
 pub fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T, Failure>) -> anyhow::Result<T> {
     let mut first_failure = None;
-    let mut backoff = FIRST_BACKOFF;
+    let mut backoff = BACKOFF.first;
     loop {
         let Failure { error, retry_after } = match attempt() {
             Ok(value) => return Ok(value),
@@ -51,10 +52,10 @@ pub fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T, Failur
         };
         let left = timeout.saturating_sub(first_failure.get_or_insert_with(Instant::now).elapsed());
         let Some(retry_after) = retry_after.filter(|pause| *pause < left) else { return Err(error) };
-        if backoff == FIRST_BACKOFF * 4 {
+        if backoff == BACKOFF.delay(2) {
             eprintln!("Retrying for up to {} s: {error:#}", left.as_secs());
         }
         std::thread::sleep(backoff.max(retry_after).min(left));
-        backoff = (backoff * 2).min(LONGEST_BACKOFF);
+        backoff = BACKOFF.after(backoff);
     }
 }
