@@ -3,6 +3,7 @@
 
 mod compaction;
 pub(crate) mod compression;
+mod copy_pace;
 mod deltas;
 mod directories;
 pub mod disk;

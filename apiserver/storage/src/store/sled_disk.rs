@@ -1,5 +1,6 @@
 //! sled as a [`Disk`]: a bounded cache, no background flush, and a sync that survives a power failure.
 
+use super::copy_pace::CopyPace;
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
 use super::headroom::{self, Pressure, Room};
 use super::journal::{self, JOURNAL_FILE};
@@ -25,11 +26,6 @@ const PAGE_ROWS: usize = 16;
 const LOOKUPS_PER_ROW: usize = 4;
 /// Rows scanned before the extra lookups start. Most scans are short.
 const SHORT_SCAN_ROWS: usize = 64;
-/// Rows per batch in a copy. Single inserts take up to 50% more space, and a batch blocks all other sled work in the
-/// process.
-const COPY_ROWS: usize = 32;
-/// A copy is synced after this many bytes. One large sync at its end would delay those of the Raft log by seconds.
-const COPY_SYNC_BYTES: usize = 4 << 20;
 /// How long to wait for the file lock.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// Interval between attempts to take the lock.
@@ -104,14 +100,14 @@ impl SledDisk {
     pub fn copy_to(&self, fresh: &SledDisk) -> Result<(), DiskError> {
         let heads = self.database.range(..[parts::PREFIX]).chain(self.database.range([parts::PREFIX + 1]..));
         let mut heads = self.evicting(heads).peekable();
-        let mut unsynced_bytes = 0;
+        let mut pace = CopyPace::default();
         while heads.peek().is_some() {
             if fresh.space.exhausted() {
                 return Err(DiskError::Failed("no space left for the copy".to_owned()));
             }
             let mut plan = Plan::default();
-            while plan.rows.len() < COPY_ROWS
-                && unsynced_bytes < COPY_SYNC_BYTES
+            let mut batch_bytes = 0;
+            while pace.has_room(plan.rows.len(), batch_bytes)
                 && let Some(row) = heads.next()
             {
                 let (key, head) = row.map_err(failed)?;
@@ -119,17 +115,14 @@ impl SledDisk {
                     let part_key = part_key(&key, part);
                     // A concurrent write may have removed it.
                     let Some(bytes) = self.part(&part_key)? else { continue };
-                    unsynced_bytes += bytes.len();
+                    batch_bytes += bytes.len();
                     plan.new_parts.push((part_key, bytes));
                 }
-                unsynced_bytes += head.len();
+                batch_bytes += head.len();
                 plan.rows.push((key.to_vec(), Some(head)));
             }
             fresh.apply(plan).map_err(failed)?;
-            if unsynced_bytes >= COPY_SYNC_BYTES {
-                fresh.sync()?;
-                unsynced_bytes = 0;
-            }
+            pace.sync_if_due(batch_bytes, fresh)?;
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 //! It holds only their keys. A row that is written many times, or written and soon removed as a Raft entry is, therefore
 //! costs the copy one write, and sustained writes do not outrun it.
 
+use crate::store::copy_pace::CopyPace;
 use crate::store::disk::{Batch, Disk, DiskError};
 use std::collections::BTreeMap;
 
@@ -10,10 +11,6 @@ use std::collections::BTreeMap;
 pub(super) const LIMIT_BYTES: usize = 128 << 20;
 /// What the map needs for a key, beside its bytes.
 const ENTRY_BYTES: usize = 56;
-/// The rows of one write to the copy. A batch blocks all other sled work in the process.
-const BATCH_ROWS: usize = 32;
-/// The copy is synced after this many bytes. One large sync would delay those of the Raft log.
-const SYNC_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Backlog {
@@ -51,11 +48,10 @@ impl Backlog {
         copy: &dyn Disk,
     ) -> Result<(), DiskError> {
         let mut keys = self.changed.into_keys().peekable();
-        let mut unsynced_bytes = 0;
+        let mut pace = CopyPace::default();
         while keys.peek().is_some() {
             let mut batch = Batch::default();
-            while batch.writes.len() < BATCH_ROWS
-                && batch.bytes < SYNC_BYTES
+            while pace.has_room(batch.writes.len(), batch.bytes)
                 && let Some(key) = keys.next()
             {
                 match read(&key)? {
@@ -63,12 +59,9 @@ impl Backlog {
                     None => batch.remove(key),
                 }
             }
-            unsynced_bytes += batch.bytes;
+            let batch_bytes = batch.bytes;
             copy.write(batch)?;
-            if unsynced_bytes >= SYNC_BYTES {
-                copy.sync()?;
-                unsynced_bytes = 0;
-            }
+            pace.sync_if_due(batch_bytes, copy)?;
         }
         copy.sync()
     }
