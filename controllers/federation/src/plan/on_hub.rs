@@ -41,15 +41,19 @@ pub fn write_status(plan: &mut Plan<'_>, object: &Object, status: &Value) {
         _ => number(&old[field]) == number(value) && text(&old[field]) == text(value),
     };
     if !entries(status).all(is_same) {
-        let patch = json!({"metadata": {"uid": object.meta.uid}, "status": status});
-        plan.write(HUB, &object.key(), Operation::PatchStatus(patch));
+        patch_status(plan, object, status);
     }
 }
 
 fn write_summary(plan: &mut Plan<'_>, source: &Object, summary: &Summary) {
     if !summary.is_status_of(source) {
-        write_status(plan, source, &summary.to_patch());
+        patch_status(plan, source, &summary.to_patch());
     }
+}
+
+fn patch_status(plan: &mut Plan<'_>, object: &Object, status: &Value) {
+    let patch = json!({"metadata": {"uid": object.meta.uid}, "status": status});
+    plan.write(HUB, &object.key(), Operation::PatchStatus(patch));
 }
 
 /// Whether the hub ran the workload before it was placed.
