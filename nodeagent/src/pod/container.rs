@@ -130,6 +130,11 @@ pub struct Start<'a> {
 
 /// Builds the container's spec.
 pub fn build(start: Start<'_>) -> ContainerSpec {
+    build_with_capacity(start, None)
+}
+
+/// The kernel's OOM scores refer to the node's memory capacity. Without one, the allocatable memory stands in.
+pub(super) fn build_with_capacity(start: Start<'_>, memory_capacity_bytes: Option<i64>) -> ContainerSpec {
     let Start { pod, container, env, .. } = start;
     let expanded = |list: &Option<Vec<String>>| -> Vec<String> {
         let lookup = |name: &str| env.iter().find(|(k, _)| k == name).map(|(_, v)| v.clone());
@@ -166,7 +171,7 @@ pub fn build(start: Start<'_>) -> ContainerSpec {
         working_dir: container.working_dir.clone().unwrap_or_default(),
         mounts: start.mounts,
         memory: start.memory,
-        limits: resources::limits(pod, container, start.around.node_memory_bytes),
+        limits: resources::limits(pod, container, memory_capacity_bytes.unwrap_or(start.around.node_memory_bytes)),
         user: user::user(pod, container, start.image),
         groups: user::groups(pod),
         privileged: own.privileged == Some(true),

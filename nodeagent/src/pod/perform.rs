@@ -285,7 +285,7 @@ async fn try_start(
         };
         blocking(prepare).await.map_err(config)?
     };
-    let mut spec = container::build(Start {
+    let inputs = Start {
         pod,
         container,
         attempt: start.attempt,
@@ -297,11 +297,8 @@ async fn try_start(
         around: &downward,
         seccomp,
         processes_of: start.processes_of,
-    });
-    // The released `Start` has only the allocatable memory, and the kernel scores by the capacity.
-    if let Some(capacity_bytes) = context.managers.memory_capacity_bytes {
-        spec.limits.oom_score_adj = super::oom_score::adjustment(pod, container, capacity_bytes);
-    }
+    };
+    let mut spec = container::build_with_capacity(inputs, context.managers.memory_capacity_bytes);
     let name = user::account_name(pod, container, &start.image);
     let account = context.managers.accounts.find(context.runtime.as_ref(), &start.image.id, &name).await;
     match account.map_err(|error| create(error.to_string()))? {
