@@ -74,7 +74,7 @@ docker save busybox:guest >"$work/amd64.tar"
 stage "An arm64 control plane with an x86-64 worker"
 eventually guest "archive/host.sh first --address $guest_address --node-name guest"
 join_guest
-guest 'install /dev/stdin two-nodes.sh; ./two-nodes.sh' <"$here/two-nodes.sh"
+run_in_guest two-nodes.sh
 "$work/archive/host.sh" remove
 guest 'archive/host.sh remove --force; docker rmi busybox:guest'
 docker rmi busybox:guest

@@ -101,6 +101,9 @@ boot_systemd_guest() {
     start_guest qemu-system-x86_64 -cpu Nehalem -kernel "$root"/boot/vmlinuz-* -initrd "$root"/boot/initrd.img-*
 }
 
+# Copies the script $1 of this directory into the guest, and runs it there.
+run_in_guest() { tar -cC "$here" eventually.sh "$1" | guest "tar -x; sh ./$1 </dev/null"; }
+
 # Makes the sandbox a host with Docker, and unpacks the archive $1 into $work/archive.
 prepare_sandbox_host() {
     export KUBUS_HOME="$work/home" KUBUS_PROGRAMS="$work/bin" PATH="$work/bin:$PATH"

@@ -12,6 +12,6 @@ boot_systemd_guest
 guest 'import-image; ufw allow 22/tcp; ufw --force enable'
 
 stage "A stock host"
-guest 'install /dev/stdin smoke.sh; ./smoke.sh' <"$here/smoke.sh"
+run_in_guest smoke.sh
 
 stage "Passed"

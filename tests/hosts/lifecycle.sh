@@ -104,7 +104,7 @@ eventually guest 'kubus up --network-backend wireguard'
 prepare_sandbox_host "$archive"
 "$here/import-image.sh"
 join_guest
-guest 'install /dev/stdin two-nodes.sh; ./two-nodes.sh' <"$here/two-nodes.sh"
+run_in_guest two-nodes.sh
 guest 'ip -details link show type wireguard | grep kubus-wg; wg show all transfer | grep -E "[1-9][0-9]{3,}\s+[1-9][0-9]{3,}$"'
 
 stage "Passed"

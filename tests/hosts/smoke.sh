@@ -4,13 +4,9 @@ set -eux
 export KUBUS_HOME=/var/lib/kubus HOME=/root
 trap 'journalctl --no-pager -n 20 -u kubus; tail -n 20 $KUBUS_HOME/logs/node*; kubus get events' EXIT
 
-eventually() {
-    deadline=$(($(date +%s) + 180))
-    until "$@"; do
-        [ "$(date +%s)" -lt "$deadline" ]
-        sleep 2
-    done
-}
+timeout_s=180
+# shellcheck source=tests/hosts/eventually.sh
+. "$(dirname "$0")/eventually.sh"
 request() {
     # shellcheck disable=SC2016 # Expanded in the pod.
     kubus exec client -- sh -c 'printf "GET /index.html HTTP/1.0\r\n\r\n" | nc -w 3 "$WEB_SERVICE_HOST" 80 || echo unreachable' | grep "$1"

@@ -2,13 +2,8 @@
 # Checks pods, Services, DNS, logs, exec and metrics on a cluster of two nodes that have busybox:guest. Runs on a control plane.
 set -eu
 
-eventually() {
-    deadline=$(($(date +%s) + 300))
-    until "$@"; do
-        [ "$(date +%s)" -lt "$deadline" ]
-        sleep 2
-    done
-}
+# shellcheck source=tests/hosts/eventually.sh
+. "$(dirname "$0")/eventually.sh"
 # Whether the pod $1 gets a page from the host $2.
 reaches() { kubus exec "$1" -- sh -c "printf 'GET /index.html HTTP/1.0\r\n\r\n' | nc -w 5 $2 80" | grep 'hello from'; }
 field() { kubus get "$1" -o "jsonpath={$2}"; }
