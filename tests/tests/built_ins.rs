@@ -1,4 +1,4 @@
-//! Turning the built-in replacements of add-ons off and on.
+//! System objects, and turning the built-in replacements of add-ons off and on.
 
 use kubus_tests::Cluster;
 use std::time::Duration;
@@ -23,4 +23,35 @@ fn disabled_built_ins_remove_their_addresses_and_classes() {
     cluster.wait_for(ADDRESSES, TIMEOUT, |addresses| addresses.contains("ip"));
     cluster.wait_for(CLASSES, TIMEOUT, |classes| classes.lines().count() == 2);
     assert!(cluster.run(&format!("kubus get --raw {METRICS}")).contains("NodeMetricsList"));
+}
+
+#[test]
+fn deleted_system_objects_return_and_edits_are_kept() {
+    const KINDS: &str = "services,endpoints,configmaps,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings,\
+                         ingressclasses,storageclasses,apiservices,flowschemas,prioritylevelconfigurations";
+    let cluster = Cluster::up(&["--runtime=sim"]);
+    // Only a cluster of several hosts has this record by itself.
+    cluster.run("kubus create configmap -n kube-system kubus-host-settings --from-literal=1=kept");
+    let list = format!("kubus get {KINDS} -A -o name");
+    let before = cluster.run(&list);
+    cluster.run("kubus create quota no-services --hard=services=0");
+    cluster.run(&format!("kubus delete {KINDS} --all -A --wait=false"));
+    let returned = |now: &str, name: &str| now.lines().any(|line| line == name);
+    cluster.wait_for(&list, TIMEOUT, |now| {
+        before.lines().all(|name| name.ends_with("/kubernetes") || returned(now, name))
+    });
+    assert!(!returned(&cluster.run(&list), "service/kubernetes"), "the quota holds up this object only");
+    assert!(cluster.run("kubus get configmap -n kube-system kubus-host-settings -o yaml").contains("kept"));
+
+    cluster.run(r#"kubus patch clusterrole system:discovery --type=merge -p {"rules":[]}"#);
+    let class = cluster.manifest(
+        "class.yaml",
+        "---\n{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: example.com/fast,
+          metadata: {name: fast, annotations: {storageclass.kubernetes.io/is-default-class: 'true'}}}",
+    );
+    cluster.run(&format!("kubus apply -f {class}"));
+    cluster.run("kubus delete quota/no-services storageclass/standard");
+    cluster.wait_for(&list, TIMEOUT, |now| before.lines().all(|name| returned(now, name)));
+    assert!(!cluster.run("kubus get storageclass standard").contains("(default)"));
+    assert!(!cluster.run("kubus get clusterrole system:discovery -o yaml").contains("verbs"));
 }

@@ -1,10 +1,9 @@
 //! The APIServices of the built-in group versions.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/api-service-v1/>
 
-use super::default_roles::Step;
+use super::object::{Policy, SystemObject};
 use crate::discovery;
 use kubus_proto::kinds::api_service;
-use kubus_storage::state::State;
 use serde_json::{Value, json};
 
 /// The label of APIServices that the API server manages.
@@ -16,13 +15,13 @@ const PRIORITY_STEP: usize = 100;
 const LEAST_VERSION_PRIORITY: usize = 1;
 const VERSION_PRIORITY_STEP: usize = 14;
 
-/// The requests that create those missing from `state`.
-pub fn steps(state: &State) -> Vec<Step> {
-    let own = objects().into_iter().filter(|object| object["spec"]["group"] != crate::aggregation::METRICS_GROUP);
-    own.filter_map(|object| super::create_if_missing(state, &api_service::ROW, object)).collect()
+/// All but that of the metrics API, whose name metrics-server needs.
+pub fn objects() -> impl Iterator<Item = SystemObject> {
+    let bodies = bodies().into_iter().filter(|body| body["spec"]["group"] != crate::aggregation::METRICS_GROUP);
+    bodies.map(|body| SystemObject::new(&api_service::ROW, body, Policy::Exists))
 }
 
-fn objects() -> Vec<Value> {
+fn bodies() -> Vec<Value> {
     let mut objects = Vec::new();
     for (i, group) in discovery::served(kubus_proto::KIND_TABLE.iter().copied()).iter().enumerate() {
         let priority = FIRST_PRIORITY - i * PRIORITY_STEP;
@@ -44,7 +43,7 @@ mod tests {
 
     #[test]
     fn every_version_has_its_object() {
-        let all = objects();
+        let all = bodies();
         for name in ["v1.", "v1.apps", "v1beta1.extensions", "v2.autoscaling", "v1.events.k8s.io"] {
             assert!(all.iter().any(|object| object["metadata"]["name"] == name), "{name}");
         }
@@ -53,6 +52,6 @@ mod tests {
             behaviour.default(&mut object);
             assert_eq!(behaviour.validate(&object), [], "{object}");
         }
-        assert!(!steps(&State::default()).is_empty());
+        assert!(objects().next().is_some());
     }
 }

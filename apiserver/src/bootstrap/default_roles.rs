@@ -2,12 +2,11 @@
 //! auto-update is turned off.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#default-roles-and-role-bindings>
 
+use super::object::{Policy, Step, SystemObject};
 use crate::authorize::rbac::{PolicyRule, cover};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{cluster_role, cluster_role_binding, role, role_binding};
-use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
-use kubus_storage::state::{Key, State};
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 
@@ -16,24 +15,7 @@ const AUTO_UPDATE: &str = "rbac.authorization.k8s.io/autoupdate";
 /// The label of all default roles and bindings.
 const BOOTSTRAPPING: &str = "kubernetes.io/bootstrapping";
 
-/// A default object.
-struct Default {
-    row: &'static KindRow,
-    object: Value,
-}
-
-/// One request of the reconciliation.
-#[derive(Debug, PartialEq)]
-pub struct Step {
-    /// POST, PUT or DELETE.
-    pub method: Method,
-    /// The request path.
-    pub path: String,
-    /// The request body.
-    pub body: Value,
-}
-
-static DEFAULTS: LazyLock<Vec<Default>> = LazyLock::new(|| {
+pub static DEFAULTS: LazyLock<Vec<SystemObject>> = LazyLock::new(|| {
     let files: [(&'static KindRow, &str); 4] = [
         (&cluster_role::ROW, include_str!("../authorize/default_roles/cluster_roles.json")),
         (&role::ROW, include_str!("../authorize/default_roles/roles.json")),
@@ -42,7 +24,7 @@ static DEFAULTS: LazyLock<Vec<Default>> = LazyLock::new(|| {
     ];
     let all = files.into_iter().flat_map(|(row, text)| {
         let rows: Vec<Map<String, Value>> = serde_json::from_str(text).expect("a test reads these files");
-        rows.into_iter().map(move |fields| Default { row, object: object(row, fields) })
+        rows.into_iter().map(move |fields| SystemObject::new(row, object(row, fields), Policy::Rbac))
     });
     all.collect()
 });
@@ -63,32 +45,18 @@ fn object(row: &KindRow, mut fields: Map<String, Value>) -> Value {
     object
 }
 
-/// The requests that reconcile all default objects in `state`.
-pub fn steps(state: &State) -> Vec<Step> {
-    let stored = |default: &Default| {
-        let text = |key: &str| default.object["metadata"][key].as_str().unwrap_or_default();
-        let key = Key::new(default.row.resource_key(), text("namespace"), text("name"));
-        state.get(&key).and_then(|object| object.decode().ok())
-    };
-    DEFAULTS.iter().flat_map(|default| step(default, stored(default).as_ref())).collect()
-}
-
-fn step(default: &Default, stored: Option<&Value>) -> Vec<Step> {
-    let (row, object) = (default.row, &default.object);
-    let text = |key: &str| object["metadata"][key].as_str().unwrap_or_default();
-    let collection = ResourcePath::of(row, text("namespace"), "", "");
-    let own = ResourcePath::of(row, text("namespace"), text("name"), "");
-    let create = Step { method: Method::Post, path: collection, body: object.clone() };
-    let Some(stored) = stored else { return vec![create] };
+/// The requests that give the stored role or binding everything of the default.
+pub fn update(default: &SystemObject, stored: &Value) -> Vec<Step> {
+    let object = &default.body;
     if stored["metadata"]["annotations"][AUTO_UPDATE] == "false" {
         return Vec::new();
     }
     if !object["roleRef"].is_null() && object["roleRef"] != stored["roleRef"] {
         // `roleRef` is immutable.
-        return vec![Step { method: Method::Delete, path: own, body: Value::Null }, create];
+        return vec![default.step(Method::Delete, Value::Null), default.step(Method::Post, object.clone())];
     }
     let completed = completed(object, stored);
-    if completed == *stored { Vec::new() } else { vec![Step { method: Method::Put, path: own, body: completed }] }
+    if completed == *stored { Vec::new() } else { vec![default.step(Method::Put, completed)] }
 }
 
 /// The stored object plus everything of the default that it lacks.
@@ -135,10 +103,13 @@ fn extend(object: &mut Value, field: &str, more: impl Iterator<Item = Value>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bootstrap::object::Trigger;
+    use kubus_storage::state::State;
 
     #[test]
     fn an_empty_cluster_gets_them_all() {
-        let steps = steps(&State::default());
+        let steps: Vec<_> =
+            DEFAULTS.iter().flat_map(|object| object.plan(&State::default(), Trigger::Election)).collect();
         assert!(steps.len() > 130 && steps.iter().all(|step| step.method == Method::Post));
         let admin = steps.iter().find(|s| s.body["metadata"]["name"] == "cluster-admin").expect("cluster-admin");
         assert_eq!(admin.path, "/apis/rbac.authorization.k8s.io/v1/clusterroles");
@@ -152,27 +123,27 @@ mod tests {
         let row = &cluster_role::ROW;
         let fields =
             json!({"name": "r", "rules": [{"verbs": ["get", "list"], "apiGroups": [""], "resources": ["pods"]}]});
-        let role = Default { row, object: object(row, fields.as_object().expect("a map").clone()) };
-        assert!(step(&role, Some(&role.object)).is_empty());
-        let mut less = role.object.clone();
+        let role = SystemObject::new(row, object(row, fields.as_object().expect("a map").clone()), Policy::Rbac);
+        assert!(update(&role, &role.body).is_empty());
+        let mut less = role.body.clone();
         less["rules"] = json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]);
         less["metadata"]["labels"] = json!({"mine": "yes"});
-        let steps = step(&role, Some(&less));
+        let steps = update(&role, &less);
         let [Step { method: Method::Put, body, .. }] = steps.as_slice() else { panic!("{steps:?}") };
         assert_eq!(body["rules"][1], json!({"verbs": ["list"], "apiGroups": [""], "resources": ["pods"]}));
         assert_eq!(body["metadata"]["labels"], json!({"mine": "yes", BOOTSTRAPPING: "rbac-defaults"}));
         less["metadata"]["annotations"][AUTO_UPDATE] = json!("false");
-        assert!(step(&role, Some(&less)).is_empty());
+        assert!(update(&role, &less).is_empty());
 
         let row = &cluster_role_binding::ROW;
         let fields = json!({"name": "b", "roleRef": {"kind": "ClusterRole", "name": "r"}, "subjects": [{"kind": "User", "name": "u"}]});
-        let binding = Default { row, object: object(row, fields.as_object().expect("a map").clone()) };
-        let mut other = binding.object.clone();
+        let binding = SystemObject::new(row, object(row, fields.as_object().expect("a map").clone()), Policy::Rbac);
+        let mut other = binding.body.clone();
         other["subjects"] = json!([{"kind": "User", "name": "v"}]);
-        let steps = step(&binding, Some(&other));
+        let steps = update(&binding, &other);
         assert_eq!(steps[0].body["subjects"].as_array().map(Vec::len), Some(2));
         other["roleRef"]["name"] = json!("x");
-        let methods: Vec<_> = step(&binding, Some(&other)).into_iter().map(|step| step.method).collect();
+        let methods: Vec<_> = update(&binding, &other).into_iter().map(|step| step.method).collect();
         assert_eq!(methods, [Method::Delete, Method::Post]);
     }
 }

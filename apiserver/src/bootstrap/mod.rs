@@ -1,39 +1,39 @@
-//! The objects that every cluster starts with. The leader creates those that are missing.
+//! The objects that every cluster has. The leader creates them, and creates them again when they are deleted.
 
 mod api_services;
 pub(crate) mod built_ins;
+mod core_objects;
 mod default_roles;
+mod object;
+pub(crate) mod records;
 
 use crate::aggregation::authentication_config_map;
 use crate::pipeline::Api;
 use crate::pipeline::strategy::service_cidr as cidrs;
 use built_ins::Disabled;
-use default_roles::Step;
-use futures::{StreamExt, stream};
+use futures::future::{join, join_all};
+use futures::{FutureExt, StreamExt, stream};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use kubus_proto::kinds::{config_map, namespace, priority_class, service, service_cidr};
-use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR, api_address, dns_address};
-use kubus_proto::path::ResourcePath;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
+use kubus_client::internal::retry::Backoff;
+use kubus_proto::kinds::{config_map, namespace, service};
+use kubus_proto::network::DEFAULT_SERVICE_CIDR;
+use kubus_proto::{ApiError, ApiRequest, Reason, codec};
 use kubus_storage::state::{Key, State};
-use kubus_validation::strategy::priority_class::SYSTEM_CLASSES;
-use serde_json::{Value, json};
+use object::{Policy, Step, SystemObject, Trigger};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
-/// The initial namespaces.
-const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
-/// The gateways' port, which the Service `kubernetes` targets.
-const API_PORT: u16 = 6443;
 /// The identity of bootstrap requests. It needs no RBAC objects.
 const IDENTITY: &str = "admin";
-/// Delay before a retry.
-const RETRY_MS: u64 = 200;
-/// Maximum number of concurrent writes of roles, bindings and APIServices.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+/// The least time between checks for changed objects. An unchanged store is not checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a deleted object stays away, so that `kubectl replace --force` can create the user's version.
+const REPLACEMENT_DELAY: Duration = Duration::from_secs(3);
+/// Maximum number of concurrent writes of a new cluster's roles, bindings and APIServices.
 const WRITES_IN_FLIGHT_LIMIT: usize = 32;
 
-/// Creates the missing objects whenever this API server becomes the leader. With `ipv6` a new cluster is dual-stack.
+/// Maintains the objects while this API server leads. With `ipv6` a new cluster is dual-stack.
 /// Returns when the store shuts down.
 pub async fn run(api: Api, leadership: watch::Receiver<bool>, ipv6: Option<Ipv6Net>) {
     run_with(api, leadership, DEFAULT_SERVICE_CIDR, ipv6, Disabled::default()).await;
@@ -48,142 +48,153 @@ pub(crate) async fn run_with(
     disabled: Disabled,
 ) {
     while leadership.wait_for(|leads| *leads).await.is_ok() {
-        while *leadership.borrow() && !ensure_with(&api, ipv4, ipv6, disabled).await {
-            tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
-        }
-        if leadership.wait_for(|leads| !*leads).await.is_err() {
-            return;
+        let objects = Objects::new(&api, ipv4, ipv6, disabled);
+        tokio::select! {
+            biased;
+            is_closed = leadership.wait_for(|leads| !*leads).map(|lost| lost.is_err()) => if is_closed { return },
+            () = lead(&api, &objects) => {}
         }
     }
 }
 
 /// Creates the missing objects once. Returns whether all of them exist.
 pub async fn ensure(api: &Api, ipv6: Option<Ipv6Net>) -> bool {
-    ensure_with(api, DEFAULT_SERVICE_CIDR, ipv6, Disabled::default()).await
-}
-
-async fn ensure_with(api: &Api, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>, disabled: Disabled) -> bool {
-    let ipv4 = match cidrs::stored(&api.current(), false) {
-        Some(IpNet::V4(stored)) => stored,
-        _ => ipv4,
-    };
-    let mut is_complete = true;
-    let authentication = (!api.ca_certificate().is_empty()).then(|| {
-        (ResourcePath::of(&config_map::ROW, "kube-system", "", ""), authentication_config_map(api.ca_certificate()))
-    });
-    for (path, body) in initial_objects(ipv4, ipv6).into_iter().chain(authentication) {
-        let mut request = ApiRequest::new(Method::Post, path.as_str());
-        request.body = codec::encode(&body).unwrap_or_default().into();
-        let code = api.handle(IDENTITY, request).await.code;
-        // 409: it exists already.
-        if !matches!(code, 201 | 409) {
-            tracing::warn!(path, name = %body["metadata"]["name"], code, "failed to create a bootstrap object");
-            is_complete = false;
-        }
-    }
-    for step in built_ins::steps(&api.current(), disabled) {
-        is_complete &= send(api, step).await;
-    }
-    if !api.ca_certificate().is_empty() {
-        // The CA may have been rotated. Otherwise this changes nothing.
-        let authentication = authentication_config_map(api.ca_certificate());
-        let path = ResourcePath::of(
-            &config_map::ROW,
-            "kube-system",
-            authentication["metadata"]["name"].as_str().unwrap_or_default(),
-            "",
-        );
-        is_complete &= send(api, Step { method: Method::Put, path, body: authentication }).await;
-    }
-    is_complete && default_roles(api).await
-}
-
-/// The initial objects other than roles, with their collection paths.
-fn initial_objects(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
-    // Before the namespaces: no controller can lead without them, and the leader allocates node CIDRs according to this
-    // object.
-    let cidrs: Vec<String> = [ipv4.to_string()].into_iter().chain(ipv6.map(|range| range.to_string())).collect();
-    let service_cidr = json!({
-        "metadata": {"name": SERVICE_CIDR, "finalizers": ["networking.k8s.io/service-cidr-finalizer"]},
-        "spec": {"cidrs": cidrs},
-    });
-    let service_cidr = (ResourcePath::of(&service_cidr::ROW, "", "", ""), service_cidr);
-    let namespaces = NAMESPACES.map(|name| {
-        let path = ResourcePath::of(&namespace::ROW, "", "", "");
-        let mut namespace = json!({"metadata": {"name": name}});
-        if name == "kube-system" {
-            // Nodes then apply egress policies to DNS. An upgraded cluster already has this namespace, without it.
-            let (key, value) = kubus_proto::internal::DNS_EGRESS;
-            namespace["metadata"]["annotations"] = json!({key: value});
-        }
-        (path, namespace)
-    });
-    let classes = SYSTEM_CLASSES.map(|(name, value)| {
-        let description = match name {
-            "system-node-critical" => {
-                "Used for system critical pods that must not be moved from their current node."
-            }
-            _ => "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
-        };
-        let path = ResourcePath::of(&priority_class::ROW, "", "", "");
-        (path, json!({"metadata": {"name": name}, "value": value, "description": description}))
-    });
-    let kubernetes = json!({
-        "metadata": {"name": "kubernetes", "labels": {"component": "apiserver", "provider": "kubernetes"}},
-        "spec": {"clusterIP": api_address(ipv4),
-            "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": API_PORT}]},
-    });
-    let service = (ResourcePath::of(&service::ROW, "default", "", ""), kubernetes);
-    // Each node serves DNS at this address. `kubectl cluster-info` selects by the labels.
-    let dns = json!({
-        "metadata": {"name": "kube-dns", "labels": {"k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true",
-            "kubernetes.io/name": "KubeDNS"}},
-        "spec": {"clusterIP": dns_address(ipv4), "ports": [
-            {"name": "dns", "port": 53, "protocol": "UDP", "targetPort": 53},
-            {"name": "dns-tcp", "port": 53, "protocol": "TCP", "targetPort": 53}]},
-    });
-    let dns = (ResourcePath::of(&service::ROW, "kube-system", "", ""), dns);
-    let objects = [service, dns];
-    [service_cidr].into_iter().chain(namespaces).chain(classes).chain(objects).collect()
+    create_in_order(api, &Objects::new(api, DEFAULT_SERVICE_CIDR, ipv6, Disabled::default())).await
 }
 
 /// Whether all default roles and bindings exist. Without them users cannot even review their own access.
 pub fn has_default_roles(state: &State) -> bool {
-    default_roles::steps(state).is_empty()
+    default_roles::DEFAULTS.iter().all(|object| object.plan(state, Trigger::Election).is_empty())
 }
 
-/// Reconciles the default roles, bindings, flow control objects and APIServices. Returns whether that succeeded.
-async fn default_roles(api: &Api) -> bool {
-    let state = api.current();
-    let flow_control =
-        crate::flow_control::default_objects().filter_map(|(row, object)| create_if_missing(&state, row, object));
-    let steps = flow_control.chain(default_roles::steps(&state)).chain(api_services::steps(&state));
-    let (creates, others): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.method == Method::Post);
-    let mut is_complete = true;
-    // A deleted binding is recreated, so deletions come first.
-    for steps in [others, creates] {
-        let codes = stream::iter(steps).map(|step| send(api, step)).buffer_unordered(WRITES_IN_FLIGHT_LIMIT);
-        is_complete &= codes.all(|done| async move { done }).await;
-    }
-    is_complete
+/// All system objects.
+struct Objects {
+    /// A new cluster gets these first, one after the other, because it counts as started once it has its roles.
+    ordered: Vec<SystemObject>,
+    others: Vec<SystemObject>,
 }
 
-/// The step that creates a cluster-scoped object, unless it exists.
-fn create_if_missing(state: &State, row: &kubus_proto::KindRow, body: Value) -> Option<Step> {
-    let key = Key::new(row.resource_key(), "", body["metadata"]["name"].as_str()?);
-    state.get(&key).is_none().then(|| Step { method: Method::Post, path: ResourcePath::of(row, "", "", ""), body })
+impl Objects {
+    fn new(api: &Api, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>, disabled: Disabled) -> Self {
+        // The stored ranges count: a host that joined or restored the cluster may have other flags.
+        let state = api.current();
+        let mut ordered = match (cidrs::stored(&state, false), cidrs::stored(&state, true)) {
+            (Some(IpNet::V4(ipv4)), Some(IpNet::V6(ipv6))) => core_objects::objects(ipv4, Some(ipv6)),
+            (Some(IpNet::V4(ipv4)), _) => core_objects::objects(ipv4, None),
+            _ => core_objects::objects(ipv4, ipv6),
+        };
+        if !api.ca_certificate().is_empty() {
+            let authentication = authentication_config_map(api.ca_certificate());
+            ordered.push(SystemObject::new(&config_map::ROW, authentication, Policy::FixedData));
+        }
+        ordered.extend(built_ins::objects(disabled));
+        let flow_control =
+            crate::flow_control::default_objects().map(|(row, body)| SystemObject::new(row, body, Policy::Exists));
+        Self { ordered, others: flow_control.chain(api_services::objects()).chain(records::objects()).collect() }
+    }
+
+    fn unordered(&self) -> Vec<&SystemObject> {
+        self.others.iter().chain(default_roles::DEFAULTS.iter()).collect()
+    }
 }
 
-async fn send(api: &Api, step: Step) -> bool {
-    let mut request = ApiRequest::new(step.method, step.path.as_str());
-    if !step.body.is_null() {
-        request.body = codec::encode(&step.body).unwrap_or_default().into();
+/// Never returns.
+async fn lead(api: &Api, objects: &Objects) {
+    let system_namespace = Key::new(namespace::ROW.resource_key(), "", "kube-system");
+    for delay in RETRY.delays() {
+        let is_new = api.current().get(&system_namespace).is_none();
+        if !is_new || create_in_order(api, objects).await {
+            break;
+        }
+        tokio::time::sleep(delay).await;
     }
-    let code = api.handle(IDENTITY, request).await.code;
-    // 404, 409: another writer was first.
-    let done = matches!(code, 200 | 201 | 404 | 409);
-    if !done {
-        tracing::warn!(path = step.path, code, "failed to write a default object");
+    let changed = Notify::new();
+    let announce_changes = async {
+        loop {
+            let revision = api.revision();
+            changed.notify_waiters();
+            api.changed_since(revision, CHECK_INTERVAL).await;
+        }
+    };
+    // Each object has its own loop, so that a webhook or quota that holds up one delays no other.
+    let all = objects.ordered.iter().chain(objects.unordered());
+    let loops = join_all(all.map(|object| maintain(api, object, &changed)));
+    join(announce_changes, loops).await;
+}
+
+/// Returns whether all objects exist.
+async fn create_in_order(api: &Api, objects: &Objects) -> bool {
+    for object in &objects.ordered {
+        if !create(api, object).await {
+            return false;
+        }
     }
-    done
+    let writes: Vec<_> = objects.unordered().into_iter().map(|object| create(api, object)).collect();
+    stream::iter(writes).buffer_unordered(WRITES_IN_FLIGHT_LIMIT).all(std::future::ready).await
+}
+
+async fn create(api: &Api, object: &SystemObject) -> bool {
+    let steps = object.plan(&api.current(), Trigger::Election);
+    execute(api, steps).await.inspect_err(|error| warn(object, error)).is_ok()
+}
+
+/// Reconciles `object` now and after each change to it. Never returns.
+async fn maintain(api: &Api, object: &SystemObject, changed: &Notify) {
+    let revision = || object.revision(&api.current());
+    let mut settled = reconcile(api, object, Trigger::Election).await;
+    loop {
+        changed.notified().await;
+        match revision() {
+            // It may have been created and deleted since the last check.
+            None if object.policy == Policy::Record => {}
+            current if current == settled => continue,
+            // A container that starts without this Service never gets `KUBERNETES_SERVICE_HOST`.
+            None if object.key == Key::new(service::ROW.resource_key(), "default", "kubernetes") => {}
+            None => tokio::time::sleep(REPLACEMENT_DELAY).await,
+            Some(_) => {}
+        }
+        settled = reconcile(api, object, Trigger::Change).await;
+    }
+}
+
+/// Writes until the stored object needs nothing, and returns its revision then.
+async fn reconcile(api: &Api, object: &SystemObject, mut trigger: Trigger) -> Option<u64> {
+    let mut backoff = RETRY.delays();
+    let mut logged = None;
+    loop {
+        let revision = object.revision(&api.current());
+        let steps = object.plan(&api.current(), trigger);
+        if steps.is_empty() {
+            return revision;
+        }
+        match execute(api, steps).await {
+            Ok(()) => trigger = Trigger::Change,
+            Err(error) if logged.replace(error.reason) != Some(error.reason) => warn(object, &error),
+            Err(_) => {}
+        }
+        // Also after a success, which a mutating webhook may have undone.
+        tokio::time::sleep(backoff.next().unwrap_or(RETRY.limit)).await;
+    }
+}
+
+async fn execute(api: &Api, steps: Vec<Step>) -> Result<(), ApiError> {
+    for step in steps {
+        let mut request = ApiRequest::new(step.method, step.path);
+        if !step.body.is_null() {
+            request.body = codec::encode(&step.body).unwrap_or_default().into();
+        }
+        // Boxed, so that the idle loops do not each hold the memory of a request.
+        let response = api.handle(IDENTITY, request).boxed().await;
+        if response.code >= 300 {
+            let error = ApiError::from_status(&codec::decode(&response.body).unwrap_or_default());
+            if error.reason != Reason::AlreadyExists {
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn warn(object: &SystemObject, error: &ApiError) {
+    tracing::warn!(object = %object.key, %error, "cannot write a system object; retrying");
 }

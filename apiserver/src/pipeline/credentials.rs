@@ -3,6 +3,7 @@
 use super::call::{self, PathCall};
 use super::members::{ATTEMPTS, read};
 use super::{Api, internal, response, store_error};
+use crate::bootstrap::records;
 use kubus_client::bus_token;
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{Owner, RENEWER, Registration, Registry, Renewed};
@@ -25,16 +26,17 @@ const CLOCK_SKEW_MS: i64 = 3_600_000;
 /// How long a worker can act as an Ingress controller after it has lost its label.
 const INGRESS_LIFETIME: Duration = Duration::from_secs(3_600);
 
-/// The registry and its revision.
+/// The registry and its revision. A deleted one has no revision, but still applies.
 pub(crate) fn stored(state: &State) -> Result<(Registry, Option<u64>), ApiError> {
-    let Some(object) = state.get(&Key::new(config_map::ROW.resource_key(), "kube-system", REGISTRY)) else {
+    let key = Key::new(config_map::ROW.resource_key(), "kube-system", REGISTRY);
+    let Some(object) = records::last_version(state, &key) else {
         return Ok(Default::default());
     };
     let map: Value = call::decode(&object.bytes)?;
     let registry = serde_json::from_str(map["data"]["keys"].as_str().unwrap_or("{}"));
     Ok((
         registry.map_err(|error| internal("the ConfigMap kubus-credentials is damaged", &error))?,
-        Some(object.revision),
+        state.get(&key).map(|stored| stored.revision),
     ))
 }
 

@@ -1,6 +1,7 @@
 //! Raft membership changes, and the ConfigMap with the control planes' addresses.
 
 use super::{Api, response, store_error};
+use crate::bootstrap::records;
 use futures::future::{BoxFuture, FutureExt};
 use kubus_proto::join::{CONTROL_PLANES, MEMBERS_PATH, NEXT_ID};
 use kubus_proto::request::Method;
@@ -132,7 +133,8 @@ fn check_quorum_without(id: u64, members: &[Member]) -> Result<(), ApiError> {
 
 /// The ids in the list of control planes.
 pub(super) fn listed(state: &State) -> Vec<u64> {
-    let list = state.get(&Key::new(kubus_proto::kinds::config_map::ROW.resource_key(), "kube-system", CONTROL_PLANES));
+    let key = Key::new(kubus_proto::kinds::config_map::ROW.resource_key(), "kube-system", CONTROL_PLANES);
+    let list = records::last_version(state, &key);
     let list: Value = list.and_then(|list| codec::decode(&list.bytes).ok()).unwrap_or_default();
     list["data"].as_object().into_iter().flatten().filter_map(|(id, _)| id.parse().ok()).collect()
 }

@@ -165,10 +165,9 @@ async fn compare_protobuf(servers: &mut [&mut Server; 2], object: &Value) -> Vec
 
 #[tokio::test]
 async fn writes_agree_with_kube_apiserver() {
-    let cluster = Cluster::up(&["--runtime=sim", "--nodes=0"]);
+    let cluster = Cluster::up(&["--runtime=sim", "--nodes=0", "--disable=ingress,local-storage"]);
     cluster.wait_for("kubus get serviceaccount default", super::TIMEOUT, |_| true);
     stop_controllers(&cluster);
-    cluster.run("kubus delete storageclass/standard ingressclass/kubus");
     let (reference, _processes) = reference(&cluster, "").await;
     reference.create("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let (mut ours, mut theirs) = (Server(cluster.https(1).connect().await), Server(reference.connect().await));

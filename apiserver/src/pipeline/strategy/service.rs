@@ -2,7 +2,7 @@
 //! allocates again.
 //! <https://kubernetes.io/docs/concepts/services-networking/cluster-ip-allocation/>
 
-use super::service_cidr::{STATIC_ADDRESSES, ServiceCidr};
+use super::service_cidr::{STATIC_ADDRESSES, ServiceCidr, reserved};
 use super::{DEFAULT, StorageStrategy};
 use crate::pipeline::Api;
 use kubus_proto::internal::collect::CollectByInsert;
@@ -126,11 +126,12 @@ impl Allocator<'_> {
     }
 
     fn any_address(&self, is_ipv6: bool, random: u64) -> Result<String, ApiError> {
+        let reserved = reserved(self.state);
         let found = ServiceCidr::all(self.state, is_ipv6).filter(|range| range.last() > 0).find_map(|range| {
             let text = |number: u64| range.address(number).to_string();
             let last = range.last();
-            search(1, STATIC_ADDRESSES.min(last), last, random, |number| !self.is_free(&address(&text(number))))
-                .map(text)
+            let is_taken = |number| reserved.contains(&range.address(number)) || !self.is_free(&address(&text(number)));
+            search(1, STATIC_ADDRESSES.min(last), last, random, is_taken).map(text)
         });
         found.ok_or_else(|| full("serviceIP"))
     }

@@ -3,7 +3,7 @@
 
 use ipnet::IpNet;
 use kubus_proto::kinds::service_cidr;
-use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR};
+use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR, api_address, dns_address};
 use kubus_storage::state::{Key, State};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -19,6 +19,14 @@ pub(crate) fn stored(state: &State, is_ipv6: bool) -> Option<IpNet> {
     let object = state.get(&Key::new(service_cidr::ROW.resource_key(), "", SERVICE_CIDR))?.decode().ok()?;
     let ranges = object["spec"]["cidrs"].as_array()?.iter().filter_map(|range| range.as_str()?.parse().ok());
     ranges.into_iter().find(|range: &IpNet| range.addr().is_ipv6() == is_ipv6)
+}
+
+/// The addresses of the Services `kubernetes` and `kube-dns`, which need them back after a deletion.
+pub(super) fn reserved(state: &State) -> Vec<IpAddr> {
+    match stored(state, false) {
+        Some(IpNet::V4(range)) => vec![api_address(range).into(), dns_address(range).into()],
+        _ => Vec::new(),
+    }
 }
 
 /// The Service CIDR of one IP family.
