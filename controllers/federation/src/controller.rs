@@ -59,9 +59,10 @@ async fn lead(bus: &Bus) -> anyhow::Result<std::convert::Infallible> {
         handovers: Handovers::new(),
         requests: JoinSet::new(),
     };
-    let mut mirroring = JoinSet::new();
+    let mut background = JoinSet::new();
+    background.spawn_boxed(install::restore_deleted(client.clone())?);
     let hub = controller.hub.clone();
-    mirroring.spawn_boxed(async move {
+    background.spawn_boxed(async move {
         use Kind::{ControllerRevision, MemberCluster, Namespace, Node, PlacementPolicy, ReplicaSet};
         let kinds = [Namespace, Node, ReplicaSet, ControllerRevision, MemberCluster, PlacementPolicy];
         let follow = hub.follow(&client, Kind::placeable().chain(kinds).collect(), |_| String::new());

@@ -2,16 +2,19 @@
 
 use crate::api::NAMESPACE;
 use crate::body::digest;
-use crate::client::Client;
+use crate::client::{Client, path_of};
 use crate::kinds::Kind;
 use crate::objects::Key;
 use anyhow::Context;
 use kubus_proto::internal::json::text;
-use serde_json::json;
+use serde_json::{Value, json};
+use std::time::Duration;
 
 pub const SERVICES: &str = include_str!("../manifests/services.yaml");
 /// The annotation of the hub's namespace with the digest of what was installed.
 const INSTALLED: &str = "federation.kubus.io/installed";
+/// The time between checks that an installed object still exists.
+const RESTORE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The admission policies come first. Without them, a user could write any author into a policy.
 fn hub_manifest() -> String {
@@ -44,6 +47,25 @@ pub async fn upgrade_hub(client: &Client) -> anyhow::Result<()> {
     let namespace = client.read(&Key::new(Kind::Namespace, "", NAMESPACE)).await;
     let is_current = namespace.is_ok_and(|namespace| namespace.annotation(INSTALLED) == Some(&digest(&hub_manifest())));
     if is_current { Ok(()) } else { install_hub(client).await }
+}
+
+/// Returns a task that installs each deleted object of the hub again.
+pub fn restore_deleted(client: Client) -> anyhow::Result<impl Future<Output = ()>> {
+    let objects = kubus_manifest::parse_file(hub_manifest().as_bytes())?.documents;
+    Ok(async move {
+        futures::future::join_all(objects.iter().map(|object| keep_installed(&client, object))).await;
+    })
+}
+
+async fn keep_installed(client: &Client, object: &Value) {
+    let path = format!("{}?resourceVersion=0", path_of(object));
+    loop {
+        tokio::time::sleep(RESTORE_INTERVAL).await;
+        let is_missing = client.get(&path).await.is_err_and(|error| error.code() == Some(404));
+        if is_missing && let Err(error) = client.apply(object).await {
+            tracing::warn!(path, %error, "cannot install a deleted object again; retrying");
+        }
+    }
 }
 
 pub async fn install(client: &Client, manifest: &str) -> anyhow::Result<()> {
