@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use kubus_client::{Bus, BusError, Credentials, bus_token};
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::{output, run};
-use kubus_tests::testbed::{Host, Size, Testbed};
+use kubus_tests::testbed::{Host, Link, Size, Testbed, internal};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -77,7 +77,18 @@ fn a_survivor_recovers_and_refuses_the_old_members() {
     kubus(first, "create configmap before");
     testbed.wait("replication", || Ok(kubus(first, "member list").matches(" 0\n").count() == 3)).unwrap();
     assert!(survivor.kubus(&["recover"]).unwrap_err().to_string().contains("has a quorum"));
+    internal::block_port(survivor, 6222).unwrap();
+    testbed
+        .wait("the blocked port in the status", || {
+            let status = survivor.kubus(&["status"]).unwrap_or_else(|error| error.to_string());
+            assert!(!status.contains("kubus recover") && !status.contains("member remove"), "{status}");
+            Ok(status.contains("but not on 6222"))
+        })
+        .unwrap();
+    let refusal = survivor.kubus(&["recover"]).unwrap_err().to_string();
+    assert!(refusal.contains(&format!("({}) responds on 4222, 6443, 7222, but not", first.address)), "{refusal}");
     [first, second].iter().for_each(|host| host.power_off().unwrap());
+    survivor.set_link(&Link::default()).unwrap();
     kubus(survivor, "backup create without-quorum");
     kubus(survivor, "recover");
     kubus(survivor, "create configmap after");

@@ -3,7 +3,7 @@
 use crate::backup::local;
 use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
-use crate::membership::members;
+use crate::membership::survey::{Quorum, Survey};
 use crate::processes::{down, purge, supervise, up};
 use crate::progress::step;
 use crate::security::pki;
@@ -31,12 +31,9 @@ impl RecoverArgs {
         home.create()?;
         let (held, paused) = (up::lock(&home)?, supervise::pause(&home)?);
         let progress = step("Checking that the cluster has no quorum");
-        if members::connect_to_quorum(&home).await.is_ok() {
-            bail!(
-                "the cluster has a quorum. For one bad member, use `kubus member repair` or `kubus member remove`; to go back to a backup, first run `kubus down` on every control plane"
-            );
-        }
-        progress.done("The cluster has no quorum");
+        let survey = Survey::take(&home).await?;
+        check_quorum_is_lost(&survey, self.backup.is_some())?;
+        progress.done(format!("No quorum responds{}", survey.lines()));
         let mut spec = ClusterSpec::existing(&home)?;
         let given = self.backup.as_ref().map(|file| local::verify(&home, file)).transpose()?;
         down::stop_processes(&home)?;
@@ -58,6 +55,24 @@ impl RecoverArgs {
         drop(paused);
         up::launch(Request::default(), home, held).await
     }
+}
+
+/// A recovery beside a quorum would leave two clusters that accept writes.
+fn check_quorum_is_lost(survey: &Survey, has_backup: bool) -> anyhow::Result<()> {
+    let reason = match survey.quorum() {
+        Quorum::Lost => return Ok(()),
+        Quorum::Working => "the cluster has a quorum",
+        Quorum::Possible => "members that may form a quorum respond",
+    };
+    let next_step = match survey.quorum() {
+        _ if has_backup => ". To go back to the backup, first run `kubus down` on every control plane",
+        Quorum::Possible => ". If their stores are lost, first run `kubus down` on them",
+        _ => "",
+    };
+    bail!(
+        "{reason}, so nothing was changed{}\nRun `kubus status` on each control plane, and check the network between them{next_step}",
+        survey.lines()
+    )
 }
 
 /// Checks `--restore`. It changes nothing.

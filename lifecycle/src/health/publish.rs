@@ -111,7 +111,11 @@ async fn check_cluster(
     let mut checks = Vec::new();
     for member in members {
         let reason = format!("Member{:?}", member.health);
-        checks.extend(failed(&format!("member-{}", member.id), &reason, status::member_problem(member)));
+        checks.extend(failed(
+            &format!("member-{}", member.id),
+            &reason,
+            status::member_problem(spec, member, true).await,
+        ));
     }
     checks.extend(failed("store-quota", "StoreQuotaNear", quota::status(bus, members).await));
     checks.iter_mut().for_each(|check| check.is_critical = true);

@@ -4,6 +4,7 @@ use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::health::{agreement, quota, tunnels};
 use crate::membership::members;
+use crate::membership::survey::{self, Ports};
 use crate::processes::components;
 use crate::processes::{process, ready, supervise, up};
 use crate::progress::print_line;
@@ -37,13 +38,16 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
         let connected = connected.await;
         match &connected {
             Ok((members, bus)) => {
-                problems.extend(member_problems(members).chain(quota::status(bus, members).await));
+                problems.extend(member_problems(&spec, home, members).await);
+                problems.extend(quota::status(bus, members).await);
                 problems.extend(crate::health::clocks::check(bus).await);
             }
-            Err(error) => problems.push(format!("no API server responds: {error:#}")),
+            Err(error) if spec.control_planes.len() == spec.local().count() => {
+                problems.push(format!("no API server responds: {error:#}"))
+            }
+            Err(error) => problems.push(format!("no API server responds: {error:#}; {}", survey::advice(home).await)),
         }
         // Without a leader, each read would wait for its deadline.
-        let has_leader = |members: &[Member]| members.iter().any(|member| member.is_leader);
         let connected = connected.ok().filter(|(members, _)| has_leader(members));
         if let Some((members, bus)) = &connected {
             problems.extend(super::publish::receiver_problems(bus).await);
@@ -91,18 +95,44 @@ pub(super) fn process_problem(stopped: &[String], home: &Home) -> Option<String>
     })
 }
 
-fn member_problems(members: &[Member]) -> impl Iterator<Item = String> {
-    let no_leader = (!members.iter().any(|member| member.is_leader))
-        .then(|| "no leader; start the other members, or run: kubus recover".to_owned());
-    no_leader.into_iter().chain(members.iter().filter_map(member_problem))
+fn has_leader(members: &[Member]) -> bool {
+    members.iter().any(|member| member.is_leader)
 }
 
-pub(super) fn member_problem(Member { id, health, .. }: &Member) -> Option<String> {
-    match health {
+async fn member_problems(spec: &ClusterSpec, home: &Home, members: &[Member]) -> Vec<String> {
+    let checks = members.iter().map(|member| member_problem(spec, member, has_leader(members)));
+    let mut problems = Vec::new();
+    if !has_leader(members) {
+        problems.push(format!("this host reaches no leader; {}", survey::advice(home).await));
+    }
+    problems.extend(futures::future::join_all(checks).await.into_iter().flatten());
+    problems
+}
+
+/// Suggests a removal only if a quorum misses the member, and its host responds on no port.
+async fn unreachable_member(spec: &ClusterSpec, id: u64, has_leader: bool) -> String {
+    let problem = format!("member {id} is unreachable or its disk has failed");
+    if !has_leader {
+        return problem;
+    }
+    let elsewhere =
+        spec.control_planes.iter().find(|member| member.id == id && member.address != spec.advertised_address());
+    if let Some(member) = elsewhere {
+        let ports = Ports::probe(spec, *member).await;
+        if ports.responds() {
+            return format!("{problem}; {ports}; check the network and firewalls, and run `kubus status` there");
+        }
+    } else if !spec.is_on_one_machine() {
+        return format!("{problem}; see its log, and check the network and firewalls");
+    }
+    format!("{problem}; see its log and start it. If it is gone for good, run: kubus member remove {id}")
+}
+
+pub(super) async fn member_problem(spec: &ClusterSpec, member: &Member, has_leader: bool) -> Option<String> {
+    let id = member.id;
+    match member.health {
         Health::Healthy | Health::Unknown => None,
-        Health::Unreachable => Some(format!(
-            "member {id} is unreachable or its disk has failed; see its log and start it, or run: kubus member remove {id}"
-        )),
+        Health::Unreachable => Some(unreachable_member(spec, id, has_leader).await),
         Health::DiskFull => Some(format!("member {id} has a full disk; free some space")),
         Health::Diverged => Some(format!("member {id} has diverged; on its host run: kubus member repair {id}")),
     }

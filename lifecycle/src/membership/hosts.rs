@@ -302,7 +302,7 @@ pub async fn refresh_control_planes_from(spec: &mut ClusterSpec, bus: &Bus) -> a
 }
 
 /// Parses the control planes in the ConfigMap, sorted by ID. The next-ID entry has no address and is skipped.
-fn control_planes(list: &Value) -> Vec<ControlPlane> {
+pub(super) fn control_planes(list: &Value) -> Vec<ControlPlane> {
     let all = list["data"].as_object().into_iter().flatten();
     let one = |(id, at): (&String, &Value)| Some(ControlPlane::on_host(id.parse().ok()?, at.as_str()?.parse().ok()?));
     let mut all: Vec<ControlPlane> = all.filter_map(one).collect();

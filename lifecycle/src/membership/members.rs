@@ -3,7 +3,7 @@
 use crate::backup::recover;
 use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
-use crate::membership::hosts;
+use crate::membership::{hosts, survey};
 use crate::processes::{process, supervise, up};
 use crate::progress::{print_line, step};
 use crate::{Home, MemberArgs, MemberCommand};
@@ -33,9 +33,22 @@ pub async fn run(args: &MemberArgs, home: &Home) -> anyhow::Result<()> {
 
 /// A connection to a cluster that serves linearizable reads.
 pub async fn connect_to_quorum(home: &Home) -> anyhow::Result<Bus> {
-    let (bus, read) = (up::connect(home).await?, ApiRequest::new(Method::Get, "/api/v1/namespaces/kube-system"));
-    bus.with_deadline(QUORUM_TIMEOUT).request_ok(read).await.context("the cluster has no quorum")?;
+    let bus = up::connect(home).await?;
+    read_from_quorum(&bus).await.context("this host reaches no quorum")?;
     Ok(bus)
+}
+
+pub(super) async fn read_from_quorum(bus: &Bus) -> Result<(), BusError> {
+    let read = ApiRequest::new(Method::Get, "/api/v1/namespaces/kube-system");
+    bus.with_deadline(QUORUM_TIMEOUT).request_ok(read).await.map(drop)
+}
+
+/// Like [`connect_to_quorum`], with the next step in its error.
+async fn require_quorum(home: &Home) -> anyhow::Result<Bus> {
+    match connect_to_quorum(home).await {
+        Ok(bus) => Ok(bus),
+        Err(error) => bail!("{error:#}; {}", survey::advice(home).await),
+    }
 }
 
 /// The members. An API server of format 1 cannot list them, and is asked for its status instead.
@@ -87,7 +100,7 @@ pub async fn change(home: &Home, method: Method, id: u64) -> anyhow::Result<()> 
 }
 
 async fn remove(home: &Home, id: u64) -> anyhow::Result<()> {
-    let bus = connect_to_quorum(home).await.context("start the other members, or run: kubus recover")?;
+    let bus = require_quorum(home).await?;
     if !list(&bus).await?.iter().any(|member| member.id == id)
         && hosts::list(&bus, "").await?["data"][id.to_string()].is_null()
     {
@@ -116,7 +129,7 @@ async fn repair(home: &Home, id: u64) -> anyhow::Result<()> {
         "member {id} is not on this host; see: kubus member list"
     );
     let (held, paused) = (up::lock(home)?, supervise::pause(home)?);
-    connect_to_quorum(home).await.context("start the other members, or run: kubus recover")?;
+    require_quorum(home).await?;
     change(home, Method::Post, id).await?;
     process::stop(home, &[format!("apiserver-{id}")], GRACE)?;
     let mut spec = ClusterSpec::existing(home)?;

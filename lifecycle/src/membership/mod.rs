@@ -4,4 +4,5 @@ pub mod api_address;
 pub mod hosts;
 pub mod members;
 pub mod nat;
+pub mod survey;
 pub mod tokens;

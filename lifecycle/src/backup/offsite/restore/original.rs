@@ -74,7 +74,7 @@ pub fn purpose(requested: Option<Purpose>, evidence: Evidence) -> anyhow::Result
     if let Some(address) = responder.filter(|_| requested != Some(Purpose::Drill)) {
         ensure!(
             requested.is_none(),
-            "--replace: the original still responds at {address}; stop it first, or run `kubus recover` there"
+            "--replace: the original still responds at {address}; stop it first, or run `kubus status` there"
         );
         return Ok((Purpose::Drill, format!("the original responds at {address}")));
     }
