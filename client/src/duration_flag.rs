@@ -1,6 +1,7 @@
 //! The components' duration flags that a release read as a bare number.
 
 use kubus_proto::internal::time_span::{TimeSpanError, Unit};
+use std::io::Write;
 use std::str::FromStr;
 
 /// The value parser of a `flag` that counts in `unit`. It prints a warning for a bare number.
@@ -11,7 +12,8 @@ pub fn duration_flag<T: FromStr + TryFrom<u128>>(
     move |text| {
         let count = unit.count(text)?;
         if let Some(warning) = unit.warning(flag, text) {
-            eprintln!("Warning: {warning}");
+            // Logging may not be set up yet, and a full disk must not stop the component.
+            _ = writeln!(std::io::stderr(), "Warning: {warning}");
         }
         Ok(count)
     }
