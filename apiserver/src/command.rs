@@ -19,11 +19,14 @@ use crate::{bootstrap, history, monitor, peers};
 use anyhow::Context;
 use clap::Parser;
 use futures::future::LocalBoxFuture;
+use kubus_client::internal::duration_flag;
 use kubus_client::internal::prefer_first_server;
 use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::internal::{ShortcutSlot, panics};
 use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, open_files};
+use kubus_proto::credentials::LIFETIME_S;
+use kubus_proto::internal::time_span::Unit;
 use kubus_storage::encryption::Keyring;
 use kubus_storage::internal::start_with;
 use kubus_storage::raft::{RaftOptions, Safeguards};
@@ -68,9 +71,9 @@ struct Arguments {
     /// NATS operator keys, in the directory of the files that control planes share; enables other hosts to join
     #[arg(long, value_name = "FILE")]
     bus_authority: Option<PathBuf>,
-    /// Lifetime of renewed node tokens
-    #[arg(long, value_name = "SECONDS", default_value_t = kubus_proto::credentials::LIFETIME_S)]
-    credential_lifetime: u64,
+    /// Lifetime of renewed node tokens [default: 365d]
+    #[arg(long, value_name = "DURATION", value_parser = duration_flag::<u64>("--credential-lifetime", Unit::SECONDS))]
+    credential_lifetime: Option<u64>,
     /// Signing key for service account tokens (ECDSA P-256, PKCS#8, PEM), the same on all replicas. If omitted, tokens
     /// are valid only on this replica and until it exits
     #[arg(long, value_name = "FILE")]
@@ -91,7 +94,8 @@ struct Arguments {
     #[arg(long, value_name = "CIDR")]
     service_ipv6_cidr: Option<ipnet::Ipv6Net>,
     /// How long to retain Events after their last update; 0 keeps them forever
-    #[arg(long, value_name = "SECONDS", default_value_t = 3_600)]
+    #[arg(long, value_name = "DURATION", default_value = "1h")]
+    #[arg(value_parser = duration_flag::<u64>("--event-ttl", Unit::SECONDS))]
     event_ttl: u64,
     #[command(flatten)]
     disabled: bootstrap::built_ins::Disabled,
@@ -129,8 +133,9 @@ struct AuditArguments {
     /// Number of rotated audit logs to retain; 0 retains all
     #[arg(long, value_name = "N", default_value_t = 10)]
     audit_log_maxbackup: usize,
-    /// Days to retain rotated audit logs; 0 retains them forever
-    #[arg(long, value_name = "DAYS", default_value_t = 30)]
+    /// How long to retain rotated audit logs, in whole days; 0 retains them forever
+    #[arg(long, value_name = "DURATION", default_value = "30d")]
+    #[arg(value_parser = duration_flag::<u32>("--audit-log-maxage", Unit::DAYS))]
     audit_log_maxage: u32,
 }
 
@@ -229,7 +234,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     }
     if let Some(file) = &arguments.bus_authority {
         let mut join_handler = JoinHandler::load(file)?;
-        join_handler.lifetime = Duration::from_secs(arguments.credential_lifetime);
+        join_handler.lifetime = Duration::from_secs(arguments.credential_lifetime.unwrap_or(LIFETIME_S));
         // Without it, aggregated API servers do not trust the user headers.
         match join_handler.front_proxy() {
             Ok(certificate) => api = api.with_aggregation(Aggregation::with_client_certificate(certificate)),

@@ -16,6 +16,7 @@ use kubus_client::election::{ElectionConfig, LEASE_MS, RENEW_MS};
 use kubus_client::internal::election::Role;
 use kubus_client::{Bus, Credentials};
 use kubus_proto::internal::address_range::AddressRange;
+use kubus_proto::internal::time_span::Unit;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,13 +42,13 @@ struct Arguments {
     #[arg(long)]
     credentials: PathBuf,
     /// Time without a heartbeat before a node is marked NotReady, in milliseconds
-    #[arg(long, default_value_t = 10_000)]
+    #[arg(long, default_value_t = 10_000, value_parser = Unit::MILLISECONDS.parser())]
     node_grace_ms: u64,
     /// Detect failed nodes only by missed heartbeats, not by NATS disconnects; for many simulated nodes in one process
     #[arg(long)]
     node_silence_only: bool,
     /// Time that a node must be unhealthy before its pods may be evicted, in milliseconds
-    #[arg(long, default_value_t = 1_000)]
+    #[arg(long, default_value_t = 1_000, value_parser = Unit::MILLISECONDS.parser())]
     node_settle_ms: u64,
     /// Unhealthy nodes per second and zone whose pods are evicted
     #[arg(long, default_value_t = 0.1)]
@@ -56,7 +57,7 @@ struct Arguments {
     #[arg(long, default_value_t = 0.01)]
     secondary_node_eviction_rate: f64,
     /// Time after a node's deletion before its pods are garbage collected, in milliseconds
-    #[arg(long, default_value_t = 5_000)]
+    #[arg(long, default_value_t = 5_000, value_parser = Unit::MILLISECONDS.parser())]
     pod_gc_quarantine_ms: u64,
     /// Number of terminated pods to keep before deleting the oldest
     #[arg(long, default_value_t = 12_500)]
@@ -112,10 +113,10 @@ struct Arguments {
     #[arg(long, value_name = "ID", default_value = "kubus")]
     cluster_id: String,
     /// Duration of the leader election Lease, in milliseconds
-    #[arg(long, default_value_t = LEASE_MS)]
+    #[arg(long, default_value_t = LEASE_MS, value_parser = Unit::MILLISECONDS.parser())]
     lease_ms: u64,
     /// Renewal interval of the leader election Lease, in milliseconds
-    #[arg(long, default_value_t = RENEW_MS)]
+    #[arg(long, default_value_t = RENEW_MS, value_parser = Unit::MILLISECONDS.parser())]
     renew_ms: u64,
     /// Renew the Lease less often and take it back at once after a restart, in a cluster without other replicas
     #[arg(long, conflicts_with_all = ["lease_ms", "renew_ms"])]

@@ -8,6 +8,7 @@ use clap::Parser;
 use futures::future::LocalBoxFuture;
 use kubus_client::internal::{ShortcutSlot, panics, use_shortcut};
 use kubus_client::{Bus, Credentials, metrics, open_files};
+use kubus_proto::internal::time_span::Unit;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ struct Arguments {
     #[arg(long, value_name = "NAME")]
     name: Vec<String>,
     /// Lifetime of serving certificates that the gateway issues
-    #[arg(long, value_name = "SECONDS", default_value_t = CERTIFICATE_LIFE_S)]
+    #[arg(long, value_name = "SECONDS", default_value_t = CERTIFICATE_LIFE_S, value_parser = Unit::SECONDS.parser())]
     certificate_life_s: u64,
     /// Maximum concurrent client connections; at the limit, a new connection evicts the one that has been idle longest
     #[arg(long, value_name = "COUNT", default_value_t = kubus_http::DEFAULT_CONNECTION_LIMIT)]

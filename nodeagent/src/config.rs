@@ -7,7 +7,10 @@ use crate::node::allocatable::Amounts;
 use crate::shutdown::Periods;
 use clap::{Parser, ValueEnum};
 use jiff::SignedDuration;
+use kubus_client::internal::duration_flag;
+use kubus_proto::internal::SHUTDOWN_GRACE_PERIOD;
 use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::internal::time_span::{self, Unit};
 use std::collections::BTreeMap;
 use std::net::{SocketAddrV4, UdpSocket};
 use std::path::PathBuf;
@@ -45,7 +48,7 @@ pub struct Arguments {
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(u64).range(0..=100))]
     pub image_gc_low_threshold: u64,
     /// Minimum age of an unused image before it is removed
-    #[arg(long, value_name = "DURATION", default_value = "2m")]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = time_span::signed)]
     pub minimum_image_ttl_duration: SignedDuration,
     /// Thresholds that evict pods immediately, such as memory.available<100Mi [env: KUBUS_EVICTION_HARD=]
     #[arg(long, value_name = "SIGNAL<VALUE,…")]
@@ -57,10 +60,11 @@ pub struct Arguments {
     #[arg(long, value_name = "SIGNAL=DURATION,…", default_value = "")]
     pub eviction_soft_grace_period: String,
     /// Maximum termination grace period of pods evicted by a soft threshold
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "DURATION", default_value = "0")]
+    #[arg(value_parser = duration_flag::<i64>("--eviction-max-pod-grace-period", Unit::SECONDS))]
     pub eviction_max_pod_grace_period: i64,
     /// How long a pressure condition stays set after the pressure ends
-    #[arg(long, value_name = "DURATION", default_value = "5m")]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = time_span::signed)]
     pub eviction_pressure_transition_period: SignedDuration,
     /// Resources reserved for the operating system, such as cpu=100m,memory=500Mi
     #[arg(long, value_name = "RESOURCE=AMOUNT,…", default_value = "", value_parser = Amounts::parse)]
@@ -69,10 +73,10 @@ pub struct Arguments {
     #[arg(long, value_name = "RESOURCE=AMOUNT,…", default_value = "", value_parser = Amounts::parse)]
     pub kube_reserved: Amounts,
     /// Time for pods to terminate when the host shuts down (SIGPWR)
-    #[arg(long, value_name = "DURATION", default_value = "30s")]
+    #[arg(long, value_name = "DURATION", default_value = SHUTDOWN_GRACE_PERIOD, value_parser = time_span::signed)]
     pub shutdown_grace_period: SignedDuration,
     /// The part of --shutdown-grace-period reserved for critical pods, which terminate last
-    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = time_span::signed)]
     pub shutdown_grace_period_critical_pods: SignedDuration,
     /// Socket of the Docker daemon; defaults to Docker's own
     #[arg(long, value_name = "PATH")]
@@ -108,10 +112,10 @@ pub struct Arguments {
     #[arg(long, value_name = "N", requires = "sim_credentials_dir", conflicts_with = "credentials")]
     pub sim_nodes: Option<usize>,
     /// Latency of a simulated container start
-    #[arg(long, value_name = "MS", default_value_t = 0)]
+    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = Unit::MILLISECONDS.parser())]
     pub sim_start_delay_ms: u64,
     /// Latency of a simulated container stop
-    #[arg(long, value_name = "MS", default_value_t = 0)]
+    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = Unit::MILLISECONDS.parser())]
     pub sim_stop_delay_ms: u64,
 }
 

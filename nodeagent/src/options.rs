@@ -1,6 +1,6 @@
 //! The node agent's flags for host directories, logs, image pulls, admission and monitoring.
 
-use jiff::SignedDuration;
+use kubus_proto::internal::time_span;
 use kubus_proto::proxy::KUBELET_PORT;
 use kubus_proto::quantity::Quantity;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ pub struct NodeOptions {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(2..))]
     pub container_log_max_files: u32,
     /// How long the data of a deleted local volume is kept for `kubus undo`; 0 keeps none [default: 1d]
-    #[arg(long, value_name = "DURATION", value_parser = crate::telemetry::retention)]
+    #[arg(long, value_name = "DURATION", value_parser = time_span::unsigned)]
     pub deleted_volume_retention: Option<std::time::Duration>,
     /// How long an image pull may make no progress
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = deadline)]
@@ -60,6 +60,6 @@ fn log_size(text: &str) -> Result<u64, String> {
 }
 
 fn deadline(text: &str) -> Result<std::time::Duration, String> {
-    let duration = text.parse::<SignedDuration>().ok().filter(SignedDuration::is_positive);
-    duration.map(SignedDuration::unsigned_abs).ok_or_else(|| "expected a positive duration, such as 90s".to_owned())
+    let duration = time_span::unsigned(text).ok().filter(|duration| !duration.is_zero());
+    duration.ok_or_else(|| "expected a positive duration, such as 90s".to_owned())
 }

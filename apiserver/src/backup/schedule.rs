@@ -4,6 +4,9 @@ use super::file;
 use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_client::backups;
+use kubus_client::internal::backup_hold::{Hold, held};
+use kubus_client::internal::duration_flag;
+use kubus_proto::internal::time_span::Unit;
 use kubus_storage::store::{Consensus, Space};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,12 +25,16 @@ pub struct Schedule {
     /// Existing directory for scheduled backups; if omitted, none are taken
     #[arg(long, value_name = "DIR")]
     pub backup_dir: Option<PathBuf>,
-    /// Seconds between scheduled backups; 0 disables them
-    #[arg(long, value_name = "SECONDS", default_value_t = 3_600, requires = "backup_dir")]
+    /// Time between scheduled backups; 0 disables them
+    #[arg(long, value_name = "DURATION", default_value = "1h")]
+    #[arg(value_parser = duration_flag::<u64>("--backup-interval", Unit::SECONDS), requires = "backup_dir")]
     backup_interval: u64,
     /// Number of scheduled backups to retain
     #[arg(long, value_name = "N", default_value = "24", requires = "backup_dir")]
     backup_retention: std::num::NonZeroUsize,
+    /// When the interval was shortened, and from what; earlier backups expire at that old pace. May be repeated
+    #[arg(long, value_name = "TIME/DURATION", requires = "backup_dir")]
+    backup_hold: Vec<Hold>,
 }
 
 impl Schedule {
@@ -53,7 +60,8 @@ impl Schedule {
             return Ok(());
         }
         let (pieces, directory) = (store.backup_in_pieces().await?, directory.to_owned());
-        let (kept, (caller, _waiting)) = (self.backup_retention.get() - 1, tokio::sync::oneshot::channel::<()>());
+        let expired = self.expired(existing, now);
+        let (caller, _waiting) = tokio::sync::oneshot::channel::<()>();
         let write = move || {
             remove_unfinished(&directory)?;
             let space = Space::of(&directory);
@@ -64,9 +72,18 @@ impl Schedule {
             };
             file::write(&directory.join(UNFINISHED), pieces, check)?.persist(directory.join(backups::name(now)))?;
             lock.sync_all()?;
-            Ok(existing.iter().rev().skip(kept).try_for_each(|(_, old)| std::fs::remove_file(old))?)
+            Ok(expired.iter().try_for_each(std::fs::remove_file)?)
         };
         tokio::task::spawn_blocking(write).await?
+    }
+
+    /// The files that one more backup displaces. `existing` has the oldest first.
+    fn expired(&self, existing: Vec<(Timestamp, PathBuf)>, now: Timestamp) -> Vec<PathBuf> {
+        let count = self.backup_retention.get();
+        let times: Vec<Timestamp> = existing.iter().rev().map(|(time, _)| *time).collect();
+        let held = held(&self.backup_hold, &times, count, now);
+        let surplus = existing.into_iter().rev().skip(count - 1);
+        surplus.filter(|(time, _)| !held.contains(time)).map(|(_, file)| file).collect()
     }
 }
 

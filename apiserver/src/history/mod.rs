@@ -11,6 +11,8 @@ pub(crate) mod set;
 pub(crate) mod volumes;
 
 use crate::error::internal;
+use kubus_client::internal::duration_flag;
+use kubus_proto::internal::time_span::Unit;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::{ApiError, codec};
 use kubus_storage::history::{DEFAULT_AGE_S, DEFAULT_BYTES, Retention};
@@ -23,9 +25,9 @@ const SIZES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
 /// The flags that limit history. The leader's apply.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Limits {
-    /// How long to retain the history of objects; 0 turns history off and deletes it
-    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_AGE_S)]
-    history_retention: u64,
+    /// How long to retain the history of objects; 0 turns history off and deletes it [default: 7d]
+    #[arg(long, value_name = "DURATION", value_parser = duration_flag::<u64>("--history-retention", Unit::SECONDS))]
+    history_retention: Option<u64>,
     /// Maximum size of the history before compression, from 1Mi to 1Gi
     #[arg(long, value_name = "BYTES", default_value_t = DEFAULT_BYTES, value_parser = size)]
     history_size: u64,
@@ -38,7 +40,7 @@ fn size(text: &str) -> Result<u64, String> {
 
 impl From<Limits> for Retention {
     fn from(limits: Limits) -> Self {
-        Self { age_s: limits.history_retention, bytes: limits.history_size }
+        Self { age_s: limits.history_retention.unwrap_or(DEFAULT_AGE_S), bytes: limits.history_size }
     }
 }
 

@@ -83,6 +83,7 @@ pub fn check_timeout(request: &ApiRequest) -> Result<(), ApiError> {
         return Ok(());
     }
     let query = Query::parse(&request.query);
+    #[allow(clippy::disallowed_methods, reason = "a format of Kubernetes")]
     match query.text("timeout") {
         text if text.is_empty() || query.flag("watch") || duration::parse(text).is_some() => Ok(()),
         text => Err(bad(format!("invalid timeout specified in the request URL - time: invalid duration {text:?}"))),

@@ -112,6 +112,7 @@ pub static EXPRESSIONS: Target = Target {
         ("apiserver/validation/src/cel/mod.rs", "compile"),
         ("proto/src/duration.rs", "parse"),
         ("proto/src/cron.rs", "parse"),
+        ("proto/src/time_span.rs", "or_seconds"),
     ],
     words: &[
         "self",
@@ -164,6 +165,7 @@ pub static EXPRESSIONS: Target = Target {
     run: |input| {
         let Ok(text) = std::str::from_utf8(input) else { return };
         drop(kubus_proto::internal::cron::parse(text));
+        drop(kubus_proto::internal::time_span::TimeSpan::or_seconds(text));
         let Ok(expression) = Expression::compile(text, &[("self", Kind::Dyn)], &[]) else { return };
         let mut scope = Scope::default();
         scope.set("self", dynamic(&OBJECT));

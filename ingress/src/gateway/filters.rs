@@ -62,6 +62,7 @@ pub fn add_timing(filters: &mut Filters, rule: &types::Rule) -> Result<(), Strin
 
 fn duration(text: &Option<String>) -> Result<Option<Duration>, String> {
     let Some(text) = text else { return Ok(None) };
+    #[allow(clippy::disallowed_methods, reason = "a format of Kubernetes")]
     let nanoseconds = kubus_proto::duration::parse(text).and_then(|nanoseconds| u64::try_from(nanoseconds).ok());
     Ok(Some(Duration::from_nanos(nanoseconds.ok_or_else(|| format!("{text:?} is not a duration"))?)))
 }

@@ -3,6 +3,7 @@
 
 use super::signal::{Amount, Signal};
 use jiff::SignedDuration;
+use kubus_proto::internal::time_span;
 use kubus_proto::quantity::Quantity;
 
 /// Kubelet's hard thresholds.
@@ -97,7 +98,7 @@ pub fn parse(hard: &str, soft: &str, graces: &str) -> Result<Vec<Threshold>, Thr
     for item in items(graces) {
         let wrong = || ThresholdError::Grace(item.to_owned());
         let (name, time) = item.split_once('=').ok_or_else(wrong)?;
-        times.push((signal(name)?, time.trim().parse::<SignedDuration>().map_err(|_| wrong())?));
+        times.push((signal(name)?, time_span::signed(time.trim()).map_err(|_| wrong())?));
     }
     let mut all = Vec::new();
     for (list, is_soft) in [(hard, false), (soft, true)] {

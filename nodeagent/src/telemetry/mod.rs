@@ -6,7 +6,7 @@ mod routes;
 mod searches;
 mod usage;
 
-pub use options::{Options, retention};
+pub use options::Options;
 
 use crate::agent::Agent;
 use crate::runtime::Runtime;

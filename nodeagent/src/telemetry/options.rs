@@ -1,7 +1,7 @@
 //! The node agent's flags for stored logs and usage.
 
-use jiff::{Span, SpanRelativeTo};
 use kubus_export::internal::{Destinations, ExportOptions};
+use kubus_proto::internal::time_span;
 use kubus_proto::quantity::Quantity;
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ const DISK_MINIMUM_BYTES: i64 = 16 << 20;
 #[group(id = "telemetry")]
 pub struct Options {
     /// How long logs are kept, also after their pods; 0 keeps none
-    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = retention)]
+    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = time_span::unsigned)]
     pub log_retention: Duration,
     /// Disk space for those logs
     #[arg(long, value_name = "SIZE", default_value = "1Gi", value_parser = disk_limit)]
     pub log_disk_limit: u64,
     /// How long resource usage is kept; 0 keeps none
-    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = retention)]
+    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = time_span::unsigned)]
     pub usage_retention: Duration,
     #[command(flatten)]
     pub export: ExportOptions,
@@ -39,13 +39,6 @@ impl Options {
         );
         Ok(destinations)
     }
-}
-
-pub fn retention(text: &str) -> Result<Duration, String> {
-    let span = if text == "0" { Ok(Span::new()) } else { text.parse::<Span>() };
-    let duration =
-        span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours())).and_then(Duration::try_from);
-    duration.map_err(|_| "expected a duration such as 7d or 12h, or 0".to_owned())
 }
 
 fn disk_limit(text: &str) -> Result<u64, String> {

@@ -10,7 +10,8 @@ use crate::pipeline::call::{Call, PathCall};
 use crate::pipeline::options::Query;
 use crate::pipeline::{Api, response};
 use kubus_proto::history::{Change, History, Operation};
-use kubus_proto::{ApiError, ApiResponse, Verb, duration};
+use kubus_proto::internal::time_span;
+use kubus_proto::{ApiError, ApiResponse, Verb};
 use kubus_storage::history::{Class, Filter, Reader, Record, Scan};
 use std::collections::hash_map::{Entry, HashMap};
 use std::sync::Arc;
@@ -71,10 +72,12 @@ impl Api {
 
     /// Reads a time, or a duration before now.
     async fn since_ms(&self, text: &str) -> Result<Option<i64>, ApiError> {
-        match (text.parse::<jiff::Timestamp>(), duration::parse(text)) {
+        match (text.parse::<jiff::Timestamp>(), time_span::unsigned(text)) {
             _ if text.is_empty() => Ok(None),
             (Ok(time), _) => Ok(Some(time.as_millisecond())),
-            (_, Some(ns @ 0..)) => Ok(Some(self.date_ms().await - ns / 1_000_000)),
+            (_, Ok(ago)) => {
+                Ok(Some(self.date_ms().await.saturating_sub(ago.as_millis().try_into().unwrap_or(i64::MAX))))
+            }
             _ => Err(bad(format!("since: Invalid value: {text:?}: must be a time or a duration such as 1h"))),
         }
     }

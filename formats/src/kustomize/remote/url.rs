@@ -34,6 +34,7 @@ impl Repository {
             value.map(|(_, value)| value.into_owned()).unwrap_or_default()
         };
         let timeout = parameter("timeout");
+        #[allow(clippy::disallowed_methods, reason = "a format of kustomize")]
         let nanoseconds =
             kubus_proto::duration::parse(&timeout).or_else(|| kubus_proto::duration::parse(&format!("{timeout}s")));
         let nanoseconds = nanoseconds.and_then(|it| u64::try_from(it).ok()).filter(|it| *it > 0);
