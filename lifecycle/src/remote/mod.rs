@@ -93,6 +93,8 @@ pub struct Description {
     pub upgrade: upgrade::host::State,
     /// Whether it resumes a transfer whose stream broke. Release 0.3.0 does not.
     pub resumes_transfers: bool,
+    /// Whether its moves keep extended attributes and ACLs. Those of release 0.4.0 do not.
+    pub moves_attributes: bool,
     /// Release 0.3.0 does not report it.
     architecture: Option<String>,
 }
@@ -108,6 +110,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
                 processes: components::all(&spec, home)?.into_iter().map(|process| running(process.name)).collect(),
                 upgrade: upgrade::host::state(&spec, home)?,
                 resumes_transfers: true,
+                moves_attributes: true,
                 architecture: Some(architecture::of_this_host().to_owned()),
             })
         }

@@ -24,6 +24,7 @@ use kubus_proto::internal::sized_volumes::FORMAT;
 use kubus_proto::request::Method;
 use plan::{Group, Target};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -67,6 +68,16 @@ fn move_all(admin: &Admin, options: &MoveOptions) -> anyhow::Result<()> {
         group.check(&survey, &target, options.deletes_unmanaged_pods)?;
         group.pods.iter().try_for_each(|pod| evict(admin, pod, true))?;
         eprintln!("{}", group.describe(&target));
+    }
+    let nodes: BTreeSet<&str> = away.iter().flat_map(|volume| [volume.node.as_str(), target.name]).collect();
+    for node in nodes {
+        let description = survey.host_of(node).and_then(|host| host.description.as_ref().ok());
+        if description.is_some_and(|description| !description.moves_attributes) {
+            eprintln!(
+                "Warning: the release on {node} does not keep extended attributes and ACLs in a move. If the files \
+                 have any, upgrade it first: kubus upgrade"
+            );
+        }
     }
     arrived.iter().for_each(|volume| eprintln!("{} is on {} already", volume.claim(), target.name));
     if options.is_dry_run {

@@ -19,6 +19,11 @@ fn assert_fails(result: anyhow::Result<String>, expected: &str) {
     assert!(error.contains(expected), "{error}");
 }
 
+/// Runs `attributes.py`, which reads a volume's metadata without any code of Kubus.
+pub fn attributes(action: &str, volume: &std::path::Path) -> String {
+    output(Command::new("python3").args(["-c", include_str!("attributes.py"), action]).arg(volume)).unwrap()
+}
+
 fn kubectl(kubeconfig: &std::path::Path, arguments: &[&str]) -> anyhow::Result<String> {
     output(Command::new("kubectl-1.36").args(arguments).env("KUBECONFIG", kubeconfig).env("NO_PROXY", "*"))
 }

@@ -1,7 +1,7 @@
 //! `kubus volume move` between hosts.
 
-use super::assert_fails;
 use super::site::{CLAIM, Site};
+use super::{assert_fails, attributes};
 
 #[test]
 fn a_claim_moves_between_hosts_and_an_interrupted_move_gives_it_back() {
@@ -10,6 +10,7 @@ fn a_claim_moves_between_hosts_and_an_interrupted_move_gives_it_back() {
     let has_pod_on = |node: &str| Ok(site.kubus("get pod db-0 -n app1 -o wide")?.contains(node) && site.is_ready(1)?);
     site.write(1, 1).unwrap();
     let original = site.volume(site.control(), 1).unwrap();
+    let metadata = attributes("write", &original);
 
     site.kubus("create poddisruptionbudget db -n app1 --selector=app=db --min-available=1").unwrap();
     assert_fails(site.kubus(&line(site.control_node())), "disruption budget");
@@ -30,6 +31,7 @@ fn a_claim_moves_between_hosts_and_an_interrupted_move_gives_it_back() {
         site.kubus(&line(node)).unwrap();
         site.wait("the pod", || has_pod_on(node)).unwrap();
         assert_eq!(site.read(site.control(), 1).unwrap(), Some(version));
+        assert_eq!(attributes("list", &site.volume(site.control(), 1).unwrap()), metadata);
         assert_eq!(original.exists(), node != site.control_node());
     }
     assert_eq!(original.with_file_name(".replaced").read_dir().unwrap().count(), 1);
