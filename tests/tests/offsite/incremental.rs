@@ -1,10 +1,14 @@
 //! Backups of volumes in restic's format.
 
-use super::assert_fails;
 use super::site::{CLAIM, Site};
+use super::{assert_fails, attributes};
+use kubus_tests::testbed::command::output;
+use kubus_tests::{require, tools};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::process::Command;
 
 const LARGE_BYTES: usize = 24 << 20;
 
@@ -24,6 +28,63 @@ fn count(site: &Site, repository: &str, kind: &str) -> usize {
 
 fn newest_backup(site: &Site) -> String {
     site.kubus("backup list").unwrap().lines().last().unwrap().split(' ').next().unwrap().to_owned()
+}
+
+fn directory_of(site: &Site, claim: &str) -> PathBuf {
+    let volume = site.kubus(&format!("get pvc {claim} -o jsonpath={{.spec.volumeName}}")).unwrap();
+    site.kubus(&format!("get pv {volume} -o jsonpath={{.spec.local.path}}")).unwrap().into()
+}
+
+fn damage(site: &Site, repository: &str) {
+    let mut contents = site.bucket.contents();
+    let packs = contents.objects.iter_mut().filter(|(name, _)| name.starts_with(&format!("{repository}/data/")));
+    packs.max_by_key(|(_, data)| data.len()).unwrap().1[100] ^= 1;
+}
+
+/// Runs `work` while `restic` is the newest version for every process in the sandbox.
+fn with_current_restic(work: impl FnOnce()) {
+    require::sandbox();
+    let installed = tools::require("restic");
+    output(Command::new("mount").arg("--bind").arg(tools::require("restic-current")).arg(&installed)).unwrap();
+    work();
+    output(Command::new("umount").arg("--lazy").arg(&installed)).unwrap();
+}
+
+#[test]
+fn the_oldest_and_the_current_restic_take_turns_on_one_repository() {
+    let site = Site::start(&["--backup-incremental=true"]).unwrap();
+    site.kubus(&format!("annotate pvc {CLAIM} -n app0 kubus.io/backup=false")).unwrap();
+    let metadata = attributes("write", &site.volume(site.control(), 1).unwrap());
+    let newest = || site.stored_in(&newest_backup(&site), 1).unwrap().pop().unwrap();
+    let back_up_check_and_prune = |version: u32| {
+        site.write(1, version).unwrap();
+        site.kubus("backup upload").unwrap();
+        let stored = newest();
+        let files = || ["snapshots", "locks"].map(|kind| count(&site, stored["repository"].as_str().unwrap(), kind));
+        site.restic(&stored, &["backup", "--time=2020-01-01 00:00:00", &site.file("s3.env")]).unwrap();
+        assert_eq!(files(), [version as usize + 1, 0]);
+        site.kubus("backup check").unwrap();
+        assert_eq!(files(), [version as usize, 0]);
+    };
+    let restore = |version: u32| {
+        site.kubus(&format!("volume restore {CLAIM} -n app1 --key={} --into=copy", site.file("key"))).unwrap();
+        let copy = directory_of(&site, "copy -n app1");
+        assert_eq!(std::fs::read_to_string(copy.join("version")).unwrap(), version.to_string());
+        assert_eq!(attributes("list", &copy), metadata);
+        site.kubus("delete pvc copy -n app1").unwrap();
+        site.wait("the copy's deletion", || Ok(!site.kubus("get pv")?.contains("app1/copy"))).unwrap();
+    };
+
+    with_current_restic(|| back_up_check_and_prune(1));
+    restore(1);
+    back_up_check_and_prune(2);
+    with_current_restic(|| {
+        restore(2);
+        back_up_check_and_prune(3);
+        restore(3);
+        damage(&site, newest()["repository"].as_str().unwrap());
+        assert_fails(site.kubus("backup check"), "app1/data-db-0: its backups are damaged");
+    });
 }
 
 #[test]
@@ -57,10 +118,7 @@ fn only_changes_are_uploaded_an_earlier_state_is_restored_and_damage_is_found() 
     restore(&format!("--into=old --at={between}")).unwrap();
     assert_fails(restore("--into=old"), "already exists");
     site.wait("the new claim", || Ok(site.kubus("get pvc old -n app1")?.contains("Bound"))).unwrap();
-    let volume = site.kubus("get pvc old -n app1 -o jsonpath={.spec.volumeName}").unwrap();
-    let path =
-        std::path::PathBuf::from(site.kubus(&format!("get pv {volume} -o jsonpath={{.spec.local.path}}")).unwrap());
-    assert!(std::fs::read(path.join("large")).unwrap() == random);
+    assert!(std::fs::read(directory_of(&site, "old -n app1").join("large")).unwrap() == random);
     site.kubus("delete pvc old -n app1").unwrap();
 
     // A snapshot that no backup names, and that is too old to belong to a running one.
@@ -76,10 +134,7 @@ fn only_changes_are_uploaded_an_earlier_state_is_restored_and_damage_is_found() 
     site.kubus("backup upload").unwrap();
     assert_eq!(site.read_backup(&newest_backup(&site), 1).unwrap(), [2]);
 
-    let mut contents = site.bucket.contents();
-    let packs = contents.objects.iter_mut().filter(|(name, _)| name.starts_with(&format!("{repository}/data/")));
-    packs.max_by_key(|(_, data)| data.len()).unwrap().1[100] ^= 1;
-    drop(contents);
+    damage(&site, repository);
     assert_fails(site.kubus("backup check"), "app1/data-db-0: its backups are damaged");
     assert_fails(site.kubus("status"), "its backups are damaged");
     site.kubus("backup upload").unwrap();

@@ -1,21 +1,27 @@
 //! The HTTP listener on loopback for one run of restic. A secret in the path keeps other local processes out.
 //! <https://restic.readthedocs.io/en/stable/100_references.html#rest-backend>
 
+use bytes::Bytes;
+use futures::StreamExt;
+use http::{HeaderValue, Method, StatusCode, header};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::{Deserialize, Serialize};
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// The largest file of a repository. restic's packs have 16 MiB, unless one directory's listing is larger.
 pub const BODY_LIMIT_BYTES: u64 = 128 << 20;
-const HEAD_LIMIT_BYTES: u64 = 8 << 10;
-const HEADERS_LIMIT: usize = 32;
 const CONNECTIONS_LIMIT: usize = 32;
+/// Bodies have no timeout: restic reads a pack only as fast as it can use it, and every connection ends with its run.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// restic reads a pack only as fast as it can use it.
-const BODY_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// The media type of a listing with sizes.
 const LISTING_TYPE: &str = "application/vnd.x.restic.rest.v2";
 
@@ -45,7 +51,7 @@ impl Response {
     }
 }
 
-type Exchange = (Request, mpsc::Sender<Response>);
+type Exchange = (Request, oneshot::Sender<Response>);
 
 /// Runs `client` with the listener's URL, and with a check that fails once it should stop. `respond` gets its requests one at a
 /// time, on this thread.
@@ -57,105 +63,163 @@ pub fn serve<T: Send>(
     let address = listener.local_addr()?;
     let prefix = &format!("/{}/", uuid::Uuid::new_v4().simple());
     let is_over = &AtomicBool::new(false);
-    let connections = &AtomicUsize::new(0);
-    let (sender, exchanges) = mpsc::sync_channel::<Exchange>(0);
+    // Each connection has at most one request in it.
+    let (sender, exchanges) = mpsc::channel::<Exchange>();
+    let (running, ended) = oneshot::channel::<()>();
     std::thread::scope(|scope| {
-        scope.spawn(move || {
-            for stream in listener.incoming().take_while(|_| !is_over.load(Ordering::SeqCst)).flatten() {
-                if connections.load(Ordering::SeqCst) < CONNECTIONS_LIMIT {
-                    connections.fetch_add(1, Ordering::SeqCst);
-                    let sender = sender.clone();
-                    scope.spawn(move || {
-                        // restic repeats a request whose connection fails.
-                        _ = handle(stream, prefix, &sender);
-                        connections.fetch_sub(1, Ordering::SeqCst);
-                    });
-                }
-            }
-        });
+        let server = scope.spawn(move || accept(listener, prefix, &sender, ended));
         let client = scope.spawn(move || {
+            let _running = running;
             let check = || if is_over.load(Ordering::SeqCst) { Err(io::Error::other("stopped")) } else { Ok(()) };
-            let result = client(&format!("http://{address}{prefix}"), &check);
-            is_over.store(true, Ordering::SeqCst);
-            // Wakes the loop above.
-            _ = TcpStream::connect(address);
-            result
+            client(&format!("http://{address}{prefix}"), &check)
         });
         let served = exchanges
             .into_iter()
             .try_for_each(|(request, reply)| respond(request).map(|response| _ = reply.send(response)));
         is_over.store(true, Ordering::SeqCst);
         let result = client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        server.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         served.map(|()| result)
     })
 }
 
-/// Serves the one request of a connection.
-fn handle(stream: TcpStream, prefix: &str, exchanges: &mpsc::SyncSender<Exchange>) -> io::Result<()> {
-    stream.set_read_timeout(Some(HEAD_TIMEOUT))?;
-    let mut input = BufReader::new(&stream);
-    let mut head = Vec::new();
-    let mut limited = input.by_ref().take(HEAD_LIMIT_BYTES);
-    while limited.read_until(b'\n', &mut head)? > "\r\n".len() {}
-    let Some((mut request, length)) = parse(&head, prefix) else {
-        return (&stream).write_all(b"HTTP/1.1 400 -\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
-    };
-    stream.set_read_timeout(Some(BODY_TIMEOUT))?;
-    stream.set_write_timeout(Some(BODY_TIMEOUT))?;
-    request.body = vec![0; length];
-    input.read_exact(&mut request.body)?;
-    let content_type = if request.path.ends_with('/') { LISTING_TYPE } else { "application/octet-stream" };
-    let (reply, replies) = mpsc::channel();
-    exchanges.send((request, reply)).map_err(|_| io::ErrorKind::BrokenPipe)?;
-    let response = replies.recv().map_err(io::Error::other)?;
-    let head = format!(
-        "HTTP/1.1 {} -\r\nconnection: close\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\r\n",
-        response.status,
-        response.size.unwrap_or(response.body.len() as u64)
-    );
-    (&stream).write_all(head.as_bytes())?;
-    (&stream).write_all(&response.body)
+/// Serves connections until the sender of `ended` is dropped.
+fn accept(
+    listener: TcpListener,
+    prefix: &str,
+    exchanges: &mpsc::Sender<Exchange>,
+    ended: oneshot::Receiver<()>,
+) -> io::Result<()> {
+    let mut server = http1::Builder::new();
+    // An idle connection's timeout would race with its next request. With `half_close`, a request that restic has given up
+    // counts against the limit for as long as it is queued.
+    server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).keep_alive(false).half_close(true);
+    let service = service_fn(|request| handle(request, prefix, exchanges));
+    listener.set_nonblocking(true)?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        let connections = futures::stream::poll_fn(|context| listener.poll_accept(context).map(Some));
+        let serving = connections.for_each_concurrent(CONNECTIONS_LIMIT, async |accepted| {
+            // restic repeats a request whose connection fails.
+            if let Ok((stream, _)) = accepted {
+                _ = server.serve_connection(TokioIo::new(stream), &service).await;
+            }
+        });
+        tokio::select! {
+            () = serving => {}
+            _ = ended => {}
+        }
+        Ok(())
+    })
 }
 
-/// A request without its body, and the length of that.
-fn parse(head: &[u8], prefix: &str) -> Option<(Request, usize)> {
-    let mut headers = [httparse::EMPTY_HEADER; HEADERS_LIMIT];
-    let mut parsed = httparse::Request::new(&mut headers);
-    parsed.parse(head).ok().filter(httparse::Status::is_complete)?;
-    let header = |name: &str| {
-        let header = parsed.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
-        str::from_utf8(header.value).ok()
+/// An error closes the connection.
+async fn handle(
+    request: http::Request<Incoming>,
+    prefix: &str,
+    exchanges: &mpsc::Sender<Exchange>,
+) -> anyhow::Result<http::Response<Full<Bytes>>> {
+    let request = match read(request, prefix).await {
+        Ok(request) => request,
+        Err(status) => return Ok(http::Response::builder().status(status).body(Full::default())?),
     };
-    let length: u64 = header("content-length").map_or(Some(0), |length| length.parse().ok())?;
-    if length > BODY_LIMIT_BYTES || header("transfer-encoding").is_some() {
-        return None;
+    let content_type = if request.path.ends_with('/') { LISTING_TYPE } else { "application/octet-stream" };
+    let range = request.range;
+    let (reply, replied) = oneshot::channel();
+    exchanges.send((request, reply))?;
+    let Response { status, size, body } = replied.await?;
+
+    let length = body.len() as u64;
+    let head = http::Response::builder()
+        .header(header::CONTENT_TYPE, content_type)
+        .header(header::CONTENT_LENGTH, size.unwrap_or(length));
+    let head = match range.filter(|_| status == StatusCode::OK) {
+        // restic asks for a whole file in this way, also for an empty one.
+        None | Some((0, None)) => head.status(status),
+        Some(_) if length == 0 => head.status(StatusCode::RANGE_NOT_SATISFIABLE),
+        Some((first, _)) => head
+            .status(StatusCode::PARTIAL_CONTENT)
+            .header(header::CONTENT_RANGE, format!("bytes {first}-{}/*", first.saturating_add(length - 1))),
+    };
+    Ok(head.body(body.into())?)
+}
+
+/// Reads no body of a request that lacks the secret.
+async fn read(request: http::Request<Incoming>, prefix: &str) -> Result<Request, StatusCode> {
+    let (head, mut incoming) = request.into_parts();
+    let path = head.uri.path().strip_prefix(prefix).ok_or(StatusCode::FORBIDDEN)?.to_owned();
+    let range = head.headers.get(header::RANGE).filter(|_| head.method == Method::GET);
+    let range = range.map(|range| parse_range(range).ok_or(StatusCode::RANGE_NOT_SATISFIABLE)).transpose()?;
+    let announced_bytes = incoming.size_hint().lower();
+    if announced_bytes > BODY_LIMIT_BYTES {
+        return Err(StatusCode::PAYLOAD_TOO_LARGE);
     }
-    let range = match header("range") {
-        Some(range) => {
-            let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
-            Some((first.parse().ok()?, last.parse().ok()))
+    let mut body = Vec::with_capacity(announced_bytes as usize);
+    while let Some(frame) = incoming.frame().await {
+        let data = frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default();
+        if (body.len() + data.len()) as u64 > BODY_LIMIT_BYTES {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
         }
-        None => None,
-    };
-    let path = parsed.path?.strip_prefix(prefix)?.split('?').next()?.to_owned();
-    Some((Request { method: parsed.method?.to_owned(), path, range, body: Vec::new() }, length as usize))
+        body.extend_from_slice(&data);
+    }
+    Ok(Request { method: head.method.to_string(), path, range, body })
+}
+
+/// Only `bytes=FIRST-` and `bytes=FIRST-LAST`.
+fn parse_range(range: &HeaderValue) -> Option<(u64, Option<u64>)> {
+    let (first, last) = range.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
+    let first = first.parse().ok()?;
+    if last.is_empty() {
+        return Some((first, None));
+    }
+    last.parse().ok().filter(|last| *last >= first).map(|last| (first, Some(last)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::Write;
+    use std::net::{Shutdown, TcpStream};
+
+    /// Returns the response, and the body that reached the repository. `~` stands for the secret, and `|` for a line's end.
+    fn exchange(request: &str) -> (String, Option<Vec<u8>>) {
+        let mut received = None;
+        let response = serve(
+            |url, _| {
+                let (address, secret) = url.trim_start_matches("http://").split_once('/').expect("a path");
+                let mut stream = TcpStream::connect(address)?;
+                stream.write_all(request.replace("~/", secret).replace('|', "\r\n").as_bytes())?;
+                stream.shutdown(Shutdown::Write)?;
+                io::read_to_string(stream)
+            },
+            |request| {
+                received = Some(request.body);
+                let size = (request.method == "HEAD").then_some(155);
+                Ok(Response { status: 200, size, body: if size.is_some() { Vec::new() } else { b"abc".into() } })
+            },
+        );
+        (response.expect("served").expect("a response"), received)
+    }
 
     #[test]
-    fn only_a_request_with_the_secret_and_a_known_length_is_passed_on() {
-        let parsed = |head: &str| parse(format!("{head}\r\n\r\n").as_bytes(), "/secret/");
-        let (request, length) = parsed("GET /secret/data/ab HTTP/1.1\r\nRange: bytes=5-").expect("valid");
-        assert_eq!((request.path.as_str(), request.range, length), ("data/ab", Some((5, None)), 0));
-        for head in [
-            "GET /guess/config HTTP/1.1",
-            "POST /secret/data/ab HTTP/1.1\r\nContent-Length: 999999999",
-            "POST /secret/data/ab HTTP/1.1\r\nTransfer-Encoding: chunked",
+    fn only_a_whole_request_with_the_secret_is_passed_on_in_any_framing() {
+        for (request, expected, body) in [
+            ("POST /~/?create=true HTTP/1.1|Transfer-Encoding: chunked||0||", "200 OK", Some("")),
+            ("POST /~/data/a HTTP/1.1|Transfer-Encoding: chunked||1;x=y|a|2|bc|0|Sum: 1||", "200 OK", Some("abc")),
+            ("POST /~/data/a HTTP/1.1|Expect: 100-continue|Content-Length: 1||a", "100 Continue", Some("a")),
+            ("HEAD /~/config HTTP/1.1||", "content-length: 155", Some("")),
+            ("GET /~/keys/ HTTP/1.1||", LISTING_TYPE, Some("")),
+            ("GET /~/data/a HTTP/1.1|Range: bytes=0-||", "200 OK", Some("")),
+            ("GET /~/data/a HTTP/1.1|Range: bytes=5-||", "content-range: bytes 5-7/*", Some("")),
+            ("GET /~/data/a HTTP/1.1|Range: bytes=5-4||", "416 Range", None),
+            ("GET /guess/config HTTP/1.1||", "403 Forbidden", None),
+            ("POST /~/data/a HTTP/1.1|Content-Length: 999999999||", "1.1 413", None),
+            ("POST /~/data/a HTTP/1.1|Content-Length: 2||a", "400 Bad", None),
+            ("POST /~/data/a HTTP/1.1|Transfer-Encoding: chunked||1|a|", "400 Bad", None),
         ] {
-            assert!(parsed(head).is_none(), "{head}");
+            let (response, received) = exchange(request);
+            assert!(response.contains(expected), "{request}: {response}");
+            assert_eq!(received.as_deref(), body.map(str::as_bytes), "{request}");
         }
     }
 }

@@ -20,6 +20,8 @@ const PARTS: i64 = 7;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// A younger snapshot may belong to a backup that another control plane has yet to finish.
 const UNFINISHED_AGE: SignedDuration = SignedDuration::from_hours(24);
+/// restic's exit codes for errors in the data, for a missing `config` and for a missing key. Before 0.17, each is 1.
+const DAMAGE_CODES: [i32; 3] = [1, 10, 12];
 
 /// How much data a check reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +101,18 @@ fn unneeded(listing: &Value, needed: Option<&BTreeSet<String>>, now: Timestamp) 
     settled.filter(|id| needed.is_none_or(|needed| !needed.contains(id))).collect()
 }
 
+/// What `restic check` has found. A check that was locked out, was interrupted or has crashed is an error, and not damage.
+fn reports_damage(check: &Output) -> anyhow::Result<bool> {
+    // Before 0.17, this has no exit code of its own.
+    let is_locked = String::from_utf8_lossy(&check.stderr).contains("already locked");
+    ensure!(!is_locked, "it was not checked, since another restic has locked its repository");
+    match check.status.code() {
+        Some(0) => Ok(false),
+        Some(code) if DAMAGE_CODES.contains(&code) => Ok(true),
+        _ => Err(program::failure(check).context("it was not checked")),
+    }
+}
+
 struct Maintainer<'a> {
     uploader: &'a Uploader<'a>,
     name: &'a str,
@@ -124,13 +138,11 @@ impl Maintainer<'_> {
         let subset =
             if depth == Depth::All { "--read-data".to_owned() } else { format!("--read-data-subset={part}/{PARTS}") };
         let output = self.restic(&mut repository, &["check", &subset])?;
-        let is_locked = String::from_utf8_lossy(&output.stderr).contains("already locked");
-        ensure!(!is_locked, "it was not checked, since another restic has locked its repository");
-        output.status.code().with_context(|| program::failure(&output))?;
+        let is_damaged = reports_damage(&output)?;
         let listed: BTreeSet<String> = repository.list("snapshots/")?.into_iter().map(|(id, _)| id).collect();
         drop(repository);
         let damage = match needed.difference(&listed).next() {
-            _ if !output.status.success() => program::failure(&output).to_string(),
+            _ if is_damaged => program::failure(&output).to_string(),
             Some(missing) => format!("the snapshot {missing} is missing"),
             None => {
                 progress.done(format!("The backups of {} are intact", volume.claim()));
@@ -162,6 +174,18 @@ impl Maintainer<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::process::ExitStatusExt;
+
+    #[test]
+    fn only_a_finished_check_reports_damage() {
+        let verdict = |code: i32, errors: &str| {
+            let status = ExitStatusExt::from_raw(code << 8);
+            reports_damage(&Output { status, stdout: Vec::new(), stderr: errors.into() }).ok()
+        };
+        assert_eq!([0, 1, 10, 12].map(|code| verdict(code, "")), [false, true, true, true].map(Some));
+        assert_eq!([2, 11, 130].map(|code| verdict(code, "")), [None; 3]);
+        assert_eq!(verdict(1, "repository is already locked by PID 7"), None);
+    }
 
     #[test]
     fn a_snapshot_stays_while_a_backup_names_it_or_may_yet_do_so() {
