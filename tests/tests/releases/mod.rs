@@ -4,6 +4,9 @@
 //! bucket's contents come with their recovery key.
 #![allow(clippy::unwrap_used)]
 
+mod settings;
+mod volumes;
+
 use crate::offsite::bucket::Bucket;
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::output;
@@ -14,7 +17,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+const LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs `script` beside the fixtures of a release, with `path` as `$0`.
 fn unpack(release: &str, script: &str, path: &Path) -> String {
@@ -35,6 +39,46 @@ fn write_key(home: &Path) {
     std::fs::write(home.join("pki/encryption.yaml"), configuration.to_string()).unwrap();
 }
 
+fn open_home(release: &str, flags: &[&str]) -> Cluster {
+    let prepare = |home: &Path| {
+        write_key(home);
+        unpack(release, r#"tar -xf store.tar.xz -C "$0""#, home);
+    };
+    Cluster::up_prepared(prepare, flags)
+}
+
+/// Serves what a release has uploaded.
+struct ReleasedBucket {
+    bucket: Bucket,
+    /// Has the recovery key and the credentials.
+    files: tempfile::TempDir,
+}
+
+impl ReleasedBucket {
+    fn start(release: &str, archive: &str) -> Self {
+        let files = tempfile::tempdir().unwrap();
+        let bucket = Bucket::start([127, 0, 0, 1].into());
+        let names = unpack(release, &format!(r#"tar -xvf {archive} -C "$0""#), files.path());
+        for name in names.lines().filter(|name| !name.ends_with('/') && *name != "recovery.key") {
+            bucket.contents().objects.insert(name.to_owned(), std::fs::read(files.path().join(name)).unwrap());
+        }
+        std::fs::write(files.path().join("s3.env"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
+        Self { bucket, files }
+    }
+
+    fn restore(&self, home: &Path, flags: &str) {
+        let mut command = Command::new(program("kubus"));
+        command.args(["backup", "restore", "--bucket", &self.bucket.url]);
+        command.arg("--bucket-credentials").arg(self.files.path().join("s3.env"));
+        command.arg("--key").arg(self.files.path().join("recovery.key"));
+        output(command.args(flags.split(' ')).env("KUBUS_HOME", home)).unwrap();
+    }
+}
+
+fn wait_for_orders(cluster: &Cluster, pod: &str, orders: u32) {
+    cluster.wait_for(&format!("kubus exec {pod} -- cat /data/orders"), LIMIT, |found| found == format!("{orders}\n"));
+}
+
 fn assert_whole(release: &str, cluster: &Cluster) {
     let list = cluster.json("kubus get cm,secret,deploy,svc,cj,role,widgets -n kept -l kept=yes");
     let found = list["items"].as_array().unwrap().iter().map(|item| {
@@ -48,11 +92,7 @@ fn assert_whole(release: &str, cluster: &Cluster) {
 #[test]
 fn a_home_opens_whole_and_a_newer_one_is_refused() {
     for release in RELEASES {
-        let prepare = |home: &Path| {
-            write_key(home);
-            unpack(release, r#"tar -xf store.tar.xz -C "$0""#, home);
-        };
-        let cluster = Cluster::up_prepared(prepare, &[]);
+        let cluster = open_home(release, &[]);
         assert_whole(release, &cluster);
         cluster.run("kubus restart");
         assert_whole(release, &cluster);
@@ -79,35 +119,23 @@ fn a_backup_is_restored_whole() {
 #[test]
 fn a_bucket_is_restored_with_the_released_command_and_stored_logs_are_found() {
     images::ensure();
-    let files = tempfile::tempdir().unwrap();
-    let bucket = Bucket::start([127, 0, 0, 1].into());
-    for name in
-        unpack("0.3.0", r#"tar -xvf bucket.tar.xz -C "$0""#, files.path()).lines().filter(|name| name.ends_with(".age"))
-    {
-        bucket.contents().objects.insert(name.to_owned(), std::fs::read(files.path().join(name)).unwrap());
-    }
-    std::fs::write(files.path().join("s3.env"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
-    let directory = files.path().display();
-    let restore = format!(
-        "backup restore --bucket {} --bucket-credentials {directory}/s3.env --key {directory}/recovery.key",
-        bucket.url
-    );
+    ["0.3.0", "0.4.0"].into_iter().for_each(restore_bucket_and_logs);
+}
+
+fn restore_bucket_and_logs(release: &str) {
+    let released = ReleasedBucket::start(release, "bucket.tar.xz");
     let prepare = |home: &Path| {
-        unpack("0.3.0", r#"mkdir -p "$0"; tar -xf logs.tar.xz -C "$0""#, home);
-        let mut command = Command::new(program("kubus"));
-        command.args(restore.split(' ')).args(["--", "--disable=none", "--node-arguments=--log-retention=36500d"]);
-        output(command.env("KUBUS_HOME", home)).unwrap();
+        unpack(release, r#"mkdir -p "$0"; tar -xf logs.tar.xz -C "$0""#, home);
+        released.restore(home, "-- --disable=none --node-arguments=--log-retention=36500d");
     };
     let cluster = Cluster::up_prepared(prepare, &[]);
-    let has_data =
-        || cluster.wait_for("kubus exec db -- cat /data/orders", Duration::from_secs(90), |out| out == "42\n");
-    has_data();
+    wait_for_orders(&cluster, "db", 42);
     assert_eq!(cluster.run("kubus logs --search ^order.(1|60000)$ --since 36500d").lines().count(), 2);
 
     // On loopback nothing shows that the original is gone.
     assert!(cluster.fails("kubus status").contains("as a drill, and uploads no backups"));
-    cluster.run(&format!("kubus {restore} --replace"));
-    has_data();
+    released.restore(cluster.home(), "--replace");
+    wait_for_orders(&cluster, "db", 42);
     cluster.run("kubus backup upload");
     let list = cluster.run("kubus backup list");
     let clusters: Vec<_> =
