@@ -5,20 +5,41 @@ use regex::{Regex, RegexBuilder};
 
 /// Largest compiled expression; `\pL{1,253}` needs more than the crate's default.
 const SIZE_LIMIT_BYTES: usize = 32 << 20;
+/// The largest count of a repetition in Go.
+const REPEAT_LIMIT: u64 = 1000;
 
 /// Compiles a pattern as Go would read it.
 pub fn compile(pattern: &str) -> Result<Regex, regex::Error> {
-    let mut translator = Translator { rest: pattern, out: String::new() };
-    translator.pattern();
-    RegexBuilder::new(&translator.out).octal(true).size_limit(SIZE_LIMIT_BYTES).build()
+    Translator::run(pattern).build()
+}
+
+/// Why Go refuses a pattern. [`compile`] is more lenient, so that stored patterns keep their meaning.
+pub(crate) fn problem(pattern: &str) -> Option<String> {
+    let translator = Translator::run(pattern);
+    match translator.build() {
+        Ok(_) => translator.rust_only.map(str::to_owned),
+        Err(error) => error.to_string().lines().last().map(str::to_owned),
+    }
 }
 
 struct Translator<'a> {
     rest: &'a str,
     out: String,
+    /// Go's error for syntax that only the `regex` crate has.
+    rust_only: Option<&'static str>,
 }
 
 impl<'a> Translator<'a> {
+    fn run(pattern: &'a str) -> Self {
+        let mut translator = Self { rest: pattern, out: String::new(), rust_only: None };
+        translator.pattern();
+        translator
+    }
+
+    fn build(&self) -> Result<Regex, regex::Error> {
+        RegexBuilder::new(&self.out).octal(true).size_limit(SIZE_LIMIT_BYTES).build()
+    }
+
     fn next(&mut self) -> Option<char> {
         let mut characters = self.rest.chars();
         let next = characters.next();
@@ -47,13 +68,50 @@ impl<'a> Translator<'a> {
                 '\\' => _ = self.escape(),
                 '[' => self.class(),
                 '{' if !starts_with_count(self.rest) => self.literal('{'),
+                '*' | '+' | '?' | '{' => self.repetition(character),
+                '(' if self.eat("?") => self.group_options(),
                 other => self.out.push(other),
             }
         }
     }
 
+    fn repetition(&mut self, operator: char) {
+        self.out.push(operator);
+        if operator == '{' {
+            let counts = self.until("}");
+            self.out.extend([counts, "}"]);
+            if counts.split(',').any(|count| count.parse::<u64>().is_ok_and(|count| count > REPEAT_LIMIT)) {
+                self.rust_only = Some("invalid repeat count");
+            }
+        }
+        if self.eat("?") {
+            self.out.push('?');
+        }
+        if self.rest.starts_with(['*', '+', '?']) || self.rest.strip_prefix('{').is_some_and(starts_with_count) {
+            self.rust_only = Some("invalid nested repetition operator");
+        }
+    }
+
+    /// Translates what follows `(?`.
+    fn group_options(&mut self) {
+        let after_opening = self.rest.strip_prefix("P<").or(self.rest.strip_prefix('<')).unwrap_or_default();
+        let is_name = |name: &str| !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+        // Names are dropped, since Go lets them repeat and start with a digit.
+        if let Some((_, rest)) = after_opening.split_once('>').filter(|(name, _)| is_name(name)) {
+            self.rest = rest;
+            return self.out.push('(');
+        }
+        if !self.rest.trim_start_matches(['i', 'm', 's', 'U', '-']).starts_with([':', ')']) {
+            self.rust_only = Some("invalid or unsupported Perl syntax");
+        }
+        self.out += "(?";
+    }
+
     /// Translates what follows a backslash, and returns whether it is a single character.
     fn escape(&mut self) -> bool {
+        if self.rest.starts_with(['u', 'U']) {
+            self.rust_only = Some("invalid escape sequence");
+        }
         let (text, is_single) = match self.next() {
             // These are ASCII in Go and Unicode in Rust.
             Some('d') => ("[0-9]".to_owned(), false),
@@ -153,5 +211,9 @@ mod tests {
         for invalid in ["(", "[a", "[z-a]", r"(a)\1", "(?=a)", "\\"] {
             assert!(compile(invalid).is_err(), "{invalid}");
         }
+        for rust_only in ["a++", "a{2}{3}", "a{1,1001}", "(?x)a", r"\u0041"] {
+            assert!(compile(rust_only).is_ok() && problem(rust_only).is_some(), "{rust_only}");
+        }
+        assert_eq!(problem(r"(?i)(?P<1>a+?)(?<1>\++)(?:b{1000})?"), None);
     }
 }

@@ -183,7 +183,7 @@ fn make(definition: &Definition) -> CustomRow {
         fields: no_fields,
         scope: no_scope,
     };
-    // A path that cannot be read was refused with its definition; were it here, its cell would be empty.
+    // A path that cannot be read got a warning with its definition. Its cell is empty.
     let path = |text: &str| Path::parse_relaxed(text).ok();
     CustomRow {
         row,

@@ -7,12 +7,14 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kubus_proto::internal::json::text;
 use kubus_proto::internal::sort::SharedSort;
 use serde_json::{Map, Value};
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 /// Maximum schema depth. Anything deeper is untyped.
 const DEPTH_LIMIT: usize = 128;
 /// The field that holds `ObjectMeta`.
 const METADATA: &str = "metadata";
+const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
 
 /// ConfigMap's types, used only for `ObjectMeta`.
 static METADATA_SOURCE: LazyLock<Types> =
@@ -46,7 +48,8 @@ impl Compiler {
         if depth > DEPTH_LIMIT {
             return Node::Any;
         }
-        if schema["x-kubernetes-int-or-string"] == true {
+        // Unlike validation, an apply goes by the declared type if there is one.
+        if schema["x-kubernetes-int-or-string"] == true && text(&schema["type"]).is_empty() {
             return Node::Scalar(Scalar::Any);
         }
         if schema["x-kubernetes-embedded-resource"] == true {
@@ -60,7 +63,12 @@ impl Compiler {
                     "map" => Relation::Keyed(keys(schema)),
                     _ => Relation::Atomic,
                 };
-                Node::List { item: Box::new(self.node(&schema["items"], depth + 1)), relation }
+                // A list that preserves unknown fields does so in its items.
+                let mut item = Cow::Borrowed(&schema["items"]);
+                if schema[PRESERVE] == true && item.is_object() {
+                    item.to_mut()[PRESERVE] = Value::Bool(true);
+                }
+                Node::List { item: Box::new(self.node(&item, depth + 1)), relation }
             }
             "string" => Node::Scalar(Scalar::Text),
             "integer" | "number" => Node::Scalar(Scalar::Number),
@@ -71,7 +79,7 @@ impl Compiler {
 
     fn map(&mut self, schema: &Value, depth: usize) -> Node {
         let atomic = text(&schema["x-kubernetes-map-type"]) == "atomic";
-        let open = schema["x-kubernetes-preserve-unknown-fields"] == true;
+        let open = schema[PRESERVE] == true;
         let item = match &schema["additionalProperties"] {
             Value::Object(_) => Some(self.node(&schema["additionalProperties"], depth + 1)),
             Value::Bool(true) => Some(Node::Any),

@@ -86,7 +86,8 @@ impl<'s> Kind<'s> {
     fn element(&self) -> Kind<'s> {
         match self {
             Kind::List(inner) => (**inner).clone(),
-            Kind::Map(_) => Kind::Text,
+            // A map literal, whose values are not inferred, may have other keys than strings.
+            Kind::Map(values) if **values != Kind::Dyn => Kind::Text,
             _ => Kind::Dyn,
         }
     }
@@ -237,7 +238,7 @@ impl<'s> Checker<'_, 's> {
     }
 
     fn ident(&mut self, at: &IdedExpr, name: &str) -> Kind<'s> {
-        const TYPES: [&str; 12] = [
+        const TYPES: [&str; 13] = [
             "bool",
             "bytes",
             "double",
@@ -250,6 +251,7 @@ impl<'s> Checker<'_, 's> {
             "type",
             "uint",
             "google",
+            "net",
         ];
         if let Some(kind) = self.find(name) {
             return kind;

@@ -1,6 +1,6 @@
 //! Converts JSON to CEL values, typed by a schema if there is one.
 
-use crate::custom::schema::{Additional, Structural, Type};
+use crate::custom::schema::{Additional, Structural, Type, duration_nanoseconds};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cel::common::ast::{Expr, IdedExpr, LiteralValue, operators};
@@ -93,7 +93,7 @@ fn formatted<'v>(format: &str, text: &'v str) -> JsonValue<'v> {
     let special = match format {
         "date-time" | "datetime" => TIMESTAMP.of(text),
         "date" => TIMESTAMP.of(&format!("{text}T00:00:00Z")),
-        "duration" => DURATION.of(text),
+        "duration" => duration_nanoseconds(text).and_then(|length| DURATION.of(&format!("{length}ns"))),
         "byte" => STANDARD.decode(text).ok().map(|bytes| Box::new(CelBytes::from(bytes)) as JsonValue<'v>),
         _ => None,
     };

@@ -1,7 +1,7 @@
 //! A compiled CRD: everything that serving its custom resources needs, parsed once.
 
 use super::rules::Rules;
-use super::schema::{Structural, prune};
+use super::schema::{Structural, prune, prune_defaults};
 use kubus_proto::KindRow;
 use kubus_proto::internal::json::{text, texts};
 use kubus_proto::kinds::custom::{CustomColumn, Definition, ScalePaths, TooManyKinds, intern};
@@ -132,7 +132,8 @@ impl CustomVersion {
             &spec["names"]
         };
         let document = version["schema"]["openAPIV3Schema"].clone();
-        let schema = Structural::parse(&document);
+        let mut schema = Structural::parse(&document);
+        prune_defaults(&mut schema);
         let scale = &version["subresources"]["scale"];
         let scale = scale.is_object().then(|| ScalePaths {
             spec: text(&scale["specReplicasPath"]).to_owned(),

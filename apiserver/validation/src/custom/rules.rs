@@ -1,7 +1,7 @@
 //! CRD validation rules (`x-kubernetes-validations`), compiled once and evaluated for every object.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules>
 
-use super::schema::{Additional, ListType, Rule, Structural, is_unchanged, old_items};
+use super::schema::{Additional, ListType, Rule, Structural, Type, is_unchanged, old_items, resolve_field_path};
 use crate::cel::{Budget, CompileError, EvaluationError, Expression, Kind, Scope, shaped};
 use cel::common::types::CelOptional;
 use kubus_proto::status::Cause;
@@ -51,15 +51,24 @@ fn compile_rule(rule: &Rule, shape: &Structural, whole: bool) -> Result<Compiled
     Ok(Compiled { rule: rule.clone(), condition, message, transition })
 }
 
-/// Validates the rules of the schema at `path` in its CRD.
-pub fn check_rules(path: &str, schema: &Structural) -> Vec<Cause> {
-    let mut causes = Vec::new();
-    walk(path, schema, true, true, &mut causes);
-    causes
+/// Whether Kubernetes has a CEL type for the values of a schema.
+fn is_typed(shape: &Structural) -> bool {
+    match (shape.kind, &shape.items, &shape.additional) {
+        _ if shape.int_or_string => true,
+        (Some(Type::Array), Some(inner), _) | (Some(Type::Object), _, Some(Additional::Schema(inner))) => {
+            is_typed(inner)
+        }
+        (kind, ..) => kind.is_some(),
+    }
 }
 
 fn walk(path: &str, shape: &Structural, whole: bool, correlated: bool, causes: &mut Vec<Cause>) -> Rules {
     let whole = whole || shape.embedded;
+    // The rules are compiled nevertheless, because earlier releases stored and enforced such rules.
+    if !shape.rules.is_empty() && !is_typed(shape) {
+        let detail = "rules need a schema with a type, also for the items of a list and the values of a map";
+        causes.push(forbidden(format!("{path}.x-kubernetes-validations"), detail));
+    }
     let mut own = Vec::new();
     for (i, rule) in shape.rules.iter().enumerate() {
         let path = format!("{path}.x-kubernetes-validations[{i}]");
@@ -118,7 +127,33 @@ fn invalid(field: String, value: &Value, detail: &str) -> Cause {
 impl Rules {
     /// Compiles a schema's rules, skipping invalid ones.
     pub fn of(schema: &Structural) -> Self {
-        walk("", schema, true, true, &mut Vec::new())
+        Self::compile("", schema).0
+    }
+
+    /// Compiles the rules of the schema at `path` in its CRD, and returns the errors of the invalid ones.
+    pub(super) fn compile(path: &str, schema: &Structural) -> (Self, Vec<Cause>) {
+        let mut causes = Vec::new();
+        let rules = walk(path, schema, true, true, &mut causes);
+        (rules, causes)
+    }
+
+    pub(super) fn of_field(&self, name: &str) -> Option<&Self> {
+        self.fields.get(name)
+    }
+
+    pub(super) fn of_items(&self) -> Option<&Self> {
+        self.items.as_deref()
+    }
+
+    /// Evaluates the rules for a default, both as an unchanged value and as a new one.
+    pub(super) fn check_default(&self, path: &str, shape: &Structural, default: &Value) -> Vec<Cause> {
+        let mut evaluator = Evaluator::default();
+        for old in [Some(default), None] {
+            if evaluator.causes.is_empty() {
+                evaluator.walk(self, shape, path, false, default, old);
+            }
+        }
+        evaluator.causes.into_iter().map(|(cause, _)| cause).collect()
     }
 
     /// Whether there are none.
@@ -129,12 +164,13 @@ impl Rules {
     /// Evaluates all rules for an object. Transition rules compare it with `old`, and other rules may fail for the
     /// values that it leaves unchanged.
     pub fn check(&self, schema: &Structural, new: &Value, old: Option<&Value>) -> Vec<Cause> {
-        let mut evaluator = Evaluator { budget: Budget::default(), causes: Vec::new(), budget_exhausted: false };
+        let mut evaluator = Evaluator::default();
         evaluator.walk(self, schema, "", true, new, old);
         evaluator.causes.into_iter().map(|(cause, _)| cause).collect()
     }
 }
 
+#[derive(Default)]
 struct Evaluator {
     budget: Budget,
     /// Each with whether ratcheting applies to it.
@@ -237,7 +273,10 @@ impl Evaluator {
         let text = self.message(compiled, scope);
         let field = match rule.field_path.as_str() {
             "" => field.to_owned(),
-            below => format!("{path}{below}").trim_start_matches('.').to_owned(),
+            below => {
+                let below = resolve_field_path(shape, below).map_or_else(|_| below.to_owned(), |(printed, _)| printed);
+                format!("{path}.{}", below.trim_start_matches('.')).trim_start_matches('.').to_owned()
+            }
         };
         let cause = match rule.reason.as_str() {
             "FieldValueForbidden" => forbidden(field, text),
@@ -265,6 +304,10 @@ impl Evaluator {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn check_rules(path: &str, schema: &Structural) -> Vec<Cause> {
+        Rules::compile(path, schema).1
+    }
 
     fn schema(spec: Value) -> Structural {
         Structural::parse(&json!({"type": "object", "properties": {"spec": spec}}))

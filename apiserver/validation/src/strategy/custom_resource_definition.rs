@@ -11,9 +11,12 @@ pub static STRATEGY: Strategy = Strategy {
     schema: schema_of!(CustomResourceDefinition),
     defaults: definition::default,
     prepare_create: |object| prepare::first_generation(object, json!({})),
-    rules: definition::check,
-    create_rules: |new, causes| definition::check_costs(new, &Value::Null, causes),
+    create_rules: |new, causes| {
+        definition::check(new, causes);
+        definition::check_costs(new, &Value::Null, causes);
+    },
     update_rules: |new, old, causes| {
+        definition::check_changed(new, old, causes);
         definition::check_update(new, old, causes);
         definition::check_costs(new, old, causes);
     },

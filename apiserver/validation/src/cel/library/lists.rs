@@ -1,13 +1,22 @@
-//! Kubernetes' functions of lists: `isSorted`, `sum`, `min`, `max`, `indexOf`, `lastIndexOf`.
+//! Kubernetes' functions of lists: `isSorted`, `sum`, `min`, `max`, `indexOf`, `lastIndexOf`, and those that
+//! return or take optional values.
 
 use super::failed;
-use cel::common::types::{CelBool, CelInt, DYN_TYPE, LIST_TYPE};
+use cel::common::types::{CelBool, CelInt, CelList, CelOptional, DYN_TYPE, LIST_TYPE};
 use cel::common::value::{CowVal, Val};
 use cel::{DeclarationError, Env, ExecutionError};
 use std::cmp::Ordering;
 
 pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     env.add_member_overload("isSorted", "list.isSorted()", LIST_TYPE, vec![], is_sorted)?;
+    env.add_member_overload("first", "list.first()", LIST_TYPE, vec![], |list| {
+        Ok(optional(items(&list[0]).first().copied()))
+    })?;
+    env.add_member_overload("last", "list.last()", LIST_TYPE, vec![], |list| {
+        Ok(optional(items(&list[0]).last().copied()))
+    })?;
+    env.add_member_overload("unwrapOpt", "list.unwrapOpt()", LIST_TYPE, vec![], present_values)?;
+    env.add_overload("optional.unwrap", "optional.unwrap(list)", vec![LIST_TYPE], present_values)?;
     env.add_member_overload("sum", "list.sum()", LIST_TYPE, vec![], sum)?;
     env.add_member_overload("min", "list.min()", LIST_TYPE, vec![], |list| extreme(list, "min", Ordering::Less))?;
     env.add_member_overload("max", "list.max()", LIST_TYPE, vec![], |list| extreme(list, "max", Ordering::Greater))?;
@@ -29,6 +38,20 @@ pub(super) fn items<'a, 'v>(list: &'a CowVal<'_, 'v>) -> Vec<&'a (dyn Val + 'v)>
         }
     }
     all
+}
+
+fn optional<'b, 'v>(item: Option<&(dyn Val + 'v)>) -> CowVal<'b, 'v> {
+    CowVal::owned(item.map_or_else(CelOptional::none, |item| CelOptional::of(item.clone_as_boxed())))
+}
+
+/// The values in a list of optionals.
+fn present_values<'b, 'v>(arguments: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, ExecutionError> {
+    let mut values: Vec<Box<dyn Val + 'v>> = Vec::new();
+    for item in items(&arguments[0]) {
+        let item = item.downcast_ref::<CelOptional>().ok_or_else(|| failed("unwrapOpt", "an item is not optional"))?;
+        values.extend(item.inner().map(|value| value.clone_as_boxed()));
+    }
+    Ok(CowVal::owned(CelList::from(values)))
 }
 
 fn compare(a: &dyn Val, b: &dyn Val) -> Result<Ordering, ExecutionError> {

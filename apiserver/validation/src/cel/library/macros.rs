@@ -28,6 +28,9 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     env.add_macro(Macro::receiver("exists", 3, |helper, target, arguments| {
         over_two(helper, target, arguments, |helper, inner| Loop::quantified(helper, inner, false))
     }))?;
+    for name in ["existsOne", "exists_one"] {
+        env.add_macro(Macro::receiver(name, 3, exists_one))?;
+    }
     for arguments in [3, 4] {
         env.add_macro(Macro::receiver("transformList", arguments, |helper, target, arguments| {
             over_two(helper, target, arguments, Loop::collected)
@@ -170,6 +173,19 @@ fn over_two(
         result: result(helper),
     };
     Ok(Some(helper.next_expr(Expr::Comprehension(Box::new(over)))))
+}
+
+/// Expands a two-variable `existsOne`: collects one item for each match, and counts them.
+fn exists_one(
+    helper: &mut MacroExprHelper<'_>,
+    target: &mut Option<IdedExpr>,
+    arguments: &mut Vec<IdedExpr>,
+) -> Result<Option<IdedExpr>, ParseError> {
+    arguments.push(literal(helper, true));
+    let Some(matches) = over_two(helper, target, arguments, Loop::collected)? else { return Ok(None) };
+    let count = call(helper, "size", vec![matches]);
+    let one = helper.next_expr(Expr::Literal(LiteralValue::Int(1i64.into())));
+    Ok(Some(call(helper, operators::EQUALS, vec![count, one])))
 }
 
 /// Expands a two-variable comprehension that yields maps, and merges them.

@@ -18,6 +18,7 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     cel::add_member_overload!(env, fn is_integer: (Quantity) -> CelBool)?;
     cel::add_member_overload!(env, fn as_integer: (Quantity) -> Result<CelInt>)?;
     cel::add_member_overload!(env, fn as_approximate_float: (Quantity) -> CelDouble)?;
+    cel::add_overload!(env, fn sign: (Quantity) -> CelInt, name = "sign", id = "sign(quantity)")?;
     cel::add_member_overload!(env, fn sign: (Quantity) -> CelInt)?;
     cel::add_member_overload!(env, fn add: (Quantity, Quantity) -> Quantity)?;
     cel::add_member_overload!(env, fn add_number: (Quantity, CelInt) -> Quantity, name = "add")?;

@@ -13,12 +13,14 @@ mod tests;
 pub(crate) use cost::check_costs;
 pub use status::{FINALIZER, hold_for_objects, is_established, update_status};
 
+use super::schema::Stages;
 use crate::strategy::at::At;
 use kubus_proto::defaulting;
 use kubus_proto::internal::json::text;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 use serde_json::{Value, json};
+use std::collections::HashSet;
 
 /// The annotation that approves a CRD in a protected Kubernetes group.
 const APPROVAL: &str = "api-approved.kubernetes.io";
@@ -44,8 +46,34 @@ pub fn default(definition: &mut Value) {
     }
 }
 
-/// Validates a new or updated CRD.
+/// Validates a new CRD.
 pub fn check(definition: &Value, causes: &mut Vec<Cause>) {
+    check_stages(definition, Stages::UntilError, causes);
+}
+
+/// Like [`check`], but excuses the errors that `old` has too. An earlier release with fewer rules may have stored it.
+pub(crate) fn check_changed(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+    let errors = |definition: &Value, stages: Stages| {
+        let mut found = Vec::new();
+        check_stages(definition, stages, &mut found);
+        found
+    };
+    let found = errors(new, Stages::UntilError);
+    if found.is_empty() {
+        return;
+    }
+    let excused: HashSet<String> = errors(old, Stages::All).iter().map(without_indices).collect();
+    let found = if excused.is_empty() { found } else { errors(new, Stages::All) };
+    causes.extend(found.into_iter().filter(|cause| !excused.contains(&without_indices(cause))));
+}
+
+/// Identifies an error, even after a version or a rule was inserted before its own.
+fn without_indices(cause: &Cause) -> String {
+    let error = format!("{}: {}", cause.field, cause.message);
+    error.split_inclusive('[').map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit())).collect()
+}
+
+fn check_stages(definition: &Value, stages: Stages, causes: &mut Vec<Cause>) {
     let spec = &definition["spec"];
     let (group, plural) = (text(&spec["group"]), text(&spec["names"]["plural"]));
     if text(&definition["metadata"]["name"]) != format!("{plural}.{group}") {
@@ -60,7 +88,7 @@ pub fn check(definition: &Value, causes: &mut Vec<Cause>) {
         other => causes.push(not_supported("spec.scope", other, &["Cluster", "Namespaced"])),
     }
     names::check(&spec["names"], causes);
-    versions::check(spec, causes);
+    versions::check(spec, stages, causes);
     versions::check_conversion(&At::root(definition, "spec"), causes);
     if spec["preserveUnknownFields"] == true {
         let detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in \
@@ -71,7 +99,9 @@ pub fn check(definition: &Value, causes: &mut Vec<Cause>) {
 
 /// Returns the warnings for a valid CRD.
 pub fn warnings(definition: &Value) -> Vec<String> {
-    versions::warnings(&definition["spec"])
+    let mut warnings = versions::warnings(&definition["spec"]);
+    warnings.extend(subresources::column_warnings(&definition["spec"]));
+    warnings
 }
 
 /// A CRD under `k8s.io` or `kubernetes.io` needs the approval annotation.
@@ -85,13 +115,22 @@ fn check_approval(definition: &Value, group: &str, causes: &mut Vec<Cause>) {
     let see = "see https://github.com/kubernetes/enhancements/pull/1111";
     if approval.is_empty() {
         causes.push(required(field, &format!("protected groups must have approval annotation {APPROVAL:?}, {see}")));
-    } else if !approval.starts_with("unapproved") && !approval.starts_with("https://") {
+    } else if !approval.starts_with("unapproved") && !is_url_with_host(approval) {
         let detail = format!(
             "protected groups must have approval annotation {APPROVAL:?} with either a URL or a reason \
             starting with \"unapproved\", {see}"
         );
         causes.push(invalid(field, approval, detail));
     }
+}
+
+fn is_url_with_host(text: &str) -> bool {
+    let Some((scheme, rest)) = text.split_once("://") else { return false };
+    let host = rest.split(['/', '?']).next().unwrap_or_default();
+    scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
+        && !host.is_empty()
+        && !host.contains(' ')
 }
 
 /// Validates the immutable fields of a CRD update.

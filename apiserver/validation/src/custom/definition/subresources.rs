@@ -1,7 +1,7 @@
-//! Validation of the JSON paths in a CRD version: scale subresource, printer columns and selectable fields.
+//! Validation of a CRD version's subresources, printer columns and selectable fields.
 
-use crate::custom::schema::{Structural, Type};
-use kubus_proto::internal::json::text;
+use crate::custom::schema::{Structural, Type, resolve_field_path};
+use kubus_proto::internal::json::{items, text};
 use kubus_proto::jsonpath::Path;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, required};
@@ -14,11 +14,35 @@ const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float
 /// Maximum number of selectable fields of a version.
 const SELECTABLE_LIMIT: usize = 8;
 
-/// Whether a path is plain names joined with dots.
-fn is_simple(path: &str) -> bool {
-    let good =
-        |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-'));
-    path.strip_prefix('.').is_some_and(|rest| rest.split('.').all(good))
+/// The keywords that the root may not have if the status is validated on its own.
+const WHOLE_OBJECT_KEYWORDS: [&str; 15] = [
+    "additionalProperties",
+    "allOf",
+    "anyOf",
+    "default",
+    "enum",
+    "maxProperties",
+    "minProperties",
+    "not",
+    "nullable",
+    "oneOf",
+    "x-kubernetes-embedded-resource",
+    "x-kubernetes-int-or-string",
+    "x-kubernetes-list-map-keys",
+    "x-kubernetes-list-type",
+    "x-kubernetes-map-type",
+];
+
+/// Validates the root of the schema at `path` for the status subresource.
+pub(super) fn check_status(path: &str, version: &Value, causes: &mut Vec<Cause>) {
+    if !version["subresources"]["status"].is_object() {
+        return;
+    }
+    let root = &version["schema"]["openAPIV3Schema"];
+    for keyword in WHOLE_OBJECT_KEYWORDS.into_iter().filter(|keyword| !root[*keyword].is_null()) {
+        let detail = "is not allowed at the root of the schema if the status subresource is enabled";
+        causes.push(invalid(path, keyword, detail));
+    }
 }
 
 /// Validates the paths of the scale subresource.
@@ -41,8 +65,8 @@ pub(super) fn check(path: &str, version: &Value, causes: &mut Vec<Cause>) {
         match found {
             "" if wanted => causes.push(required(at, "")),
             "" => {}
-            found if !is_simple(found) => {
-                causes.push(invalid(at, found, "must be a simple json path in dot notation"));
+            found if !found.starts_with('.') => {
+                causes.push(invalid(at, found, "must be a simple json path starting with ."));
             }
             found if !places.iter().any(|place| found.starts_with(place)) => causes.push(invalid(at, found, detail)),
             _ => {}
@@ -78,18 +102,40 @@ pub(super) fn check_columns(path: &str, version: &Value, causes: &mut Vec<Cause>
                 let detail = "must be a simple json path starting with .";
                 causes.push(invalid(format!("{path}.jsonPath"), found, detail));
             }
-            found => {
-                if let Err(error) = Path::parse_relaxed(found) {
-                    causes.push(invalid(format!("{path}.jsonPath"), found, format!("is an invalid jsonPath: {error}")));
-                }
-            }
+            _ => {}
         }
     }
+}
+
+/// Kubernetes accepts a column whose path does not parse, so that is only a warning.
+pub(super) fn column_warnings(spec: &Value) -> impl Iterator<Item = String> {
+    let columns = items(&spec["versions"]).flat_map(|version| items(&version["additionalPrinterColumns"]));
+    columns.filter_map(|column| {
+        let error = Path::parse_relaxed(text(&column["jsonPath"])).err()?;
+        Some(format!("printer column {} stays empty, because its jsonPath is invalid: {error}", column["name"]))
+    })
+}
+
+fn selectable_problem(schema: &Structural, path: &str) -> Option<String> {
+    let problem = match resolve_field_path(schema, path).map(|(_, shape)| shape?.kind) {
+        _ if path.contains('[') => "is an invalid path: array notation is not allowed",
+        Err(error) => return Some(format!("is an invalid path: {error}")),
+        Ok(_) if path.starts_with(".metadata.") => "must not point to fields in metadata",
+        Ok(Some(Type::String | Type::Integer | Type::Boolean)) => return None,
+        Ok(_) => {
+            "must point to a field of type string, boolean or integer. Enum string fields and strings with formats \
+             are allowed."
+        }
+    };
+    Some(problem.to_owned())
 }
 
 /// Validates selectable fields, which must be scalars in the schema.
 pub(super) fn check_selectable(path: &str, version: &Value, causes: &mut Vec<Cause>) {
     let fields = version["selectableFields"].as_array().map(Vec::as_slice).unwrap_or_default();
+    if fields.is_empty() {
+        return;
+    }
     let schema = Structural::parse(&version["schema"]["openAPIV3Schema"]);
     if fields.len() > SELECTABLE_LIMIT {
         let at = format!("{path}.selectableFields");
@@ -102,19 +148,8 @@ pub(super) fn check_selectable(path: &str, version: &Value, causes: &mut Vec<Cau
             causes.push(required(at, ""));
             continue;
         }
-        if !is_simple(found) || found.starts_with(".metadata.") {
-            causes.push(invalid(at, found, "is an invalid path: must be a simple json path that is not in metadata"));
-            continue;
-        }
-        let shape =
-            found.trim_start_matches('.').split('.').try_fold(&schema, |shape, name| shape.properties.get(name));
-        match shape.and_then(|shape| shape.kind) {
-            Some(Type::String | Type::Integer | Type::Boolean) => {}
-            Some(Type::Object | Type::Array | Type::Number) => {
-                let detail = "is an invalid path: must point to a field of type string, boolean or integer";
-                causes.push(invalid(at, found, detail));
-            }
-            None => causes.push(invalid(at, found, "is an invalid path: does not refer to a valid field")),
+        if let Some(problem) = selectable_problem(&schema, found) {
+            causes.push(invalid(at, found, problem));
         }
         if fields[..i].iter().any(|other| other["jsonPath"] == field["jsonPath"]) {
             causes.push(kubus_schema::causes::duplicate(format!("{path}.selectableFields[{i}].jsonPath"), found));

@@ -110,8 +110,8 @@ fn invalid_crds_are_rejected() {
         ),
         (
             "/spec/versions",
-            column(json!({"name": "A", "type": "string", "jsonPath": ".a[("})),
-            "spec.versions[0].additionalPrinterColumns[0].jsonPath: Invalid value: \".a[(\": is an invalid jsonPath",
+            column(json!({"name": "A", "type": "string", "jsonPath": "a"})),
+            "spec.versions[0].additionalPrinterColumns[0].jsonPath: Invalid value: \"a\": must be a simple json path",
         ),
         (
             "/spec/versions",
@@ -143,6 +143,39 @@ fn invalid_crds_are_rejected() {
     assert!(said(&protected)[0].starts_with("metadata.annotations[api-approved.kubernetes.io]: Required value"));
     protected["metadata"]["annotations"] = json!({"api-approved.kubernetes.io": "unapproved, an experiment"});
     assert_eq!(said(&protected), Vec::<String>::new());
+}
+
+#[test]
+fn unparsable_column_path_is_a_warning() {
+    let columns = json!([{"name": "A", "type": "string", "jsonPath": ".a[("}]);
+    let definition = with("/spec/versions/0/additionalPrinterColumns", columns);
+    assert_eq!(said(&definition), Vec::<String>::new());
+    assert!(warnings(&definition)[0].contains("jsonPath is invalid"));
+}
+
+#[test]
+fn stored_errors_are_excused_and_hide_no_new_ones() {
+    let strategy = crate::strategy::of(&kubus_proto::kinds::custom_resource_definition::ROW);
+    for stored in [
+        json!({"type": "object", "additionalProperties": true}),
+        json!({"type": "object", "$schema": "draft"}),
+        json!({"type": "object", "properties": {"metadata": {"type": "object", "description": "Names."}}}),
+        json!({"type": "object", "properties": {"a": {"type": "string", "pattern": "a++"}}}),
+        json!({"type": "object", "x-kubernetes-validations": [{"rule": "true", "reason": "Other"}]}),
+        json!({"type": "object", "properties": {"a": {"type": "object", "default": {}, "required": ["b"],
+            "properties": {"b": {"type": "integer", "default": 1}}}}}),
+    ] {
+        let old = with("/spec/versions/0/schema/openAPIV3Schema", stored.clone());
+        assert_eq!(strategy.validate(&old).len(), 1, "{stored}");
+        let broken_rule = json!({"type": "string", "x-kubernetes-validations": [{"rule": "self >"}]});
+        for (added, count) in [(json!({"type": "string"}), 0), (json!({}), 1), (broken_rule, 1)] {
+            let mut version = json!({"name": "v2", "served": true, "schema": {"openAPIV3Schema": stored}});
+            version["schema"]["openAPIV3Schema"]["properties"]["added"] = added;
+            let new = with("/spec/versions", json!([version, old["spec"]["versions"][0]]));
+            let causes = strategy.validate_update(&new, &old);
+            assert_eq!(causes.len(), count, "{version}: {causes:?}");
+        }
+    }
 }
 
 #[test]

@@ -1,27 +1,29 @@
 //! Validation of a CRD's versions, schemas and conversion.
 
 use super::subresources;
-use crate::custom::rules::check_rules;
-use crate::custom::schema::{Structural, check_schema};
+use crate::custom::schema::{Stages, schema_errors, schema_warnings};
 use crate::strategy::at::At;
 use crate::strategy::names::dns_1035_label;
 use crate::strategy::webhook_configuration::validate_client;
-use kubus_proto::internal::json::text;
+use kubus_proto::internal::json::{list, text};
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported, required};
+use kubus_schema::causes::{forbidden, invalid, not_supported, required};
 use serde_json::Value;
 use std::collections::HashSet;
 
 /// The supported ConversionReview versions.
 const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
+/// Maximum length of a `deprecationWarning`.
+const WARNING_LIMIT_BYTES: usize = 256;
 
 pub(super) fn schema_path(index: usize) -> String {
     format!("spec.versions[{index}].schema.openAPIV3Schema")
 }
 
 /// Checks all versions of a spec.
-pub(super) fn check(spec: &Value, causes: &mut Vec<Cause>) {
+pub(super) fn check(spec: &Value, stages: Stages, causes: &mut Vec<Cause>) {
     let versions = spec["versions"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let mut last_valid = None;
     let mut seen = HashSet::new();
     for (i, version) in versions.iter().enumerate() {
         let name = text(&version["name"]);
@@ -32,6 +34,13 @@ pub(super) fn check(spec: &Value, causes: &mut Vec<Cause>) {
             causes.push(invalid("spec.versions", spec["versions"].clone(), "must contain unique version names"));
         }
         check_version(&path, i, version, causes);
+        // Versions often share a schema, and compiling its rules is slow.
+        let schema = &version["schema"]["openAPIV3Schema"];
+        if schema.is_object() && last_valid != Some(schema) {
+            let errors = schema_errors(&schema_path(i), schema, stages);
+            last_valid = errors.is_empty().then_some(schema);
+            causes.extend(errors);
+        }
     }
     if versions.iter().filter(|version| version["storage"] == true).count() != 1 {
         let detail = "must have exactly one version marked as storage version";
@@ -39,24 +48,31 @@ pub(super) fn check(spec: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
+fn deprecation_problem(warning: &str, is_deprecated: bool) -> Option<String> {
+    if !is_deprecated {
+        Some("can only be set for deprecated versions".to_owned())
+    } else if warning.is_empty() {
+        Some("must not be an empty string".to_owned())
+    } else if warning.len() > WARNING_LIMIT_BYTES {
+        Some(format!("must be <= {WARNING_LIMIT_BYTES} characters long"))
+    } else {
+        let index = warning.find(|c: char| c.is_control() || c.is_whitespace() && c != ' ')?;
+        Some(format!("must only contain printable UTF-8 characters; non-printable character found at index {index}"))
+    }
+}
+
 fn check_version(path: &str, index: usize, version: &Value, causes: &mut Vec<Cause>) {
-    if version["deprecated"] != true && !version["deprecationWarning"].is_null() {
-        let warning = text(&version["deprecationWarning"]);
-        let detail = "can only be set for deprecated versions";
-        causes.push(invalid(format!("{path}.deprecationWarning"), warning, detail));
+    if let Some(warning) = version["deprecationWarning"].as_str()
+        && let Some(problem) = deprecation_problem(warning, version["deprecated"] == true)
+    {
+        causes.push(invalid(format!("{path}.deprecationWarning"), warning, problem));
     }
     let schema = &version["schema"]["openAPIV3Schema"];
     if !schema.is_object() {
         causes.push(required(schema_path(index), "schemas are required"));
         return;
     }
-    let found = check_schema(&schema_path(index), schema).causes;
-    let good = found.is_empty();
-    causes.extend(found);
-    // CEL rules can be type-checked only against a valid schema.
-    if good {
-        causes.extend(check_rules(&schema_path(index), &Structural::parse(schema)));
-    }
+    subresources::check_status(&schema_path(index), version, causes);
     subresources::check(path, version, causes);
     subresources::check_columns(path, version, causes);
     subresources::check_selectable(path, version, causes);
@@ -65,7 +81,7 @@ fn check_version(path: &str, index: usize, version: &Value, causes: &mut Vec<Cau
 /// Returns the schema warnings of a valid spec.
 pub(super) fn warnings(spec: &Value) -> Vec<String> {
     let versions = spec["versions"].as_array().into_iter().flatten().enumerate();
-    versions.flat_map(|(i, v)| check_schema(&schema_path(i), &v["schema"]["openAPIV3Schema"]).warnings).collect()
+    versions.flat_map(|(i, v)| schema_warnings(&schema_path(i), &v["schema"]["openAPIV3Schema"])).collect()
 }
 
 /// Validates `spec.conversion`.
@@ -73,9 +89,9 @@ pub(super) fn check_conversion(spec: &At<'_>, causes: &mut Vec<Cause>) {
     let conversion = &spec.value["conversion"];
     let webhook = &conversion["webhook"];
     match text(&conversion["strategy"]) {
-        "None" if !webhook.is_null() => {
+        "None" if !webhook["clientConfig"].is_null() || !list(&webhook["conversionReviewVersions"]).is_empty() => {
             let detail = "should not be set when strategy is not set to Webhook";
-            causes.push(kubus_schema::causes::forbidden("spec.conversion.webhook", detail));
+            causes.push(forbidden("spec.conversion.webhook", detail));
         }
         "None" => {}
         "Webhook" if webhook["clientConfig"].is_null() => {
@@ -90,6 +106,12 @@ pub(super) fn check_conversion(spec: &At<'_>, causes: &mut Vec<Cause>) {
                 .filter_map(Value::as_str)
                 .collect();
             let field = "spec.conversion.webhook.conversionReviewVersions";
+            let mut seen = HashSet::new();
+            for (i, version) in versions.iter().enumerate() {
+                let problems =
+                    if seen.insert(version) { dns_1035_label(version) } else { vec!["duplicate version".to_owned()] };
+                causes.extend(problems.iter().map(|problem| invalid(format!("{field}[{i}]"), *version, problem)));
+            }
             if versions.is_empty() {
                 causes.push(required(field, ""));
             } else if !versions.iter().any(|version| REVIEW_VERSIONS.contains(version)) {

@@ -4,6 +4,7 @@
 use super::{Type, text, texts};
 use regex::Regex;
 use serde_json::Value;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// A pattern, which compares by its text.
@@ -18,6 +19,18 @@ pub struct Pattern {
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
+    }
+}
+
+/// The patterns of a schema, each compiled once.
+#[derive(Default)]
+pub(super) struct Patterns(RefCell<BTreeMap<String, Option<Regex>>>);
+
+impl Patterns {
+    fn get(&self, text: &str) -> Pattern {
+        let mut compiled = self.0.borrow_mut();
+        let regex = compiled.entry(text.to_owned()).or_insert_with(|| crate::go_regex::compile(text).ok());
+        Pattern { text: text.to_owned(), regex: regex.clone() }
     }
 }
 
@@ -62,17 +75,19 @@ pub struct Constraints {
 
 impl Constraints {
     /// Parses a schema's value validations, without its structure.
-    pub(super) fn parse(schema: &Value) -> Self {
+    pub(super) fn parse(schema: &Value, patterns: &Patterns) -> Self {
         let number = |key: &str| schema[key].as_f64();
         let count = |key: &str| schema[key].as_u64();
-        let list = |key: &str| schema[key].as_array().into_iter().flatten().map(Self::nested).collect();
+        let list = |key: &str| {
+            schema[key].as_array().into_iter().flatten().map(|clause| Self::nested(clause, patterns)).collect()
+        };
         Self {
             format: text(&schema["format"]),
             values: schema["enum"].as_array().cloned().unwrap_or_default(),
             pattern: schema["pattern"]
                 .as_str()
                 .filter(|pattern| !pattern.is_empty())
-                .map(|pattern| Pattern { text: pattern.to_owned(), regex: crate::go_regex::compile(pattern).ok() }),
+                .map(|pattern| patterns.get(pattern)),
             minimum: number("minimum"),
             maximum: number("maximum"),
             exclusive_minimum: schema["exclusiveMinimum"] == true,
@@ -89,14 +104,14 @@ impl Constraints {
             all_of: list("allOf"),
             any_of: list("anyOf"),
             one_of: list("oneOf"),
-            not: schema["not"].is_object().then(|| Box::new(Self::nested(&schema["not"]))),
+            not: schema["not"].is_object().then(|| Box::new(Self::nested(&schema["not"], patterns))),
             ..Self::default()
         }
     }
 
     /// Parses a schema in a logical junctor, including its structure.
-    fn nested(schema: &Value) -> Self {
-        let inner = |key: &str| schema[key].is_object().then(|| Box::new(Self::nested(&schema[key])));
+    fn nested(schema: &Value, patterns: &Patterns) -> Self {
+        let inner = |key: &str| schema[key].is_object().then(|| Box::new(Self::nested(&schema[key], patterns)));
         Self {
             kind: schema["type"].as_str().and_then(Type::of),
             int_or_string: schema["x-kubernetes-int-or-string"] == true,
@@ -104,11 +119,11 @@ impl Constraints {
                 .as_object()
                 .into_iter()
                 .flatten()
-                .map(|(name, field)| (name.clone(), Self::nested(field)))
+                .map(|(name, field)| (name.clone(), Self::nested(field, patterns)))
                 .collect(),
             items: inner("items"),
             additional: inner("additionalProperties"),
-            ..Self::parse(schema)
+            ..Self::parse(schema, patterns)
         }
     }
 

@@ -29,7 +29,7 @@ static FORMATS: &[Format] = &[
     format("date", |text| text.parse::<Date>().is_ok() && text.len() == 10),
     format("date-time", is_date_time),
     format("datetime", is_date_time),
-    format("duration", |text| kubus_proto::duration::parse(text).is_some()),
+    format("duration", |text| duration_nanoseconds(text).is_some()),
     format("email", is_email),
     format("hexcolor", |text| {
         let digits = text.strip_prefix('#').unwrap_or(text);
@@ -79,6 +79,31 @@ pub fn is_known(name: &str) -> bool {
 /// Whether `text` has the format. An unknown format accepts everything.
 pub fn matches(name: &str, text: &str) -> bool {
     FORMATS.iter().find(|format| format.name == name).is_none_or(|format| (format.holds)(text))
+}
+
+/// Reads the format `duration`: Go's syntax, or any text with counts of units, such as `1d` or `2 weeks`.
+#[allow(clippy::disallowed_methods, reason = "a format of Kubernetes")]
+pub(crate) fn duration_nanoseconds(text: &str) -> Option<i64> {
+    const SECOND: i64 = 1_000_000_000;
+    /// Abbreviations, the start of the full word, and the length.
+    const UNITS: [(&[&str], &str, i64); 8] = [
+        (&["ns"], "nano", 1),
+        (&["us", "µs"], "micro", 1_000),
+        (&["ms"], "milli", 1_000_000),
+        (&["s"], "sec", SECOND),
+        (&["m"], "min", 60 * SECOND),
+        (&["h", "hr"], "hour", 3_600 * SECOND),
+        (&["d"], "day", 86_400 * SECOND),
+        (&["w", "wk"], "week", 604_800 * SECOND),
+    ];
+    static TERM: LazyLock<Regex> = LazyLock::new(|| pattern(r"([0-9]+)\s*([a-zµ]+)"));
+    let length_of = |term: regex::Captures<'_>| {
+        let (_, [count, unit]) = term.extract();
+        let (.., length) = UNITS.iter().find(|(short, word, _)| short.contains(&unit) || unit.starts_with(*word))?;
+        Some(length.saturating_mul(count.parse().ok()?))
+    };
+    kubus_proto::duration::parse(text)
+        .or_else(|| TERM.captures_iter(&text.to_ascii_lowercase()).filter_map(length_of).reduce(i64::saturating_add))
 }
 
 fn is_hex(text: &str) -> bool {
@@ -168,7 +193,8 @@ mod tests {
             ("date", "2024-02-29", "2023-02-29"),
             ("date-time", "2024-01-02T03:04:05Z", "2024-01-02"),
             ("datetime", "2024-01-02T03:04:05.5+02:00", "tomorrow"),
-            ("duration", "1h30m", "1 hour"),
+            ("duration", "1h30m", "1 year"),
+            ("duration", "2 Days 1hr", "2"),
             ("email", "a.b@example.com", "example.com"),
             ("hexcolor", "#00ff7F", "#00ff7"),
             ("hostname", "a.example.com", "a_b"),

@@ -2,10 +2,15 @@
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#specifying-a-structural-schema>
 
 mod constraints;
+mod default_values;
 mod defaults;
+mod document;
 mod embedded;
+mod field_path;
 mod formats;
+mod keywords;
 mod lists;
+mod node;
 mod prune;
 mod ratchet;
 mod structural;
@@ -15,20 +20,28 @@ mod values;
 mod tests;
 
 pub use defaults::fill_in;
+pub use document::{Findings, check_schema};
 pub use embedded::check_embedded;
 pub use formats::{is_known as is_known_format, matches as has_format};
 pub use lists::check_lists;
 pub use prune::prune;
-pub use structural::{Findings, check_schema};
 pub use values::check_values;
 
 pub use constraints::Constraints;
+pub(crate) use document::{Stages, schema_errors, schema_warnings};
 pub(crate) use embedded::{coerce_embedded, coerce_metadata};
+pub(crate) use field_path::resolve_field_path;
+pub(crate) use formats::duration_nanoseconds;
+pub(crate) use prune::prune_defaults;
 pub(crate) use ratchet::{is_unchanged, old_items};
 pub(crate) use values::check_changed_values;
 
+use constraints::Patterns;
 use serde_json::Value;
 use std::collections::BTreeMap;
+
+/// Fields that every root or embedded resource has, even if its schema omits them.
+const OBJECT_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// JSON types, as schemas name them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +118,7 @@ pub struct Rule {
 /// A node of a structural schema.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Structural {
-    /// The type. `None` for int-or-string and untyped values.
+    /// The declared type, if any. `int_or_string` overrides it.
     pub kind: Option<Type>,
     /// Whether it may be null.
     pub nullable: bool,
@@ -144,6 +157,11 @@ fn texts(value: &Value) -> Vec<String> {
 impl Structural {
     /// Reads an `openAPIV3Schema` that has been checked.
     pub fn parse(schema: &Value) -> Self {
+        Self::parse_with(schema, &Patterns::default())
+    }
+
+    fn parse_with(schema: &Value, patterns: &Patterns) -> Self {
+        let parse = |inner: &Value| Self::parse_with(inner, patterns);
         let flag = |key: &str| schema[key] == true;
         let rule = |rule: &Value| Rule {
             rule: text(&rule["rule"]),
@@ -161,15 +179,15 @@ impl Structural {
                 .as_object()
                 .into_iter()
                 .flatten()
-                .map(|(name, field)| (name.clone(), Self::parse(field)))
+                .map(|(name, field)| (name.clone(), parse(field)))
                 .collect(),
             additional: match &schema["additionalProperties"] {
                 // With `false`, the fields are kept so that `max_properties` refuses them.
                 Value::Bool(_) => Some(Additional::Any),
-                Value::Object(_) => Some(Additional::Schema(Box::new(Self::parse(&schema["additionalProperties"])))),
+                Value::Object(_) => Some(Additional::Schema(Box::new(parse(&schema["additionalProperties"])))),
                 _ => None,
             },
-            items: schema["items"].is_object().then(|| Box::new(Self::parse(&schema["items"]))),
+            items: schema["items"].is_object().then(|| Box::new(parse(&schema["items"]))),
             list: match schema["x-kubernetes-list-type"].as_str() {
                 Some("set") => ListType::Set,
                 Some("map") => ListType::Map(texts(&schema["x-kubernetes-list-map-keys"])),
@@ -179,7 +197,7 @@ impl Structural {
             embedded: flag("x-kubernetes-embedded-resource"),
             int_or_string: flag("x-kubernetes-int-or-string"),
             preserve_unknown: flag("x-kubernetes-preserve-unknown-fields"),
-            constraints: Constraints::parse(schema),
+            constraints: Constraints::parse(schema, patterns),
             rules: schema["x-kubernetes-validations"].as_array().into_iter().flatten().map(rule).collect(),
         }
     }

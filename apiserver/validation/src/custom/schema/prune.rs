@@ -1,35 +1,69 @@
 //! Prunes the fields that are not in the schema.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#field-pruning>
 
-use super::{Additional, Structural};
+use super::{Additional, OBJECT_FIELDS, Structural};
 use serde_json::Value;
-
-/// Fields that every root or embedded resource has, even if its schema omits them.
-const OBJECT_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// Prunes a whole object and returns the paths of the removed fields.
 pub fn prune(schema: &Structural, object: &mut Value) -> Vec<String> {
     let mut gone = Vec::new();
-    walk(schema, object, true, String::new(), &mut gone);
+    walk(schema, object, Position::Root, String::new(), &mut gone);
     gone
+}
+
+/// Like [`prune`], for a value inside an object.
+pub(super) fn prune_part(schema: &Structural, value: &mut Value) -> Vec<String> {
+    let mut gone = Vec::new();
+    walk(schema, value, Position::Inner, String::new(), &mut gone);
+    gone
+}
+
+/// Prunes the defaults themselves. Below `additionalProperties`, a CRD may have defaults with unknown fields.
+pub(crate) fn prune_defaults(schema: &mut Structural) {
+    if let Some(mut default) = schema.default.take() {
+        prune_part(schema, &mut default);
+        schema.default = Some(default);
+    }
+    for (name, field) in &mut schema.properties {
+        if !(schema.embedded && OBJECT_FIELDS.contains(&name.as_str())) {
+            prune_defaults(field);
+        }
+    }
+    if let Some(item) = &mut schema.items {
+        prune_defaults(item);
+    }
+    if let Some(Additional::Schema(entry)) = &mut schema.additional {
+        prune_defaults(entry);
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    Root,
+    Inner,
+    /// An item of a list that preserves unknown fields.
+    PreservedItem,
 }
 
 fn child(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
-fn walk(schema: &Structural, value: &mut Value, whole: bool, path: String, gone: &mut Vec<String>) {
-    let whole = whole || schema.embedded;
+fn walk(schema: &Structural, value: &mut Value, position: Position, path: String, gone: &mut Vec<String>) {
+    let whole = position == Position::Root || schema.embedded;
+    let preserves = position == Position::PreservedItem || schema.preserve_unknown;
     match value {
         Value::Object(map) => map.retain(|name, inner| {
             if whole && OBJECT_FIELDS.contains(&name.as_str()) {
                 return true;
             }
             match (schema.properties.get(name), &schema.additional) {
-                (Some(shape), _) => walk(shape, inner, false, child(&path, name), gone),
-                (None, Some(Additional::Schema(shape))) => walk(shape, inner, false, child(&path, name), gone),
+                (Some(shape), _) => walk(shape, inner, Position::Inner, child(&path, name), gone),
+                (None, Some(Additional::Schema(shape))) => {
+                    walk(shape, inner, Position::Inner, child(&path, name), gone)
+                }
                 (None, Some(Additional::Any)) => {}
-                (None, None) if schema.preserve_unknown => {}
+                (None, None) if preserves => {}
                 (None, None) => {
                     gone.push(child(&path, name));
                     return false;
@@ -39,8 +73,9 @@ fn walk(schema: &Structural, value: &mut Value, whole: bool, path: String, gone:
         }),
         Value::Array(items) => {
             if let Some(shape) = &schema.items {
+                let position = if preserves { Position::PreservedItem } else { Position::Inner };
                 for (i, item) in items.iter_mut().enumerate() {
-                    walk(shape, item, false, format!("{path}[{i}]"), gone);
+                    walk(shape, item, position, format!("{path}[{i}]"), gone);
                 }
             }
         }

@@ -1,367 +1,156 @@
 //! Validates that a schema is structural: every field has a type, and logical junctors contain only value validations.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#specifying-a-structural-schema>
 
-use super::{ListType, Structural, Type, check_values, fill_in, is_known_format, prune};
+use super::Structural;
+use super::node::{EMBEDDED, INT_OR_STRING, LIST_KEYS, LIST_TYPE, MAP_TYPE, Node, PRESERVE, RULES};
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
-use serde_json::Value;
+use kubus_schema::causes::{forbidden, invalid, required};
+use serde_json::json;
+use std::collections::HashMap;
 
-/// How deep schemas may nest.
-const DEPTH_LIMIT: usize = 64;
-/// Unsupported JSON Schema keywords, with their error messages.
-const UNSUPPORTED: &[(&str, &str)] = &[
-    ("$ref", "$ref is not supported"),
-    ("additionalItems", "additionalItems is not supported"),
-    ("definitions", "definitions is not supported"),
-    ("dependencies", "dependencies is not supported"),
-    ("id", "id is not supported"),
-    ("patternProperties", "patternProperties is not supported"),
+/// The keywords that are forbidden inside logical junctors, with what they must be there.
+const STRUCTURE: [(&str, &str); 13] = [
+    ("additionalProperties", "undefined"),
+    ("default", "undefined"),
+    ("description", "empty"),
+    ("nullable", "false"),
+    ("title", "empty"),
+    ("type", "empty"),
+    (EMBEDDED, "false"),
+    (INT_OR_STRING, "false"),
+    (LIST_KEYS, "empty"),
+    (LIST_TYPE, "undefined"),
+    (MAP_TYPE, "undefined"),
+    (PRESERVE, "false"),
+    (RULES, "empty"),
 ];
-/// Structural keywords, which are forbidden inside logical junctors.
-const STRUCTURE: &[&str] = &[
-    "additionalProperties",
-    "default",
-    "description",
-    "nullable",
-    "title",
-    "type",
-    "x-kubernetes-embedded-resource",
-    "x-kubernetes-int-or-string",
-    "x-kubernetes-list-map-keys",
-    "x-kubernetes-list-type",
-    "x-kubernetes-map-type",
-    "x-kubernetes-preserve-unknown-fields",
-    "x-kubernetes-validations",
-];
-/// The logical junctors that hold a list of schemas.
-const JUNCTIONS: [&str; 3] = ["allOf", "anyOf", "oneOf"];
 
-/// The position of a schema node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Level {
-    Root,
-    Item,
-    Field,
-}
-
-/// The errors and warnings of a CRD schema.
-#[derive(Debug, Default)]
-pub struct Findings {
-    /// The field errors.
-    pub causes: Vec<Cause>,
-    /// The warnings.
-    pub warnings: Vec<String>,
-}
-
-/// Validates the schema at `path`.
-pub fn check_schema(path: &str, schema: &Value) -> Findings {
-    let mut findings = Findings::default();
-    walk(Level::Root, path, schema, 0, &mut findings);
-    findings
-}
-
-fn walk(level: Level, path: &str, schema: &Value, depth: usize, findings: &mut Findings) {
-    if depth > DEPTH_LIMIT {
-        findings.causes.push(forbidden(path, format!("schemas may not nest deeper than {DEPTH_LIMIT}")));
-        return;
+pub(super) fn check(root: &Node<'_>, causes: &mut Vec<Cause>) {
+    walk(root, "at the root", causes);
+    check_patterns(root, causes);
+    if !matches!(root.text("type"), "" | "object") {
+        causes.push(invalid(root.at("type"), root.text("type"), "must be object at the root"));
     }
-    for (key, detail_text) in UNSUPPORTED.iter().filter(|(key, _)| !schema[*key].is_null()) {
-        findings.causes.push(forbidden(format!("{path}.{key}"), detail_text));
+    if root.has("additionalProperties") {
+        causes.push(forbidden(root.at("additionalProperties"), "must not be used at the root"));
     }
-    check_type(level, path, schema, &mut findings.causes);
-    check_object(path, schema, &mut findings.causes);
-    check_array(path, schema, &mut findings.causes);
-    check_extensions(path, schema, &mut findings.causes);
-    check_constraints(path, schema, findings);
-    check_junctions(path, schema, &mut findings.causes);
-    check_default(path, schema, &mut findings.causes);
-    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-        let path = format!("{path}.properties[{name}]");
-        if level == Level::Root && name == "metadata" {
-            check_metadata_schema(&path, field, &mut findings.causes);
-        }
-        walk(Level::Field, &path, field, depth + 1, findings);
-    }
-    if schema["items"].is_object() {
-        walk(Level::Item, &format!("{path}.items"), &schema["items"], depth + 1, findings);
-    }
-    if schema["additionalProperties"].is_object() {
-        let path = format!("{path}.additionalProperties");
-        walk(Level::Field, &path, &schema["additionalProperties"], depth + 1, findings);
-    }
-}
-
-fn flag(schema: &Value, key: &str) -> bool {
-    schema[key] == true
-}
-
-fn check_type(level: Level, path: &str, schema: &Value, causes: &mut Vec<Cause>) {
-    let at = format!("{path}.type");
-    let kind = schema["type"].as_str().unwrap_or_default();
-    let open = flag(schema, "x-kubernetes-int-or-string") || flag(schema, "x-kubernetes-preserve-unknown-fields");
-    match (kind, level) {
-        ("", _) if flag(schema, "x-kubernetes-embedded-resource") => {
-            causes.push(required(&at, "must be object if x-kubernetes-embedded-resource is true"));
-        }
-        ("", Level::Root) if !open => causes.push(required(&at, "must not be empty at the root")),
-        ("", Level::Item) if !open => causes.push(required(&at, "must not be empty for specified array items")),
-        ("", Level::Field) if !open => causes.push(required(&at, "must not be empty for specified object fields")),
-        ("", _) => {}
-        ("null", _) => causes.push(forbidden(&at, "type cannot be set to null, use nullable as an alternative")),
-        (kind, _) if Type::of(kind).is_none() => {
-            let known: Vec<&str> = super::TYPES.iter().map(|(name, _)| *name).collect();
-            causes.push(not_supported(&at, kind, &known));
-        }
-        (kind, Level::Root) if kind != "object" => causes.push(invalid(&at, kind, "must be object at the root")),
-        (kind, _) if flag(schema, "x-kubernetes-embedded-resource") && kind != "object" => {
-            causes.push(invalid(&at, kind, "must be object if x-kubernetes-embedded-resource is true"));
-        }
-        (kind, _) if flag(schema, "x-kubernetes-int-or-string") => {
-            causes.push(invalid(&at, kind, "must be empty if x-kubernetes-int-or-string is true"));
-        }
-        _ => {}
-    }
-}
-
-fn check_object(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
-    let at = format!("{path}.additionalProperties");
-    let additional = &schema["additionalProperties"];
-    let has_fields = schema["properties"].as_object().is_some_and(|fields| !fields.is_empty());
-    if !additional.is_null() {
-        if has_fields && *additional != true {
-            causes.push(forbidden(&at, "additionalProperties and properties are mutual exclusive"));
-        }
-        if flag(schema, "x-kubernetes-embedded-resource") {
-            causes.push(forbidden(&at, "must not be used if x-kubernetes-embedded-resource is set"));
-        }
-    }
-    let bare = !has_fields && !flag(schema, "x-kubernetes-preserve-unknown-fields");
-    if flag(schema, "x-kubernetes-embedded-resource") && bare {
-        let detail = "must not be empty if x-kubernetes-embedded-resource is true without \
-            x-kubernetes-preserve-unknown-fields";
-        causes.push(required(format!("{path}.properties"), detail));
-    }
-}
-
-fn check_array(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
-    if schema["items"].is_array() {
-        causes.push(forbidden(format!("{path}.items"), "items must be a schema object and not an array"));
-    }
-    if schema["type"] == "array" && schema["items"].is_null() {
-        causes.push(required(format!("{path}.items"), "must be specified"));
-    }
-    if flag(schema, "uniqueItems") {
-        let detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
-        causes.push(forbidden(format!("{path}.uniqueItems"), detail));
-    }
-    let list = schema["x-kubernetes-list-type"].as_str().unwrap_or_default();
-    let keys = format!("{path}.x-kubernetes-list-map-keys");
-    let has_keys = schema["x-kubernetes-list-map-keys"].as_array().is_some_and(|keys| !keys.is_empty());
-    if !list.is_empty() && schema["type"] != "array" {
-        let detail = format!("must be array if x-kubernetes-list-type is {list}");
-        causes.push(invalid(format!("{path}.type"), schema["type"].as_str().unwrap_or_default(), detail));
-        return;
-    }
-    match list {
-        "" | "atomic" | "set" if has_keys => {
-            causes.push(forbidden(keys, "must be empty if x-kubernetes-list-type is not map"));
-        }
-        "" | "atomic" => {}
-        "set" => check_set(path, &schema["items"], causes),
-        "map" if !has_keys => causes.push(required(keys, "must not be empty if x-kubernetes-list-type is map")),
-        "map" => check_keys(path, schema, causes),
-        other => {
-            causes.push(not_supported(format!("{path}.x-kubernetes-list-type"), other, &["atomic", "set", "map"]));
-        }
-    }
-}
-
-/// Items of a set must be atomic.
-fn check_set(path: &str, items: &Value, causes: &mut Vec<Cause>) {
-    let path = format!("{path}.items");
-    if flag(items, "nullable") {
-        causes.push(forbidden(format!("{path}.nullable"), "cannot be nullable when x-kubernetes-list-type is set"));
-    }
-    match items["type"].as_str() {
-        Some("object") if items["x-kubernetes-map-type"] != "atomic" => {
-            let found = items["x-kubernetes-map-type"].as_str().unwrap_or("granular");
-            let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
-            causes.push(invalid(format!("{path}.x-kubernetes-map-type"), found, detail));
-        }
-        Some("array") if !matches!(items["x-kubernetes-list-type"].as_str(), None | Some("atomic")) => {
-            let found = items["x-kubernetes-list-type"].as_str().unwrap_or_default();
-            let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
-            causes.push(invalid(format!("{path}.x-kubernetes-list-type"), found, detail));
-        }
-        _ => {}
-    }
-}
-
-/// The keys of a list of type `map` must be scalars that are required or have a default.
-fn check_keys(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
-    let items = &schema["items"];
-    let path = format!("{path}.items");
-    if items["type"] != "object" {
-        let found = items["type"].as_str().unwrap_or_default();
-        causes.push(invalid(
-            format!("{path}.type"),
-            found,
-            "must be object if parent array's x-kubernetes-list-type is map",
-        ));
-        return;
-    }
-    if flag(items, "nullable") {
-        causes.push(forbidden(format!("{path}.nullable"), "cannot be nullable when x-kubernetes-list-type is map"));
-    }
-    let ListType::Map(keys) = Structural::parse(schema).list else { return };
-    for key in &keys {
-        let field = &items["properties"][key];
-        if field.is_null() {
-            let at = format!("{}.x-kubernetes-list-map-keys", path.trim_end_matches(".items"));
-            causes.push(invalid(at, key.as_str(), "entries must all be names of item properties"));
-            continue;
-        }
-        let path = format!("{path}.properties[{key}]");
-        if matches!(field["type"].as_str(), Some("array" | "object")) {
-            let found = field["type"].as_str().unwrap_or_default();
-            let detail = "must be a scalar type if parent array's x-kubernetes-list-type is map";
-            causes.push(invalid(format!("{path}.type"), found, detail));
-        }
-        let is_required = items["required"].as_array().is_some_and(|all| all.iter().any(|name| name == key.as_str()));
-        if !is_required && field["default"].is_null() {
-            let detail =
-                "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
-            causes.push(required(format!("{path}.default"), detail));
-        }
-    }
-}
-
-fn check_extensions(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
-    if schema["x-kubernetes-preserve-unknown-fields"] == false {
-        let at = format!("{path}.x-kubernetes-preserve-unknown-fields");
-        causes.push(invalid(at, false, "must be true or undefined"));
-    }
-    match schema["x-kubernetes-map-type"].as_str() {
-        None | Some("atomic" | "granular")
-            if schema["x-kubernetes-map-type"].is_null() || schema["type"] == "object" => {}
-        Some("atomic" | "granular") => {
-            let found = schema["type"].as_str().unwrap_or_default();
-            causes.push(invalid(format!("{path}.type"), found, "must be object if x-kubernetes-map-type is specified"));
-        }
-        other => {
-            let at = format!("{path}.x-kubernetes-map-type");
-            causes.push(not_supported(at, other.unwrap_or_default(), &["atomic", "granular"]));
-        }
-    }
-}
-
-fn check_constraints(path: &str, schema: &Value, findings: &mut Findings) {
-    if let Some(pattern) = schema["pattern"].as_str()
-        && let Err(error) = crate::go_regex::compile(pattern)
-    {
-        let why = error.to_string();
-        let why = why.lines().last().unwrap_or_default();
-        let detail = format!("must be a valid regular expression, but isn't: {why}");
-        findings.causes.push(invalid(format!("{path}.pattern"), pattern, detail));
-    }
-    if let Some(format) = schema["format"].as_str().filter(|format| !format.is_empty() && !is_known_format(format)) {
-        findings.warnings.push(format!("{path}.format: unrecognized format {format:?}"));
-    }
-}
-
-/// Logical junctors may not contain structural keywords, and may refer only to fields in the structural schema.
-fn check_junctions(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
-    for key in JUNCTIONS {
-        for (i, nested) in schema[key].as_array().into_iter().flatten().enumerate() {
-            let exempt = is_int_or_string_choice(schema, key, i);
-            check_nested(&format!("{path}.{key}[{i}]"), path, nested, schema, exempt, causes);
-        }
-    }
-    if schema["not"].is_object() {
-        check_nested(&format!("{path}.not"), path, &schema["not"], schema, false, causes);
-    }
-}
-
-/// Recognizes the int-or-string pattern of generators: `anyOf: [{type: integer}, {type: string}]`.
-fn is_int_or_string_choice(schema: &Value, key: &str, index: usize) -> bool {
-    let is_choice = |any: &Value| any[0]["type"] == "integer" && any[1]["type"] == "string" && any[2].is_null();
-    flag(schema, "x-kubernetes-int-or-string")
-        && match key {
-            "anyOf" => is_choice(&schema["anyOf"]),
-            "allOf" => index == 0 && is_choice(&schema["allOf"][0]["anyOf"]),
-            _ => false,
-        }
-}
-
-fn check_nested(path: &str, home: &str, nested: &Value, structure: &Value, exempt: bool, causes: &mut Vec<Cause>) {
-    let allowed = |key: &str| nested[key].is_null() || exempt && key == "type";
-    for key in STRUCTURE.iter().filter(|key| !allowed(key)) {
-        let wanted = if *key == "type" { "empty" } else { "undefined" };
-        causes.push(forbidden(format!("{path}.{key}"), format!("must be {wanted} to be structural")));
-    }
-    for (name, field) in nested["properties"].as_object().into_iter().flatten() {
-        let (path, home) = (format!("{path}.properties[{name}]"), format!("{home}.properties[{name}]"));
-        let shape = &structure["properties"][name];
-        if shape.is_null() && structure["x-kubernetes-preserve-unknown-fields"] != true {
-            causes.push(required(&home, &format!("because it is defined in {path}")));
-        } else {
-            check_nested(&path, &home, field, shape, false, causes);
-        }
-    }
-    if nested["items"].is_object() {
-        let (path, home) = (format!("{path}.items"), format!("{home}.items"));
-        if structure["items"].is_null() {
-            causes.push(required(&home, &format!("because it is defined in {path}")));
-        } else {
-            check_nested(&path, &home, &nested["items"], &structure["items"], false, causes);
-        }
-    }
-    for key in JUNCTIONS {
-        for (i, inner) in nested[key].as_array().into_iter().flatten().enumerate() {
-            check_nested(&format!("{path}.{key}[{i}]"), home, inner, structure, exempt, causes);
-        }
-    }
-    if nested["not"].is_object() {
-        check_nested(&format!("{path}.not"), home, &nested["not"], structure, false, causes);
-    }
-}
-
-/// A default must be valid and contain no field that would be pruned.
-fn check_default(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
-    if schema["default"].is_null() {
-        return;
-    }
-    let path = format!("{path}.default");
-    let shape = Structural::parse(schema);
-    let mut whole = schema["default"].clone();
-    let plain = Structural { embedded: false, ..shape.clone() };
-    if !prune_inner(&plain, &mut whole).is_empty() {
-        causes.push(invalid(&path, schema["default"].clone(), "must not have unknown fields"));
-        return;
-    }
-    fill_in(&shape, &mut whole);
-    check_values(&shape, &path, &whole, causes);
-}
-
-/// Like [`prune`], for a value that is not a resource root.
-fn prune_inner(shape: &Structural, value: &mut Value) -> Vec<String> {
-    let holder = Structural { properties: [("x".to_owned(), shape.clone())].into(), ..Structural::default() };
-    prune(&holder, &mut serde_json::json!({"x": value}))
-}
-
-/// The schema of the root's `metadata` may restrict only `name` and `generateName`.
-fn check_metadata_schema(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
-    if schema["type"] != "object" {
-        let found = schema["type"].as_str().unwrap_or_default();
-        causes.push(invalid(format!("{path}.type"), found, "must be object"));
-    }
-    let mut rest = schema.clone();
-    if let Some(fields) = rest["properties"].as_object_mut() {
-        fields.retain(|name, _| !matches!(name.as_str(), "name" | "generateName"));
-    }
-    let rest = Structural { kind: None, ..Structural::parse(&rest) };
-    if rest != Structural::default() {
+    if let Some(metadata) = root.property("metadata").filter(|metadata| !restricts_only_names(metadata)) {
         let detail = "must not specify anything other than name and generateName, but metadata is implicitly specified";
-        causes.push(forbidden(path, detail));
+        causes.push(forbidden(metadata.path, detail));
     }
+    // Kubernetes documents this rule for all junctors, but applies it only to the root's.
+    for clause in root.clauses() {
+        check_declared(&clause, root, causes);
+    }
+}
+
+/// `position` completes the error for a missing type.
+fn walk(node: &Node<'_>, position: &str, causes: &mut Vec<Cause>) {
+    if node.flag(EMBEDDED) {
+        check_embedded(node, causes);
+    } else if node.text("type").is_empty() && !node.flag(INT_OR_STRING) && !node.flag(PRESERVE) {
+        causes.push(required(node.at("type"), &format!("must not be empty {position}")));
+    }
+    if node.depth == 0 || node.flag(EMBEDDED) {
+        for (name, wanted) in [("apiVersion", "string"), ("kind", "string"), ("metadata", "object")] {
+            if let Some(field) = node.property(name).filter(|field| field.text("type") != wanted) {
+                causes.push(invalid(field.at("type"), field.text("type"), format!("must be {wanted}")));
+            }
+        }
+    }
+    for keyword in [PRESERVE, EMBEDDED] {
+        if node.flag(INT_OR_STRING) && node.flag(keyword) {
+            causes.push(invalid(node.at(keyword), true, format!("must be false if {INT_OR_STRING} is true")));
+        }
+    }
+    let exempt = int_or_string_clauses(node);
+    for clause in node.clauses() {
+        check_clause(&clause, &exempt, causes);
+    }
+    match node.child("items") {
+        Some(items) => walk(&items, "for specified array items", causes),
+        None if node.text("type") == "array" => causes.push(required(node.at("items"), "must be specified")),
+        None => {}
+    }
+    for field in node.properties().map(|(_, field)| field).chain(node.child("additionalProperties")) {
+        walk(&field, "for specified object fields", causes);
+    }
+}
+
+fn check_embedded(node: &Node<'_>, causes: &mut Vec<Cause>) {
+    causes.extend(node.must_be("type", "object", &format!("{EMBEDDED} is true")));
+    if node.has("additionalProperties") {
+        causes.push(forbidden(node.at("additionalProperties"), format!("must not be used if {EMBEDDED} is set")));
+    }
+    if node.properties().next().is_none() && !node.flag(PRESERVE) {
+        let detail = format!("must not be empty if {EMBEDDED} is true without {PRESERVE}");
+        causes.push(required(node.at("properties"), &detail));
+    }
+}
+
+fn check_patterns(root: &Node<'_>, causes: &mut Vec<Cause>) {
+    // A large CRD repeats a few patterns hundreds of times.
+    let mut problems = HashMap::new();
+    for node in root.with_descendants() {
+        if let Some(pattern) = node.schema["pattern"].as_str()
+            && let Some(problem) = problems.entry(pattern).or_insert_with(|| crate::go_regex::problem(pattern))
+        {
+            let detail = format!("must be a valid regular expression, but isn't: {problem}");
+            causes.push(invalid(node.at("pattern"), pattern, detail));
+        }
+    }
+}
+
+/// The paths of the clauses that may have a type, because they spell out int-or-string. The extension need not be set.
+fn int_or_string_clauses(node: &Node<'_>) -> Vec<String> {
+    let places = [("anyOf", &node.schema["anyOf"]), ("allOf[0].anyOf", &node.schema["allOf"][0]["anyOf"])];
+    places
+        .into_iter()
+        .filter(|(_, choice)| choice.is_array() && **choice == json!([{"type": "integer"}, {"type": "string"}]))
+        .flat_map(|(place, _)| [0, 1].map(|i| node.at(&format!("{place}[{i}]"))))
+        .collect()
+}
+
+/// Validates a schema inside a logical junctor.
+fn check_clause(clause: &Node<'_>, exempt: &[String], causes: &mut Vec<Cause>) {
+    if exempt.contains(&clause.path) {
+        return;
+    }
+    for (keyword, wanted) in STRUCTURE {
+        // `additionalProperties: false` only restricts values.
+        if clause.has(keyword) && (keyword == "default" || clause.schema[keyword] != false) {
+            causes.push(forbidden(clause.at(keyword), format!("must be {wanted} to be structural")));
+        }
+    }
+    if let Some(metadata) = clause.property("metadata") {
+        causes.push(forbidden(metadata.path, "must not be specified in a nested context"));
+    }
+    for inner in clause.properties().map(|(_, field)| field).chain(clause.child("items")).chain(clause.clauses()) {
+        check_clause(&inner, exempt, causes);
+    }
+}
+
+/// Every field and item that `clause` constrains must be declared in `structure`.
+fn check_declared(clause: &Node<'_>, structure: &Node<'_>, causes: &mut Vec<Cause>) {
+    let fields =
+        clause.properties().map(|(name, field)| (field, structure.property(name), structure.property_path(name)));
+    let items = clause.child("items").map(|items| (items, structure.child("items"), structure.at("items")));
+    for (constrained, declared, path) in fields.chain(items) {
+        match declared {
+            Some(declared) => check_declared(&constrained, &declared, causes),
+            None => causes.push(required(path, &format!("because it is defined in {}", constrained.path))),
+        }
+    }
+    for inner in clause.clauses() {
+        check_declared(&inner, structure, causes);
+    }
+}
+
+/// Whether the schema of the root's `metadata` is about `name` and `generateName` alone.
+fn restricts_only_names(metadata: &Node<'_>) -> bool {
+    // The type and a default have errors of their own.
+    let mut rest = Structural { kind: None, default: None, ..Structural::parse(metadata.schema) };
+    rest.properties.retain(|name, _| !matches!(name.as_str(), "name" | "generateName"));
+    let unparsed = ["description", "title", LIST_KEYS, LIST_TYPE, MAP_TYPE];
+    rest == Structural::default() && !unparsed.iter().any(|keyword| metadata.has(keyword))
 }

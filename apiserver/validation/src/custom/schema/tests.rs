@@ -249,6 +249,35 @@ fn unknown_fields_are_pruned_and_reported() {
 }
 
 #[test]
+fn list_that_preserves_unknown_fields_keeps_those_of_its_items() {
+    let item = json!({"type": "object", "properties": {"known": {"type": "object"}}});
+    let list = json!({"type": "array", "x-kubernetes-preserve-unknown-fields": true, "items": item});
+    let shape = Structural::parse(&json!({"type": "object", "properties": {"list": list}}));
+    assert_eq!(prune(&shape, &mut json!({"list": [{"odd": 1, "known": {"odd": 1}}]})), ["list[0].known.odd"]);
+}
+
+#[test]
+fn unusual_field_schemas_are_accepted_and_enforced() {
+    for (field, valid, invalid) in [
+        (json!({"type": "string", "x-kubernetes-int-or-string": true}), json!(1), json!(true)),
+        (json!({"type": "string", "anyOf": [{"type": "integer"}, {"type": "string"}]}), json!("a"), json!(1)),
+        (
+            json!({"type": "object", "additionalProperties": true, "anyOf": [{"properties": {"a": {"minimum": 2}}}]}),
+            json!({"a": 2}),
+            json!({"a": 1}),
+        ),
+    ] {
+        let root = json!({"type": "object", "properties": {"field": field}});
+        assert_eq!(check_schema("s", &root).causes, Vec::new(), "{field}");
+        for (value, is_valid) in [(valid, true), (invalid, false)] {
+            let mut causes = Vec::new();
+            check_values(&Structural::parse(&field), "field", &value, &mut causes);
+            assert_eq!(causes.is_empty(), is_valid, "{field}: {value}");
+        }
+    }
+}
+
+#[test]
 fn embedded_resources_are_validated() {
     let check = |template: Value| {
         let mut causes = Vec::new();

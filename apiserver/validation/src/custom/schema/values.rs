@@ -157,7 +157,9 @@ fn check_node(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, ca
         return;
     }
     let rules = view.constraints();
-    junctions(rules, path, value, causes);
+    if !value.is_null() {
+        junctions(rules, path, value, causes);
+    }
     match value {
         Value::String(text) => check_text(rules, path, text, causes),
         Value::Number(_) => check_number(rules, path, value, causes),
@@ -205,6 +207,13 @@ fn printed(number: f64) -> String {
     if number.fract() == 0.0 && number.abs() < EXACT { format!("{number:.0}") } else { number.to_string() }
 }
 
+/// Allows for rounding: in binary, 0.3 is no exact multiple of 0.1.
+fn is_multiple(number: f64, factor: f64) -> bool {
+    const RELATIVE_ERROR: f64 = 4.0 * f64::EPSILON;
+    let times = number / factor;
+    times.fract() == 0.0 || factor.fract() != 0.0 && (times - times.round()).abs() <= times.abs() * RELATIVE_ERROR
+}
+
 fn check_number(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     let Some(number) = value.as_f64() else { return };
     let bounds = [
@@ -218,7 +227,7 @@ fn check_number(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec
             causes.push(invalid(path, value, &format!("should be {relation}{or_equal} {}", printed(bound))));
         }
     }
-    if let Some(factor) = rules.multiple_of.filter(|factor| *factor != 0.0 && (number / factor).fract() != 0.0) {
+    if let Some(factor) = rules.multiple_of.filter(|factor| *factor != 0.0 && !is_multiple(number, *factor)) {
         causes.push(invalid(path, value, &format!("should be a multiple of {}", printed(factor))));
     }
     let bits = match rules.format.as_str() {
