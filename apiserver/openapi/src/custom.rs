@@ -2,6 +2,7 @@
 
 use super::definitions::{COMPONENTS, OBJECT_META};
 use super::types;
+use kubus_proto::internal::json::list;
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 
@@ -17,7 +18,7 @@ pub fn definition(schema: &Value) -> Value {
     schema
 }
 
-/// Adds `apiVersion`, `kind` and `metadata` to every embedded resource.
+/// Adds `apiVersion`, `kind` and `metadata` to every embedded resource, and spells out int-or-string.
 fn embed(schema: &mut Value) {
     let Some(fields) = schema.as_object_mut() else { return };
     for key in ["items", "additionalProperties"] {
@@ -26,6 +27,29 @@ fn embed(schema: &mut Value) {
     fields.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten().for_each(|(_, s)| embed(s));
     if fields.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true)) {
         add_object_fields(schema);
+        let mut required = list(&schema["required"]).to_vec();
+        for name in [json!("kind"), json!("apiVersion")] {
+            if !required.contains(&name) {
+                required.push(name);
+            }
+        }
+        schema["required"] = required.into();
+    }
+    if schema["x-kubernetes-int-or-string"] == true {
+        add_type_choice(schema);
+    }
+}
+
+/// Describes int-or-string to clients that do not know the extension.
+fn add_type_choice(schema: &mut Value) {
+    let choice = json!([{"type": "integer"}, {"type": "string"}]);
+    if schema["anyOf"] == choice || schema["allOf"][0]["anyOf"] == choice {
+        return;
+    }
+    if schema["anyOf"].is_null() {
+        schema["anyOf"] = choice;
+    } else {
+        schema["allOf"] = [&[json!({"anyOf": choice})], list(&schema["allOf"])].concat().into();
     }
 }
 
@@ -57,20 +81,31 @@ pub(super) fn root_for_v2(schema: &mut Value) {
 /// Removes from a CRD schema what OpenAPI v2 cannot express: alternatives, nullable values, and the structure of
 /// objects that preserve unknown fields.
 pub fn for_v2(schema: &mut Value) {
+    let is_nullable = schema["nullable"] == true;
+    let is_open = schema["x-kubernetes-preserve-unknown-fields"] == true;
+    let is_collection = schema["type"] == "object" || schema["type"] == "array";
+    let lacks_object_fields = is_open && schema["x-kubernetes-embedded-resource"] == true;
+    // A client takes null for a missing field.
+    let mut required = list(&schema["required"]).to_vec();
+    required.retain(|name| {
+        let name = name.as_str().unwrap_or_default();
+        let field = schema["properties"].get(name).unwrap_or(&schema["additionalProperties"]);
+        field["nullable"] != true && !(lacks_object_fields && matches!(name, "apiVersion" | "kind"))
+    });
     let Some(fields) = schema.as_object_mut() else { return };
-    for key in ["allOf", "anyOf", "oneOf", "not", "nullable", "default", "x-kubernetes-validations"] {
+    for key in ["allOf", "anyOf", "oneOf", "not", "nullable", "default", "required"] {
         fields.remove(key);
     }
-    let untyped = fields.get("x-kubernetes-int-or-string") == Some(&Value::Bool(true));
-    let unknown = fields.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true));
-    if untyped {
-        fields.remove("type");
+    if !required.is_empty() {
+        fields.insert("required".to_owned(), required.into());
     }
-    if unknown {
-        // A client that validates against the known fields would reject the unknown ones.
-        for key in ["items", "properties", "type"] {
-            fields.remove(key);
-        }
+    if is_nullable || is_open {
+        // A client that validates against the known fields would reject the unknown ones, and null.
+        fields.remove("items");
+        fields.remove("properties");
+    }
+    if is_nullable || is_open && is_collection {
+        fields.remove("type");
     }
     for key in ["items", "additionalProperties"] {
         fields.get_mut(key).into_iter().for_each(for_v2);
