@@ -6,6 +6,7 @@ use crate::config::field::Field;
 use crate::config::flags::{Flags, Selection};
 use crate::config::network::{PodBackend, check_pod_cidr, check_service_cidr, check_subject_names};
 use crate::config::options::{JoinOptions, UpOptions};
+use crate::config::value::Milliseconds;
 use crate::config::value::Scalar;
 use crate::membership::hosts;
 use crate::processes::up;
@@ -121,7 +122,7 @@ impl From<UpOptions> for UpArgs {
             gateway_port: config.gateway_port.take(),
             ingress_http_port: config.ingress_http_port.take(),
             ingress_https_port: config.ingress_https_port.take(),
-            node_grace_ms: config.node_grace_ms.take(),
+            node_grace_ms: config.node_grace_ms.take().map(|grace| grace.0),
             address: config.address.take(),
             dual_stack,
             node_name: config.node_name.take(),
@@ -157,7 +158,7 @@ impl From<UpArgs> for UpOptions {
             gateway_port: args.gateway_port,
             ingress_http_port: args.ingress_http_port,
             ingress_https_port: args.ingress_https_port,
-            node_grace_ms: args.node_grace_ms,
+            node_grace_ms: args.node_grace_ms.map(Milliseconds),
             address: args.address,
             dual_stack: args.dual_stack.then_some(true),
             node_name: args.node_name,

@@ -5,6 +5,7 @@
 //! `security` issues their credentials, and `membership` connects the hosts.
 
 use clap::{Args, Subcommand, ValueEnum};
+use kubus_proto::internal::time_span::Unit;
 use std::path::PathBuf;
 
 /// Replaces the standard macro, which panics if the write fails: the supervisor's log may be on a full disk.
@@ -118,7 +119,7 @@ pub enum TokenCommand {
         #[arg(long)]
         control_plane: bool,
         /// Lifetime of the token, in minutes
-        #[arg(long, value_name = "MINUTES", default_value_t = 60)]
+        #[arg(long, value_name = "MINUTES", default_value_t = 60, value_parser = Unit::MINUTES.parser())]
         ttl_minutes: u64,
     },
     /// List the tokens that are still valid

@@ -2,6 +2,7 @@
 
 use super::{no_effect, takes_next_word};
 use clap::{Arg, Command};
+use kubus_proto::internal::time_span::Unit;
 use std::ffi::OsString;
 
 /// Flags whose values `--record` must not store in the cluster.
@@ -23,9 +24,27 @@ pub(crate) struct CommandLine {
 /// An operand, or a word of flags with the value after it.
 struct Group {
     words: Vec<OsString>,
-    /// The long names and values of its flags.
-    flags: Vec<(String, String)>,
+    flags: Vec<Flag>,
     is_operand: bool,
+}
+
+struct Flag {
+    long: String,
+    value: String,
+    /// The placeholder of its value in the help.
+    value_name: String,
+}
+
+impl Flag {
+    /// Whether the command at `path` reads a bare number in this flag as seconds.
+    fn takes_seconds(&self, path: &str) -> bool {
+        match self.value_name.as_str() {
+            "DURATION" => true,
+            // Otherwise it is a resourceVersion, or a date such as 20300102.
+            "WHEN" | "TIME" => !["get", "undo"].contains(&path) && self.value.parse::<jiff::civil::Date>().is_err(),
+            _ => false,
+        }
+    }
 }
 
 impl CommandLine {
@@ -69,22 +88,25 @@ impl CommandLine {
 
     /// The words for clap.
     pub(crate) fn words(&self) -> Vec<OsString> {
-        let cause = self.flags().any(|(long, _)| long == "record").then(|| format!("--record-as={}", self.cause()));
+        let cause = self.flags().any(|flag| flag.long == "record").then(|| format!("--record-as={}", self.cause()));
         let groups = self.groups.iter().flat_map(|group| &group.words);
         self.head.iter().cloned().chain(cause.map(Into::into)).chain(groups.chain(&self.tail).cloned()).collect()
     }
 
-    /// Warnings about deprecated flags and flags without effect.
+    /// Warnings about deprecated flags, flags without effect and durations without a unit.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let path = self.path.join(" ");
-        let warning = |(long, _): &(String, String)| match long.as_str() {
+        let warning = |flag: &Flag| match flag.long.as_str() {
             "record" => Some("Flag --record has been deprecated, --record will be removed in the future".to_owned()),
-            _ => no_effect::warning(&path, long),
+            long => no_effect::warning(&path, long).or_else(|| {
+                let warning = Unit::SECONDS.warning(&format!("--{long}"), &flag.value)?;
+                flag.takes_seconds(&path).then(|| format!("Warning: {warning}"))
+            }),
         };
         self.flags().filter_map(warning).collect()
     }
 
-    fn flags(&self) -> impl Iterator<Item = &(String, String)> {
+    fn flags(&self) -> impl Iterator<Item = &Flag> {
         self.groups.iter().flat_map(|group| &group.flags)
     }
 
@@ -92,7 +114,7 @@ impl CommandLine {
     fn cause(&self) -> String {
         let operands = self.groups.iter().filter(|group| group.is_operand).flat_map(|group| &group.words);
         let operands = operands.chain(self.tail.iter().skip(1)).map(|word| word.to_string_lossy().into_owned());
-        let flags = self.flags().map(|(long, value)| {
+        let flags = self.flags().map(|Flag { long, value, .. }| {
             format!("--{long}={}", if SECRET_FLAGS.contains(&long.as_str()) { "CLASSIFIED" } else { value })
         });
         let all: Vec<String> = self.path.iter().cloned().chain(operands).chain(flags).collect();
@@ -137,7 +159,11 @@ impl Group {
         let next = if value.is_none() && takes_next_word(argument) { rest.next() } else { None };
         self.words.extend(next.cloned());
         let value = next.map_or(value.unwrap_or("true").into(), |next| next.to_string_lossy());
-        self.flags.push((argument.get_long().unwrap_or_default().to_owned(), value.into_owned()));
+        self.flags.push(Flag {
+            long: argument.get_long().unwrap_or_default().to_owned(),
+            value: value.into_owned(),
+            value_name: argument.get_value_names().and_then(<[_]>::first).map(ToString::to_string).unwrap_or_default(),
+        });
     }
 }
 

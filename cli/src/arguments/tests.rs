@@ -80,6 +80,21 @@ async fn a_flag_without_effect_is_reported() {
 }
 
 #[tokio::test]
+async fn number_that_means_seconds_gets_one_warning() {
+    for (line, warnings) in [
+        ("delete pod a --timeout 6", 1),
+        ("--request-timeout=6 get pods", 1),
+        ("logs a --since 6", 1),
+        ("logs a --since-time 6", 1),
+        ("delete pod a --timeout 0 --grace-period 6", 0),
+        ("get pods --at 6", 0),
+    ] {
+        let outcome = FakeServer::with(&[]).run(line).await;
+        assert_eq!(outcome.err.matches("has no unit and means 6 seconds").count(), warnings, "{line}: {outcome:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_usage_error_of_diff_exits_with_2_wherever_its_flags_stand() {
     assert_eq!(FakeServer::with(&[]).run("-n x diff --unknown").await.code, 2);
     assert_eq!(FakeServer::with(&[]).run("-n diff get --unknown").await.code, 1);

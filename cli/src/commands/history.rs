@@ -9,7 +9,7 @@ use crate::resource_args::{ResourceArg, ResourceArgs};
 use crate::selection::CHUNK_LIMIT;
 use clap::Args;
 use jiff::Timestamp;
-use kubus_formats::internal::with_days;
+use kubus_formats::internal::parse_duration;
 use kubus_proto::history::{Change, FieldChange, HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
 use kubus_proto::status::qualified;
 use kubus_proto::{KindRow, codec};
@@ -142,11 +142,16 @@ pub(super) fn point(flag: &str, text: &str, context: &Context) -> Result<String>
     if text.parse::<u64>().is_ok() { Ok(text.to_owned()) } else { time(flag, text, context) }
 }
 
+/// The duration in a flag that also takes a time. There, `15:04:05` is a time of day.
+pub(super) fn duration_ago(text: &str) -> Option<std::time::Duration> {
+    parse_duration(text).ok().filter(|_| !text.contains(':'))
+}
+
 /// Turns a duration before now, a time with or without a zone, or the last such time of day, into an RFC 3339 time.
 /// Every flag that takes a time uses it.
 pub(super) fn time(flag: &str, text: &str, context: &Context) -> Result<String> {
     let local = || Some(text.parse::<jiff::civil::DateTime>().ok()?.to_zoned(context.zone.clone()).ok()?.timestamp());
-    let ago = || context.now().checked_sub(with_days(text).ok()?).ok();
+    let ago = || context.now().checked_sub(duration_ago(text)?).ok();
     let of_day = || {
         // The parser would accept an offset and ignore it.
         let is_plain = text.bytes().all(|byte| byte.is_ascii_digit() || b":.".contains(&byte));

@@ -2,7 +2,7 @@
 
 mod stored;
 
-use super::history::time;
+use super::history::{duration_ago, time};
 use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
@@ -10,7 +10,6 @@ use crate::fail;
 use clap::Args;
 use futures::future::join_all;
 use kubus_client::stream::Received;
-use kubus_formats::internal::with_days;
 use kubus_proto::Reason;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
@@ -85,7 +84,7 @@ impl LogsArgs {
     fn start(&self, context: &Context) -> Result<Option<(&str, String)>> {
         let flag = if self.since.is_some() { "--since" } else { "--since-time" };
         let text = self.since.as_deref().or(self.since_time.as_deref());
-        let text = text.filter(|text| !text.is_empty() && !with_days(text).is_ok_and(|ago| ago.is_zero()));
+        let text = text.filter(|text| !text.is_empty() && !duration_ago(text).is_some_and(|ago| ago.is_zero()));
         text.map(|text| Ok((text, time(flag, text, context)?))).transpose()
     }
 }
@@ -176,7 +175,7 @@ fn query(args: &LogsArgs, source: &Source, context: &Context) -> Result<Query> {
     let (text, time) = args.start(context)?.unwrap_or_default();
     // A duration is left to the node, whose clock dates the lines.
     let (since_key, since) =
-        with_days(text).map_or(("sinceTime", time), |ago| ("sinceSeconds", ago.as_secs().max(1).to_string()));
+        duration_ago(text).map_or(("sinceTime", time), |ago| ("sinceSeconds", ago.as_secs().max(1).to_string()));
     // A zero byte limit means no limit, but zero lines means none.
     Ok(Query::new()
         .with("container", &source.container)

@@ -6,7 +6,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use kubus_formats::internal::with_days;
+use kubus_formats::internal::parse_duration;
 use kubus_problems_types::internal::*;
 use kubus_proto::internal::json::text;
 use kubus_proto::kinds::{config_map, secret};
@@ -85,7 +85,7 @@ pub(crate) struct SilenceArgs {
     #[arg(value_name = "TYPE/NAME")]
     object: Option<String>,
     /// How long the silence lasts, such as 2h or 7d
-    #[arg(long = "for", value_parser = with_days)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
     duration: Duration,
     /// Only problems with this reason, such as OOMKilled
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]

@@ -36,7 +36,7 @@ impl ClusterSpec {
             self.runtime = runtime;
         }
         if let Some(grace) = config.node_grace_ms {
-            self.node_grace_ms = grace;
+            self.node_grace_ms = grace.0;
         }
         self.change_control_planes(config, &mut free_port)?;
         self.check_scope(config)?;
@@ -94,7 +94,7 @@ impl ClusterSpec {
     /// Refuses a change after which every node would count as unreachable between its heartbeats.
     fn check_heartbeat(&self, config: &HostConfig) -> anyhow::Result<()> {
         let interval = self.settings.node_config().or(&HostConfig::defaults()).heartbeat_interval;
-        // The node agent reports a malformed one.
+        // The node agent reports a negative one.
         let interval_ms = interval.and_then(|interval| interval.duration()).unwrap_or_default().as_millis();
         let is_changed = config.heartbeat_interval.is_some() || config.node_grace_ms.is_some();
         let grace_ms = self.node_grace_ms;

@@ -113,7 +113,9 @@ fn others(home: &Home) -> Vec<ClusterSpec> {
 }
 
 /// Keeps this user's other commands from choosing a range until this one has saved its choice.
-pub fn lock() -> Option<Flock<File>> {
+/// Only a new named cluster chooses one.
+pub fn lock(home: &Home) -> Option<Flock<File>> {
+    name_of(home).filter(|_| !home.spec().exists())?;
     process::lock_directory(&user_directory()?)
 }
 

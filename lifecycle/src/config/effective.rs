@@ -3,7 +3,7 @@
 use super::field::Field;
 use super::network::PodBackend;
 use super::spec::ClusterSpec;
-use super::value::{Bytes, Clearable, Quota, Seconds};
+use super::value::{Bytes, Clearable, Milliseconds, Quota, Seconds};
 use super::{FIELDS, HostConfig};
 use crate::Home;
 use std::net::Ipv6Addr;
@@ -60,7 +60,7 @@ fn of_control_plane(spec: &ClusterSpec) -> HostConfig {
     let settings = &spec.settings;
     let gateways = if spec.gateway_member().is_some() { 0 } else { spec.gateways.len() };
     HostConfig {
-        node_grace_ms: Some(spec.node_grace_ms),
+        node_grace_ms: Some(Milliseconds(spec.node_grace_ms)),
         api_address: Clearable::from_saved(&network.api_address),
         api_name: Clearable::from_saved(&network.api_name),
         load_balancer_pool: Some(settings.variables.pool()).filter(|pool| !pool.is_empty()),

@@ -3,6 +3,7 @@
 use super::value::Syntax;
 use super::{FIELDS, HostConfig};
 use anyhow::{Context, anyhow, bail, ensure};
+use kubus_proto::internal::time_span::Unit;
 use serde_json::Value;
 use std::path::Path;
 
@@ -142,6 +143,11 @@ impl Field {
 
     pub fn is_set(&self, config: &HostConfig) -> bool {
         (self.load)(config).is_some()
+    }
+
+    /// The warning for a valid value that is a duration without a unit.
+    pub fn unit_warning(&self, text: &str) -> Option<String> {
+        Unit::SECONDS.warning(&self.name, text).filter(|_| self.definition.value_name == "DURATION")
     }
 
     /// Its default, for people.

@@ -29,6 +29,7 @@ pub struct ConfigFile {
     pub token: Option<String>,
     pub no_node: bool,
     pub supervise: bool,
+    pub warnings: Vec<String>,
 }
 
 impl ConfigFile {
@@ -39,7 +40,10 @@ impl ConfigFile {
         std::fs::File::open(path)
             .and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes))
             .with_context(|| format!("--config: cannot read {}", path.display()))?;
-        Self::parse(&bytes, path.parent().unwrap_or(path), reader).with_context(|| path.display().to_string())
+        let file =
+            Self::parse(&bytes, path.parent().unwrap_or(path), reader).with_context(|| path.display().to_string())?;
+        file.warnings.iter().for_each(|warning| eprintln!("Warning: {}: {warning}", path.display()));
+        Ok(file)
     }
 
     /// Paths are relative to `directory`.
@@ -77,6 +81,7 @@ impl ConfigFile {
                 let is_refused = reader == Reader::Join && field.definition.is_of_first_host;
                 ensure!(!is_refused, "{name} is set on the first host, with kubus up; remove it here");
                 field.set_from_file(&mut self.config, value, directory)?;
+                self.warnings.extend(field.unit_warning(&field.word(value)));
             }
         }
         Ok(())

@@ -7,12 +7,15 @@ use super::network::{
 };
 use super::oidc::{check_algorithms, check_claims, check_issuer};
 use super::settings::{BuiltIn, check_history_size, check_lifetime};
-use super::value::{Amount, Bytes, Clearable, Quota, Seconds, Setting};
+use super::value::{
+    Amount, Bytes, Clearable, Milliseconds, Period, Quota, Retention, SecondCount, Seconds, Setting, SignalPeriod,
+};
 use crate::Runtime;
 use crate::backup::offsite::{DEFAULT_REGION, recipient};
 use anyhow::ensure;
 use ipnet::{IpNet, Ipv4Net};
 use kubus_acme_types::internal::LETS_ENCRYPT;
+use kubus_proto::internal::SHUTDOWN_GRACE_PERIOD;
 use kubus_proto::internal::address_range::AddressRange;
 use kubus_proto::selector::is_dns_subdomain;
 use std::net::{IpAddr, Ipv4Addr};
@@ -59,8 +62,8 @@ host_config! {
     /// How pod traffic crosses between hosts: vxlan (UDP port 4790, on any network), host-gw (routed within a subnet,
     /// encapsulated between subnets) or wireguard (encrypted, UDP port 51875). Workers need it too
     network_backend: PodBackend = cluster("BACKEND").of_first_host().default("vxlan");
-    /// Time without a heartbeat after which a node is unreachable, in milliseconds
-    node_grace_ms: u64 =
+    /// Time without a heartbeat after which a node is unreachable, in milliseconds or with a unit
+    node_grace_ms: Milliseconds =
         cluster("MS").of_first_host().on_worker(OnWorker::Warn).derived("10000, or 50000 with more than 1000 --nodes");
     /// Virtual IPv4 address of the API, which one ready control plane holds; it must be unused and in the control
     /// planes' subnet. Empty turns it off
@@ -145,7 +148,8 @@ host_config! {
     manifests_dir: Clearable<PathBuf> = control_plane("DIR");
     /// Keep this cluster's context in ~/.kube/config too; `kubus down --purge` removes it
     merge_kubeconfig: bool = control_plane("BOOL").switch().default("false");
-    /// Time between scheduled backups, such as 30m; 0 turns them off
+    /// Time between scheduled backups, such as 30m; 0 turns them off. If it is shortened, the earlier backups expire at
+    /// the old pace
     backup_interval: Seconds = control_plane("DURATION").default("1h");
     /// Number of scheduled backups to keep
     backup_retention: NonZeroU16 = control_plane("N").default("24");
@@ -219,31 +223,31 @@ host_config! {
     /// Thresholds that evict pods after --eviction-soft-grace-period
     eviction_soft: Vec<String> = agent("THRESHOLDS");
     /// How long each soft threshold must be met before pods are evicted
-    eviction_soft_grace_period: Vec<String> = agent("SIGNAL=DURATION,…");
+    eviction_soft_grace_period: Vec<SignalPeriod> = agent("SIGNAL=DURATION,…");
     /// Maximum termination grace period of pods that a soft threshold evicts
-    eviction_max_pod_grace_period: Clearable<u64> = agent("SECONDS").default("0");
+    eviction_max_pod_grace_period: Clearable<SecondCount> = agent("DURATION").default("0");
     /// How long a pressure condition stays set after the pressure ends
-    eviction_pressure_transition_period: Amount = agent("DURATION").default("5m");
+    eviction_pressure_transition_period: Period = agent("DURATION").default("5m");
     /// Disk usage at which unused images are removed; 100 disables image garbage collection
     image_gc_high_threshold: Clearable<u8> = agent("PERCENT").default("85");
     /// Disk usage that image garbage collection aims for
     image_gc_low_threshold: Clearable<u8> = agent("PERCENT").default("80");
     /// Minimum age of an unused image before it is removed
-    minimum_image_ttl_duration: Amount = agent("DURATION").default("2m");
+    minimum_image_ttl_duration: Period = agent("DURATION").default("2m");
     /// How long an image pull may make no progress
-    image_pull_progress_deadline: Amount = agent("DURATION").default("2m");
-    /// Time for pods to terminate when the host shuts down; the supervisor waits for at most 45s
-    shutdown_grace_period: Amount = agent("DURATION").default("30s");
+    image_pull_progress_deadline: Period = agent("DURATION").default("2m");
+    /// Time for pods to terminate when the host shuts down; the supervisor waits up to 15s longer
+    shutdown_grace_period: Period = agent("DURATION").default(SHUTDOWN_GRACE_PERIOD);
     /// The part of --shutdown-grace-period that is reserved for critical pods, which terminate last
-    shutdown_grace_period_critical_pods: Amount = agent("DURATION").default("10s");
+    shutdown_grace_period_critical_pods: Period = agent("DURATION").default("10s");
     /// Directory of static pod manifests, which is created if it is missing
     static_pods_dir: Clearable<PathBuf> = agent("DIR").derived("manifests in the agent's data directory");
     /// URL of static pod manifests
     manifest_url: String = agent("URL");
     /// How long the data of a deleted local volume is kept for `kubus undo`; 0 keeps none
-    deleted_volume_retention: Amount = agent("DURATION").default("1d");
+    deleted_volume_retention: Retention = agent("DURATION").default("1d");
     /// Time between heartbeats; keep it below a quarter of --node-grace-ms
-    heartbeat_interval: Amount = agent("DURATION").default("1s");
+    heartbeat_interval: Period = agent("DURATION").default("1s");
     /// Port of the kubelet API for monitoring; 0 turns it off
     kubelet_port: Clearable<u16> = agent("PORT").default("10250");
     /// Size at which a container's log is rotated
@@ -251,11 +255,11 @@ host_config! {
     /// Log files to keep for each container
     container_log_max_files: Clearable<u64> = agent("N").default("5");
     /// How long logs are kept, also after their pods; 0 keeps none
-    log_retention: Amount = agent("DURATION").default("7d");
+    log_retention: Retention = agent("DURATION").default("7d");
     /// Disk space for those logs
     log_disk_limit: Amount = agent("SIZE").default("1Gi");
     /// How long resource usage is kept; 0 keeps none
-    usage_retention: Amount = agent("DURATION").default("7d");
+    usage_retention: Retention = agent("DURATION").default("7d");
     /// Send logs by OTLP over HTTP, such as to http://collector:4318/v1/logs
     export_logs_otlp: String = agent("URL");
     /// Send logs by the Elasticsearch bulk API, such as to http://search:9200/kubus/_bulk

@@ -13,11 +13,13 @@ pub mod flags;
 mod host_config;
 pub mod kubeconfig;
 pub mod network;
+mod node_arguments;
 pub mod oidc;
 pub mod options;
 pub mod ports;
 #[cfg(test)]
 mod reference;
+pub mod retention;
 pub mod settings;
 pub mod spec;
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Selection for OfJoin {
 pub struct UpOptions {
     #[arg(long = "config", value_name = "FILE", help = CONFIG_HELP)]
     pub(crate) config_file: Option<PathBuf>,
-    /// Print this host's settings as a file for --config, with the other flags applied, and change nothing
+    /// Check the other flags, print this host's settings with them as a file for --config, and change nothing
     #[arg(long)]
     pub(crate) print_config: bool,
     /// Start from a backup. The home directory must contain the original cluster's `pki/encryption.yaml`
@@ -58,7 +58,8 @@ pub struct UpOptions {
     /// Re-encrypt Secrets with a new key; the API servers restart one at a time
     #[arg(long, conflicts_with = "supervise")]
     pub(crate) rotate_encryption_key: bool,
-    #[arg(long, hide = true)]
+    // After a preview, `host.sh` would start a service that has no settings.
+    #[arg(long, hide = true, conflicts_with = "print_config")]
     pub(crate) stage: Option<Stage>,
     #[command(flatten)]
     pub(crate) flags: Flags<OfUp>,
@@ -73,6 +74,9 @@ pub struct JoinOptions {
     pub(crate) join_token: Option<String>,
     #[arg(long = "config", value_name = "FILE", help = CONFIG_HELP)]
     pub(crate) config_file: Option<PathBuf>,
+    /// Check the other flags, print the settings that this host would have, and do not join
+    #[arg(long)]
+    pub(crate) print_config: bool,
     /// IP address at which other hosts reach this one [default: the source address of the route to the cluster]
     #[arg(long, value_name = "IP")]
     pub(crate) address: Option<IpAddr>,
@@ -85,7 +89,8 @@ pub struct JoinOptions {
     /// Run in the foreground and restart processes that exit
     #[arg(long)]
     pub(crate) supervise: bool,
-    #[arg(long, hide = true)]
+    // After a preview, `host.sh` would start a service that has no settings.
+    #[arg(long, hide = true, conflicts_with = "print_config")]
     pub(crate) stage: Option<Stage>,
     #[command(flatten)]
     pub(crate) flags: Flags<OfJoin>,
@@ -95,11 +100,17 @@ pub struct JoinOptions {
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     pub config: HostConfig,
+    /// The file's settings alone. In `kubus backup restore` they are the original cluster's.
+    pub of_file: Box<HostConfig>,
     pub restore: Option<PathBuf>,
     pub supervise: bool,
     pub rotate_encryption_key: bool,
     /// See [`Stage::Prepare`].
     pub is_preparation: bool,
+    /// Whether it stops after the checks, and prints the settings.
+    pub is_preview: bool,
+    /// Whether it is a preview without flags or a file, which must also work on a host that cannot start.
+    pub is_inspection: bool,
 }
 
 impl Request {
@@ -112,7 +123,8 @@ impl Request {
             config.auto_restart != Some(false) || !(supervise || is_preparation),
             "--auto-restart=false: a supervised host, such as a service, always restarts its components"
         );
-        Ok(Self { config, supervise: supervise && !is_preparation, is_preparation, ..Self::default() })
+        let of_file = Box::new(file.config.clone());
+        Ok(Self { config, of_file, supervise: supervise && !is_preparation, is_preparation, ..Self::default() })
     }
 }
 
@@ -124,9 +136,17 @@ impl UpOptions {
             has_joined || (file.token.is_none() && !file.no_node),
             "the configuration file is for a host that joins a cluster; run: kubus join --config FILE"
         );
+        let has_input =
+            self.flags.config.given().next().is_some() || self.config_file.is_some() || self.restore.is_some();
         let request = Request::new(*self.flags.config, &file, self.supervise, self.stage)?;
         ensure!(!(request.supervise && self.rotate_encryption_key), "--rotate-encryption-key conflicts with supervise");
-        Ok(Request { restore: self.restore, rotate_encryption_key: self.rotate_encryption_key, ..request })
+        Ok(Request {
+            restore: self.restore,
+            rotate_encryption_key: self.rotate_encryption_key,
+            is_preview: self.print_config,
+            is_inspection: self.print_config && !has_input,
+            ..request
+        })
     }
 }
 
@@ -143,7 +163,8 @@ impl JoinOptions {
     pub(crate) fn resolve(self) -> anyhow::Result<Joining> {
         let file = ConfigFile::read(self.config_file.as_deref(), Reader::Join)?;
         let flags = HostConfig { address: self.address, node_name: self.node_name, ..*self.flags.config };
-        let start = Request::new(flags, &file, self.supervise, self.stage)?;
+        let start =
+            Request { is_preview: self.print_config, ..Request::new(flags, &file, self.supervise, self.stage)? };
         let token = self.join_token.or(file.token).with_context(|| {
             let path = self.config_file.unwrap_or_default();
             format!("{} has no field \"token\"; add it, or pass the token on the command line", path.display())

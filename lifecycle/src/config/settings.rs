@@ -7,6 +7,7 @@ use super::oidc::OidcSettings;
 use super::value::{Bytes, Seconds};
 use super::variables::Variables;
 use anyhow::ensure;
+use kubus_client::internal::backup_hold::Hold;
 use kubus_proto::credentials::LIFETIME_S;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -48,6 +49,9 @@ pub fn check_history_size(size: &Bytes) -> anyhow::Result<()> {
 pub struct Settings {
     pub backup_interval_s: u64,
     pub backup_retention: u16,
+    /// The changes to a shorter interval. Earlier releases ignore them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backup_holds: Vec<Hold>,
     /// The API server has the defaults of history.
     pub history_retention_s: Option<u64>,
     pub history_bytes: Option<u64>,
@@ -72,6 +76,7 @@ impl Default for Settings {
         Self {
             backup_interval_s: 3_600,
             backup_retention: 24,
+            backup_holds: Vec::new(),
             history_retention_s: None,
             history_bytes: None,
             store_quota_bytes: None,

@@ -91,6 +91,8 @@ fn an_error_names_the_line_and_the_remedy() {
         ("load-balancer-pool: 127.0.0.1/32", "cannot be routed"),
         ("heartbeat-interval: 1m", "must be well below --node-grace-ms (10000)"),
         ("node-grace-ms: 0", "--heartbeat-interval (1000 ms)"),
+        ("log-retention: 6", "line 1: log-retention: invalid value \"6\": the duration 6 needs a unit"),
+        ("history-retention: 1d ago", "must not be negative"),
         ("nodes: [1]", "expected a single value"),
         ("address:", "has no value"),
         ("node-arguments: [--a=b c]", "an item contains"),
@@ -116,6 +118,30 @@ fn every_setting_is_saved_and_printed_as_it_was_given() {
     assert_eq!(unset, ["oidc-ca-file", "acme-ca-file", "control-planes", "public-address", "behind-nat"]);
     let plain = effective::file(&spec_of("").expect("empty"), &home());
     assert_eq!(effective::file(&spec_of(&plain).expect(&plain), &home()), plain);
+}
+
+#[test]
+fn every_duration_has_one_grammar_and_no_silent_unit() {
+    for name in FIELDS.iter().filter(|field| field.definition.value_name == "DURATION").map(|field| &field.name) {
+        let read = |text| ConfigFile::parse(format!("{name}: {text}").as_bytes(), Path::new("/"), Reader::Up);
+        for text in ["2w", "1.5d", "30m1h", "2 hours", "PT90S"] {
+            assert!(read(text).expect(name).warnings.is_empty());
+        }
+        if let Ok(file) = read("60") {
+            assert!(file.warnings.concat().starts_with(&format!("{name}: 60 has no unit and means 60 seconds")));
+        }
+    }
+}
+
+#[test]
+fn durations_are_saved_as_the_previous_node_agent_reads_them() {
+    let file = "{eviction-max-pod-grace-period: 1m, eviction-soft-grace-period: [a=1d], log-retention: 2w,
+        shutdown-grace-period: 0, node-arguments: --minimum-image-ttl-duration 1d --usage-retention=1.5d}";
+    assert_eq!(
+        spec_of(file).expect("valid").settings.node_arguments().join(" "),
+        "--eviction-max-pod-grace-period=60 --eviction-soft-grace-period=a=24h --log-retention=2w \
+         --shutdown-grace-period=0s --minimum-image-ttl-duration 24h --usage-retention=36h"
+    );
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! The checks of new settings that need this host, its network or a component. They run before anything is saved.
 
-use super::HostConfig;
 use super::field::OnWorker;
 use super::spec::ClusterSpec;
+use super::{HostConfig, node_arguments, retention};
 use crate::Home;
 use crate::backup::offsite::{self, takeover};
 use crate::membership::api_address;
@@ -34,8 +34,16 @@ pub fn run(before: &ClusterSpec, planned: &ClusterSpec, config: &HostConfig, hom
     Ok(())
 }
 
+/// Prints what the `planned` settings delete. It follows the checks, so that it is not printed for a refused change.
+pub fn announce_deletions(before: &ClusterSpec, planned: &ClusterSpec, home: &Home) {
+    retention::warnings(before, planned, home).iter().for_each(|warning| eprintln!("Warning: {warning}"));
+}
+
 /// Has the node agent and the scheduler check the settings that only they can parse.
 pub fn components(before: &ClusterSpec, planned: &ClusterSpec, config: &HostConfig, home: &Home) -> anyhow::Result<()> {
+    for warning in node_arguments::warnings(config.node_arguments.as_deref().unwrap_or_default()) {
+        eprintln!("Warning: {warning}");
+    }
     if planned.settings.node_config() != before.settings.node_config() {
         check(&components::any_node_agent(planned, home), "the node settings are invalid")?;
     }

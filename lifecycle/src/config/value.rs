@@ -3,11 +3,11 @@
 use crate::Runtime;
 use crate::config::network::PodBackend;
 use crate::config::settings::BuiltIn;
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail};
 use clap::ValueEnum;
 use ipnet::{IpNet, Ipv4Net};
-use kubus_formats::internal::with_days;
 use kubus_proto::internal::address_range::AddressRange;
+use kubus_proto::internal::time_span::{self, Unit};
 use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr};
@@ -114,14 +114,82 @@ impl Scalar for Seconds {
     const SYNTAX: Syntax = Syntax::Literal;
 
     fn parse(text: &str) -> anyhow::Result<Self> {
-        let duration = with_days(text).map_err(anyhow::Error::msg)?;
-        let is_whole = duration.subsec_nanos() == 0 && !text.starts_with('-');
-        ensure!(is_whole, "must be a whole number of seconds, and not negative");
-        Ok(Self(duration.as_secs()))
+        Ok(Self(Unit::SECONDS.count(text)?))
     }
 
     fn print(&self) -> Value {
         json!(format!("{}s", self.0))
+    }
+}
+
+/// A duration that earlier releases read only as a number of seconds, and that is therefore printed as one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SecondCount(u64);
+
+impl Scalar for SecondCount {
+    const SYNTAX: Syntax = Syntax::Literal;
+
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        Ok(Self(Unit::SECONDS.count(text)?))
+    }
+
+    fn print(&self) -> Value {
+        json!(self.0)
+    }
+}
+
+/// The same for milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Milliseconds(pub u64);
+
+impl Scalar for Milliseconds {
+    const SYNTAX: Syntax = Syntax::Literal;
+
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        Ok(Self(Unit::MILLISECONDS.count(text)?))
+    }
+
+    fn print(&self) -> Value {
+        json!(self.0)
+    }
+}
+
+/// A duration of the node agent, in a spelling that it also reads after a rollback. Empty returns it to its default.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AgentDuration<const IS_RETENTION: bool>(String);
+pub type Period = AgentDuration<false>;
+pub type Retention = AgentDuration<true>;
+
+impl Period {
+    pub fn duration(&self) -> Option<Duration> {
+        time_span::unsigned(&self.0).ok()
+    }
+}
+
+impl<const IS_RETENTION: bool> Scalar for AgentDuration<IS_RETENTION> {
+    const SYNTAX: Syntax = Syntax::Literal;
+
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        Ok(Self(if text.is_empty() { String::new() } else { time_span::released_spelling(text, IS_RETENTION)? }))
+    }
+
+    fn print(&self) -> Value {
+        json!(self.0)
+    }
+}
+
+/// An eviction signal with its [`Period`], as `SIGNAL=DURATION`. The node agent checks the rest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignalPeriod(String);
+
+impl Scalar for SignalPeriod {
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        let Some((signal, period)) = text.split_once('=') else { return Ok(Self(text.to_owned())) };
+        Ok(Self(format!("{signal}={}", Period::parse(period.trim())?.0)))
+    }
+
+    fn print(&self) -> Value {
+        json!(self.0)
     }
 }
 
@@ -162,15 +230,9 @@ impl Scalar for Quota {
     }
 }
 
-/// A duration or a size of the node agent, which parses it itself.
+/// A size of the node agent, which parses it itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amount(String);
-
-impl Amount {
-    pub fn duration(&self) -> Option<Duration> {
-        with_days(&self.0).ok()
-    }
-}
 
 impl Scalar for Amount {
     const SYNTAX: Syntax = Syntax::Literal;

@@ -2,6 +2,7 @@
 //! become.
 
 use super::HostConfig;
+use super::node_arguments::with_released_durations;
 use super::value::Clearable;
 use kubus_proto::internal::address_range::AddressRange;
 use serde::{Deserialize, Serialize};
@@ -36,7 +37,7 @@ impl Variables {
     /// Applies the settings that were given.
     pub fn change(&mut self, config: &HostConfig) {
         if let Some(arguments) = &config.node_arguments {
-            self.node_arguments = (!arguments.is_empty()).then(|| arguments.join(" "));
+            self.node_arguments = (!arguments.is_empty()).then(|| with_released_durations(arguments).join(" "));
         }
         if let Some(pool) = &config.load_balancer_pool {
             let ranges: Vec<String> = pool.iter().map(ToString::to_string).collect();

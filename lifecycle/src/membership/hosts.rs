@@ -6,8 +6,8 @@ use crate::config::network::PodBackend;
 use crate::config::options::{JoinOptions, Joining};
 use crate::config::ports;
 use crate::config::spec::{ClusterSpec, ControlPlane, NodeSpec};
-use crate::config::validate;
 use crate::config::value::Clearable;
+use crate::config::{retention, validate};
 use crate::health::{agreement, preflight};
 use crate::processes::{down, nats, up};
 use crate::progress::step;
@@ -69,7 +69,7 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
             && spec.id == token.cluster.0
         {
             // `host.sh join` is repeated, perhaps after it was interrupted.
-            return up::reconfigure(spec, start, home.clone()).await;
+            return up::reconfigure(start, home.clone()).await;
         }
         let config = &mut start.config;
         let name = spec.nodes.first().map(|node| node.name.clone());
@@ -131,7 +131,15 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
         planned.control_planes.extend(spec.local());
         api_address::check_unused(&planned)?;
     }
-    preflight::run(&spec, home, start.supervise)?;
+    preflight::run(&spec, home, &start)?;
+    // A new worker has no data, but a control plane's limits apply to the cluster's history and bucket.
+    if is_control_plane || existing.is_some() {
+        validate::announce_deletions(&spec, &planned, home);
+    }
+    if start.is_preview {
+        up::print_config(&planned, home);
+        return Ok(());
+    }
     if existing.is_none() {
         spec.adopt_docker_context()?;
     }
@@ -147,7 +155,7 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
     )?;
     let body = codec::encode(&request)?.into();
     let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await;
-    if let (Err(BusError::Api(error)), Some(saved), Some(name)) = (&response, &existing, &node)
+    if let (Err(BusError::Api(error)), Some(_), Some(name)) = (&response, &existing, &node)
         && error.reason == Reason::Conflict
         && is_still_node(name, home).await
     {
@@ -155,7 +163,7 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
         progress.done("Already joined as a worker node");
         start.config.address = Some(address);
         start.config.public_address = Some(Clearable(public_address));
-        return up::reconfigure(saved, start, home.clone()).await;
+        return up::reconfigure(start, home.clone()).await;
     }
     let response: JoinResponse = typed::decode(&response?)?;
 
@@ -177,10 +185,16 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
         };
         pki::save_credentials(home, &credentials)?;
     }
+    let of_token = spec.settings.clone();
     if is_control_plane && let Err(error) = take_current_settings(&mut spec, home).await {
         eprintln!("Warning: using the cluster settings from when the token was created; see `kubus status`: {error:#}");
     }
+    let inherited = spec.clone();
     spec.change(&start.config, ports::chooser())?;
+    if inherited.settings != of_token {
+        validate::announce_deletions(&inherited, &spec, home);
+    }
+    retention::hold_backups(&inherited.settings, &mut spec.settings, jiff::Timestamp::now());
     spec.save(home)?;
     if existing.is_some() {
         down::stop_processes(home)?;

@@ -48,9 +48,9 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
         ("--data-dir", text(home.data(&name))),
         ("--watermark", text(home.watermark(id))),
         ("--backup-dir", text(home.backups())),
-        ("--backup-interval", spec.settings.backup_interval_s.to_string()),
+        ("--backup-interval", format!("{}s", spec.settings.backup_interval_s)),
         ("--backup-retention", spec.settings.backup_retention.to_string()),
-        ("--credential-lifetime", spec.settings.credential_lifetime_s.to_string()),
+        ("--credential-lifetime", format!("{}s", spec.settings.credential_lifetime_s)),
         ("--epoch", spec.epoch.to_string()),
         ("--bus-authority", text(pki::operator_file(home))),
         ("--service-account-key", text(home.pki("service-account.key"))),
@@ -62,7 +62,8 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     let restore = spec.restore.as_ref().map(|file| ("--restore", file.display().to_string()));
     let ipv6 = spec.is_dual_stack.then(|| ("--service-ipv6-cidr", SERVICE_IPV6_RANGE.to_owned()));
     let ipv4 = spec.network.service_cidr.map(|cidr| ("--service-cidr", cidr.to_string()));
-    let age = spec.settings.history_retention_s.map(|seconds| ("--history-retention", seconds.to_string()));
+    let age = spec.settings.history_retention_s.map(|seconds| ("--history-retention", format!("{seconds}s")));
+    let holds = spec.settings.backup_holds.iter().map(|hold| ("--backup-hold", hold.to_string()));
     let size = spec.settings.history_bytes.map(|bytes| ("--history-size", bytes.to_string()));
     let quota = spec.settings.store_quota_bytes.map(|bytes| ("--store-quota", bytes.to_string()));
     let peers = spec.peer_port().into_iter().flat_map(|port| {
@@ -73,7 +74,7 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
         ]
     });
     let peers = peers.chain(spec.public_address.map(|address| ("--peer-advertise", address.to_string())));
-    let arguments = arguments.into_iter().chain(peers).chain(age).chain(size).chain(quota);
+    let arguments = arguments.into_iter().chain(peers).chain(age).chain(size).chain(quota).chain(holds);
     let arguments = arguments.chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
     let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]);
     let arguments = arguments

@@ -175,6 +175,7 @@ mod tests {
             [(1_000, None, (10_000, false)), (1_001, None, (50_000, true)), (1_001, Some(10_000), (10_000, false))]
         {
             let mut spec = ClusterSpec::new("c".to_owned());
+            let node_grace_ms = node_grace_ms.map(crate::config::value::Milliseconds);
             let config =
                 HostConfig { runtime: Some(Runtime::Sim), nodes: Some(nodes), node_grace_ms, ..HostConfig::default() };
             spec.change(&config, |port| port).expect("a valid size");

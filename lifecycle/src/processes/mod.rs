@@ -13,6 +13,7 @@ pub mod manifests;
 pub mod nats;
 pub mod node;
 pub mod pipe;
+mod plan;
 pub mod process;
 pub mod purge;
 pub mod ready;

@@ -49,6 +49,7 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     let config = HostConfig::from_environment()?;
     spec.settings.variables.change(&config);
     validate::components(&saved, &spec, &config, home)?;
+    validate::announce_deletions(&saved, &spec, home);
     spec.save(home)?;
     home.create()?;
     // New binaries may need different files.

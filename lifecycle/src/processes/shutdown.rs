@@ -2,13 +2,12 @@
 
 use super::process;
 use crate::Home;
-use jiff::SignedDuration;
+use kubus_proto::internal::SHUTDOWN_GRACE_PERIOD;
+use kubus_proto::internal::time_span::TimeSpan;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
 
-/// The agent's default for `--shutdown-grace-period`.
-const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// What an agent needs beyond that period, to report its pods and exit.
 const AGENT_MARGIN: Duration = Duration::from_secs(15);
 /// What the supervisor needs after the agents, to stop the other processes.
@@ -56,8 +55,9 @@ fn service_process_list(line: &str) -> Option<String> {
 fn grace_period(command_line: &str) -> Duration {
     let words: Vec<&str> = command_line.split(['\0', '=']).collect();
     let flag = words.windows(2).rfind(|pair| pair[0] == "--shutdown-grace-period");
-    let period = flag.and_then(|pair| pair[1].parse::<SignedDuration>().ok());
-    period.map_or(DEFAULT_GRACE_PERIOD, SignedDuration::unsigned_abs).min(LONGEST_GRACE_PERIOD)
+    let period = flag.map_or(SHUTDOWN_GRACE_PERIOD, |pair| pair[1]);
+    // An agent does not start with a malformed one.
+    period.parse().map_or(Duration::ZERO, |period: TimeSpan| period.length.min(LONGEST_GRACE_PERIOD))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! `kubus up`: turns the spec into configuration files and running processes.
 
+use super::plan::Plan;
 use super::process::{self, Process};
 use super::{apiserver, components, down, nats, purge, ready, startup, supervise};
 use crate::backup::offsite::takeover;
@@ -7,9 +8,8 @@ use crate::backup::recover;
 use crate::config::options::{Request, Stage, UpOptions};
 use crate::config::ports::Ports;
 use crate::config::spec::ClusterSpec;
-use crate::config::{clusters, effective, kubeconfig, validate};
-use crate::health::preflight;
-use crate::membership::{api_address, hosts, nat};
+use crate::config::{effective, kubeconfig};
+use crate::membership::nat;
 use crate::progress::{print_line, step};
 use crate::security::{pki, revocations};
 use crate::{Home, Runtime, home};
@@ -34,69 +34,72 @@ pub async fn run(options: UpOptions, home: Home) -> anyhow::Result<()> {
     if options.stage == Some(Stage::Wait) {
         return startup::wait(&home).await;
     }
-    let saved = ClusterSpec::load(&home)?.unwrap_or_else(|| ClusterSpec::new(String::new()));
-    let prints_config = options.print_config;
-    let request = options.resolve(saved.joined)?;
+    let has_joined = ClusterSpec::load(&home)?.is_some_and(|saved| saved.joined);
+    let request = options.resolve(has_joined)?;
     ensure!(
-        !(request.is_preparation && saved.joined),
+        !(request.is_preparation && has_joined),
         "this host already belongs to a cluster that it has joined; change its settings with: kubus up"
     );
-    if prints_config {
-        print_line!("{}", effective::file(&plan(&saved, &request, &home)?, &home).trim_end());
-        return Ok(());
-    }
-    reconfigure(&saved, request, home).await
+    reconfigure(request, home).await
 }
 
-/// Checks the request against this host and its `saved` spec, and then starts the host.
-pub async fn reconfigure(saved: &ClusterSpec, request: Request, home: Home) -> anyhow::Result<()> {
-    let mut planned = plan(saved, &request, &home)?;
-    validate::run(saved, &planned, &request.config, &home)?;
-    if planned.api_address().is_some() && planned.api_address() != saved.api_address() {
-        // Without a running cluster, no other control plane holds the address.
-        _ = hosts::look_up_control_planes(&mut planned, &home).await;
-        match request.restore.is_some() || takeover::is_under_way(&home) {
-            true => api_address::wait_until_unused(&planned)?,
-            false => api_address::check_unused(&planned)?,
+/// Checks the request against this host and its saved spec, and then starts the host with exactly what was checked.
+pub async fn reconfigure(request: Request, home: Home) -> anyhow::Result<()> {
+    loop {
+        let plan = Plan::new(&request, &home)?;
+        plan.check(&request, &home).await?;
+        if request.is_preview {
+            print_config(&plan.spec, &home);
+            return Ok(());
+        }
+        let held = create_and_lock(&home)?;
+        let paused = supervise::pause(&home)?;
+        if plan.is_current(&home)? {
+            return execute(plan, request, home, held, paused).await;
         }
     }
-    preflight::run(&planned, &home, request.supervise)?;
-    // Before the home is created.
-    if let Some(file) = request.restore.as_ref().filter(|_| !home.spec().exists()) {
-        recover::check_restore(&planned, &home, file)?;
-    }
-    start(request, home).await
 }
 
-/// The spec that the request would save. Its free ports and ranges are chosen again under the lock.
-fn plan(saved: &ClusterSpec, request: &Request, home: &Home) -> anyhow::Result<ClusterSpec> {
-    let mut planned = saved.clone();
-    let _choosing = clusters::lock();
-    let mut ports = clusters::ports(home);
-    planned.change(&clusters::with_defaults(&request.config, home)?, |port| ports.choose(port))?;
-    Ok(planned)
+/// The output of `--print-config`.
+pub fn print_config(spec: &ClusterSpec, home: &Home) {
+    print_line!("{}", effective::file(spec, home).trim_end());
 }
 
-/// `kubus up` after its checks.
+/// Starts a host whose settings have been checked.
 pub async fn start(request: Request, home: Home) -> anyhow::Result<()> {
+    let held = create_and_lock(&home)?;
+    launch(request, home, held).await
+}
+
+fn create_and_lock(home: &Home) -> anyhow::Result<Flock<File>> {
     let held = loop {
         home.create().with_context(|| format!("cannot create {}", home.root().display()))?;
-        let held = lock(&home)?;
+        let held = lock(home)?;
         // A purge that held the lock has removed the home with it.
-        if lock_file(&home).metadata().is_ok_and(|named| held.metadata().is_ok_and(|open| open.ino() == named.ino())) {
+        if lock_file(home).metadata().is_ok_and(|named| held.metadata().is_ok_and(|open| open.ino() == named.ino())) {
             break held;
         }
     };
-    process::forget_previous_boot(&home)?;
-    launch(request, home, held).await
+    process::forget_previous_boot(home)?;
+    Ok(held)
 }
 
 /// Like [`start`], for a caller that already holds the lock.
 pub async fn launch(request: Request, home: Home, held: Flock<File>) -> anyhow::Result<()> {
     let paused = supervise::pause(&home)?;
+    execute(Plan::new(&request, &home)?, request, home, held, paused).await
+}
+
+async fn execute(
+    plan: Plan,
+    request: Request,
+    home: Home,
+    held: Flock<File>,
+    paused: Flock<File>,
+) -> anyhow::Result<()> {
     let before = std::fs::read(home.spec()).ok();
     // The ports stay reserved while the processes open them.
-    let (all, _ports) = prepare(&request, &home)?;
+    let (all, _ports) = prepare(plan, &request, &home)?;
     drop(paused);
     if request.is_preparation && !supervise::is_running(&home) {
         return startup::forget(&home);
@@ -134,38 +137,19 @@ pub async fn launch(request: Request, home: Home, held: Flock<File>) -> anyhow::
     }
 }
 
-/// Applies the request to the spec, writes the configuration and stops outdated processes. Returns the processes that
+/// Saves the planned spec, writes the configuration and stops outdated processes. Returns the processes that
 /// should run, and their ports.
-fn prepare(request: &Request, home: &Home) -> anyhow::Result<(Vec<Process>, Ports)> {
-    let mut spec = match ClusterSpec::load(home)? {
-        Some(_) if home.root().join(purge::MARKER).exists() => {
-            bail!("this cluster is partly deleted; finish with: kubus down --purge")
-        }
-        Some(spec) => spec,
-        None => {
-            home::remove(&home.root().join(purge::MARKER))?;
-            takeover::forget_other(home, request.restore.as_deref())?;
-            // The keys may have been copied from another host.
-            pki::remove_server_certificate(home)?;
-            let id = uuid::Uuid::new_v4().simple().to_string()[..8].to_owned();
-            ClusterSpec { context: clusters::context_of(home), ..ClusterSpec::new(id) }
-        }
-    };
-    let (nodes_before, before) = (spec.nodes.len(), components::all(&spec, home)?);
-    let old = spec.clone();
-    // A new cluster's ranges and ports must be saved before another one chooses its own.
-    let choosing = clusters::lock().filter(|_| old.control_planes.is_empty());
-    let mut ports = clusters::ports(home);
-    spec.change(&clusters::with_defaults(&request.config, home)?, |port| ports.choose(port))?;
-    kubeconfig::check_merge(&old, &spec)?;
-    match &request.restore {
-        Some(file) => recover::check_restore(&spec, home, file)?,
-        None => recover::check_stores(&spec, home)?,
-    }
-    let is_new = old.control_planes.is_empty();
-    if !home.spec().exists() {
+fn prepare(plan: Plan, request: &Request, home: &Home) -> anyhow::Result<(Vec<Process>, Ports)> {
+    plan.check_files(request, home)?;
+    let Plan { old, is_new, mut spec, ports, choosing, .. } = plan;
+    if is_new {
+        home::remove(&home.root().join(purge::MARKER))?;
+        takeover::forget_other(home, request.restore.as_deref())?;
+        // The keys may have been copied from another host.
+        pki::remove_server_certificate(home)?;
         spec.adopt_docker_context()?;
     }
+    let before = components::all(&old, home)?;
     nat::add_alias(&spec)?;
     // Processes read the addresses of the NATS servers only when they start.
     if !is_new
@@ -193,7 +177,7 @@ fn prepare(request: &Request, home: &Home) -> anyhow::Result<(Vec<Process>, Port
         nat::remove_alias(&old);
     }
     write_configuration(&spec, home)?;
-    if spec.runtime == Runtime::Sim && spec.nodes.len() != nodes_before {
+    if spec.runtime == Runtime::Sim && spec.nodes.len() != old.nodes.len() {
         // One process runs all simulated nodes, and reads their list only at startup.
         process::stop(home, &[components::SIM_PROCESS.to_owned()], RESTART_GRACE)?;
     }
@@ -317,7 +301,8 @@ mod tests {
         let missing = directory.path().join("backup");
         let config = crate::config::tests::from_flags("--runtime sim --gateway-port 0").expect("valid");
         let request = Request { config, restore: Some(missing.clone()), ..Request::default() };
-        let error = prepare(&request, &home).map(drop).expect_err("there is no such file").to_string();
+        let plan = Plan::new(&request, &home).expect("valid");
+        let error = prepare(plan, &request, &home).map(drop).expect_err("there is no such file").to_string();
         assert_eq!(error, format!("--restore: cannot read {}", missing.display()));
         assert!(!home.spec().exists(), "the next start would begin without the backup");
     }

@@ -7,13 +7,14 @@ use crate::connection::{Client, Cluster};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::watching::{parse_duration, wait_until};
+use crate::watching::wait_until;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use kubus_client::credentials::write_private;
 use kubus_formats::yaml::to_yaml;
 use kubus_proto::KindRow;
+use kubus_proto::internal::time_span::TimeSpan;
 use kubus_proto::kinds::{certificate_signing_request, cluster_role, cluster_role_binding, role, role_binding};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde_json::{Value, json};
@@ -57,8 +58,9 @@ pub(super) struct KubeconfigArgs {
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {
-    let is_valid = |duration: &Duration| LIFETIMES_S.contains(&duration.as_secs()) && !text.starts_with('-');
-    Some(parse_duration(text)?).filter(is_valid).ok_or_else(|| "must be between 10m and 8760h".to_owned())
+    let is_valid = |duration: &Duration| LIFETIMES_S.contains(&duration.as_secs());
+    let span = TimeSpan::or_seconds(text).map_err(|error| error.to_string())?;
+    span.unsigned().ok().filter(is_valid).ok_or_else(|| "must be between 10m and 8760h".to_owned())
 }
 
 /// Issues the kubeconfig.

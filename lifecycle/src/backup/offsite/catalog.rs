@@ -4,6 +4,7 @@
 //! for the cluster, which appears last and so shows that the backup is finished. Release 0.3.0 wrote no manifest.
 
 use jiff::{SignedDuration, Timestamp};
+use kubus_client::internal::backup_hold::{Hold, held};
 use kubus_proto::internal::sort::SharedSort;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,6 +96,7 @@ pub struct Retention<'a> {
     /// For how many days, and weeks, the last complete backup of each stays too.
     pub daily: usize,
     pub weekly: usize,
+    pub holds: &'a [Hold],
     /// The names of the backups that have the last copy of some volume.
     pub needed: &'a BTreeSet<String>,
 }
@@ -109,6 +111,11 @@ pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp)
     own.shared_sort_by_key(|backup| backup.time.duration_since(now) > ABANDONED_AFTER);
     let mut kept = last_of_periods(&own, "%F", retention.daily);
     kept.extend(last_of_periods(&own, "%G-%V", retention.weekly));
+    for state in [State::Complete, State::Partial] {
+        let times: Vec<Timestamp> =
+            own.iter().filter(|backup| backup.state == state).map(|backup| backup.time).collect();
+        kept.extend(held(retention.holds, &times, retention.count, now));
+    }
     let mut complete = 0;
     let mut partial = 0;
     own.retain(|backup| match backup.state {
@@ -178,8 +185,15 @@ mod tests {
         ]);
         assert_eq!(all.len(), 11);
         assert_eq!(all[5].manifest_object().as_deref(), Some("20300105T000000Z-own/manifest-7.json"));
-        let retention =
-            Retention { cluster: "own", epoch: 7, count: 1, daily: 0, weekly: 0, needed: &[all[1].name()].into() };
+        let retention = Retention {
+            cluster: "own",
+            epoch: 7,
+            count: 1,
+            daily: 0,
+            weekly: 0,
+            holds: &[],
+            needed: &[all[1].name()].into(),
+        };
         let now = "2030-01-09T01:00:00Z".parse().expect("a time");
         assert_eq!(days(&expired(&all, &retention, now)), [6, 4, 3, 2, 20]);
         assert_eq!(days(&expired(&all, &Retention { count: 3, ..retention }, now)), [3, 20]);
@@ -191,9 +205,22 @@ mod tests {
         let names = ["05", "06", "07", "12", "13", "14", "15", "16"].map(|day| format!("{day}-own"));
         let all =
             listed(&names.each_ref().map(|name| (name.as_str(), if name == "13-own" { "partial" } else { "cluster" })));
-        let retention = Retention { cluster: "own", epoch: 0, count: 1, daily: 2, weekly: 3, needed: &[].into() };
+        let retention =
+            Retention { cluster: "own", epoch: 0, count: 1, daily: 2, weekly: 3, holds: &[], needed: &[].into() };
         let now = "2030-01-16T01:00:00Z".parse().expect("a time");
         assert_eq!(days(&expired(&all, &retention, now)), [14, 13, 7, 5]);
+    }
+
+    #[test]
+    fn backups_from_before_a_shorter_interval_expire_at_the_old_pace() {
+        let all = listed(&["01-own", "08-own", "09-own", "10-own", "11-own"].map(|name| (name, "cluster")));
+        let holds = &["2030-01-08T12:00:00Z/1w".parse().expect("a hold")];
+        let retention =
+            Retention { cluster: "own", epoch: 0, count: 2, daily: 0, weekly: 0, holds, needed: &[].into() };
+        for (day, expected) in [(11, &[9][..]), (16, &[9, 1]), (23, &[9, 8, 1])] {
+            let now = format!("2030-01-{day}T01:00:00Z").parse().expect("a time");
+            assert_eq!(days(&expired(&all, &retention, now)), expected);
+        }
     }
 
     #[test]

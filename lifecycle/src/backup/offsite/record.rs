@@ -2,11 +2,13 @@
 //! servers also make metrics, and the signing key in a Secret.
 
 use super::manifest::fingerprint;
+use crate::config::settings::Settings;
 use crate::remote::Admin;
 use anyhow::{Context, anyhow};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
+use kubus_client::internal::backup_hold::Hold;
 use kubus_client::{Bus, BusError};
 use kubus_proto::internal::json::text;
 use kubus_proto::internal::local_data::OFFSITE_RECORD;
@@ -44,6 +46,8 @@ pub struct Record {
     pub restored_from: Option<String>,
     /// The bucket of the cluster that this one is a copy of.
     pub drill_of: Option<String>,
+    /// The [`Hold`]s of all control planes, separated by spaces.
+    pub holds: Option<String>,
 }
 
 impl Record {
@@ -70,6 +74,21 @@ impl Record {
             patch()?;
         }
         Ok(())
+    }
+
+    /// Adds this host's holds to the record, and returns all that apply. The control planes get a shorter interval one
+    /// after the other, and each must spare the backups from before the first change.
+    pub fn share_holds(&self, admin: &Admin, settings: &Settings) -> anyhow::Result<Vec<Hold>> {
+        let shared = self.holds.iter().flat_map(|holds| holds.split(' ')).filter_map(|hold| hold.parse().ok());
+        let mut holds: Vec<Hold> = shared.chain(settings.backup_holds.iter().copied()).collect();
+        holds.retain(|hold| hold.remaining(settings.backup_retention.into(), Timestamp::now()) > 0);
+        holds.sort_unstable();
+        holds.dedup();
+        let text = (!holds.is_empty()).then(|| holds.iter().map(Hold::to_string).collect::<Vec<_>>().join(" "));
+        if text != self.holds {
+            Self::update(admin, &json!({"holds": text}))?;
+        }
+        Ok(holds)
     }
 
     /// Forgets the uploads, which were to another bucket or by another cluster.

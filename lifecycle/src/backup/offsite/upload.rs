@@ -288,7 +288,10 @@ impl Uploader<'_> {
         let count = self.spec.settings.backup_retention.into();
         let daily = self.offsite.keep_daily.unwrap_or(0).into();
         let weekly = self.offsite.keep_weekly.unwrap_or(0).into();
-        let retention = Retention { cluster: &self.spec.id, epoch: self.spec.epoch, count, daily, weekly, needed };
+        let record = self.admin.wait(Record::read(&self.admin.bus))?;
+        let holds = &record.share_holds(self.controller, &self.spec.settings)?;
+        let retention =
+            Retention { cluster: &self.spec.id, epoch: self.spec.epoch, count, daily, weekly, holds, needed };
         for backup in catalog::expired(&all, &retention, Timestamp::now()) {
             // First, so that what an interruption leaves counts as unfinished.
             self.bucket.delete(&backup.cluster_object())?;

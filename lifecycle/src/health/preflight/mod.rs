@@ -5,18 +5,24 @@ mod facts;
 
 use crate::Home;
 use crate::config::HostConfig;
+use crate::config::options::Request;
 use crate::config::ports;
 use crate::config::spec::ClusterSpec;
 use anyhow::ensure;
 use checks::{Check, Level};
 use facts::Facts;
 
+/// The checks of the software that Kubus needs.
+const OF_SOFTWARE: [&str; 4] = ["nats-server", "docker", "tools", "br_netfilter"];
+
 /// Prints warnings and errors, and fails on an error. A supervised host starts anyway: at boot, Docker or the address may
 /// still be on their way, and the components retry.
-pub fn run(spec: &ClusterSpec, home: &Home, is_supervised: bool) -> anyhow::Result<()> {
-    let checks = checks::evaluate(spec, &Facts::gather(spec, home));
+pub fn run(spec: &ClusterSpec, home: &Home, request: &Request) -> anyhow::Result<()> {
+    let mut checks = checks::evaluate(spec, &Facts::gather(spec, home));
     checks.iter().filter(|check| check.level != Level::Ok).for_each(|check| eprintln!("{check}"));
-    if is_supervised { Ok(()) } else { verdict(&checks) }
+    // Settings can be checked before the host's software is installed.
+    checks.retain(|check| !(request.is_preview && OF_SOFTWARE.contains(&check.name)));
+    if request.supervise || request.is_inspection { Ok(()) } else { verdict(&checks) }
 }
 
 /// Prints every check, for the cluster in `home` or else for a default one.

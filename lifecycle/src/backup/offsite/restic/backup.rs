@@ -63,6 +63,9 @@ impl<'a> Incremental<'a> {
         if let Some(problem) = volume.policy.problem.as_deref().or(too_short) {
             volume.warn(controller, "BackupAnnotationIgnored", problem);
         }
+        if let Some(warning) = &volume.policy.unit_warning {
+            volume.warn(controller, "BackupIntervalWithoutUnit", warning);
+        }
         let name = repository_of(&spec.id, self.key, volume);
         let password = password(self.key, &name);
         let progress = step(format!("Backing up {}", volume.claim()));

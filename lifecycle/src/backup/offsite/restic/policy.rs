@@ -1,7 +1,8 @@
 //! What the annotations of a claim and of its pods ask of its backups.
 
-use kubus_formats::internal::with_days;
+use kubus_formats::internal::parse_duration;
 use kubus_proto::internal::json::{items, text};
+use kubus_proto::internal::time_span::Unit;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ pub struct Policy {
     pub interval: Option<Duration>,
     /// Why an annotation has no effect.
     pub problem: Option<String>,
+    pub unit_warning: Option<String>,
 }
 
 impl Policy {
@@ -30,7 +32,8 @@ impl Policy {
             Some(other) => policy.problem = Some(format!("{ENABLED} is {other:?}, and must be \"true\" or \"false\"")),
         }
         if let Some(interval) = annotations[INTERVAL].as_str() {
-            policy.interval = with_days(interval).ok();
+            policy.interval = parse_duration(interval).ok();
+            policy.unit_warning = Unit::SECONDS.warning(INTERVAL, interval);
             if policy.interval.is_none() {
                 policy.problem = Some(format!("{INTERVAL} is {interval:?}, and must be a duration such as 6h or 1d"));
             }
@@ -81,6 +84,7 @@ mod tests {
         let policy = |annotations: Value| Policy::from_claim(&json!({"metadata": {"annotations": annotations}}));
         let hours = |count: u64| Duration::from_secs(count * 3_600);
         assert!(policy(json!({ENABLED: "false"})).is_excluded);
+        assert!(policy(json!({INTERVAL: "7200"})).unit_warning.is_some());
         let daily = policy(json!({INTERVAL: "1d"}));
         assert!(!daily.is_due(hours(23), hours(1)) && daily.is_due(hours(24) - Duration::from_secs(5), hours(1)));
         for annotations in [json!({ENABLED: "no"}), json!({INTERVAL: "daily"})] {
