@@ -8,6 +8,7 @@ use crate::resource_args::closest_match;
 use crate::{documents, fail};
 use clap::Args;
 use kubus_client::download;
+use kubus_formats::internal::path_list;
 use kubus_formats::kustomize;
 use kubus_proto::KindRow;
 use serde_json::Value;
@@ -22,8 +23,8 @@ const FILE_LIMIT_BYTES: u64 = 256 << 20;
 /// The `-f`, `-R` and `-k` flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct FileArgs {
-    /// Manifest file, directory, pattern or URL, or - for stdin
-    #[arg(short = 'f', long = "filename", value_name = "FILE", value_delimiter = ',')]
+    /// Manifest file, directory, pattern or URL, or - for stdin; may be repeated or comma-separated
+    #[arg(short = 'f', long = "filename", value_name = "FILE")]
     pub filename: Vec<String>,
     /// Read the directories given with -f recursively
     #[arg(short = 'R', long)]
@@ -37,6 +38,13 @@ impl FileArgs {
     /// Whether neither `-f` nor `-k` was given.
     pub fn is_empty(&self) -> bool {
         self.filename.is_empty() && self.kustomize.is_none()
+    }
+
+    /// The files, directories, patterns and URLs of `-f`.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let exists =
+            |name: &str| name == "-" || if is_url(name) { !name.contains(',') } else { paths_of(name).is_ok() };
+        self.filename.iter().flat_map(|value| path_list::split(value, exists)).collect()
     }
 
     fn check(&self) -> Result<()> {
@@ -105,10 +113,10 @@ async fn find(files: &FileArgs, context: &Context) -> Result<Vec<Found>> {
         }
         found.extend(built.objects.into_iter().map(|object| Ok((directory.clone(), object))));
     }
-    for name in &files.filename {
+    for name in &files.names() {
         if name == "-" {
             found.extend(objects_in("STDIN", &read_bytes(name, &context.console)?, &context.console));
-        } else if name.starts_with("http://") || name.starts_with("https://") {
+        } else if is_url(name) {
             let body = download::read(name).await.map_err(|error| CliError::message(error.to_string()))?;
             found.extend(objects_in(name, body.as_bytes(), &context.console));
         } else {
@@ -123,6 +131,10 @@ async fn find(files: &FileArgs, context: &Context) -> Result<Vec<Found>> {
         fail!("no objects passed to {}", if files.is_empty() { "the command" } else { "-f or -k" });
     }
     Ok(found)
+}
+
+fn is_url(name: &str) -> bool {
+    name.starts_with("http://") || name.starts_with("https://")
 }
 
 async fn recognize_all(found: Vec<Found>, context: &Context) -> (Vec<Manifest>, Vec<CliError>) {

@@ -20,7 +20,7 @@ fn a_file_configures_the_host_and_its_manifests_stay_applied() {
     std::fs::create_dir(cluster.home().join("manifests")).expect("a directory");
     // The namespace comes after the object that needs it.
     cluster.manifest("manifests/a.yaml", &config_map("one"));
-    cluster.manifest("manifests/b.yaml", NAMESPACE);
+    cluster.manifest("manifests/b,c.yaml", NAMESPACE);
     cluster.manifest("manifests/.a.yaml", "an editor's file");
     let file = cluster.manifest("config.yaml", "nodes: 3\nbackup-retention: 5\nmanifests-dir: manifests\n");
     cluster.run(&format!("kubus up --config {file} --nodes 2"));
@@ -49,13 +49,37 @@ fn a_file_configures_the_host_and_its_manifests_stay_applied() {
 
     for (command, content, expected) in [
         ("up", "nodes: 2\nbackup-retension: 1\n", "line 2: unknown field \"backup-retension\"; did you mean"),
+        ("up", "node-arguments: [--max-pod=50]\n", "--max-pod'"),
+        ("up", "manifests-dir: missing\n", "--manifests-dir: cannot read"),
         ("up", "token: x\n", "run: kubus join --config"),
         ("join", "node-name: a\n", "has no field \"token\""),
         ("join", "token: x\npod-cidr: 10.1.0.0/16\n", "line 2: pod-cidr is set on the first host"),
     ] {
-        let error = cluster.fails(&format!("kubus {command} --config {}", cluster.manifest("wrong.yaml", content)));
+        let line = format!("kubus {command} --config {}", cluster.manifest("wrong.yaml", content));
+        let error = cluster.fails(&line);
         assert!(error.contains(expected), "{error}");
+        assert_eq!(cluster.fails(&format!("{line} --print-config")), error);
     }
+    shorter_interval_is_announced_and_spares_earlier_backups(&cluster);
+}
+
+fn shorter_interval_is_announced_and_spares_earlier_backups(cluster: &Cluster) {
+    let backups = || kubus_client::backups::list(&cluster.home().join("backups"));
+    cluster.manifest("backups/scheduled-20200101T000000Z.backup", "");
+    let earliest = backups().remove(0);
+    let file = cluster.manifest("shorter.yaml", "backup-interval: 1\nbackup-retention: 2\n");
+    // The second command would announce nothing if the preview had saved the settings.
+    for preview in ["--print-config=true", "--print-config=false"] {
+        let output = cluster.kubus(&["up", "--config", &file, preview]);
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        for expected in ["backup-interval: 1 has no unit", "from 1h to 1s", "backup-retention goes from 5 to 2"] {
+            assert!(output.status.success() && warnings.contains(expected), "{warnings}");
+        }
+    }
+    let before = backups();
+    let later = cluster.wait("a backup", TIMEOUT, || backups().pop().filter(|last| !before.contains(last)));
+    cluster.wait("its expiry", TIMEOUT, || (!backups().contains(&later)).then_some(()));
+    assert!(backups().contains(&earliest));
 }
 
 #[test]

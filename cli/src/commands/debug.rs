@@ -15,6 +15,7 @@ use crate::manifest::{self, FileArgs};
 use crate::resource_args::ResourceArgs;
 use crate::watching::wait_until;
 use clap::Args;
+use kubus_formats::internal::path_list;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::pod::ROW;
 use kubus_proto::names::generate;
@@ -150,7 +151,8 @@ async fn targets(args: &DebugArgs, context: &Context) -> Result<Vec<(&'static Ki
         found.push((arg.row, context.get(arg.row, &context.namespace_of(arg.row), &name).await?));
     }
     if !args.filename.is_empty() {
-        let files = FileArgs { filename: args.filename.clone(), ..FileArgs::default() };
+        let filename = args.filename.iter().map(|file| path_list::quote(file)).collect();
+        let files = FileArgs { filename, ..FileArgs::default() };
         let (manifests, errors) = manifest::read(&files, context).await?;
         crate::error::CliError::all(errors)?;
         for manifest in manifests {

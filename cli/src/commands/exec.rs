@@ -7,6 +7,7 @@ use crate::manifest::{self, FileArgs};
 use crate::printer::full_name;
 use crate::{fail, session};
 use clap::Args;
+use kubus_formats::internal::path_list;
 use kubus_proto::ApiRequest;
 use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::kinds::pod;
@@ -95,7 +96,7 @@ pub async fn run(args: ExecArgs, context: &Context) -> Result<()> {
 
 /// The name of the manifest's object, and a context with its namespace.
 async fn in_file(file: &str, context: &Context) -> Result<(String, Context)> {
-    let files = FileArgs { filename: vec![file.to_owned()], ..FileArgs::default() };
+    let files = FileArgs { filename: vec![path_list::quote(file)], ..FileArgs::default() };
     let (manifests, errors) = manifest::read(&files, context).await?;
     CliError::all(errors)?;
     let [manifest] = manifests.as_slice() else {

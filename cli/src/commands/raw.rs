@@ -42,7 +42,8 @@ pub async fn send_file(
     has_output: bool,
     context: &Context,
 ) -> Result<()> {
-    let [file] = files.filename.as_slice() else { fail!("--raw can only use a single local file or stdin") };
+    let names = files.names();
+    let [file] = names.as_slice() else { fail!("--raw can only use a single local file or stdin") };
     for (is_wrong, text) in [
         (file.starts_with("http://") || file.starts_with("https://"), "--raw cannot read from a url"),
         (files.recursive, "--raw and --recursive are mutually exclusive"),

@@ -6,6 +6,7 @@ use crate::processes::process::binary_path;
 use crate::progress::step;
 use crate::{Home, home};
 use anyhow::{Context, bail, ensure};
+use kubus_formats::internal::path_list;
 use kubus_host::internal::subprocess;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -141,7 +142,7 @@ async fn apply(home: &Home, files: &[(PathBuf, Version)]) -> anyhow::Result<()> 
     // Neither the environment nor the kubeconfig's current context may choose the cluster, user or namespace.
     command.env_clear().env("KUBUS_HOME", home.root()).env("KUBUS_CREDENTIALS", home.credentials("admin"));
     for (file, _) in files {
-        command.arg("-f").arg(file);
+        command.arg("-f").arg(path_list::quote(file.to_str().context("its name is not UTF-8; rename it")?));
     }
     let _waiting = super::pipe::WAITING.read().await;
     let output = tokio::task::spawn_blocking(move || subprocess::output(command, APPLY_TIMEOUT)).await??;

@@ -5,6 +5,7 @@ use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use kubus_formats::internal::path_list;
 use kubus_manifest::Variable;
 use kubus_proto::go_format::json as json_text;
 use kubus_proto::internal::collect::CollectByInsert;
@@ -59,7 +60,7 @@ fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
         // Quotes that the shell has left are part of the value.
         add(key, value.as_bytes().to_vec())?;
     }
-    for source in paths(&args.from_file) {
+    for source in &paths(&args.from_file) {
         let (key, path) = match source.split_once('=') {
             Some((key, path)) => (Some(key), Path::new(path)),
             None => (None, Path::new(source)),
@@ -79,7 +80,7 @@ fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
             add(key.unwrap_or(&name_of(path)), read(path)?)?;
         }
     }
-    for path in paths(&args.from_env_file) {
+    for path in &paths(&args.from_env_file) {
         let bytes = read(Path::new(path))?;
         let variables = kubus_manifest::parse_env_file(&bytes);
         for Variable { name, value } in variables.map_err(|error| CliError::message(format!("{path}: {error}")))? {
@@ -91,12 +92,13 @@ fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
 }
 
 /// Splits the values of a flag at commas, unless the comma is part of an existing file's name.
-fn paths(values: &[String]) -> impl Iterator<Item = &str> {
-    values.iter().flat_map(|value| {
-        let (key, path) = value.split_once('=').unwrap_or(("", value));
-        let is_one = !key.contains(',') && Path::new(path).exists();
-        value.splitn(if is_one { 1 } else { usize::MAX }, ',')
-    })
+fn paths(values: &[String]) -> Vec<String> {
+    let exists = |source: &str| {
+        let keyed = source.split_once('=').filter(|(key, _)| !key.contains([',', '"']));
+        Path::new(source).exists() || keyed.is_some_and(|(_, path)| Path::new(path).exists())
+    };
+    let split = |value: &String| if exists(value) { vec![value.clone()] } else { path_list::split(value, exists) };
+    values.iter().flat_map(split).collect()
 }
 
 /// The ConfigMap; what is not UTF-8 goes to `binaryData`.
