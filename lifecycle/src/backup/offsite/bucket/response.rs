@@ -2,6 +2,7 @@
 
 use super::retry::Failure;
 use http::{Response, StatusCode};
+use kubus_client::internal::http::excerpt;
 use std::time::Duration;
 
 const S3_NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
@@ -28,7 +29,7 @@ impl Refusal {
         let code = element(body, "Code").unwrap_or_default();
         // Google Cloud Storage explains in `Details`.
         let texts: Vec<String> = ["Code", "Message", "Details"].iter().filter_map(|name| element(body, name)).collect();
-        let mut explanation = if texts.is_empty() { "no reason".to_owned() } else { texts.join(": ") };
+        let mut explanation = if texts.is_empty() { plain_reason(body) } else { texts.join(": ") };
         let region = element(body, "Region").or(header("x-amz-bucket-region").map(printable));
         match (code.as_str(), region) {
             ("NoSuchBucket", _) => explanation += "; create the bucket, or check its URL",
@@ -57,6 +58,12 @@ impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         Self { retry_after: refusal.is_temporary().then_some(refusal.retry_after), error: refusal.into() }
     }
+}
+
+/// The text of a server or a gateway that sends no S3 error, unless it repeats the signed URL.
+fn plain_reason(body: &str) -> String {
+    let reason = excerpt(body);
+    if reason.is_empty() || reason.contains("X-Amz-") { "no reason".to_owned() } else { reason }
 }
 
 /// The text of the first element with this name, unless it is empty.

@@ -87,6 +87,11 @@ fn a_refusal_shows_the_servers_message_and_is_not_retried() {
     let (bucket, _server) = serve(vec![error(400, "AuthorizationHeaderMalformed")]);
     let message = bucket.test().expect_err("refused").to_string();
     assert!(message.ends_with("400 Bad Request: AuthorizationHeaderMalformed: Use 'west'"), "{message}");
+    for (body, reason) in [("over\nquota", "over quota"), ("bad /b?X-Amz-Signature=1", "no reason")] {
+        let (bucket, _server) = serve(vec![response(400, body)]);
+        let message = bucket.test().expect_err("refused").to_string();
+        assert!(message.ends_with(reason), "{message}");
+    }
 }
 
 #[test]
