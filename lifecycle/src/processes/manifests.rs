@@ -6,6 +6,7 @@ use crate::processes::process::binary_path;
 use crate::progress::step;
 use crate::{Home, home};
 use anyhow::{Context, bail, ensure};
+use kubus_client::internal::retry::Backoff;
 use kubus_formats::internal::path_list;
 use kubus_host::internal::subprocess;
 use std::collections::{BTreeMap, BTreeSet};
@@ -186,7 +187,7 @@ pub async fn follow(home: Home) {
                 Err(errors) => eprintln!("Cannot apply some manifests, retrying in {} s: {errors}", pause.as_secs()),
             }
             due = outcome.err().map(|_| Instant::now() + pause);
-            pause = RETRY_LIMIT.min(2 * pause);
+            pause = Backoff::new(CHECK_INTERVAL, RETRY_LIMIT).after(pause);
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
