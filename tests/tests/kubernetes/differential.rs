@@ -3,7 +3,7 @@
 //! Each kind's object is stored on both. Its mutations are dry runs against it, so every case starts from the same state.
 
 use super::cases::{self, Mutation};
-use super::{known_differences, reference, requests, setting, stop_controllers};
+use super::{definitions, known_differences, reference, requests, setting, stop_controllers};
 use kubus_proto::go_types::{Table, canonicalize};
 use kubus_proto::internal::protobuf;
 use kubus_proto::path::ResourcePath;
@@ -91,7 +91,7 @@ pub fn path(object: &Value, name: &str) -> String {
 }
 
 /// The leaves at which two objects differ. Go writes null and `[]` for an unset list, and both decode to the same.
-fn differing(pointer: &str, ours: &Value, theirs: &Value) -> Vec<String> {
+pub fn differing(pointer: &str, ours: &Value, theirs: &Value) -> Vec<String> {
     match (ours, theirs) {
         (Value::Object(a), Value::Object(b)) => {
             let keys: BTreeSet<&String> =
@@ -189,6 +189,7 @@ async fn writes_agree_with_kube_apiserver() {
 
     let (mut found, mut differing_cases) = (BTreeSet::new(), 0);
     found.extend(requests::of_groups(&mut [&mut ours, &mut theirs], seed).await);
+    found.extend(definitions::differences(&mut [&mut ours, &mut theirs], seed).await);
     found.extend(requests::of_migration(&mut [&mut ours, &mut theirs]).await);
     found.extend(requests::of_rule_costs(&mut [&mut ours, &mut theirs]).await);
     found.extend(requests::of_new_objects(&mut [&mut ours, &mut theirs], &objects).await);

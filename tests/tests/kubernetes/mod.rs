@@ -4,6 +4,7 @@ mod aggregation;
 mod cases;
 mod controllers;
 mod cron;
+mod definitions;
 mod differential;
 mod generated;
 mod monitoring;

@@ -7,12 +7,12 @@ use regex::Regex;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
 /// Kubus, then the reference.
 pub type Servers<'a> = [&'a mut Server; 2];
 
-async fn send(servers: &mut Servers<'_>, operation: &str, path: &str, body: &Value) -> [Answer; 2] {
+pub async fn send(servers: &mut Servers<'_>, operation: &str, path: &str, body: &Value) -> [Answer; 2] {
     let known = OPERATIONS.iter().find(|(name, ..)| *name == operation);
     let (method, content_type) = known.map_or((operation, JSON), |(_, method, content_type)| (*method, *content_type));
     let path = if operation == "apply" { format!("{path}&fieldManager=test") } else { path.to_owned() };
@@ -21,7 +21,7 @@ async fn send(servers: &mut Servers<'_>, operation: &str, path: &str, body: &Val
 }
 
 /// Repeats a request until both servers respond with `code`.
-async fn wait_for(servers: &mut Servers<'_>, (operation, path, body): &(&str, String, Value), code: u16) {
+pub async fn wait_for(servers: &mut Servers<'_>, (operation, path, body): &(&str, String, Value), code: u16) {
     let deadline = Instant::now() + TIMEOUT;
     while send(servers, operation, path, body).await.iter().any(|response| response.code != code) {
         assert!(Instant::now() < deadline, "{operation} {path} never got {code}");
@@ -29,7 +29,7 @@ async fn wait_for(servers: &mut Servers<'_>, (operation, path, body): &(&str, St
     }
 }
 
-fn crd(group: &str, spec: &Value) -> Value {
+pub fn crd(group: &str, spec: &Value) -> Value {
     let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}});
     json!({"metadata": {"name": format!("things.{group}")}, "spec": {
         "group": group, "scope": "Namespaced", "names": {"plural": "things", "kind": "Thing"},

@@ -1,6 +1,6 @@
 # The three kinds of the snapshot API, with just the fields that Kubus reads and writes. They have the types of the published
 # CRDs, and unknown fields are pruned, so a wrong type or name in a controller's write shows here too. So does a
-# change of a field that those CRDs make immutable.
+# change of a field that those CRDs make immutable. Keep each schema construct that the published CRDs use.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -37,19 +37,23 @@ spec:
       served: true
       storage: true
       subresources: {status: {}}
+      additionalPrinterColumns: [{name: Size, type: string, jsonPath: .status.restoreSize}]
       schema:
         openAPIV3Schema:
           type: object
           required: [spec]
           properties:
+            apiVersion: {type: string}
+            kind: {type: string}
+            metadata: {type: object}
             spec:
               type: object
               required: [source]
               properties:
-                volumeSnapshotClassName: {type: string}
+                volumeSnapshotClassName: {type: string, x-kubernetes-validations: [{rule: size(self) != 0, message: is empty}]}
                 source:
                   type: object
-                  maxProperties: 1
+                  oneOf: [{required: [persistentVolumeClaimName]}, {required: [volumeSnapshotContentName]}]
                   x-kubernetes-validations: [{rule: self == oldSelf}]
                   properties:
                     persistentVolumeClaimName: {type: string}
@@ -60,10 +64,16 @@ spec:
                 boundVolumeSnapshotContentName: {type: string}
                 readyToUse: {type: boolean}
                 creationTime: {type: string, format: date-time}
-                restoreSize: {x-kubernetes-int-or-string: true}
+                restoreSize: {type: string, x-kubernetes-int-or-string: true, pattern: '^\+?[0-9.]+([a-zA-Z]i?)?$'}
                 error:
                   type: object
                   properties: {message: {type: string}, time: {type: string, format: date-time}}
+    - name: v1beta1
+      served: false
+      storage: false
+      deprecated: true
+      deprecationWarning: Use v1.
+      schema: {openAPIV3Schema: {type: object}}
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -95,12 +105,13 @@ spec:
                 sourceVolumeMode: {type: string, x-kubernetes-validations: [{rule: self == oldSelf}]}
                 source:
                   type: object
-                  maxProperties: 1
+                  oneOf: [{required: [volumeHandle]}, {required: [snapshotHandle]}]
                   x-kubernetes-validations: [{rule: self == oldSelf}]
                   properties: {volumeHandle: {type: string}, snapshotHandle: {type: string}}
                 volumeSnapshotRef:
                   type: object
                   required: [namespace, name]
+                  x-kubernetes-map-type: atomic
                   x-kubernetes-validations: [{rule: self.__namespace__ != ""}]
                   properties:
                     apiVersion: {type: string}
