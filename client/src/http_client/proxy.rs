@@ -90,7 +90,8 @@ impl Proxy {
     pub fn check<B>(&self, response: &Response<B>) -> Result<(), ProxyError> {
         let status = response.status();
         let is_own = matches!(status.as_u16(), 407 | 502 | 504) || response.headers().contains_key("x-squid-error");
-        if is_own { Err(self.failure(refusal(status))) } else { Ok(()) }
+        // A caller responds to 413 with a smaller request, whichever hop refused it.
+        if is_own && status != StatusCode::PAYLOAD_TOO_LARGE { Err(self.failure(refusal(status))) } else { Ok(()) }
     }
 
     /// Turns a connection to the proxy into one to the server of `url`. The proxy resolves the server's name.

@@ -167,6 +167,14 @@ fn redirect_selects_the_proxy_again() {
 }
 
 #[test]
+fn size_limit_of_a_proxy_reaches_the_caller_as_a_status() {
+    for get in CLIENTS {
+        let (address, _) = serve(|stream| respond(stream, "413 -\r\nX-Squid-Error: ERR_TOO_BIG 0"));
+        assert_eq!(get(through("http", address), "http://web.test").expect("a response"), 413);
+    }
+}
+
+#[test]
 fn failed_proxy_is_named_without_its_login() {
     for get in CLIENTS {
         for (url, head, cause) in [
