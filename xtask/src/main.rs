@@ -61,7 +61,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Check compatibility with the last release, which is built from git once: its Rust API, and an upgrade from it
+    /// Check the Rust API against every release, and an upgrade from the last one, which is built from git once
     Compat { only: Option<compat::Check> },
     /// Write the release archive, the Debian package and their checksums to target/dist
     Dist {
@@ -85,7 +85,7 @@ enum Command {
 
 fn main() -> anyhow::Result<()> {
     if let Some(directory) = std::env::var_os(compat::RUSTDOC_OUTPUT) {
-        return compat::rustdoc(&directory);
+        return compat::note_rustdoc_call(directory.as_ref());
     }
     match Arguments::parse().command {
         Command::Up { dev, mut arguments } => {

@@ -13,10 +13,3 @@ runs:
       with:
         shared-key: test
         cache-on-failure: true
-    # Caches are saved in reverse order, so this one is saved before rust-cache prunes target/.
-    - uses: actions/cache@v4
-      with:
-        key: compat-${{ runner.arch }}-${{ env.RUSTUP_TOOLCHAIN }}-${{ github.job }}-${{ hashFiles('xtask/src/compat/*', 'xtask/src/tools/install.rs') }}
-        path: |
-          target/tools/cargo-semver-checks
-          target/compat/*/api-*

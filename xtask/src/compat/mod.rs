@@ -1,9 +1,8 @@
-//! `cargo xtask compat`: checks this tree against the last release, which it builds from git.
+//! `cargo xtask compat`: checks this tree against the releases.
 
 mod api;
-mod merge;
 
-pub use api::{RUSTDOC_OUTPUT, rustdoc};
+pub use api::{RUSTDOC_OUTPUT, note_rustdoc_call};
 
 use crate::{build, dist, tools};
 use anyhow::{Context, ensure};
@@ -18,14 +17,19 @@ const LAST_VERSION: &str = "0.4.0";
 /// What to check.
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 pub enum Check {
-    /// Compare the public Rust API with cargo-semver-checks
+    /// Compare the public Rust API with the signatures of every release
     Api,
     /// Upgrade four hosts one at a time, under load and with running pods, and then a federation's hub; needs root
     Upgrade,
+    /// For a release: write the signatures that this version adds to xtask/api
+    Record,
 }
 
 /// Runs one check, or both.
 pub fn run(only: Option<Check>) -> anyhow::Result<()> {
+    if only == Some(Check::Record) {
+        return api::record();
+    }
     let is_selected = |check| only.is_none_or(|only| only == check);
     ensure!(
         !is_selected(Check::Upgrade) || tools::is_root(),

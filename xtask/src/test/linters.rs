@@ -11,8 +11,7 @@ pub fn run() -> anyhow::Result<()> {
 }
 
 fn check_scripts() -> anyhow::Result<()> {
-    let scripts =
-        "shellcheck $(find tests -name '*.sh') deploy/deb/p* deploy/compose/docker.sh .ci/run xtask/src/compat/*.sh";
+    let scripts = "shellcheck $(find tests -name '*.sh') deploy/deb/p* deploy/compose/docker.sh .ci/run";
     build::run(std::process::Command::new("sh").args(["-c", scripts]))?;
     build::run(std::process::Command::new("sh").args(["-c", "actionlint .github/workflows/*.yml"]))?;
     let ruff = tools::in_path("ruff").context("ruff is missing")?;

@@ -94,12 +94,6 @@ pub const NEXTEST: Tool = Tool {
     probe: Probe::InPath(&["cargo-nextest"]),
     source: Source::Other(install::nextest),
 };
-pub const SEMVER_CHECKS: Tool = Tool {
-    name: "cargo-semver-checks",
-    why: "compares the Rust API with the last release",
-    probe: Probe::Installed("cargo-semver-checks"),
-    source: Source::Other(install::semver_checks),
-};
 /// The linters of everything but Rust.
 pub const CHECKS: &[&Tool] = &[
     &unpacked("shellcheck", "usr/bin/shellcheck", &["shellcheck"], "lints shell scripts"),

@@ -170,18 +170,10 @@ pub fn nextest() -> anyhow::Result<()> {
     if in_path("micromamba").is_some() && conda("cargo-nextest", &["cargo-nextest"]).is_ok() {
         return Ok(());
     }
-    cargo_install("cargo-nextest", "*")
-}
-
-/// Neither conda-forge nor PyPI has it.
-pub fn semver_checks() -> anyhow::Result<()> {
-    cargo_install("cargo-semver-checks", "=0.51.0")
-}
-
-/// Compiles a crate's binary into the tools directory. Optimizing it would take longer than all its runs.
-fn cargo_install(name: &str, version: &str) -> anyhow::Result<()> {
+    let name = "cargo-nextest";
     let mut command = Command::new(build::cargo_binary());
-    command.args(["install", "--locked", "--no-track", name, "--version", version, "--root"]).arg(folder());
+    command.args(["install", "--locked", "--no-track", name, "--root"]).arg(folder());
+    // Optimizing it would take longer than all its runs.
     build::run(command.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0").env("CARGO_PROFILE_RELEASE_LTO", "off"))?;
     Ok(std::fs::rename(folder().join("bin").join(name), folder().join(name))?)
 }
