@@ -38,8 +38,6 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The last release is built from the history.
-          fetch-depth: 0
       - uses: ./.github/actions/prepare
       - name: Test
         run: sudo --preserve-env env "HOME=$HOME" "PATH=$RUNNER_TEMP/bin:$PATH" ${{ matrix.command }}
@@ -53,20 +51,21 @@ jobs:
         if: ${{ !cancelled() }}
         with:
           name: test-times-${{ matrix.runner }}
-          path: target/nextest/*/junit.xml
+          path: target/nextest/*/*.xml
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:
       fail-fast: false
       matrix:
-        arguments: [test --nightly, test --ecosystem, compat upgrade]
+        arguments: [test --all, test --ecosystem, compat upgrade]
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The last release is built from the history.
           fetch-depth: 0
       - uses: ./.github/actions/prepare
       - name: Test
@@ -78,7 +77,7 @@ jobs:
         if: ${{ !cancelled() }}
         with:
           name: test-times-nightly-${{ strategy.job-index }}
-          path: target/nextest/*/junit.xml
+          path: target/nextest/*/*.xml
 
   package:
     strategy:
