@@ -28,6 +28,8 @@ use tokio_util::sync::CancellationToken;
 const DRAIN_MS: u64 = 2_000;
 /// Delay before a failed subscription is retried.
 const SUBSCRIBE_RETRY_MS: u64 = 200;
+/// Interval between checks of which NATS server a connection without a `Bus` uses.
+const LOCAL_SERVER_POLL: Duration = Duration::from_secs(2);
 /// A response with a larger body takes the connection for large responses, and is not sent twice at once.
 const LARGE_BYTES: usize = 256 << 10;
 
@@ -97,8 +99,23 @@ impl Server {
             let subject = subject::api_local_all(&name);
             name = tokio::select! {
                 () = self.route(Subscription::Requests(Route::Read), &subject, enabled.clone(), stop) => return,
-                Some(next) = async { Some(next_local_server(self.bus.as_ref()?, &name).await) } => next,
+                next = self.next_local_server(&name) => next,
             };
+        }
+    }
+
+    /// Waits for a connection to a NATS server on this host that is not called `known`, and returns its name.
+    async fn next_local_server(&self, known: &str) -> String {
+        if let Some(bus) = &self.bus {
+            return next_local_server(bus, known).await;
+        }
+        // The released constructor takes a bare connection, which reports no reconnects.
+        loop {
+            tokio::time::sleep(LOCAL_SERVER_POLL).await;
+            let server = self.nats.server_info();
+            if server.host == server.client_ip && server.server_name != known {
+                return server.server_name;
+            }
         }
     }
 
