@@ -47,6 +47,8 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
     ("formats/src/yaml/parse.rs", "parse_documents_1_2", "only calls `parse_text`"),
     ("manifest/src/stream.rs", "parse_spelled", "has the scanner and the tree of `parse_file`"),
     ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),
+    ("apiserver/validation/src/custom/rules.rs", "compile", "only hands each rule to the CEL compiler"),
+    ("client/src/http_client/proxy.rs", "parse", "only calls the URI parser of `http`"),
     ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),
     ("manifest/src/stream.rs", "parse_text", "`parse_file` is the same after decoding"),
     ("proto/src/codec.rs", "decode_within", "`decode` is the same"),
