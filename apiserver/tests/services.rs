@@ -129,6 +129,8 @@ async fn every_cluster_has_its_service_and_system_classes() {
     let cluster = Cluster::new().await;
     let kubernetes = cluster.get(&format!("{SERVICES}/kubernetes")).await.ok(200);
     assert_eq!((address(&kubernetes).as_str(), &kubernetes["spec"]["ports"][0]["port"]), ("10.96.0.1", &json!(443)));
+    let deletion = cluster.delete("/apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical", json!({})).await;
+    assert_eq!(deletion.code, 403);
     let classes = cluster.get("/apis/scheduling.k8s.io/v1/priorityclasses").await.ok(200);
     let values: Vec<&Value> = classes["items"].as_array().expect("items").iter().map(|class| &class["value"]).collect();
     assert_eq!(values, [&json!(2_000_000_000), &json!(2_000_001_000)]);

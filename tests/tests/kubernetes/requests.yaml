@@ -3,6 +3,9 @@
 #
 # An operation is one of `differential.rs` or an HTTP method. `schema` replaces the group's schema, and waits until both
 # servers refuse the next step. `refused` waits until both forbid the next step, since admission reads from caches.
+- name: system-priority-class
+  steps:
+  - [DELETE, /apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical, {}]
 - name: json-patch
   steps:
   - [create, /api/v1/namespaces/default/serviceaccounts, {metadata: {name: patched, labels: {a: b}}, secrets: [{name: a}, {name: b}]}]

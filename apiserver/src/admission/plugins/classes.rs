@@ -1,12 +1,14 @@
 //! The plugins that resolve an object's class: Priority, RuntimeClass, DefaultStorageClass and DefaultIngressClass.
 
 use crate::admission::Request;
-use crate::admission::plugin::{CREATE, Hook, Output, Plugin, Step, UPDATE};
-use crate::objects::{decode_stored, list};
+use crate::admission::plugin::{CREATE, DELETE, Hook, Output, Plugin, Step, UPDATE};
+use crate::objects::{decode_stored, list, name_of};
 use crate::webhook::cache::Stop;
+use kubus_proto::ApiError;
 use kubus_proto::kinds::{self, ingress, persistent_volume_claim, pod};
 use kubus_storage::state::Key;
 use kubus_validation::admission::{ingress_class, priority, runtime_class, storage_class};
+use kubus_validation::strategy::priority_class::SYSTEM_CLASSES;
 use serde_json::{Value, json};
 
 pub static PRIORITY: Plugin = Plugin::new(
@@ -14,6 +16,7 @@ pub static PRIORITY: Plugin = Plugin::new(
     &[
         Hook::on(CREATE, &[(&pod::ROW, "")], Step::Mutate(set_priority)),
         Hook::on(UPDATE, &[(&pod::ROW, "")], Step::Mutate(keep_priority)),
+        Hook::on(DELETE, &[(&kinds::priority_class::ROW, "")], Step::Validate(protect_system_classes)),
     ],
 );
 
@@ -27,6 +30,15 @@ pub static DEFAULT_STORAGE_CLASS: Plugin = Plugin::new(
 
 pub static DEFAULT_INGRESS_CLASS: Plugin =
     Plugin::new("DefaultIngressClass", &[Hook::on(CREATE, &[(&ingress::ROW, "")], Step::Mutate(set_ingress_class))]);
+
+fn protect_system_classes(request: &Request<'_>, _: &Value, _: &mut Output) -> Result<(), Stop> {
+    let name = name_of(request.old);
+    if SYSTEM_CLASSES.iter().any(|(system, _)| *system == name) {
+        let reason = "this is a system priority class and cannot be deleted";
+        return Err(ApiError::forbidden(request.row().group, request.row().plural, name, reason).into());
+    }
+    Ok(())
+}
 
 fn set_priority(request: &Request<'_>, pod: &mut Value, _: &mut Output) -> Result<(), Stop> {
     Ok(priority::fill(request.row(), pod, &list(&kinds::priority_class::ROW, "", request.state))?)
