@@ -6,7 +6,7 @@ use crate::config::spec::{ClusterSpec, ControlPlane, GATEWAY_PORT};
 use crate::processes::up;
 use futures::future::join_all;
 use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
-use kubus_client::{Bus, Credentials};
+use kubus_client::{Bus, BusError, Credentials};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -68,6 +68,8 @@ struct Response {
     is_local: bool,
     /// Whether it reaches a quorum; `None` if neither its NATS server nor its gateway could be asked.
     has_quorum: Option<bool>,
+    /// Whether its NATS server rejects this host's credentials, which no network fault makes it do.
+    rejects_host: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +118,15 @@ impl Survey {
 
     /// What to do on a host that reaches no leader.
     pub fn advice(&self) -> String {
+        let is_excluded = self
+            .0
+            .iter()
+            .any(|response| !response.is_local && response.rejects_host && response.has_quorum == Some(true));
         let advice = match self.quorum() {
+            Quorum::Working if is_excluded => {
+                "the cluster has a quorum, but rejects this host's credentials. Run `kubus member list` there; if a recovery \
+                 or a removal has dropped this host, run `kubus leave --force` here and join again"
+            }
             Quorum::Working => {
                 "the cluster has a quorum; check this host's processes, and the network and firewalls between the control planes"
             }
@@ -158,21 +168,23 @@ async fn known_members(spec: &ClusterSpec, home: &Home) -> Vec<ControlPlane> {
 }
 
 async fn ask(spec: &ClusterSpec, credentials: &Credentials, member: ControlPlane) -> Response {
-    let (ports, mut has_quorum) = tokio::join!(Ports::probe(spec, member), ask_nats(credentials, member));
+    let (ports, over_nats) = tokio::join!(Ports::probe(spec, member), ask_nats(credentials, member));
+    let rejects_host = matches!(over_nats, Err(BusError::Refused { .. }));
+    let mut has_quorum = over_nats.ok();
     if has_quorum != Some(true) && ports.open.contains(&GATEWAY_PORT) {
         let address = SocketAddr::new(member.address, GATEWAY_PORT);
         let ca = credentials.certificate_authority.clone();
         let is_ready = tokio::task::spawn_blocking(move || ask_gateway(address, &ca)).await;
         has_quorum = is_ready.ok().flatten().or(has_quorum);
     }
-    Response { ports, is_local: member.address == spec.advertised_address(), has_quorum }
+    Response { ports, is_local: member.address == spec.advertised_address(), has_quorum, rejects_host }
 }
 
 /// Whether a linearizable read succeeds through this member's NATS server.
-async fn ask_nats(credentials: &Credentials, member: ControlPlane) -> Option<bool> {
+async fn ask_nats(credentials: &Credentials, member: ControlPlane) -> Result<bool, BusError> {
     let servers = vec![format!("tls://{}", SocketAddr::new(member.address, member.client))];
-    let bus = Bus::connect(&Credentials { servers, ..credentials.clone() }).await.ok()?;
-    Some(members::read_from_quorum(&bus).await.is_ok())
+    let bus = Bus::connect(&Credentials { servers, ..credentials.clone() }).await?;
+    Ok(members::read_from_quorum(&bus).await.is_ok())
 }
 
 /// Whether the gateway is ready, which it is while its API server follows a leader.
@@ -196,6 +208,7 @@ mod tests {
                 ports: Ports { member: ControlPlane::on_host(id.into(), [192, 0, 2, id].into()), open, closed },
                 is_local: letter == 'l',
                 has_quorum: "qn".contains(letter).then_some(letter == 'q'),
+                rejects_host: false,
             }
         };
         Survey((1..).zip(members.chars()).map(response).collect())
@@ -213,6 +226,14 @@ mod tests {
                 assert_eq!(survey(members).advice().contains("recover"), expected == Quorum::Lost, "{members}");
             }
         }
+    }
+
+    #[test]
+    fn only_a_host_that_the_quorum_rejects_is_told_to_join_again() {
+        let mut survey = survey("lq-");
+        assert!(!survey.advice().contains("leave"));
+        survey.0[1].rejects_host = true;
+        assert!(survey.advice().contains("kubus leave --force"));
     }
 
     #[test]
