@@ -15,6 +15,7 @@ pub mod node;
 pub mod pipe;
 mod plan;
 pub mod process;
+mod proxies;
 pub mod purge;
 pub mod ready;
 pub mod restart;

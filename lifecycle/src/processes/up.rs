@@ -2,7 +2,7 @@
 
 use super::plan::Plan;
 use super::process::{self, Process};
-use super::{apiserver, components, down, nats, purge, ready, startup, supervise};
+use super::{apiserver, components, down, nats, proxies, purge, ready, startup, supervise};
 use crate::backup::offsite::takeover;
 use crate::backup::recover;
 use crate::config::options::{Request, Stage, UpOptions};
@@ -104,6 +104,7 @@ async fn execute(
     if request.is_preparation && !supervise::is_running(&home) {
         return startup::forget(&home);
     }
+    proxies::warn_of_changes(&home, &all);
     // The running supervisor may belong to another release or user.
     supervise::stop_background(&home)?;
     let started = Instant::now();
