@@ -23,6 +23,8 @@ use std::time::Duration;
 const CA_WARNING: Duration = Duration::from_secs(90 * 24 * 3_600);
 /// How late a scheduled backup may be, beyond twice its interval.
 const BACKUP_SLACK_S: u64 = 120;
+/// The deadline of each read, in case this host loses the leader during the command.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Prints the status, and fails with a list of the problems.
 pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
@@ -32,13 +34,15 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
     if spec.is_control_plane() {
         print_line!("");
         let connected = async {
-            let bus = up::connect(home).await?;
+            let bus = up::connect(home).await?.with_deadline(READ_TIMEOUT);
             anyhow::Ok((members::print(&bus).await?, bus))
         };
         let connected = connected.await;
+        let mut has_leader = false;
         match &connected {
             Ok((members, bus)) => {
-                problems.extend(member_problems(&spec, home, members).await);
+                has_leader = reaches_leader(bus, members).await;
+                problems.extend(member_problems(&spec, home, members, has_leader).await);
                 problems.extend(quota::status(bus, members).await);
                 problems.extend(crate::health::clocks::check(bus).await);
             }
@@ -48,7 +52,7 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
             Err(error) => problems.push(format!("no API server responds: {error:#}; {}", survey::advice(home).await)),
         }
         // Without a leader, each read would wait for its deadline.
-        let connected = connected.ok().filter(|(members, _)| has_leader(members));
+        let connected = connected.ok().filter(|_| has_leader);
         if let Some((members, bus)) = &connected {
             problems.extend(super::publish::receiver_problems(bus).await);
             match list_nodes(bus).await {
@@ -95,14 +99,15 @@ pub(super) fn process_problem(stopped: &[String], home: &Home) -> Option<String>
     })
 }
 
-fn has_leader(members: &[Member]) -> bool {
-    members.iter().any(|member| member.is_leader)
+/// The list of members can come over direct connections, which work for a moment longer than NATS routes.
+async fn reaches_leader(bus: &Bus, members: &[Member]) -> bool {
+    members.iter().any(|member| member.is_leader) && members::read_from_quorum(bus).await.is_ok()
 }
 
-async fn member_problems(spec: &ClusterSpec, home: &Home, members: &[Member]) -> Vec<String> {
-    let checks = members.iter().map(|member| member_problem(spec, member, has_leader(members)));
+async fn member_problems(spec: &ClusterSpec, home: &Home, members: &[Member], has_leader: bool) -> Vec<String> {
+    let checks = members.iter().map(|member| member_problem(spec, member, has_leader));
     let mut problems = Vec::new();
-    if !has_leader(members) {
+    if !has_leader {
         problems.push(format!("this host reaches no leader; {}", survey::advice(home).await));
     }
     problems.extend(futures::future::join_all(checks).await.into_iter().flatten());

@@ -38,7 +38,7 @@ pub async fn connect_to_quorum(home: &Home) -> anyhow::Result<Bus> {
     Ok(bus)
 }
 
-pub(super) async fn read_from_quorum(bus: &Bus) -> Result<(), BusError> {
+pub async fn read_from_quorum(bus: &Bus) -> Result<(), BusError> {
     let read = ApiRequest::new(Method::Get, "/api/v1/namespaces/kube-system");
     bus.with_deadline(QUORUM_TIMEOUT).request_ok(read).await.map(drop)
 }
