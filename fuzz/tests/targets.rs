@@ -48,7 +48,7 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
     ("manifest/src/stream.rs", "parse_spelled", "has the scanner and the tree of `parse_file`"),
     ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),
     ("apiserver/validation/src/custom/rules.rs", "compile", "only hands each rule to the CEL compiler"),
-    ("client/src/http_client/proxy.rs", "parse", "only calls the URI parser of `http`"),
+    ("client/src/http_client/proxy.rs", "parse", "the operator's own setting"),
     ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),
     ("manifest/src/stream.rs", "parse_text", "`parse_file` is the same after decoding"),
     ("proto/src/codec.rs", "decode_within", "`decode` is the same"),
