@@ -39,6 +39,11 @@ fn create_namespace(cluster: &Cluster) {
 
 #[test]
 fn logs_and_usage_outlive_their_pod_and_a_crash_of_the_agent() {
+    run_and_delete_a_pod();
+}
+
+/// Checks the stored logs and usage at each step.
+fn run_and_delete_a_pod() -> Cluster {
     images::ensure();
     let export = format!("--export-metrics=http://{PROMETHEUS}/api/v1/write");
     let cluster =
@@ -82,7 +87,12 @@ fn logs_and_usage_outlive_their_pod_and_a_crash_of_the_agent() {
     assert_eq!(cluster.run("kubus logs -n shop --search line --as reader"), "");
     assert!(cluster.fails("kubus logs counter -n shop --as reader").contains("NotFound"));
     assert_eq!(cluster.run("kubus logs counter -n shop"), log);
+    cluster
+}
 
+#[test]
+fn usage_of_a_deleted_pod_reaches_a_prometheus_that_was_down() {
+    let cluster = run_and_delete_a_pod();
     // The receiver was down for the pod's whole life.
     let receiver = Command::new("prometheus")
         .args(["--web.enable-remote-write-receiver", &format!("--web.listen-address={PROMETHEUS}")])
