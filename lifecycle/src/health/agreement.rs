@@ -10,7 +10,7 @@ use kubus_client::Bus;
 use kubus_proto::internal::INGRESS_ROLE;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::kinds::node;
-use kubus_proto::server_status::Member;
+use kubus_proto::server_status::{Health, Member};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -25,17 +25,27 @@ pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: 
         let ids = members.iter().map(|member| member.id);
         let unreported: Vec<u64> = ids.filter(|id| hosts.iter().all(|host| host.member() != Some(*id))).collect();
         let reports = legacy::of_members(bus, &unreported).await?;
-        anyhow::Ok(compare(&hosts, reports, nodes))
+        anyhow::Ok(compare(&hosts, members, reports, nodes))
     };
     read.await.unwrap_or_else(|error| vec![format!("cannot compare the hosts' settings: {error:#}")])
 }
 
 /// `reports` are those of the control planes that have no object among the `hosts`.
-pub(super) fn compare(hosts: &[ClusterHost], mut reports: Vec<Report>, nodes: &Value) -> Vec<String> {
+pub(super) fn compare(
+    hosts: &[ClusterHost],
+    members: &[Member],
+    mut reports: Vec<Report>,
+    nodes: &Value,
+) -> Vec<String> {
     let report_of =
         |host: &ClusterHost| Report { host: host.status.address.clone(), settings: host.status.settings.clone() };
     reports.extend(hosts.iter().filter(|host| host.member().is_some()).map(report_of));
     let control_planes: Vec<String> = reports.iter().map(|report| report.host.clone()).collect();
+    // A control plane that is down takes the settings when it returns.
+    let is_down = |id| members.iter().any(|member| member.id == id && member.health == Health::Unreachable);
+    for host in hosts.iter().filter(|host| host.member().is_some_and(is_down)) {
+        reports.retain(|report| report.host != host.status.address);
+    }
     let by_name: BTreeMap<&str, &ClusterHost> = hosts.iter().map(|host| (host.name(), host)).collect();
     for object in items(&nodes["items"]).filter(|object| node::is_ready(object) == Some(true)) {
         let name = text(&object["metadata"]["name"]);
