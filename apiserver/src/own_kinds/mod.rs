@@ -6,6 +6,7 @@ mod definitions;
 mod gate;
 pub(crate) mod install;
 pub(crate) mod operations;
+pub(crate) mod settings;
 pub(crate) mod task;
 
 pub(crate) use definitions::is_own_definition;

@@ -7,6 +7,7 @@ use super::oidc::OidcSettings;
 use super::value::{Bytes, Seconds};
 use super::variables::Variables;
 use anyhow::ensure;
+use kubus_api::internal::settings::{HISTORY_BYTES, LIFETIMES_S};
 use kubus_client::internal::backup_hold::Hold;
 use kubus_proto::credentials::LIFETIME_S;
 use serde::{Deserialize, Serialize};
@@ -15,12 +16,6 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::path::Path;
 use std::time::Duration;
-
-/// Credential lifetimes in seconds: long enough to renew in, and no longer than the CA's.
-const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
-
-/// Sizes of history in bytes. A snapshot for a member of release 0.2.0 contains all of it, and must stay below 2 GiB.
-const HISTORY_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
 
 /// A value of `--disable`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]

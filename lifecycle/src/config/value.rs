@@ -6,6 +6,7 @@ use crate::config::settings::BuiltIn;
 use anyhow::{Context, anyhow, bail};
 use clap::ValueEnum;
 use ipnet::{IpNet, Ipv4Net};
+use kubus_api::internal::settings::SMALLEST_QUOTA_BYTES;
 use kubus_proto::internal::address_range::AddressRange;
 use kubus_proto::internal::time_span::{self, Unit};
 use kubus_proto::quantity::Quantity;
@@ -14,9 +15,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::time::Duration;
-
-/// The smallest store quota, in bytes.
-const SMALLEST_QUOTA_BYTES: u64 = 1 << 20;
 
 /// How a configuration file may write a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -44,6 +44,8 @@ fn a_setting_is_changed_once_and_reaches_a_control_plane_that_was_down() {
     let both_wait = || Ok(laptop("get clusterhosts")?.matches("WaitingForQuorum").count() == 2);
     testbed.wait("the restarts to be held back", both_wait).unwrap();
     assert_eq!(servers(), before);
+    let status = laptop("status").unwrap_err().to_string();
+    assert!(!status.contains("disagree about backup-keep-daily"), "{status}");
     laptop("delete clustersettings cluster --wait=false").unwrap();
     testbed
         .wait("the object's return", || Ok(laptop("get clustersettings cluster -o yaml")?.contains(": 777600s")))
@@ -58,9 +60,11 @@ fn a_setting_is_changed_once_and_reaches_a_control_plane_that_was_down() {
         assert!(printed.contains("\nbackup-keep-daily: 5\n") && printed.contains("777600s"), "{printed}");
     }
 
-    patch(r#"{"history-size":"huge"}"#).unwrap();
-    await_problem("history-size: invalid value");
-    patch(r#"{"history-size":null}"#).unwrap();
+    let refusal = patch(r#"{"history-size":"huge"}"#).unwrap_err().to_string();
+    assert!(refusal.contains("must be between 1Mi and 1Gi"), "{refusal}");
+    patch(r#"{"api-name":"not/a/name"}"#).unwrap();
+    await_problem("api-name: invalid value");
+    patch(r#"{"api-name":null}"#).unwrap();
     testbed.wait("a healthy status", || laptop("status").map(|_| true)).unwrap();
     third.kubus(&["leave"]).unwrap();
     testbed.wait("the host's removal", || Ok(!laptop("get clusterhosts")?.contains("control-plane-3"))).unwrap();

@@ -5,7 +5,7 @@ use crate::admission::dynamic::Operation;
 use crate::admission::plugin::{ANY_OPERATION, ANY_RESOURCE, CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
 use crate::authorize::{self, Attributes};
 use crate::objects::name_of;
-use crate::own_kinds::{Purpose, is_own_definition, operations};
+use crate::own_kinds::{Purpose, is_own_definition, operations, settings};
 use crate::webhook::cache::Stop;
 use kubus_proto::ApiError;
 use kubus_proto::kinds::custom_resource_definition as crd;
@@ -63,11 +63,15 @@ fn protect_object(request: &Request<'_>, object: &Value, _: &mut Output) -> Resu
     {
         return Err(authorize::forbidden(&request.caller.user.name, missing, "").into());
     }
-    if purpose == Purpose::Operation && request.operation == Operation::Update {
-        let causes = operations::validate_update(object, request.old);
-        if !causes.is_empty() {
-            return Err(ApiError::invalid(row.group, row.kind, name_of(object), causes).into());
+    let causes = match purpose {
+        Purpose::Operation if request.operation == Operation::Update => {
+            operations::validate_update(object, request.old)
         }
+        Purpose::Settings => settings::validate(object, request.old),
+        _ => Vec::new(),
+    };
+    if !causes.is_empty() {
+        return Err(ApiError::invalid(row.group, row.kind, name_of(object), causes).into());
     }
     Ok(())
 }

@@ -1,9 +1,11 @@
 //! `ClusterSettings`: the settings that all control planes share.
 
 use super::{ClusterResourceScope, Condition, Kind, Object};
+use kubus_proto::credentials::LIFETIME_S;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 /// The name of the only object.
 pub const NAME: &str = "cluster";
@@ -11,6 +13,13 @@ pub const NAME: &str = "cluster";
 pub const CREDENTIALS_SECRET: &str = "kubus-backup-credentials";
 /// The condition that every control plane runs with these settings.
 pub const APPLIED: &str = "Applied";
+
+/// Credential lifetimes in seconds: long enough to renew in, and no longer than the CA's.
+pub const LIFETIMES_S: RangeInclusive<u64> = 20..=10 * LIFETIME_S;
+/// Sizes of history in bytes. A snapshot for a member of release 0.2.0 contains all of it, and must stay below 2 GiB.
+pub const HISTORY_BYTES: RangeInclusive<u64> = 1 << 20..=1 << 30;
+/// The smallest store quota, in bytes.
+pub const SMALLEST_QUOTA_BYTES: u64 = 1 << 20;
 
 /// Settings by their names. The hosts parse them like the fields of a configuration file.
 pub type Values = BTreeMap<String, Value>;
