@@ -54,7 +54,7 @@ impl<'a> Incremental<'a> {
     pub fn report_ignored(uploader: &Uploader<'_>, volume: &LocalVolume, pods: &[Value]) {
         if pods.iter().any(|pod| Hooks::from_pod(pod).is_some()) || volume.policy != super::Policy::default() {
             let message = "the backup annotations of this claim and its pods need the setting backup-incremental";
-            volume.warn(uploader.controller, "BackupAnnotationIgnored", message);
+            uploader.warn(volume, "BackupAnnotationIgnored", message);
         }
     }
 
