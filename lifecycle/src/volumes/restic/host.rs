@@ -20,6 +20,8 @@ use std::time::SystemTime;
 const INCOMPLETE: i32 = 3;
 /// How often a volume is read, if each snapshot has a [`Outcome::BrokenLink`].
 const ATTEMPTS: u32 = 5;
+/// restic allocates for each file. From this many on, early garbage collection costs more time than its memory is worth.
+const MANY_FILES: u64 = 10_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackupRequest {
@@ -144,6 +146,9 @@ fn backup_command(
     inspection: &Inspection,
 ) -> anyhow::Result<Command> {
     let mut restic = program::command(home, &request.password)?;
+    if inspection.file_count >= MANY_FILES {
+        restic.env_remove("GOGC");
+    }
     // The view is in no mount table, so only `PWD` tells restic where it is.
     restic.current_dir(view.parent()).env("PWD", view.parent());
     restic.args(["backup", "--host", &request.node]);

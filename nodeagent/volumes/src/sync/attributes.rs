@@ -8,7 +8,7 @@ use serde_bytes::ByteBuf;
 use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, lchown};
 use std::path::Path;
 
 /// Linux's limit for a file's names of extended attributes, and for each value.
@@ -144,10 +144,27 @@ impl Attributes {
         lchown(path, Some(self.owner), Some(self.group))?;
         replace_extended(path, &self.extended)?;
         if !path.is_symlink() {
-            fs::set_permissions(path, fs::Permissions::from_mode(self.mode & 0o7777))?;
+            fs::set_permissions(path, self.permissions())?;
         }
+        Ok(rustix::fs::utimensat(CWD, path, &self.times(), AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+
+    /// The same for an open file, which saves five lookups of its path.
+    pub fn apply_to_file(&self, file: &File, path: &Path) -> io::Result<()> {
+        fchown(file, Some(self.owner), Some(self.group))?;
+        if extended_of(file)? != self.extended {
+            replace_extended(path, &self.extended)?;
+        }
+        file.set_permissions(self.permissions())?;
+        Ok(rustix::fs::futimens(file, &self.times())?)
+    }
+
+    fn permissions(&self) -> fs::Permissions {
+        fs::Permissions::from_mode(self.mode & 0o7777)
+    }
+
+    fn times(&self) -> Timestamps {
         let time = Timespec { tv_sec: self.modified.0, tv_nsec: self.modified.1 };
-        let times = Timestamps { last_access: time, last_modification: time };
-        Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+        Timestamps { last_access: time, last_modification: time }
     }
 }

@@ -30,11 +30,14 @@ pub struct Inspection {
     pub omissions: Vec<String>,
     /// The most bytes of extended attributes that a file or directory has, and its path in the volume.
     pub largest_attributes: Option<(usize, PathBuf)>,
+    /// The number of regular files and directories.
+    pub file_count: u64,
 }
 
 #[derive(Default)]
 struct Inspector {
     is_sized: bool,
+    file_count: u64,
     /// By what is lacking: the number of paths, and the first.
     omitted: BTreeMap<String, (u64, String)>,
     largest_attributes: Option<(usize, PathBuf)>,
@@ -51,7 +54,7 @@ impl Inspection {
         };
         let failure = result.err().map(|error| format!("cannot check that the backup will restore exactly: {error}"));
         let omissions = inspector.omitted.into_iter().map(describe).chain(failure).collect();
-        Self { omissions, largest_attributes: inspector.largest_attributes }
+        Self { omissions, largest_attributes: inspector.largest_attributes, file_count: inspector.file_count }
     }
 }
 
@@ -89,6 +92,7 @@ impl Inspector {
     }
 
     fn file(&mut self, file: &File, path: &Path) -> io::Result<()> {
+        self.file_count += 1;
         let mut lost = flags::read(file)?;
         if self.is_sized {
             // Every file of a new image inherits it.

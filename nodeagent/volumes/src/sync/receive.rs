@@ -189,7 +189,9 @@ impl<'a> Receiver<'a> {
                 self.unchecked_bytes += data.len() as u64;
                 if digest(&data) == expected { Ok(()) } else { Err(invalid("a chunk does not match its checksum")) }
             }
-            Record::Close { attributes } => self.file.take().map_or(Ok(()), |open| attributes.apply(&open.path)),
+            Record::Close { attributes } => {
+                self.file.take().map_or(Ok(()), |open| attributes.apply_to_file(&open.file, &open.path))
+            }
             Record::HardLink { name, target } => {
                 let path = self.vacant_path(&name)?;
                 fs::hard_link(self.existing_entry(&target)?, path)
