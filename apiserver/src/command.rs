@@ -305,6 +305,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     }));
     registry.register_collector(Box::new(monitor::OffsiteMetrics(store.clone())));
     registry.register_collector(Box::new(crate::flow_control::SeatMetrics(store.clone())));
+    registry.register_collector(Box::new(crate::flow_control::FlowMetrics(api.flow_control.clone())));
     tasks.spawn_boxed(optional(arguments.backups.run(store.clone())));
     let stop = CancellationToken::new();
     let mut serving = kubus_client::internal::task::spawn({

@@ -28,6 +28,7 @@ Cluster lifecycle:
   upgrade        Upgrade every host from a release archive, one at a time
   image          Put local images on every node
   backup         Create, verify, upload and restore backups
+  import         Move namespaces in from another Kubernetes or from an export, with their data
   recover        Recover a cluster that lost its quorum or its store
   rotate         Replace the admin credentials or the certificate authorities
   supervise      Run the process supervisor; `kubus up` starts it in the background
@@ -221,6 +222,8 @@ pub(crate) enum Operation {
     Federation(kubus_federation::internal::Command),
     Get(commands::get::GetArgs),
     History(commands::history::HistoryArgs),
+    /// Move namespaces in from another Kubernetes or from an export, with their data
+    Import(kubus_backup::internal::ImportArgs),
     Kustomize(commands::kustomize::KustomizeArgs),
     Label(commands::label::LabelArgs),
     Logs(commands::logs::LogsArgs),
@@ -245,6 +248,9 @@ pub(crate) enum Operation {
     Uncordon(commands::cordon::CordonArgs),
     Undo(commands::undo::UndoArgs),
     Version(commands::version::VersionArgs),
+    /// Put images on the cluster's nodes
+    #[command(subcommand)]
+    Image(commands::image::Command),
     /// Set the mirrors, CAs and credentials of image registries
     #[command(subcommand)]
     Registry(commands::registry::Command),
@@ -279,7 +285,9 @@ fn add_cluster_selection(command: clap::Command) -> clap::Command {
         "get" | "why" => command.arg(Arg::new(ALL_CLUSTERS).long(ALL_CLUSTERS).action(ArgAction::SetTrue).help(
             "Also run it in each member of this hub's federation, with your own kubeconfig's context for that member",
         )),
-        name if matches!(name, "backup" | "federation") || (name != "cluster" && HostCommand::has_subcommand(name)) => {
+        name if matches!(name, "backup" | "federation" | "image")
+            || (name != "cluster" && HostCommand::has_subcommand(name)) =>
+        {
             let flag = Arg::new(CLUSTER_NAME).long("name").value_name("NAME").global(true);
             let flag = flag.value_parser(|name: &str| named_home(name).map_err(|error| error.to_string()));
             command.arg(flag.help("Name of one of several clusters on this machine, instead of --home"))

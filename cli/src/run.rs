@@ -11,7 +11,7 @@ use crate::grammar::{GlobalArgs, Grammar, Operation};
 use crate::invocation::Invocation;
 use crate::{all_clusters, grammar, guide, release};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use kubus_backup::internal::EXTENSION;
+use kubus_guard::internal::EXTENSION;
 use kubus_lifecycle::internal::{HostCommand, SYSTEM_HOME};
 use std::ffi::OsString;
 use std::path::Path;
@@ -190,6 +190,8 @@ async fn dispatch(cli: Grammar, context: &Context) -> Result<()> {
         Operation::Get(args) => commands::get::run(args, context).await,
         Operation::History(args) => commands::history::run(args, context).await,
         Operation::Host(command) => run_on_host(command, &global, context).await,
+        Operation::Image(command) => commands::image::run(command, &global, context).await,
+        Operation::Import(args) => commands::import::run(args, &global, context).await,
         Operation::Kustomize(args) => commands::kustomize::run(args, context),
         Operation::Label(args) => commands::label::run(args, context).await,
         Operation::Logs(args) => commands::logs::run(args, context).await,

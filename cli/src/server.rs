@@ -13,7 +13,9 @@ use kubus_proto::event::ChangeType;
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiRequest, ApiResponse, KindRow, codec};
-use kubus_telemetry::internal::{LOGS_PATH, ROUTES_PATH, SOCKETS_PATH, THROTTLING_PATH, USAGE_PATH};
+use kubus_telemetry::internal::{
+    EXITS_PATH, IMAGES_PATH, LOGS_PATH, ROUTES_PATH, SOCKETS_PATH, SPACE_PATH, THROTTLING_PATH, USAGE_PATH,
+};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -26,7 +28,8 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// The same with several hosts, where it must also cover a move to another NATS server.
 const MULTI_HOST_TIMEOUT: Duration = Duration::from_secs(8);
 /// For these routes an API server waits for the nodes, which may take as long as it allows any request.
-const NODE_QUERY_PATHS: &[&str] = &[LOGS_PATH, ROUTES_PATH, SOCKETS_PATH, THROTTLING_PATH, USAGE_PATH];
+const NODE_QUERY_PATHS: &[&str] =
+    &[EXITS_PATH, IMAGES_PATH, LOGS_PATH, ROUTES_PATH, SOCKETS_PATH, SPACE_PATH, THROTTLING_PATH, USAGE_PATH];
 const NODE_QUERY_TIMEOUT: Duration = Duration::from_millis(kubus_proto::request::REQUEST_TIMEOUT_MS);
 
 /// One watch event.

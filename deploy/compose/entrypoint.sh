@@ -4,7 +4,27 @@
 #   first           creates the cluster and writes join tokens to /join
 #   control-plane   joins as a control plane
 #   node            joins as a worker
+#   alone           holds a whole cluster, which `kubus up --in-docker` creates and configures with `docker exec`
 set -eu
+
+if [ "$KUBUS_PART" = alone ]; then
+    exec 2>&1
+    trap 'kubus down; exit' TERM
+    # Docker may assign other addresses at each start.
+    gateway=$(ip -4 route show default | awk '{ print $3; exit }')
+    address=$(ip -4 route get "$gateway" | sed -n 's/.* src \([^ ]*\).*/\1/p')
+    # For cluster DNS, and for pulls from a registry on the machine.
+    grep -q host.kubus.internal /etc/hosts || echo "$gateway host.kubus.internal" >>/etc/hosts
+    sh /usr/local/bin/docker.sh
+    # After a failure the container stays, so that the next `kubus up` can report it or change a setting.
+    [ ! -f "$KUBUS_HOME/cluster.json" ] || kubus up --address "$address" || :
+    echo "$address" >/run/kubus-address
+    while :; do
+        sleep 86400 &
+        wait $!
+    done
+fi
+
 name=$(hostname)
 # All hosts share one machine's disk, which may be nearly full, so do not evict pods on disk pressure.
 export KUBUS_EVICTION_HARD="${KUBUS_EVICTION_HARD-memory.available<100Mi}"

@@ -103,13 +103,16 @@ impl Default for Metrics {
 }
 
 /// Returns the metrics of the component that the path names, after an API server has authorized the request.
-pub async fn handle(gateway: &Gateway, request: ApiRequest) -> Result<Response<Body>, ApiError> {
+pub async fn handle(gateway: &Gateway, mut request: ApiRequest) -> Result<Response<Body>, ApiError> {
     let path = request.path.clone();
     let identity = path.strip_prefix(PATH).unwrap_or_default().trim_matches('/');
     let bus = gateway.bus()?;
-    bus.request_ok(request).await.map_err(bus_error)?;
+    "seats".clone_into(&mut request.query);
+    let verdict = bus.request_ok(request).await.map_err(bus_error)?;
     let text = if identity.is_empty() || identity == bus.identity() {
-        metrics::text(&gateway.metrics().registry)
+        // Clients of kube-apiserver look for the seats of flow control here. An API server of 0.4.0 sends only "ok".
+        let seats = kubus_proto::codec::decode::<String>(&verdict).ok().filter(|lines| lines.starts_with('#'));
+        seats.unwrap_or_default() + &metrics::text(&gateway.metrics().registry)
     } else if identity == HEALTH {
         metrics::text(&gateway.metrics().health)
     } else {

@@ -24,6 +24,7 @@ const LATENCY_BOUNDS_MS: [u32; 29] = [
 #[derive(Clone, Copy)]
 pub enum Outcome {
     Served,
+    ServedByProxy,
     PodError,
     Internal,
     Unreachable,
@@ -47,7 +48,7 @@ impl Outcome {
 
     pub fn from_proxy(status: u16) -> Self {
         match status {
-            ..400 => Self::Served,
+            ..400 => Self::ServedByProxy,
             413 => Self::TooLarge,
             400..500 => Self::ClientError,
             502 => Self::Unreachable,
@@ -77,6 +78,7 @@ impl Counters {
         let take = |counter: &AtomicU32| u64::from(counter.swap(0, Relaxed));
         let [
             served,
+            served_by_proxy,
             pod_errors,
             internal,
             unreachable,
@@ -92,9 +94,11 @@ impl Counters {
         let client_errors = refused + abandoned + not_found + too_large;
         let buckets = LATENCY_BOUNDS_MS.into_iter().zip(self.latency.iter().map(take));
         let latency = buckets.filter(|(_, count)| *count > 0).collect();
-        let requests = served.saturating_sub(truncated) + errors + client_errors;
+        let served_by_pods = served.saturating_sub(truncated);
+        let requests = served_by_pods + served_by_proxy + errors + client_errors;
         RouteCounts {
             requests,
+            served_by_pods,
             errors,
             internal,
             unreachable,
@@ -214,19 +218,22 @@ mod tests {
     #[test]
     fn errors_of_the_proxy_are_told_from_those_of_pods() {
         let traffic = Traffic::default();
-        for outcome in [101, 404, 502].map(Outcome::from_pod).into_iter().chain([413, 502].map(Outcome::from_proxy)) {
+        for outcome in
+            [101, 404, 502].map(Outcome::from_pod).into_iter().chain([308, 413, 502].map(Outcome::from_proxy))
+        {
             count(&traffic, "shop", "httproute/front", outcome);
         }
         let (key, counts) = traffic.take().remove(0);
         assert_eq!([key.kind, key.name, key.service, key.port], ["HTTPRoute", "front", "data/web", "80"]);
         let expected = RouteCounts {
-            requests: 5,
+            requests: 6,
+            served_by_pods: 1,
             errors: 2,
             unreachable: 1,
             client_errors: 2,
             not_found: 1,
             too_large: 1,
-            latency: vec![(70, 5)],
+            latency: vec![(70, 6)],
             ..RouteCounts::default()
         };
         assert_eq!(counts, expected);

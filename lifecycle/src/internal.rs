@@ -2,11 +2,12 @@
 
 use crate::commands::{cluster, join, member, node, restart, up};
 use crate::config::options::{JoinOptions, UpOptions};
+use crate::config::{container, sudo};
 use crate::health::{preflight, status};
 use crate::membership::tokens;
 use crate::processes::supervise;
 use crate::supervisor::{delegate, maintenance};
-use crate::{DownArgs, Home, LeaveArgs, MemberArgs, NodeArgs, RecoverArgs, RotateArgs, TokenArgs, image, upgrade};
+use crate::{DownArgs, Home, LeaveArgs, MemberArgs, NodeArgs, RecoverArgs, RotateArgs, TokenArgs, upgrade};
 use std::path::PathBuf;
 
 pub use crate::backup::local;
@@ -19,11 +20,13 @@ pub use crate::config::clusters::{SYSTEM_HOME, default_home, home_of as named_ho
 pub use crate::config::kubeconfig::ApiAddresses;
 pub use crate::config::offsite::{DEFAULT_REGION, Offsite};
 pub use crate::config::spec::{ClusterSpec, GATEWAY_PORT};
+pub use crate::config::sudo::is_run_by_root;
 pub use crate::config::{acme, effective, oidc, ports};
 pub use crate::extension::Extension;
 pub use crate::health::overview::Overview;
 pub use crate::health::status::is_overdue;
 pub use crate::home::OFFSITE_DIRECTORY;
+pub use crate::image::load_whole_archives;
 pub use crate::installation::release::{FLAG as RELEASE_FLAG, Release};
 pub use crate::membership::hosts;
 pub use crate::processes::process;
@@ -32,7 +35,7 @@ pub use crate::refusal::unless;
 pub use crate::remote::{Admin, Host, Request, UNKNOWN_REQUEST};
 pub use crate::supervisor::hub;
 pub use crate::supervisor::hub::enable as enable_hub;
-pub use crate::volumes::{archive, passes, restic};
+pub use crate::volumes::{archive, import, passes, restic};
 
 pub mod bucket {
     pub use crate::bucket::*;
@@ -63,9 +66,6 @@ pub enum HostCommand {
     /// Run the preflight checks on this host and suggest fixes; changes nothing
     Doctor,
     Down(DownArgs),
-    /// Put images on the cluster's nodes
-    #[command(subcommand)]
-    Image(image::ImageCommand),
     Join(JoinOptions),
     Leave(LeaveArgs),
     Member(MemberArgs),
@@ -97,11 +97,27 @@ impl HostCommand {
         print: impl Fn(&str),
     ) -> anyhow::Result<()> {
         let home = Home::at(root.clone());
+        let manages_processes = matches!(
+            self,
+            Self::Up(_)
+                | Self::Down(_)
+                | Self::Restart
+                | Self::Status
+                | Self::Node(_)
+                | Self::Leave(_)
+                | Self::Recover(_)
+        );
+        if manages_processes && is_run_by_root(&home) {
+            let root = sudo::quoted(home.root());
+            anyhow::bail!("root runs this cluster; repeat the command as: {} COMMAND --home {root}", sudo::command());
+        }
+        if matches!(self, Self::Doctor | Self::Join(_) | Self::Recover(_)) {
+            container::refuse(&home)?;
+        }
         match self {
             Self::Cluster(command) => cluster::run(command),
             Self::Doctor => preflight::doctor(&home, print)?,
             Self::Down(args) => down::run(args, home).await?,
-            Self::Image(command) => image::run(command, &home).await?,
             Self::Join(options) => join::join(options, &home, Some(extension)).await?,
             Self::Leave(args) => join::leave(&args, &home).await?,
             Self::Member(args) => member::run(&args, &home).await?,

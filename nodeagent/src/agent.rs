@@ -4,6 +4,7 @@ use crate::api::NodeApi;
 use crate::eviction::{self, Evictor};
 use crate::image::collection::Policy;
 use crate::image::collector;
+use crate::image::loaded::{self, LoadedImages};
 use crate::image::registries::RegistrySettings;
 use crate::managers::Managers;
 use crate::network::Network;
@@ -125,7 +126,8 @@ impl Agent {
         let mut context = Context::new(runtime.clone(), api.clone(), node, config.network);
         let node_dir = managers.host.as_ref().map_or(context.node.data_dir.as_path(), |host| host.kubelet_dir.root());
         let registries = managers.pulls_images.then(|| RegistrySettings::new(api.clone(), &context.node.data_dir));
-        context.images = context.images.with_node_dir(node_dir).with_registries(registries);
+        let loaded = managers.pulls_images.then(|| LoadedImages::open(&context, &facts.host.architecture));
+        context.images = context.images.with_node_dir(node_dir).with_registries(registries).with_loaded(loaded);
         let context = Arc::new(context);
         let agent_context = Arc::new(AgentContext { released: Released::Shared(context.clone()), managers });
         let managers = &agent_context.managers;
@@ -139,7 +141,8 @@ impl Agent {
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
         tasks.spawn_boxed(usage::sample(agent_context.clone(), newest));
-        let stats = Stats::new(context.clone(), pods.clone(), managers.operations.clone());
+        let log_directory = managers.host.as_ref().map(|host| host.logs.directory().to_owned());
+        let stats = Stats::new(context.clone(), pods.clone(), managers.operations.clone(), log_directory);
         tasks.spawn_boxed(stats.clone().follow(samples.clone()));
         let mut devices = watch::channel(Default::default()).1;
         if let Some(host) = &managers.host {
@@ -150,6 +153,7 @@ impl Agent {
             tasks.spawn_boxed(host.devices.clone().serve_pod_resources(pods.clone()).then(|()| std::future::pending()));
             devices = host.devices.counts();
         }
+        tasks.spawn_boxed(loaded::follow(context.clone()));
         tasks.spawn_boxed(collector::run(context.clone(), config.images));
         tasks.spawn_boxed(local_volumes::clean_with(api.clone(), runtime.clone(), volumes, managers.volume_retention));
         let evictor =

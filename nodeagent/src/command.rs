@@ -17,6 +17,7 @@ use crate::pod::admission::Policy;
 use crate::pod::seccomp::Seccomp;
 use crate::pod::volumes::helper;
 use crate::pod_logs::PodLogs;
+use crate::roaming;
 use crate::runtime::Runtime;
 use crate::runtime::docker::{self, DockerRuntime, NodeConfig};
 use crate::runtime::host::can_mount;
@@ -125,7 +126,14 @@ async fn run() -> anyhow::Result<()> {
         _ = interrupt.recv() => return Ok(()),
     };
     tracing::info!(nodes = agents.len(), "running");
+    let follows_host = arguments.node_ip.is_none() && !options.own_address;
+    let detected = agents.first().filter(|_| follows_host).and_then(|agent| agent.context().node.host_ip.parse().ok());
     tokio::select! {
+        address = roaming::next_address(detected) => {
+            tracing::info!(%address, "the host's address has changed; restarting, while containers keep running");
+            futures::future::join_all(agents.into_iter().map(Agent::leave)).await;
+            return Err(roaming::restart()).context("cannot restart with the host's new address");
+        }
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
         () = first_failure(&mut agents) => {
@@ -285,7 +293,9 @@ async fn start(
         usage_interval,
         volume_retention: options.deleted_volume_retention,
         pulls_images: arguments.runtime == RuntimeKind::Docker,
+        is_simulated: arguments.runtime == RuntimeKind::Sim,
         registration,
+        stopped_runs: telemetry.stopped_runs.clone(),
         ..Managers::default()
     };
     let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;

@@ -28,6 +28,7 @@ mod options;
 pub mod pod;
 mod pod_logs;
 mod record_file;
+mod roaming;
 pub mod shutdown;
 pub mod static_pods;
 mod stats;

@@ -9,7 +9,7 @@ use crate::pod::admission::Policy;
 use crate::pod::allocation::Allocations;
 use crate::pod_logs::PodLogs;
 use crate::stats::Operations;
-use crate::telemetry::LazyLogStore;
+use crate::telemetry::{LazyLogStore, StoppedRuns};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The default admits pods by their resources alone and has no access to the host.
@@ -35,10 +35,14 @@ pub struct Managers {
     pub volume_retention: Option<std::time::Duration>,
     /// False for simulated nodes, which need no registry settings.
     pub pulls_images: bool,
+    /// Whether its containers are simulated, and end with this process.
+    pub is_simulated: bool,
     /// What the Node object says beyond its facts.
     pub registration: Registration,
     /// Counts and times what is done for pods.
     pub operations: Arc<Operations>,
+    /// Where pods listened before their containers were restarted.
+    pub stopped_runs: Arc<StoppedRuns>,
 }
 
 /// What needs root on the host of the Docker daemon.

@@ -55,14 +55,18 @@ pub fn refusal() -> Verdict {
     Verdict { reason: "NodeShutdown", message: REFUSAL.to_owned(), disrupted: false }
 }
 
+/// Why a pod was terminated.
+pub(crate) fn verdict() -> Verdict {
+    Verdict { reason: "Terminated", message: MESSAGE.to_owned(), disrupted: true }
+}
+
 /// Ends every pod and takes no others. Returns when nothing runs any more, or when the time is over.
 pub async fn end(pods: &Pods, periods: Periods) {
     pods.refuse_others();
     for (critical, grace_s) in groups(periods) {
         let mine = || pods.all().into_iter().filter(|(_, handle)| critical || !is_critical(&handle.pod.borrow()));
         for (uid, _) in mine() {
-            let verdict = Verdict { reason: "Terminated", message: MESSAGE.to_owned(), disrupted: true };
-            pods.tell(&uid, Notice::Event(Event::Condemned { verdict, grace_s })).await;
+            pods.tell(&uid, Notice::Event(Event::Condemned { verdict: verdict(), grace_s })).await;
         }
         // A moment more than they get, to see them die.
         let grace = Duration::from_secs(u64::try_from(grace_s).unwrap_or(0));

@@ -9,14 +9,14 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 const IMAGE: &str = "kubus-compose-test";
-const BASE: &str = "kubus-compose-test-base";
+pub const BASE: &str = "kubus-compose-test-base";
 const PROJECT: &str = "kubus-compose-test";
 /// Not the one that a cluster of this machine's owner has.
 const SUBNET: &str = "10.203.87";
 const LIMIT: Duration = Duration::from_secs(120);
 const HOSTS: [&str; 4] = ["control-1", "control-2", "control-3", "node-1"];
 /// What the packages of the real image would install.
-const BORROWED: [&str; 5] = ["/usr/bin", "/usr/sbin", "/usr/lib", "/usr/libexec", "/etc/alternatives"];
+pub const BORROWED: [&str; 5] = ["/usr/bin", "/usr/sbin", "/usr/lib", "/usr/libexec", "/etc/alternatives"];
 
 fn project(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/compose").join(file)
@@ -27,7 +27,7 @@ fn ok(command: &mut Command) {
 }
 
 /// An image with a shell and the libraries that Kubus' programs are linked to.
-fn make_base(folder: &Path) {
+pub fn make_base(folder: &Path) {
     let script = r#"
         set -e; root=$1/root; mkdir -p "$root/bin" "$root/tmp" "$root/etc" "$root/lib64" "$root/var" "$root/run"; shift
         ln -s ../run "$root/var/run"; cp /etc/protocols /etc/passwd /etc/group "$root/etc/"

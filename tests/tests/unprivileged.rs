@@ -1,5 +1,6 @@
 //! A cluster of a user who may use Docker but is not root, run from a lone `kubus` binary.
 
+use crate::compose;
 use crate::stock_hosts::DENY_ALL;
 use kubus_tests::cluster::{program, text};
 use kubus_tests::{images, tools};
@@ -114,8 +115,28 @@ fn up_says_what_is_off_and_its_command_fixes_it() {
     user.run_as(0, printed.lines().find_map(|line| line.trim().strip_prefix("fix: sudo ")).expect("a remedy"));
     user.run("kubus wait node/kubus --for=condition=NetworkDegraded=False; kubus wait pod/late --for=condition=Ready --timeout=60s");
     user.wait("kubus exec late -- busybox nslookup kubernetes.default.svc.cluster.local", "10.96.0.1$");
+    assert!(user.run("! kubus down").contains("root runs this cluster"));
     let logs = r#"ls "$KUBUS_POD_LOGS_DIR/pods""#;
     assert!(user.run_as(0, logs).contains("default_early_"));
     user.run_as(0, "kubus down --purge");
     assert_eq!(user.run_as(0, logs), "", "the logs of the adopted pod go too");
+}
+
+#[test]
+fn cluster_in_docker_has_services_and_survives_down() {
+    let user = Session::new();
+    compose::make_base(&user.0);
+    let mounts = compose::BORROWED.map(|path| format!("--docker-arg=--volume={path}:{path}:ro")).join(" ");
+    let variables = format!("KUBUS_BASE_IMAGE={} KUBUS_PACKAGES= KUBUS_PRIVILEGED=false", compose::BASE);
+    user.run(&format!("{variables} DOCKER_BUILDKIT=0 kubus up --in-docker {mounts}"));
+    user.run("kubus image load nginx:1.14.2; kubus run web --image=nginx:1.14.2 --port=80 --expose");
+    let request = "kubus exec web -- busybox timeout 5 busybox wget -qO- http://web.default";
+    user.wait(request, "nginx 1.14.2");
+    user.run("kubus exec web -- busybox nslookup -type=a host.kubus.internal");
+    user.run("kubus down; kubus up");
+    user.wait(request, "nginx 1.14.2");
+    user.wait("kubus get pod web -o yaml", "reason: NodeShutdown");
+    user.run("kubus down --purge");
+    assert!(!user.0.join(".kubus").exists());
+    assert_eq!(user.run("docker ps --all --quiet; docker volume ls --quiet"), "");
 }

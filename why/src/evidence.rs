@@ -2,14 +2,16 @@
 
 use crate::cache::{Document, Resource};
 use crate::finding::Log;
+use crate::object::Object;
 use crate::report::{ObjectRef, group_of};
 use crate::typed::Pod;
 use crate::view::View;
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::history::{Change, HISTORY_PATH, History};
+use kubus_proto::internal::json::items;
 use kubus_telemetry::internal::{
-    DENIALS_PATH, Denial, LOGS_PATH, Point, ROUTES_PATH, RouteHistory, RouteKey, RoutePoint, SOCKETS_PATH, Sockets,
-    THROTTLING_PATH, Throttling, USAGE_PATH, UsageHistory,
+    DENIALS_PATH, Denial, EXITS_PATH, Exit, LOGS_PATH, Point, ROUTES_PATH, RouteHistory, RouteKey, RoutePoint,
+    SOCKETS_PATH, SPACE_PATH, Sockets, Space, THROTTLING_PATH, Throttling, USAGE_PATH, UsageHistory,
 };
 use serde::Deserialize;
 use std::sync::{Arc, PoisonError};
@@ -29,8 +31,8 @@ fn document<const N: usize>(path: &'static str, parameters: [(&'static str, &str
 /// The most requests for a route in one run.
 pub fn requests_limit(path: &str) -> usize {
     match path {
-        HISTORY_PATH | DENIALS_PATH | ROUTES_PATH => 512,
-        SOCKETS_PATH => 64,
+        HISTORY_PATH | DENIALS_PATH | ROUTES_PATH | SPACE_PATH => 512,
+        SOCKETS_PATH | EXITS_PATH => 64,
         _ => 16,
     }
 }
@@ -51,7 +53,19 @@ pub fn stored_log(log: &Log, lines: usize) -> Document {
     let (since, limit) = (log.since.map(|since| since.to_string()).unwrap_or_default(), lines.to_string());
     let source = if of.kind == "Pod" { ("pod", &*of.name) } else { ("workload", &*workload) };
     let (namespace, order) = (("namespace", &*of.namespace), ("order", "newest"));
-    document(LOGS_PATH, [namespace, source, ("container", container), ("since", &since), order, ("limit", &limit)])
+    let until = log.run.until.map(|until| until.to_string()).unwrap_or_default();
+    let parameters = [
+        namespace,
+        source,
+        ("uid", &log.run.pod_uid),
+        ("node", &log.run.node),
+        ("container", container),
+        ("since", &since),
+        ("until", &until),
+        order,
+        ("limit", &limit),
+    ];
+    document(LOGS_PATH, parameters)
 }
 
 impl View<'_> {
@@ -105,6 +119,32 @@ impl View<'_> {
         let response = self.document(document(ROUTES_PATH, parameters), "requests of routes");
         let history = response.and_then(|response| RouteHistory::deserialize(response).ok()).unwrap_or_default();
         history.series.into_iter().find(|series| series.key == *key).unwrap_or_default().points
+    }
+
+    /// The newest measurement of a claim. Without a `node`, all claims of the run share one request.
+    pub fn claim_space(&self, claim: &Object, node: &str) -> Option<Space> {
+        let namespace = if self.cache.is_cluster_wide { "" } else { claim.namespace() };
+        let name = if node.is_empty() { "" } else { claim.name() };
+        let list =
+            self.document(document(SPACE_PATH, [("namespace", namespace), ("claim", name), ("node", node)]), "space")?;
+        let matching = items(&list["items"])
+            .filter(|item| item["claim"] == claim.name() && item["namespace"] == claim.namespace());
+        let newest = matching.filter_map(|item| Space::deserialize(item).ok()).max_by_key(|space| space.at_ms)?;
+        // An earlier claim may have had this name.
+        (newest.at_ms >= claim.created()?.as_millisecond()).then_some(newest)
+    }
+
+    /// The measurement of a node's disk.
+    pub fn node_space(&self, node: &str) -> Option<Space> {
+        let selected = if self.cache.is_cluster_wide { "" } else { node };
+        let list = self.document(document(SPACE_PATH, [("of", "nodes"), ("node", selected)]), "space")?;
+        Space::deserialize(items(&list["items"]).find(|item| item["node"] == node)?).ok()
+    }
+
+    /// The ends of a pod's long runs that its node remembers.
+    pub fn exits(&self, pod: Pod) -> Vec<Exit> {
+        let request = document(EXITS_PATH, [("namespace", pod.namespace()), ("pod", pod.name())]);
+        self.document(request, "restarts").and_then(|exits| Vec::deserialize(exits).ok()).unwrap_or_default()
     }
 
     /// Reads the denials of all namespaces at once, which saves a request for each.

@@ -13,7 +13,8 @@ const GAP_LINES: usize = 10;
 const ERROR_SIGNS: &str = "error|exception|fatal|panic|emerg|severe|crit|fail|cannot|can't|could not|couldn't|unable to|\
     denied|refused|not found|no such|not permitted|invalid|illegal|unknown|unrecognized|missing|not set|not defined|\
     unbound|required|must |timed out|i/o timeout|bad address|not known|unreachable|no route|read-only|in use|a directory|\
-    not exist|no space|unauthorized|forbidden|enotfound|enoent|eacces|caused by|is empty|not empty|not specified";
+    not exist|no space|unauthorized|forbidden|enotfound|enoent|eacces|caused by|is empty|not empty|not specified|\
+    unsupported|unexpected|mismatch|malformed|out of range|out of memory|too many|too long|expired|unavailable|wrongpass|noauth|nxdomain";
 /// An application that reports an error in these words goes on.
 const HARMLESS_SIGNS: &str =
     "warn|debug|optional|ignoring|skipping|continuing|falling back|using default| 0 errors|errors=0";
@@ -79,6 +80,12 @@ impl Tail {
         self.ends_with_error() && self.messages().filter(|(_, line)| is_error(line)).count() > 1
     }
 
+    /// How often it has this line, apart from its numbers.
+    pub fn repetitions(&self, line: &str) -> usize {
+        let is_kept = |c: &char| !c.is_ascii_digit();
+        self.lines.iter().filter(|other| other.chars().filter(is_kept).eq(line.chars().filter(is_kept))).count()
+    }
+
     /// A heading, and the indented lines that a reader needs.
     pub fn excerpt(&self) -> Vec<String> {
         let start = self.lines.len().saturating_sub(TAIL_LINES);
@@ -100,7 +107,7 @@ impl Tail {
     }
 }
 
-fn is_error(line: &str) -> bool {
+pub fn is_error(line: &str) -> bool {
     has_any(line, ERROR_SIGNS) && !has_any(line, HARMLESS_SIGNS)
 }
 

@@ -85,9 +85,26 @@ impl<'a> Fetcher<'a> {
     }
 
     pub async fn diagnose(&mut self, objects: &[&Object]) -> Vec<Finding> {
-        let results = self
-            .settle(objects.len(), &|view, index| rules::neighbours::add(view, rules::diagnose(view, objects[index])))
-            .await;
+        self.diagnose_with(objects, rules::outlook::add).await
+    }
+
+    /// Leaves out the warnings about past hours and coming days, which a release neither causes nor cures.
+    pub async fn diagnose_present(&mut self, objects: &[&Object]) -> Vec<Finding> {
+        self.diagnose_with(objects, |_, _, finding| finding).await
+    }
+
+    async fn diagnose_with(
+        &mut self,
+        objects: &[&Object],
+        complete: fn(&View, &Object, Finding) -> Finding,
+    ) -> Vec<Finding> {
+        let rule = |view: &View, index: usize| {
+            let finding = rules::neighbours::add(view, rules::diagnose(view, objects[index]));
+            // Until the rules have all that they need, the object may yet turn out to fail.
+            let is_final = view.needs.borrow().is_empty();
+            if is_final { complete(view, objects[index], finding) } else { finding }
+        };
+        let results = self.settle(objects.len(), &rule).await;
         results.into_iter().map(|(finding, unchecked)| finding.with_unchecked(unchecked)).collect()
     }
 
@@ -153,9 +170,10 @@ impl<'a> Fetcher<'a> {
         let (mut logs, mut histories, mut requested) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (index, finding) in findings.iter_mut().enumerate().filter(|(_, finding)| finding.health != Health::Healthy)
         {
-            if let Some(tail) = finding.log.as_ref().and_then(|log| self.cache.logs.get(log)) {
+            let shown = finding.log.clone().filter(|_| !finding.is_redacted);
+            if let Some(tail) = shown.as_ref().and_then(|log| self.cache.logs.get(log)) {
                 finding.evidence.extend(tail.excerpt());
-            } else if let Some(log) = finding.log.clone().filter(|_| logs.len() < EXCERPTS_LIMIT) {
+            } else if let Some(log) = shown.filter(|_| logs.len() < EXCERPTS_LIMIT) {
                 logs.push(async move { (index, logs::read(source, &log).await.excerpt()) }.boxed());
             }
             for object in change::suspects(finding) {
@@ -290,8 +308,7 @@ fn trimmed(mut object: Value, resource: &Resource) -> Value {
         metadata.remove("managedFields");
     }
     if let ("Secret", Some(Value::Object(data))) = (resource.kind.as_str(), fields.get_mut("data")) {
-        let private = data.iter_mut().filter(|(key, value)| *key != "tls.crt" && !text(value).is_empty());
-        private.for_each(|(_, value)| *value = json!(secret::mask(text(value))));
+        secret::mask_all(data);
     }
     object
 }

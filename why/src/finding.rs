@@ -1,5 +1,7 @@
 //! What a rule returns, and how the findings of related objects combine.
 
+use crate::phrase::{Phrase, phrase};
+use crate::redaction::Phrases;
 use crate::report::{Cause, Health, ObjectRef, Report};
 use crate::text::{one_line, quoted};
 use jiff::Timestamp;
@@ -8,17 +10,28 @@ use kubus_proto::internal::sort::SharedSort;
 pub const DOES_NOT_EXIST: &str = "does not exist";
 
 /// The container log that supports a finding.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Log {
     /// A pod, or a workload whose pods are gone.
     pub of: ObjectRef,
     /// Empty for any.
     pub container: String,
     pub previous: bool,
-    /// Stored lines from before are those of an earlier object with this name.
+    /// Stored lines from before are those of an earlier run, or of an earlier object with this name.
     pub since: Option<Timestamp>,
     /// Whether the container is ready. Only its lines from `since` on are read.
     pub is_of_ready: bool,
+    /// Empty for a workload.
+    pub run: StoredRun,
+}
+
+/// Tells a run's stored lines from those of other runs, and of other pods with the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct StoredRun {
+    pub node: String,
+    pub pod_uid: String,
+    /// Later lines are those of the next run.
+    pub until: Option<Timestamp>,
 }
 
 /// A [`Report`] in the making.
@@ -46,49 +59,105 @@ pub struct Finding {
     pub group: Option<ObjectRef>,
     /// Whether it is about a ready pod, and so explains no lack of ready pods.
     pub is_latent: bool,
+    pub phrases: Phrases,
+    /// Whether it is for a notification, and so gets no lines of its log.
+    pub is_redacted: bool,
 }
 
 impl Finding {
-    pub fn new(health: Health, reason: &str, summary: impl Into<String>) -> Self {
-        Self { health, reason: reason.to_owned(), summary: summary.into(), ..Self::default() }
+    pub fn new(health: Health, reason: &str, summary: impl Into<Phrase>) -> Self {
+        Self { health, reason: reason.to_owned(), ..Self::default() }.restated(summary)
     }
 
-    pub fn healthy(summary: impl Into<String>) -> Self {
+    /// Replaces the summary.
+    pub fn restated(mut self, summary: impl Into<Phrase>) -> Self {
+        self.phrases.summary = summary.into();
+        self.summary.clone_from(&self.phrases.summary.full);
+        self
+    }
+
+    /// The summary, as a part of a longer one.
+    pub fn phrase(&self) -> Phrase {
+        match self.phrases.summary.public() {
+            Some(_) => self.phrases.summary.with_full(&self.summary),
+            None if self.is_problem() => phrase!("is not healthy").with_full(&self.summary),
+            None => phrase!("has no known problem").with_full(&self.summary),
+        }
+    }
+
+    /// The reason of its cause, even before [`Self::about`] has run.
+    pub fn cause_reason(&self) -> &str {
+        self.cause.as_ref().map_or(&self.reason, |cause| &cause.reason)
+    }
+
+    /// This finding as a line of evidence that blames nothing.
+    pub fn as_possibility(&self) -> Phrase {
+        match &self.cause {
+            Some(cause) if self.phrases.instead.is_none() && self.phrases.predicate.public().is_some() => {
+                phrase!("possibly: {} {}", cause.object, self.phrases.predicate)
+            }
+            Some(cause) => format!("possibly: {}", cause.message).into(),
+            None => phrase!("possibly: it {}", self.phrase()),
+        }
+    }
+
+    /// Adds a guess. It is not the cause, so it groups this finding with no other.
+    pub fn possibly(self, guess: Option<Self>) -> Self {
+        self.hints(guess.map(|guess| guess.as_possibility()))
+    }
+
+    /// Adds evidence whose first line also goes into a notification, which has only the summary.
+    pub fn hints(mut self, lines: impl IntoIterator<Item = Phrase>) -> Self {
+        let lines = Vec::from_iter(lines);
+        if let Some(first) = lines.iter().find(|line| line.public().is_some()) {
+            self.phrases.summary = phrase!("{}; {}", self.phrase(), first).with_full(&self.summary);
+        }
+        self.evidence(lines)
+    }
+
+    pub fn healthy(summary: impl Into<Phrase>) -> Self {
         Self::new(Health::Healthy, "", summary)
     }
 
-    pub fn unknown(summary: impl Into<String>) -> Self {
+    pub fn unknown(summary: impl Into<Phrase>) -> Self {
         Self::new(Health::Unknown, "", summary)
     }
 
-    pub fn progressing(reason: &str, summary: impl Into<String>) -> Self {
+    pub fn progressing(reason: &str, summary: impl Into<Phrase>) -> Self {
         Self::new(Health::Progressing, reason, summary)
     }
 
-    pub fn unhealthy(reason: &str, summary: impl Into<String>) -> Self {
+    pub fn unhealthy(reason: &str, summary: impl Into<Phrase>) -> Self {
         Self::new(Health::Unhealthy, reason, summary)
     }
 
     /// The symptom of a reference to an object that does not exist.
-    pub fn missing(summary: impl Into<String>, object: ObjectRef) -> Self {
+    pub fn missing(summary: impl Into<Phrase>, object: ObjectRef) -> Self {
         let next = object.command_in_namespace(&format!("get {}", quoted(&object.kind.to_lowercase())));
-        Self::unhealthy(&format!("{}NotFound", object.kind), summary).caused_by(object, DOES_NOT_EXIST).next(next)
+        Self::unhealthy(&format!("{}NotFound", object.kind), summary)
+            .caused_by(object, phrase!("{}", DOES_NOT_EXIST))
+            .next(next)
     }
 
     /// The symptom of another object's finding.
-    pub fn through(summary: impl Into<String>, inner: Self) -> Self {
-        Self { summary: summary.into(), evidence: inner.as_evidence(0), ..inner }
+    pub fn through(summary: impl Into<Phrase>, inner: Self) -> Self {
+        Self { evidence: inner.as_evidence(0), ..inner }.restated(summary)
     }
 
     /// Blames another object for this finding.
-    pub fn caused_by(self, object: ObjectRef, predicate: &str) -> Self {
-        let message = format!("{object} {predicate}");
+    pub fn caused_by(mut self, object: ObjectRef, predicate: impl Into<Phrase>) -> Self {
+        self.phrases.predicate = predicate.into();
+        self.phrases.instead = None;
+        let message = format!("{object} {}", self.phrases.predicate);
         let cause = Cause { object: object.clone(), reason: self.reason.clone(), message };
         Self { cause: Some(cause), path: vec![object], ..self }
     }
 
-    pub fn evidence<T: Into<String>>(mut self, lines: impl IntoIterator<Item = T>) -> Self {
-        self.evidence.extend(lines.into_iter().map(Into::into).filter(|line: &String| !line.is_empty()));
+    pub fn evidence<T: Into<Phrase>>(mut self, lines: impl IntoIterator<Item = T>) -> Self {
+        for line in lines.into_iter().map(Into::into).filter(|line: &Phrase| !line.is_empty()) {
+            self.evidence.push(line.full.clone());
+            self.phrases.evidence.extend(line.public().is_some().then_some(line));
+        }
         self
     }
 
@@ -108,6 +177,7 @@ impl Finding {
     /// Completes a rule's finding with the object that it is about.
     pub fn about(mut self, object: ObjectRef) -> Self {
         if self.cause.is_none() && !self.reason.is_empty() {
+            self.phrases.predicate = self.phrases.summary.with_full(&self.summary);
             let message = format!("{object} {}", self.summary);
             self.cause = Some(Cause { object: object.clone(), reason: self.reason.clone(), message });
         }

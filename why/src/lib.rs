@@ -10,10 +10,14 @@ mod evidence;
 mod excerpt;
 mod fetch;
 mod finding;
+mod flaw;
+mod health;
 mod logs;
 mod object;
+mod phrase;
 mod plan;
 mod problems;
+mod redaction;
 mod report;
 mod rollout;
 mod rules;
@@ -31,11 +35,17 @@ pub use source::{Source, read_stream};
 pub mod internal {
     //! For the workspace's other crates. Not API.
 
+    pub use crate::redaction::explain_redacted;
     pub use crate::rules::event_without_values;
 
-    /// For `kubus apply --wait`.
+    /// The judgement of results.
+    pub mod health {
+        pub use crate::health::{Grade, Requests, WARNINGS, is_expiring};
+    }
+
+    /// For the release guard and `kubus apply --wait`.
     pub mod rollout {
-        pub use crate::rollout::{BlockingPod, Monitor, Stage, Standing, Verdict, assess};
+        pub use crate::rollout::{BlockingPod, Damage, Monitor, Stage, Standing, Verdict, assess, assess_earlier};
     }
 }
 

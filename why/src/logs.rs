@@ -3,12 +3,15 @@
 use crate::evidence;
 use crate::excerpt::Tail;
 use crate::fetch::{get, request, send, stream};
-use crate::finding::Log;
+use crate::finding::{Log, StoredRun};
 use crate::source::Source;
+use crate::typed::Pod;
+use jiff::Timestamp;
 use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
+use kubus_proto::static_pod::MIRROR;
 use kubus_proto::stream::STREAM_ACCEPT;
 use kubus_telemetry::internal::LogPage;
 use serde::Deserialize;
@@ -18,6 +21,16 @@ use serde_json::Value;
 const LINES_LIMIT: usize = 300;
 const FEWER_LINES: usize = 10;
 const BYTES_LIMIT: usize = 128 << 10;
+
+impl Log {
+    /// The log of a container of this very pod.
+    pub fn from_container(pod: Pod, container: &str, since: Option<Timestamp>) -> Self {
+        // A static pod has another uid on its node.
+        let pod_uid = pod.annotation(MIRROR).unwrap_or(pod.uid()).to_owned();
+        let run = StoredRun { node: pod.node().to_owned(), pod_uid, until: None };
+        Self { of: pod.reference(), container: container.to_owned(), since, run, ..Self::default() }
+    }
+}
 
 /// Empty if it cannot be read.
 pub async fn read(source: &dyn Source, log: &Log) -> Tail {

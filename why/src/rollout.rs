@@ -1,18 +1,23 @@
 //! Decides when applied objects have all become healthy, and when their failure is certain.
 
+use crate::cache::Cache;
 use crate::fetch::Fetcher;
 use crate::object::Object;
+use crate::view::View;
 use crate::{ObjectRef, Report, Source, rules};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// How long everything must be healthy. A container without a readiness probe is ready until it crashes.
 const SETTLE: Duration = Duration::from_secs(3);
 /// How long a misconfiguration may last, since a controller may be about to create what is missing.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(20);
+/// A container that cannot start looks as if it were starting during each of the node's attempts, for up to this long.
+const ATTEMPT_TIME: Duration = Duration::from_secs(10);
 /// With the node's backoff, this crash comes about 30 s after the first.
 const CRASHES_LIMIT: usize = 4;
 
@@ -41,6 +46,19 @@ pub struct Crashes {
     pub is_down: bool,
     /// A sentence about the last.
     pub last: String,
+    /// When the last ended.
+    pub at: Option<Timestamp>,
+}
+
+/// How badly an object fails, for a comparison of two moments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Damage {
+    /// The share of its newest template's pods that fail. An object without pods has 0 or 100.
+    pub failing_percent: usize,
+    /// The share of its replicas that no ready pod of any template provides.
+    pub unready_percent: usize,
+    /// Since when a pod of that template has been ready.
+    pub serving_since: Option<Timestamp>,
 }
 
 /// One applied object at one moment.
@@ -66,6 +84,10 @@ pub struct Standing {
     pub read_at_start: Vec<(ObjectRef, Timestamp)>,
     /// Why it counts as done although its change has not taken effect.
     pub warning: Option<String>,
+    /// How badly it fails.
+    pub damage: Damage,
+    /// A pod of the current template that was ready, and has failed its readiness probe for some time since.
+    pub lost_pod: Option<ObjectRef>,
 }
 
 /// A pod that holds up the rollout of a StatefulSet.
@@ -90,13 +112,31 @@ pub fn assess<'a>(source: &'a dyn Source, objects: &'a [&'a Value]) -> BoxFuture
         let mut fetcher = Fetcher::new(source);
         // Any client can cause a 404, which must not fail a release.
         fetcher.cache.is_routine = true;
-        let findings = fetcher.diagnose(&Vec::from_iter(&objects)).await;
+        let findings = fetcher.diagnose_present(&Vec::from_iter(&objects)).await;
         let standings = fetcher
             .settle(objects.len(), &|view, index| rules::rollout::assess(view, &objects[index], &findings[index]))
             .await;
-        let pairs = standings.into_iter().zip(findings);
-        pairs.map(|((standing, _), finding)| Standing { report: finding.into_report(), ..standing }).collect()
+        let mut completed = Vec::new();
+        for ((mut standing, _), mut finding) in standings.into_iter().zip(findings) {
+            // A controller stores these texts where other users read them.
+            if source.is_unattended() {
+                finding = finding.redacted();
+                for Crashes { last, .. } in &mut standing.crashes {
+                    last.truncate(last.find(": ").unwrap_or(last.len()));
+                }
+            }
+            completed.push(Standing { report: finding.into_report(), ..standing });
+        }
+        completed
     })
+}
+
+/// How badly an object failed at the time `at`, by its status and the `pods` of that time.
+pub fn assess_earlier(object: &Value, pods: Vec<Value>, at: Timestamp) -> Damage {
+    let cache = Cache::default();
+    let view = View::new(&cache, at);
+    let pods: Vec<Object> = pods.into_iter().map(Object::new).collect();
+    rules::rollout::earlier_damage(&view, &Object::new(object.clone()), &pods)
 }
 
 /// The state of the whole set.
@@ -115,13 +155,22 @@ pub enum Verdict {
 pub struct Monitor {
     /// By container, the crashes that prove nothing: those before the first step, and those while a provider was starting.
     excused: Option<BTreeMap<String, usize>>,
-    stuck_since: BTreeMap<usize, Duration>,
+    /// By object, when it was first and last seen stuck.
+    stuck: BTreeMap<usize, Range<Duration>>,
     done_since: Option<Duration>,
     /// From then on, any crash is a failure.
     was_healthy: bool,
 }
 
 impl Monitor {
+    /// Continues the watch of objects that were healthy at `since`.
+    pub fn healthy_since(standings: &[Standing], since: Timestamp) -> Self {
+        let earlier =
+            standings.iter().flat_map(|standing| &standing.crashes).filter(|crashes| crashes.at < Some(since));
+        let excused = earlier.map(|crashes| (crashes.key.clone(), crashes.count)).collect();
+        Self { excused: Some(excused), was_healthy: true, ..Self::default() }
+    }
+
     /// Takes the standings at the time `now`.
     pub fn step(&mut self, standings: &[Standing], now: Duration) -> Verdict {
         let is_starting = !self.was_healthy && standings.iter().any(Standing::is_starting);
@@ -129,10 +178,12 @@ impl Monitor {
             self.excuse(standings);
         }
         for (index, standing) in standings.iter().enumerate() {
-            if standing.stage != Stage::Stuck || is_starting {
-                self.stuck_since.remove(&index);
-            } else {
-                self.stuck_since.entry(index).or_insert(now);
+            if standing.stage == Stage::Stuck && !is_starting {
+                self.stuck.entry(index).or_insert(now..now).end = now;
+            } else if standing.stage == Stage::Done
+                || self.stuck.get(&index).is_some_and(|seen| now > seen.end + ATTEMPT_TIME)
+            {
+                self.stuck.remove(&index);
             }
         }
         // A workload's failure says more than that of the Service in front of it.
@@ -160,10 +211,13 @@ impl Monitor {
     }
 
     fn failure(&self, index: usize, standing: &Standing, now: Duration) -> Option<String> {
-        let is_stuck = self.stuck_since.get(&index).is_some_and(|since| now >= *since + STUCK_TIMEOUT);
+        let is_stuck = self.stuck.get(&index).is_some_and(|seen| seen.end == now && now >= seen.start + STUCK_TIMEOUT);
         if standing.stage == Stage::Failed || is_stuck {
             let Report { object, summary, cause, .. } = &standing.report;
             return Some(cause.as_ref().map_or_else(|| format!("{object} {summary}"), |cause| cause.message.clone()));
+        }
+        if let Some(pod) = standing.lost_pod.as_ref().filter(|_| self.was_healthy) {
+            return Some(format!("{pod} was ready, and now fails its readiness probe"));
         }
         let excused = self.excused.as_ref()?;
         let is_new = |crashes: &&Crashes| crashes.count > excused.get(&crashes.key).copied().unwrap_or(0);

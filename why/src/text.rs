@@ -94,3 +94,8 @@ pub fn is_similar(first: &str, second: &str) -> bool {
         || is_abbreviated
         || long.len() - short.len() <= typing_errors && strsim::osa_distance(&short, &long) <= typing_errors
 }
+
+/// A text with a URL's login, from the `@` after that on. A login may have any character, so it ends at the last `@`.
+pub fn without_login(text: &str) -> &str {
+    text.rfind('@').filter(|at| text[..*at].contains("://")).map_or(text, |at| &text[at..])
+}

@@ -69,7 +69,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "export",
         ],
     ),
-    ("gateway", &["proto", "manifest", "client", "formats", "http", "why"]),
+    ("gateway", &["proto", "manifest", "client", "formats", "http", "why", "problems-types"]),
     ("ingress", &["proto", "api", "acme-types", "client", "http", "gateway-api", "telemetry", "archive"]),
     // It starts the components as processes, and links none of them.
     (
@@ -77,6 +77,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &["proto", "api", "acme-types", "problems-types", "host", "volumes", "manifest", "client", "formats"],
     ),
     ("backup", &["proto", "api", "host", "manifest", "client", "formats", "lifecycle"]),
+    ("guard", &["proto", "api", "client", "telemetry", "why", "lifecycle", "backup"]),
     ("federation", &["proto", "api", "manifest", "client", "formats", "lifecycle"]),
     // `kubus proxy` runs the gateway's own code.
     (
@@ -96,6 +97,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "registry",
             "lifecycle",
             "backup",
+            "guard",
             "federation",
         ],
     ),

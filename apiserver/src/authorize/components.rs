@@ -168,6 +168,7 @@ static RULES: &[Rule] = &[
     rule(Role::Node, "apiextensions.k8s.io", &["customresourcedefinitions"], &["get"], GATE),
     rule(Role::Node, GROUP, &["clusterhosts", "clusterhosts/status"], REPORT, Only::OwnHost),
     rule(Role::Node, GROUP, &["nodesnapshotsets", "nodesnapshotsets/status"], REPORT, Only::OwnName),
+    rule(Role::Node, GROUP, &["clusterimages", "clusterimages/data"], &["get", "list"], Only::All),
     // It names the newest backup of a volume whose data is lost.
     rule(Role::Node, GROUP, &["backupledgers"], &["get"], Only::Named("", "volumes")),
     rule(Role::Node, "", &["events"], RECORD, Only::All),
@@ -426,6 +427,9 @@ mod tests {
             ("node:n1", "patch", "clusterhosts.kubus.io/status", "", "control-plane-1", false),
             ("node:n1", "get", "backupledgers.kubus.io", "", "offsite", false),
             ("node:n1", "get", "clustersettings.kubus.io", "", "cluster", false),
+            ("node:n1", "get", "clusterimages.kubus.io/data", "", "", true),
+            ("node:n1", "create", "clusterimages.kubus.io/data", "", "", false),
+            ("node:n1", "patch", "clusterimages.kubus.io", "", "shop", false),
             ("node:n1", "create", "events", "default", "", true),
             ("node:n1", "update", "leases.coordination.k8s.io", "kube-node-lease", "n1", true),
             ("node:n1", "update", "leases.coordination.k8s.io", "kube-node-lease", "n2", false),

@@ -9,13 +9,15 @@ mod metrics;
 
 pub use config::{Flow, Request};
 pub use defaults::objects as default_objects;
-pub(crate) use metrics::SeatMetrics;
+pub(crate) use metrics::{FlowMetrics, SeatMetrics};
 
 use config::Config;
 use dispatcher::{Arrival, Dispatcher, Ticket};
 use kubus_proto::status::{Cause, FLOW_CONTROL};
 use kubus_proto::{ApiError, Reason};
 use kubus_storage::state::State;
+use metrics::{Counts, FlowKey};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -34,6 +36,7 @@ pub struct FlowControl(Mutex<Inner>);
 struct Inner {
     config: Arc<Config>,
     dispatcher: Dispatcher<oneshot::Sender<()>>,
+    counts: BTreeMap<FlowKey, Counts>,
 }
 
 impl Inner {
@@ -49,11 +52,17 @@ impl Inner {
 pub struct Seat<'a> {
     control: &'a FlowControl,
     ticket: Ticket,
+    flow: FlowKey,
+    is_queued: bool,
 }
 
 impl Drop for Seat<'_> {
     fn drop(&mut self) {
         let mut inner = self.control.lock();
+        if let Some(counts) = inner.counts.get_mut(&self.flow) {
+            let current = if self.is_queued { &mut counts.queued } else { &mut counts.executing };
+            *current -= 1;
+        }
         inner.dispatcher.leave(&self.ticket);
         inner.dispatch();
     }
@@ -69,6 +78,9 @@ impl FlowControl {
         if revision > inner.config.revision {
             let config = Arc::new(Config::read(state));
             inner.dispatcher.configure(&config.levels);
+            inner
+                .counts
+                .retain(|(_, level), counts| config.levels.contains_key(level) || counts.queued + counts.executing > 0);
             inner.config = config;
             inner.dispatch();
         }
@@ -87,7 +99,9 @@ impl FlowControl {
     /// Waits for the seats for work on `bytes`, or fails with 429. An exempt request needs none.
     pub async fn admit(&self, flow: Option<&Flow>, bytes: usize) -> Result<Option<Seat<'_>>, ApiError> {
         let Some(flow) = flow else { return Ok(None) };
-        let refusal = |why: &str| {
+        let key = || (flow.schema.clone(), flow.level.clone());
+        let refusal = |reason: &'static str, why: &str| {
+            *self.lock().counts.entry(key()).or_default().rejected.entry(reason).or_default() += 1;
             let message = format!("FlowSchema {}, priority level {}: {why}", flow.schema, flow.level);
             ApiError {
                 retry_after_seconds: Some(RETRY_AFTER_SECONDS),
@@ -97,17 +111,28 @@ impl FlowControl {
         };
         let (waiter, turn) = oneshot::channel();
         let arrival = self.lock().dispatcher.arrive(&flow.level, flow.hash, 1 + bytes / SEAT_BYTES, waiter);
-        match arrival {
-            Arrival::Exempt => Ok(None),
-            Arrival::Seated(ticket) => Ok(Some(Seat { control: self, ticket })),
+        let mut seat = match arrival {
+            Arrival::Exempt => return Ok(None),
+            Arrival::Seated(ticket) => Seat { control: self, ticket, flow: key(), is_queued: false },
             Arrival::Queued(ticket) => {
-                let seat = Seat { control: self, ticket };
-                tokio::time::timeout(QUEUE_TIMEOUT, turn)
-                    .await
-                    .map(|_| Some(seat))
-                    .map_err(|_| refusal("queued for too long"))
+                self.lock().counts.entry(key()).or_default().queued += 1;
+                let seat = Seat { control: self, ticket, flow: key(), is_queued: true };
+                if tokio::time::timeout(QUEUE_TIMEOUT, turn).await.is_err() {
+                    return Err(refusal("time-out", "queued for too long"));
+                }
+                seat
             }
-            Arrival::Rejected => Err(refusal("no seat and no room in a queue")),
-        }
+            Arrival::Rejected => {
+                let has_queues = self.lock().config.levels.get(&flow.level).is_some_and(|limits| limits.queues > 0);
+                let reason = if has_queues { "queue-full" } else { "concurrency-limit" };
+                return Err(refusal(reason, "no seat and no room in a queue"));
+            }
+        };
+        let mut inner = self.lock();
+        let counts = inner.counts.entry(key()).or_default();
+        counts.queued -= i64::from(std::mem::take(&mut seat.is_queued));
+        counts.executing += 1;
+        counts.dispatched += 1;
+        Ok(Some(seat))
     }
 }

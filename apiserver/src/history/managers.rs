@@ -34,6 +34,9 @@ const MARKS: [Mark; 4] = [
     },
 ];
 
+/// The default field manager of an undo.
+pub const UNDO_MANAGER: &str = "kubus-undo";
+
 /// A Helm release or the equivalent of a GitOps tool.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tool {

@@ -38,10 +38,12 @@ pub(super) static FILES: &[File] = &[
     crd!("claimbackups", Record),
     crd!("clusterbackups", Operation),
     crd!("clusterhosts", Record),
+    crd!("clusterimages", Record),
     crd!("clustersettings", Settings),
     crd!("nodesnapshotsets", Record),
     crd!("problemreceivers", Record),
     crd!("problems", Record),
+    crd!("releaseguards", Operation),
     crd!("volumeoperations", Operation),
 ];
 

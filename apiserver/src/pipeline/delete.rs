@@ -71,8 +71,17 @@ pub(super) fn decide(
     let action = match graceful_deletion::remove(row, &old, options, now) {
         Removal::Pending => return Ok(Decision::Keep(current.clone())),
         Removal::Now if options.dry_run => return Ok(Decision::Keep(current.clone())),
-        Removal::Marked(new) if options.dry_run => return Ok(Decision::DryRun(encode_for_response(&new)?)),
+        Removal::Marked(new) | Removal::MarkedAndNow(new) if options.dry_run => {
+            return Ok(Decision::DryRun(encode_for_response(&new)?));
+        }
         Removal::Now => Action::Delete,
+        Removal::MarkedAndNow(new) => {
+            let action = Action::Put(encode_for_store(row, &new)?);
+            return Ok(Decision::Write(vec![
+                Op { key: key.clone(), require: Require::revision(current.revision), action },
+                Op { key: key.clone(), require: Require::default(), action: Action::Delete },
+            ]));
+        }
         Removal::Marked(new) => Action::Put(encode_for_store(row, &new)?),
     };
     Ok(Decision::Write(vec![Op { key: key.clone(), require: Require::revision(current.revision), action }]))

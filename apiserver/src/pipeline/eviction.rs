@@ -57,7 +57,7 @@ impl Api {
             let Decision::Write(mut ops) = delete::decide(call.row(), &key, current, &options, now)? else {
                 return Ok(Decision::Keep(current.clone()));
             };
-            if let Some(Op { action: Action::Put(draft), .. }) = ops.last_mut() {
+            if let Some(Op { action: Action::Put(draft), .. }) = ops.first_mut() {
                 let mut marked: Value = decode(&draft.bytes)?;
                 note_disruption(&mut marked, now);
                 *draft = encode_for_store(call.row(), &marked)?;

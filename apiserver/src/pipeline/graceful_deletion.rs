@@ -19,6 +19,8 @@ pub const FOREGROUND: &str = "foregroundDeletion";
 pub enum Removal {
     /// The object is removed immediately.
     Now,
+    /// The pod is updated to this and removed in the same transaction. So its node learns that it has no grace period.
+    MarkedAndNow(Value),
     /// The object is updated to this and removed later.
     Marked(Value),
     /// The object is already terminating and does not change.
@@ -103,9 +105,14 @@ pub fn remove(row: &KindRow, object: &Value, options: &DeleteOptions, now: Times
     }
     if row.plural == "namespaces" {
         new["status"]["phase"] = json!("Terminating");
+        if let Some(metadata) = metadata::of(&mut new).filter(|_| !deleting) {
+            metadata.remove("deletionGracePeriodSeconds");
+        }
     }
     if is_due(row, &new) {
-        Removal::Now
+        // A node's own removal of a pod that it has ended would only cost one more event for every pod.
+        let is_confirmation = deleting && is_finished(object);
+        if graceful && !is_confirmation { Removal::MarkedAndNow(new) } else { Removal::Now }
     } else if new == *object {
         Removal::Pending
     } else {
@@ -157,7 +164,7 @@ mod tests {
             (pod(json!({"metadata": {"finalizers": ["a/b"]}})), Some(0), Some((0, "1970-01-01T00:00:00Z"))),
         ] {
             match (remove(&kinds::pod::ROW, &object, &options(grace, None), NOW), expected) {
-                (Removal::Now, None) => {}
+                (Removal::MarkedAndNow(new), None) => assert_eq!(new["metadata"]["deletionGracePeriodSeconds"], 0),
                 (Removal::Marked(new), Some((seconds, when))) => {
                     assert_eq!(new["metadata"]["deletionGracePeriodSeconds"], seconds, "{object}");
                     assert_eq!(new["metadata"]["deletionTimestamp"], when, "{object}");
@@ -181,7 +188,13 @@ mod tests {
                 (other, _) => panic!("{grace:?}: {other:?}"),
             }
         }
-        assert_eq!(remove(&kinds::pod::ROW, &ending, &options(Some(0), None), NOW), Removal::Now);
+        let force = |pod: &Value| remove(&kinds::pod::ROW, pod, &options(Some(0), None), NOW);
+        assert!(
+            matches!(force(&ending), Removal::MarkedAndNow(new) if new["metadata"]["deletionGracePeriodSeconds"] == 0)
+        );
+        let mut ended = ending;
+        ended["status"]["phase"] = json!("Failed");
+        assert_eq!(force(&ended), Removal::Now);
     }
 
     #[test]

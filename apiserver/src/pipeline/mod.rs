@@ -25,6 +25,7 @@ mod field_manager;
 mod get;
 mod graceful_deletion;
 mod history;
+mod images;
 mod join;
 mod list;
 mod members;
@@ -53,6 +54,7 @@ pub use crate::compat::pipeline::*;
 pub use connect::OpenStreams;
 pub use join::{JoinHandler, JoinHandlerError};
 
+pub(crate) use atomic::FIRST_STAGED_REVISION;
 pub(crate) use credentials::stored as stored_registry;
 
 use crate::aggregation::Aggregation;
@@ -120,7 +122,7 @@ pub struct Api {
     usage: Arc<UsageCache>,
     serves_metrics: bool,
     aggregation: Arc<Aggregation>,
-    flow_control: Arc<FlowControl>,
+    pub(crate) flow_control: Arc<FlowControl>,
     responses: Arc<OpenResponses>,
     pub(crate) epoch: u64,
 }
@@ -272,6 +274,7 @@ impl Api {
             Parsed::Path(path) if path.path == problems::PROBLEMS_PATH => {
                 return self.serve_problems(&path, trail).boxed().await;
             }
+            Parsed::Path(path) if images::serves(&path.path) => return self.serve_images(&path, trail).boxed().await,
             Parsed::Path(path) if telemetry::serves(&path.path) => {
                 return self.serve_telemetry(&path, trail).boxed().await;
             }

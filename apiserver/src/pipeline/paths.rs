@@ -6,7 +6,7 @@ use super::{Api, response, store_error};
 use crate::authenticate::service_accounts;
 use crate::authorize::Attributes;
 use crate::discovery::{self, Document};
-use crate::flow_control::{Flow, Request, Seat};
+use crate::flow_control::{Flow, Request, Seat, SeatMetrics};
 use crate::openapi;
 use crate::{aggregation, bootstrap};
 use kubus_client::etag;
@@ -87,7 +87,8 @@ impl Api {
             BOOTSTRAP_ROLES_PATH => self.has_roles(),
             "/.well-known/openid-configuration" => response::value(200, &service_accounts::issuer_configuration()),
             "/openid/v1/jwks" => response::value(200, &self.tokens.public_keys()),
-            // The gateway serves metrics itself, and calls this only to authorize the user.
+            // The gateway serves metrics itself, and calls this to authorize the user and for the seats.
+            "/metrics" if call.query == "seats" => response::value(200, &SeatMetrics(self.store.clone()).lines()),
             path if path == "/metrics" || path.starts_with("/metrics/") => response::value(200, "ok"),
             BACKUP_PATH => self.backup(&call).await,
             STATUS_PATH => response::value(200, &self.store.status()),

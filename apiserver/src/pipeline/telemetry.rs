@@ -14,15 +14,16 @@ use futures::stream::{self, StreamExt};
 use kubus_proto::internal::INGRESS_ROLE;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::sort::SharedSort;
-use kubus_proto::kinds::{ingress, node, node_metrics, pod, pod_metrics};
+use kubus_proto::kinds::{ingress, node, node_metrics, persistent_volume_claim, pod, pod_metrics};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, Verb, clock};
 use kubus_storage::state::Key;
 use kubus_telemetry::internal::{
-    DENIALS_PATH, Grouping, LOGS_PATH, LogQuery, MergedRoutes, MergedUsage, MissingNode, NamespaceStart, NodeError,
-    NodeLogs, NodeQuery, Nodes, ROUTES_PATH, RouteHistory, RouteQuery, RouteSeries, SOCKETS_PATH, Scope, SocketQuery,
-    THROTTLING_PATH, ThrottlingQuery, USAGE_PATH, UsageQuery, namespace_in_url, pod_in_url, query_node,
+    DENIALS_PATH, EXITS_PATH, ExitQuery, Grouping, LOGS_PATH, LogQuery, MergedRoutes, MergedUsage, MissingNode,
+    NamespaceStart, NodeError, NodeLogs, NodeQuery, Nodes, ROUTES_PATH, RouteHistory, RouteQuery, RouteSeries,
+    SOCKETS_PATH, SPACE_PATH, Scope, SocketQuery, Space, SpaceList, SpaceQuery, THROTTLING_PATH, ThrottlingQuery,
+    USAGE_PATH, UsageQuery, namespace_in_url, pod_in_url, query_node,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ const INGRESS_HOSTS: [&str; 2] = ["node-role.kubernetes.io/control-plane", INGRE
 
 /// Whether `path` is one of these routes.
 pub(super) fn serves(path: &str) -> bool {
-    [LOGS_PATH, USAGE_PATH, ROUTES_PATH, SOCKETS_PATH, THROTTLING_PATH, DENIALS_PATH]
+    [LOGS_PATH, USAGE_PATH, ROUTES_PATH, SOCKETS_PATH, THROTTLING_PATH, DENIALS_PATH, SPACE_PATH, EXITS_PATH]
         .contains(&path.trim_end_matches('/'))
 }
 
@@ -57,6 +58,8 @@ impl Api {
             SOCKETS_PATH => self.pod_sockets(path, trail).await,
             THROTTLING_PATH => self.pod_throttling(path, trail).await,
             DENIALS_PATH => self.pod_denials(path, trail).await,
+            SPACE_PATH => self.space(path, trail).await,
+            EXITS_PATH => self.pod_exits(path, trail).await,
             ROUTES_PATH => self.route_history(path, trail).await,
             _ => self.usage_history(path, trail).await,
         }
@@ -64,7 +67,7 @@ impl Api {
 
     async fn pod_sockets(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
         let [namespace, name] = pod_in_url(&path.query).map_err(bad)?;
-        // The controller manager checks the ports of Services, and may not read logs.
+        // The controller manager checks the ports of Services, and has no right to `pods/log`.
         let part = if path.caller.part == Some(authorize::components::Role::Controllers) { "" } else { "log" };
         let _seat = self.admit_as(path, Verb::Get, &resource_path(&pod::ROW, &namespace, &name, part), trail).await?;
         let state = self.store.state();
@@ -91,14 +94,56 @@ impl Api {
         let [namespace, name] = pod_in_url(&path.query).map_err(bad)?;
         let _seat =
             self.admit_as(path, Verb::Get, &resource_path(&pod_metrics::ROW, &namespace, &name, ""), trail).await?;
-        let key = Key::new(pod::ROW.resource_key(), &namespace, &name);
+        let (node, uid) = self.node_and_uid(&namespace, &name)?;
+        let counts = query_node(self.nodes()?, &node, &ThrottlingQuery { uid }).await;
+        response::value(200, &counts.map_err(|error| bad(format!("node {node}: {error}")))?)
+    }
+
+    fn node_and_uid(&self, namespace: &str, name: &str) -> Result<(String, String), ApiError> {
+        let key = Key::new(pod::ROW.resource_key(), namespace, name);
         let placed = self.store.state().get(&key).map(|pod| (pod.scope.clone(), pod.uid.clone()));
-        let (node, uid) = placed.ok_or_else(|| ApiError::not_found("", pod::ROW.plural, &name))?;
+        let (node, uid) = placed.ok_or_else(|| ApiError::not_found("", pod::ROW.plural, name))?;
         if node.is_empty() {
             return Err(bad(format!("pod {name} is not scheduled")));
         }
-        let counts = query_node(self.nodes()?, &node, &ThrottlingQuery { uid }).await;
-        response::value(200, &counts.map_err(|error| bad(format!("node {node}: {error}")))?)
+        Ok((node, uid))
+    }
+
+    async fn pod_exits(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        let [namespace, name] = pod_in_url(&path.query).map_err(bad)?;
+        let _seat = self.admit_as(path, Verb::Get, &resource_path(&pod::ROW, &namespace, &name, ""), trail).await?;
+        let (node, uid) = self.node_and_uid(&namespace, &name)?;
+        let exits = tokio::time::timeout(SHORT_TIMEOUT, query_node(self.nodes()?, &node, &ExitQuery { uid })).await;
+        let exits = exits.unwrap_or_else(|_| Err(NodeError::failed("its agent does not respond")));
+        response::value(200, &exits.map_err(|error| bad(format!("node {node}: {error}")))?)
+    }
+
+    async fn space(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        let query = SpaceQuery::from_url(&path.query).map_err(bad)?;
+        let row = if query.is_of_nodes { &node::ROW } else { &persistent_volume_claim::ROW };
+        let resource = resource_path(row, &query.namespace, "", "");
+        let _seat = self.admit_as(path, Verb::List, &resource, trail).await?;
+        let visible_from_ms = self.namespace_start(path, Verb::List, &resource)?.map_or(0, |start| start.at_ms);
+        let mut items = Vec::new();
+        let merge = |part: Vec<Space>| {
+            items.extend(part.into_iter().filter(|space| space.at_ms >= visible_from_ms));
+            Ok(())
+        };
+        let missing_nodes = self.query_nodes(self.nodes_with_space(&query), SHORT_TIMEOUT, &query, merge).await?;
+        response::value(200, &SpaceList { items, missing_nodes })
+    }
+
+    /// Only the nodes of a namespace's pods can mount its claims.
+    fn nodes_with_space(&self, query: &SpaceQuery) -> BTreeSet<String> {
+        let state = self.store.state();
+        let names = state.scan(&node::ROW.resource_key(), None, None).map(|(name, _)| name.name.to_string());
+        let mut nodes: BTreeSet<String> =
+            names.filter(|name| query.node.is_empty() || *name == query.node).collect_by_insert();
+        if query.node.is_empty() && !query.namespace.is_empty() {
+            let pods = state.scan(&pod::ROW.resource_key(), Some(&query.namespace), None);
+            nodes = pods.filter_map(|(_, pod)| nodes.take(&pod.load().scope)).collect_by_insert();
+        }
+        nodes
     }
 
     /// Lets it remember the forbidden requests of pods.
@@ -126,7 +171,12 @@ impl Api {
 
     async fn search_logs(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
         let mut query = LogQuery::from_url(&path.query).map_err(bad)?;
-        let resource = resource_path(&pod::ROW, &query.scope.namespace, &query.scope.pod, "log");
+        // The controller manager finds the cause of a crash in the log of that pod or workload. It may search no wider.
+        let Scope { namespace, pod: name, workload, .. } = &query.scope;
+        let has_subject = !name.is_empty() || !workload.is_empty();
+        let is_controller = path.caller.part == Some(authorize::components::Role::Controllers);
+        let part = if is_controller && has_subject && !namespace.is_empty() { "" } else { "log" };
+        let resource = resource_path(&pod::ROW, namespace, name, part);
         let _seat = self.admit_as(path, Verb::Get, &resource, trail).await?;
         // Compiling a pattern can take seconds.
         let checked = query.clone();
@@ -210,7 +260,7 @@ impl Api {
         }
     }
 
-    fn nodes(&self) -> Result<&dyn Nodes, ApiError> {
+    pub(super) fn nodes(&self) -> Result<&dyn Nodes, ApiError> {
         self.nodes.as_deref().ok_or_else(|| ApiError::new(Reason::ServiceUnavailable, "nodes cannot be queried"))
     }
 

@@ -7,7 +7,6 @@ mod guard;
 mod last_applied;
 mod migration;
 pub mod server_side;
-mod take_back;
 mod undo_rights;
 mod wait;
 
@@ -23,6 +22,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use crate::manifest::{self, FileArgs, Manifest};
 use clap::Args;
+use kubus_api::internal::release_guard::ReleaseGuard;
 use kubus_proto::selector::Selector;
 use serde_json::{Value, json};
 
@@ -95,6 +95,8 @@ struct Release {
     pruned: Vec<Member>,
     /// A resourceVersion of the commit, if it was atomic and changed one of `applied`.
     commit: Option<String>,
+    /// The guard that was created in that commit.
+    guard: Option<ReleaseGuard>,
 }
 
 /// Converts a `--validate` value to the `fieldValidation` parameter.
@@ -140,7 +142,7 @@ pub async fn run(mut args: ApplyArgs, context: &Context) -> Result<()> {
         CliError::all(errors)?;
         args.guard.check_access(&selected, context).await?;
         let release = atomic::run(&args, &selected, &pruned, context).await?;
-        return Box::pin(guard::run(&args, &release, context)).await;
+        return Box::pin(wait::run(&args, &release, context)).await;
     }
     let mut release = Release::default();
     for manifest in selected {
@@ -163,7 +165,7 @@ pub async fn run(mut args: ApplyArgs, context: &Context) -> Result<()> {
     if args.prune {
         release.pruned = delete_left_over(&args, &pruned, &named, context).await?;
     }
-    Box::pin(guard::run(&args, &release, context)).await
+    Box::pin(wait::run(&args, &release, context)).await
 }
 
 /// Prints one object as itself, and several as a List.

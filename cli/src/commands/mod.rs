@@ -31,6 +31,8 @@ pub mod explain;
 pub mod expose;
 pub mod get;
 pub mod history;
+pub(crate) mod image;
+pub(crate) mod import;
 mod key_values;
 pub mod kustomize;
 pub mod label;

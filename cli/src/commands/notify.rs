@@ -6,10 +6,11 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use kubus_api::internal::List;
+use kubus_api::internal::{List, gate};
 use kubus_formats::internal::parse_duration;
 use kubus_problems_types::internal::*;
 use kubus_proto::internal::json::text;
+use kubus_proto::internal::time_span::{self, TimeSpan};
 use kubus_proto::kinds::{config_map, secret};
 use kubus_proto::{KindRow, Reason};
 use rustls::pki_types::CertificateDer;
@@ -30,7 +31,7 @@ const TEST_POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Add a receiver, or change the given settings of one
-    Set(SetArgs),
+    Set(Box<SetArgs>),
     /// List the receivers with their status, and the silences
     List,
     /// Have the cluster send a test message, and wait for the result
@@ -78,6 +79,12 @@ pub(crate) struct SetArgs {
     /// What messages call this cluster [default: its ID]
     #[arg(long = "cluster-name", value_name = "NAME")]
     shown_name: Option<String>,
+    /// Where its readers open the dashboard; an empty value removes the links [default: the kubeconfig's server]
+    #[arg(long, value_name = "URL")]
+    dashboard_url: Option<String>,
+    /// Send a problem again this often while it stays open, such as 4h; 0 turns that off [default: 0]
+    #[arg(long, value_name = "DURATION", value_parser = time_span::unsigned)]
+    remind: Option<Duration>,
 }
 
 #[derive(Args, Debug)]
@@ -210,6 +217,8 @@ async fn set(args: &SetArgs, context: &Context) -> Result<String> {
     if ca.as_ref().is_some_and(|ca| !ca.is_empty() && CertificateDer::from_pem_slice(ca.as_bytes()).is_err()) {
         fail!("--ca-file: the file has no certificate in PEM format");
     }
+    let cluster = context.server.connection()?.and_then(|connection| connection.cluster.as_ref());
+    let gateway = cluster.map(|cluster| cluster.server.clone()).filter(|url| Receiver::is_dashboard_url(url));
     let change = |settings: &mut Settings| {
         if !settings.receivers.contains_key(name) && (args.format.is_none() || url.is_none()) {
             fail!("the new receiver {name:?} needs --type and --url");
@@ -226,6 +235,12 @@ async fn set(args: &SetArgs, context: &Context) -> Result<String> {
         ] {
             given.iter().for_each(|given| saved.clone_from(given));
         }
+        if let Some(interval) = args.remind {
+            receiver.remind_seconds = (!interval.is_zero()).then_some(interval.as_secs());
+        }
+        let implied = receiver.dashboard_url.take().or_else(|| gateway.clone());
+        receiver.dashboard_url =
+            args.dashboard_url.clone().or(implied.filter(|_| receiver.format != Format::Heartbeat));
         if let Some(namespaces) = &args.namespaces {
             receiver.namespaces = namespaces.iter().filter(|namespace| !namespace.is_empty()).cloned().collect();
         }
@@ -233,8 +248,20 @@ async fn set(args: &SetArgs, context: &Context) -> Result<String> {
     };
     // An earlier release would store the receiver and never use it.
     problems::list(NAMESPACE, "", context).await?;
+    if (args.remind.is_some() || args.dashboard_url.is_some()) && !is_upgraded(context).await? {
+        fail!("--remind and --dashboard-url work once every host is upgraded from 0.4.0; see: kubus status");
+    }
     edit(context, &change).await?;
     Ok(format!("Saved receiver {name}\nNext: kubus notify test {name}"))
+}
+
+/// Release 0.4.0 ignores the settings that it does not know, and drops them when it writes the Secret.
+async fn is_upgraded(context: &Context) -> Result<bool> {
+    let definition: Result<Value> = context.get_typed(gate::PATH, Query::new()).await;
+    match definition {
+        Err(error) if error.is(Reason::NotFound) => Ok(false),
+        other => Ok(gate::is_open(&other?)),
+    }
 }
 
 async fn list(context: &Context) -> Result<String> {
@@ -248,6 +275,7 @@ async fn list(context: &Context) -> Result<String> {
                 "Off: restored from another cluster; set its --url again".to_owned()
             }
             Some(ReceiverStatus { error: Some(error), .. }) => format!("Failing: {error}"),
+            Some(ReceiverStatus { test_error: Some(error), .. }) => format!("Failing: the last test failed: {error}"),
             Some(_) => "Active".to_owned(),
         };
         let format = text(&json!(receiver.format)).to_owned();
@@ -258,12 +286,20 @@ async fn list(context: &Context) -> Result<String> {
             receiver.origin().unwrap_or_default(),
             receiver.namespaces.join(","),
             severity.to_owned(),
+            receiver
+                .remind_seconds
+                .map(|seconds| TimeSpan::from(Duration::from_secs(seconds)).to_string())
+                .unwrap_or_default(),
+            receiver.dashboard_url.clone().unwrap_or_default(),
             status,
         ]
     });
     let receivers = match settings.receivers.is_empty() {
         true => "No receivers. Add one with: kubus notify set NAME --type TYPE --url URL\n".to_owned(),
-        false => columns(["RECEIVER", "TYPE", "SERVER", "NAMESPACES", "SEVERITY", "STATUS"], receivers),
+        false => columns(
+            ["RECEIVER", "TYPE", "SERVER", "NAMESPACES", "SEVERITY", "REMIND", "DASHBOARD", "STATUS"],
+            receivers,
+        ),
     };
     if settings.silences.is_empty() {
         return Ok(receivers);

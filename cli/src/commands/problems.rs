@@ -130,6 +130,7 @@ async fn details(problem: &Problem, context: &Context) -> String {
     let sections = [
         ("Object", vec![problem.object.with_namespace()]),
         ("State", vec![format!("{}, {}", problem.state(), problem.severity.as_str())]),
+        ("Superseded", Vec::from_iter(problem.superseded_by.iter().map(|id| format!("by problem {id}")))),
         ("Began", time(Some(problem.began))),
         ("Ended", time(problem.ended)),
         ("Recurrences", count(problem.recurrences)),
@@ -141,13 +142,17 @@ async fn details(problem: &Problem, context: &Context) -> String {
             "Affects",
             problem.affected.iter().filter(|other| **other != problem.object).map(Subject::with_namespace).collect(),
         ),
+        ("Updates", problem.updates.iter().map(|update| format!("{} {update}", local(update.time, context))).collect()),
         ("Restarts", count(finding.restarts)),
         ("Evidence", finding.evidence.clone()),
         ("Events", finding.events.clone()),
         ("Changes", or_error(changes(problem, context).await)),
         ("Logs", or_error(logs(problem, context).await)),
         ("Receivers", problem.deliveries.iter().map(delivery).collect()),
-        ("Next", Vec::from_iter(finding.next.clone().filter(|_| problem.ended.is_none()))),
+        (
+            "Next",
+            Vec::from_iter(finding.next.clone().filter(|_| problem.ended.is_none() && problem.superseded_by.is_none())),
+        ),
     ];
     let mut text = String::new();
     for (label, lines) in sections {

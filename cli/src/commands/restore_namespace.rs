@@ -8,6 +8,7 @@ use crate::fail;
 use crate::grammar::GlobalArgs;
 use kubus_backup::internal::{Author, NamespaceArgs, restore_namespace};
 use kubus_client::BusError;
+use kubus_lifecycle::Home;
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct RestoreNamespaceArgs {
@@ -26,9 +27,19 @@ pub(super) async fn run(args: RestoreNamespaceArgs, global: &GlobalArgs, context
 }
 
 pub(super) async fn execute(request: NamespaceArgs, global: &GlobalArgs, context: &Context) -> Result<()> {
+    let home = control_plane(global, context).await?;
+    restore_namespace(request, author(context), &home).await.map_err(failure)
+}
+
+/// This host's home, if the user may move data with its credentials.
+pub(super) async fn control_plane(global: &GlobalArgs, context: &Context) -> Result<Home> {
     let Some(home) = home_for_key(global, context).await? else {
         fail!("run this on a control plane, as a user who can patch persistentvolumes; see: kubus auth can-i patch pv")
     };
+    Ok(home)
+}
+
+pub(super) fn author(context: &Context) -> Author {
     let context = context.clone();
     let runtime = tokio::runtime::Handle::current();
     let send = move |request| match runtime.block_on(context.send_and_decode(request)) {
@@ -36,5 +47,5 @@ pub(super) async fn execute(request: NamespaceArgs, global: &GlobalArgs, context
         Err(CliError::Api(refusal)) => Err(BusError::Api(refusal).into()),
         Err(error) => Err(anyhow::anyhow!("{error}")),
     };
-    restore_namespace(request, Author(Box::new(send)), &home).await.map_err(failure)
+    Author(Box::new(send))
 }

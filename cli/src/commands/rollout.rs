@@ -1,7 +1,7 @@
 //! `kubus rollout`: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/>.
 
 pub(crate) mod history;
-pub(super) mod status;
+mod status;
 
 use super::change::ChangeArgs;
 use crate::context::{Context, PatchKind, Target};

@@ -8,7 +8,7 @@ use crate::{fail, release};
 use kubus_api::internal::backups::{BackupLedger, UPLOADS_LEDGER};
 use kubus_api::internal::host::ClusterHost;
 use kubus_lifecycle::Home;
-use kubus_lifecycle::internal::{HostCommand, Overview};
+use kubus_lifecycle::internal::{HostCommand, Overview, is_run_by_root};
 use kubus_problems_types::internal::checker::{ELECTION_POLL_INTERVAL, ELECTION_TIMEOUT};
 use kubus_problems_types::internal::{PROBLEMS_PATH, ProblemList};
 use kubus_proto::Reason;
@@ -19,7 +19,7 @@ use std::time::Instant;
 /// Whether the command is `status`, and either a flag selects its cluster or only a kubeconfig has one.
 pub(crate) fn is_remote(invocation: &Invocation, context: &Context) -> bool {
     let global = &invocation.cli.global;
-    let is_host = || global.home().is_ok_and(|home| Home::at(home).spec().exists());
+    let is_host = || global.home().map(Home::at).is_ok_and(|home| home.spec().exists() && !is_run_by_root(&home));
     let has_kubeconfig = || context.server.connection().is_ok_and(|connection| connection.is_some());
     matches!(invocation.cli.command, Operation::Host(HostCommand::Status))
         && (invocation.flags.first_of_connection(global).is_some() || (!is_host() && has_kubeconfig()))

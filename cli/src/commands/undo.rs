@@ -13,7 +13,6 @@ use kubus_proto::history::UNDO_PATH;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, KindRow, Reason, codec, kinds};
 use set::Scope;
-pub(super) use set::{line, of_commit};
 
 /// Revert a change to an object, a commit or a namespace, or restore what was deleted
 #[derive(Args, Clone, Debug)]

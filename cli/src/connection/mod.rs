@@ -20,7 +20,7 @@ use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::grammar::{Grammar, Operation};
+use crate::grammar::{GlobalArgs, Grammar, Operation};
 use crate::https::HttpsServer;
 use crate::known_kinds::KnownKinds;
 use crate::server::{BusServer, Caller, Duplex, Server, Watched};
@@ -30,8 +30,13 @@ use kubus_proto::request::Method;
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::{ApiRequest, ApiResponse, VERSION, codec};
 use serde_json::Value;
+use std::path::Path;
 use std::sync::{Arc, Once};
+use std::time::Duration;
 use tokio::sync::OnceCell;
+
+/// An import starts all workloads at once, which slows a small host. To give up then would prolong their downtime.
+const IMPORT_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The connection that the flags selected, for the few commands that need more than [`Server`].
 pub struct Connection {
@@ -120,10 +125,29 @@ impl Server for SelectedServer {
     }
 }
 
+/// A context for a second cluster. No credential of the command's flags or variables is sent to it.
+pub(crate) fn other_cluster(
+    kubeconfig: &Path,
+    name: Option<String>,
+    global: &GlobalArgs,
+    context: &Context,
+) -> Result<Context> {
+    let mut flags = ConnectionFlags::default();
+    flags.kubectl.kubeconfig = Some(kubeconfig.display().to_string());
+    let selected = GlobalArgs { context: name, ..GlobalArgs::default() };
+    let Transport::Https(endpoint) = Selector::new(&selected, &flags, &Environment::default()).select()?.transport
+    else {
+        fail!("{} names no API server", kubeconfig.display())
+    };
+    let server = HttpsServer::new(endpoint, global.request_timeout.filter(|timeout| !timeout.is_zero()));
+    Ok(Context { server: Arc::new(server), kinds: Arc::default(), ..context.clone() })
+}
+
 /// The context of a command. Nothing is connected until its first request.
 pub(crate) fn context(cli: &Grammar, flags: &ConnectionFlags, console: Arc<Console>) -> Context {
     let global = &cli.global;
     let timeout = global.request_timeout.filter(|timeout| !timeout.is_zero());
+    let timeout = timeout.or(matches!(cli.command, Operation::Import(_)).then_some(IMPORT_REQUEST_TIMEOUT));
     // `config` reads the files itself, and a pipe can be read only once.
     let selection = if cli.command.manages_host() || matches!(cli.command, Operation::Config(_)) {
         Err(CliError::message("this command does not select a cluster"))

@@ -92,9 +92,10 @@ impl<'a> Selector<'a> {
         Self { global, flags, environment, local, home, prefers_home: flags.has_home_flag }
     }
 
-    /// On a cluster's host, `kubus backup` means that cluster unless a flag names another. Released scripts rely on it.
+    /// On a cluster's host, `kubus backup` and `kubus image` mean that cluster unless a flag names another.
+    /// Released scripts rely on it.
     pub(crate) fn for_command(mut self, command: &Operation) -> Self {
-        self.prefers_home |= matches!(command, Operation::Backup(_))
+        self.prefers_home |= matches!(command, Operation::Backup(_) | Operation::Image(_))
             && self.local.is_some()
             && self.flags.first_of_connection(self.global).is_none();
         self

@@ -1,4 +1,4 @@
-//! The cluster's registry settings, and the pulls that they change.
+//! The cluster's registry settings, the pulls that they change, and the format of images that are loaded without a registry.
 //!
 //! Docker has mirrors only for Docker Hub, and takes CAs and plain HTTP only from the administrator's files. So for such a
 //! pull the node agent opens a relay on loopback, which Docker trusts as it is. Docker still verifies every digest.
@@ -6,6 +6,7 @@
 mod connection;
 mod field;
 mod file;
+mod loaded;
 mod login;
 mod relay;
 mod settings;
@@ -20,4 +21,8 @@ pub mod internal {
     pub use crate::relay::Relay;
     pub use crate::settings::{Credentials, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, Source};
     pub use crate::upstream::Upstream;
+
+    pub mod loaded {
+        pub use crate::loaded::*;
+    }
 }

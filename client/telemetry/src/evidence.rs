@@ -49,6 +49,8 @@ pub struct Sockets {
     pub tcp: Vec<String>,
     /// Those of UDP sockets without a peer.
     pub udp: Vec<String>,
+    /// The TCP addresses at the moment when the node began to stop a container for a restart, by the container's id.
+    pub stopped: BTreeMap<String, Vec<String>>,
 }
 
 impl Sockets {

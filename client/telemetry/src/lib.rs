@@ -2,6 +2,8 @@
 //! server, which authorizes it, queries the nodes over NATS and merges their responses.
 
 mod evidence;
+mod images;
+mod journal;
 mod logs;
 mod node;
 mod parameters;
@@ -14,6 +16,8 @@ mod usage;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::evidence::*;
+    pub use crate::images::*;
+    pub use crate::journal::*;
     pub use crate::logs::*;
     pub use crate::node::*;
     pub use crate::parameters::*;

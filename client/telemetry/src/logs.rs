@@ -8,7 +8,7 @@ mod text;
 
 pub use entries::{ENTRY_LIMIT_LINES, EntryLine, LogEntry, resembles_trace};
 pub use filter::LogFilter;
-pub use page::{LogPage, NodeLogs, PodCount};
+pub use page::{LogPage, NodeLogs, PodCount, PodInstance};
 pub use pattern::TimeBudget;
 pub use text::displayed;
 

@@ -99,6 +99,8 @@ pub struct RouteKey {
 pub struct RouteCounts {
     /// All of them.
     pub requests: u64,
+    /// Responses below 400 from a pod. The controller's own redirects do not show that a pod works.
+    pub served_by_pods: u64,
     /// Responses with 5xx, except those of a rate limit. It includes the next five.
     pub errors: u64,
     /// 500: the rule is invalid, or its authentication server failed.
@@ -129,6 +131,7 @@ impl RouteCounts {
     pub fn add(&mut self, other: &Self) {
         for (sum, count) in [
             (&mut self.requests, other.requests),
+            (&mut self.served_by_pods, other.served_by_pods),
             (&mut self.errors, other.errors),
             (&mut self.internal, other.internal),
             (&mut self.unreachable, other.unreachable),

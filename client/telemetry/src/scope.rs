@@ -30,6 +30,12 @@ pub struct PodInfo {
 }
 
 impl PodInfo {
+    /// Whether an earlier pod may have had its name. Most controllers generate random ones.
+    pub fn may_reuse_name(&self) -> bool {
+        let kind = self.workloads.first().and_then(|workload| workload.split('/').next());
+        !matches!(kind, Some("ReplicaSet" | "Job" | "DaemonSet"))
+    }
+
     /// Describes `pod`.
     pub fn of(pod: &Pod) -> Self {
         let metadata = &pod.metadata;

@@ -13,6 +13,7 @@ macro_rules! eprintln {
 }
 
 mod cluster_backup;
+mod import;
 #[doc(hidden)]
 pub mod internal;
 mod mapping;

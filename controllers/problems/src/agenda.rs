@@ -27,10 +27,14 @@ const DELETED_RECORDS_LIMIT: usize = 8_192;
 pub enum Urgency {
     /// It may be about to become a problem.
     Suspect,
+    /// It serves outside clients, whose requests can fail without a change to any object.
+    Exposed,
     /// It or one of its pods has changed.
     Changed,
     /// Its health is likely to change without a change to it.
     Watched,
+    /// It can fill up. Nodes measure that at about this interval.
+    Measured,
     /// Only a neighbour or the time can make it fail.
     Routine,
 }
@@ -46,8 +50,10 @@ impl Turn {
     fn new(urgency: Urgency, now: Instant) -> Self {
         let (due_s, deadline_s) = match urgency {
             Urgency::Suspect => (4, 4),
+            Urgency::Exposed => (30, 600),
             Urgency::Changed => (10, 3_600),
             Urgency::Watched => (30, 3_600),
+            Urgency::Measured => (120, 3_600),
             Urgency::Routine => (300, 5_400),
         };
         Self { due: now + Duration::from_secs(due_s), deadline: now + Duration::from_secs(deadline_s) }

@@ -20,7 +20,7 @@ use kubus_proto::kinds::{by_kind, event};
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, clock, codec};
-use kubus_why::internal::event_without_values;
+use kubus_why::internal::{event_without_values, explain_redacted};
 use kubus_why::{Health, ObjectRef, Report};
 use nix::time::ClockId;
 use serde_json::Value;
@@ -112,7 +112,9 @@ impl Evaluator<'_> {
         let cost = busy + REQUEST_COST * lock(&source.usage).requests;
         self.metrics.evaluations.inc();
         self.metrics.evaluation_seconds.inc_by(cost.as_secs_f64());
+        let lacks_measurements = lock(&source.usage).lacks_measurements;
         let urgency = match verdict.flatten().filter(|_| !lock(&source.usage).has_failed) {
+            Some(Verdict::Healthy) if lacks_measurements && self.has_measured_problem(&subject) => Urgency::Watched,
             Some(verdict) => self.record(&subject, verdict),
             None => Urgency::Watched,
         };
@@ -125,11 +127,22 @@ impl Evaluator<'_> {
         }
     }
 
+    /// Such a problem does not end because a node is silent.
+    fn has_measured_problem(&self, subject: &Subject) -> bool {
+        lock(&self.tracker).problems.iter().any(|problem| {
+            problem.ended.is_none()
+                && problem.affected.contains(subject)
+                && symptom::is_measured(&problem.finding.reason)
+        })
+    }
+
     /// Returns when the object is diagnosed again.
     fn record(&self, subject: &Subject, verdict: Verdict) -> Urgency {
         *lock(&self.last_verdict) = Instant::now();
         let urgency = match &verdict {
-            Verdict::Healthy if !symptom::is_route(subject) => Urgency::Routine,
+            Verdict::Healthy if symptom::is_route(subject) => Urgency::Exposed,
+            Verdict::Healthy if subject.kind == "PersistentVolumeClaim" => Urgency::Measured,
+            Verdict::Healthy => Urgency::Routine,
             Verdict::Failing(symptom) if symptom.instance.is_empty() => Urgency::Suspect,
             _ => Urgency::Watched,
         };
@@ -187,9 +200,10 @@ async fn diagnose(source: &Scoped<'_>, subject: &Subject) -> Option<Verdict> {
         return Some(Verdict::Healthy);
     }
     remove_output(&mut object);
-    let report = kubus_why::explain(source, &object).await;
+    let report = explain_redacted(source, &object).await;
     let cause = match (report.health, &report.cause) {
         (Health::Unhealthy, Some(cause)) => cause,
+        (Health::Progressing, Some(cause)) if symptom::STEPS.contains(&cause.reason.as_str()) => cause,
         (Health::Progressing, _) => return Some(Verdict::Progressing),
         _ => return Some(Verdict::Healthy),
     };
@@ -208,6 +222,10 @@ async fn diagnose(source: &Scoped<'_>, subject: &Subject) -> Option<Verdict> {
     }
     let circumstances = Circumstances { is_down, is_retrying: is_retrying(source, &report).await };
     let mut symptom = Symptom::from_report(&report, cause, root, circumstances);
+    if subject.kind == "CronJob" && !symptom.instance.is_empty() {
+        // Each run has new pods, so only a success starts the delay again.
+        symptom.instance = object["status"]["lastSuccessfulTime"].to_string();
+    }
     let pod = report.path.iter().rfind(|object| object.kind == "Pod");
     let cached = pod.and_then(|pod| source.cluster.pod(&pod.namespace, &pod.name));
     if let Some(pod) = &cached {

@@ -5,7 +5,7 @@ use crate::evaluator::Evaluator;
 use crate::metrics::Metrics;
 use crate::notifier::Notifier;
 use crate::source::Cluster;
-use crate::store::{self, Saved};
+use crate::store::{self, EVENTS_LIMIT, EventSink, Saved, Transition};
 use crate::symptom::Symptom;
 use crate::tracker::Tracker;
 use crate::{lock, retention, text, transport};
@@ -17,7 +17,7 @@ use kubus_proto::clock;
 use kubus_proto::kinds::{config_map, custom_resource_definition, secret};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 const STEP_INTERVAL: Duration = Duration::from_secs(2);
@@ -76,11 +76,13 @@ async fn lead(bus: &Bus, config: &Config, cluster: &dyn Cluster, agenda: &Mutex<
         secrets: Mutex::default(),
         last_verdict: Mutex::new(Instant::now()),
     };
+    let (events, transitions) = mpsc::channel(EVENTS_LIMIT);
     let mut term = Term {
         config,
         evaluator: &evaluator,
         notifier: Notifier::new(&config.cluster_id, saved.statuses.clone()),
         saved,
+        events,
         revisions: None,
         checks: Vec::new(),
     };
@@ -88,6 +90,7 @@ async fn lead(bus: &Bus, config: &Config, cluster: &dyn Cluster, agenda: &Mutex<
         biased;
         () = term.run() => {}
         () = evaluator.run() => {}
+        () = kubus_client::events::write_all(EventSink(bus.clone()), transitions) => {}
     }
 }
 
@@ -96,6 +99,7 @@ struct Term<'a> {
     evaluator: &'a Evaluator<'a>,
     notifier: Notifier,
     saved: Saved,
+    events: mpsc::Sender<Transition>,
     /// Those of the settings, the gate and the failed checks, once they have been read.
     revisions: Option<[Option<u64>; 4]>,
     checks: Vec<Symptom>,
@@ -126,6 +130,9 @@ impl Term<'_> {
         loop {
             let read = self.read_inputs().await;
             let result = read.and(self.step().await).map_err(|error| text::line(&error.to_string()));
+            for transition in self.saved.transitions.drain(..) {
+                _ = self.events.try_send(transition);
+            }
             let checked_until = self.evaluator.checked_until(clock::now());
             lock(&metrics.progress).record(result.clone().map(|()| checked_until));
             match result {

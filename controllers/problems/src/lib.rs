@@ -2,15 +2,20 @@
 //! manager runs this.
 //!
 //! `agenda` chooses the next object, `evaluator` has `kubus-why` diagnose it, and `symptom` rates the report. `tracker`
-//! turns lasting symptoms into problems, and `notifier` decides what each receiver is owed. `executor` saves the problems
+//! turns lasting symptoms into problems, and `impact` finds the news in an open one. `notice` decides what each receiver
+//! is owed, `notifier` when it is sent, and `batch` how much at once. `executor` saves the problems
 //! before it sends anything, so the next leader continues where this one stopped. `progress` tells readers whether the
 //! saved problems are current.
 
 mod agenda;
+mod batch;
+mod chat;
 mod evaluator;
 mod executor;
+mod impact;
 mod message;
 mod metrics;
+mod notice;
 mod notifier;
 mod progress;
 mod retention;

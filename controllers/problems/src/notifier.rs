@@ -3,8 +3,10 @@
 //! There is no queue of messages: what a receiver is owed follows from each problem's `deliveries`. So an outage takes no
 //! memory, and ends with the current state instead of a replay.
 
+use crate::batch::{Batch, Refusal};
 use crate::elapsed;
 use crate::message::Message;
+use crate::notice::{Occasion, occasion};
 use crate::symptom::{RETRY_DELAY, Symptom};
 use jiff::Timestamp;
 use kubus_client::internal::retry::Backoff;
@@ -17,13 +19,11 @@ use std::time::Duration;
 const MESSAGE_INTERVAL: Duration = Duration::from_secs(15);
 /// The interval of heartbeats, and of the repetitions that keep Alertmanager's alerts firing.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// How long Alertmanager expects a resolved alert to be repeated.
-const RESOLVED_REPEAT: Duration = Duration::from_mins(5);
+/// How long a failed test is shown although the receiver accepts other messages.
+const TEST_RESULT_LIFETIME: Duration = Duration::from_secs(5);
 const FIRST_BACKOFF: Duration = Duration::from_secs(2);
 const BACKOFF_LIMIT: Duration = Duration::from_secs(60);
 const RETRY_AFTER_LIMIT: Duration = Duration::from_mins(15);
-/// The most problems in one request, which then stays below the 1 MiB that proxies allow.
-pub const BATCH_LIMIT: usize = 50;
 const INHERITED: &str =
     "it belongs to the cluster that this one was restored from; to use it here, set its --url again";
 
@@ -32,6 +32,7 @@ const INHERITED: &str =
 pub struct Failure {
     pub cause: String,
     pub retry_after: Duration,
+    pub refusal: Refusal,
 }
 
 /// The timing of one receiver's messages. At most one is in flight.
@@ -39,8 +40,10 @@ pub struct Failure {
 struct Pace {
     is_sending: bool,
     attempted: Timestamp,
+    tested: Timestamp,
     pause: Duration,
     failures: u32,
+    batch: Batch,
 }
 
 pub struct Notifier {
@@ -65,6 +68,9 @@ impl Notifier {
         });
         for (name, receiver) in &settings.receivers {
             let status = self.statuses.entry(name.clone()).or_default();
+            if status.is_inherited {
+                status.test_error = None;
+            }
             status.is_inherited = receiver.owner.as_ref() != Some(&self.cluster_id);
             if status.is_inherited {
                 status.error = None;
@@ -79,9 +85,12 @@ impl Notifier {
     pub fn symptoms(&self) -> impl Iterator<Item = Symptom> {
         self.statuses.iter().filter_map(|(name, status)| {
             let cause = status.error.as_deref().or(status.is_inherited.then_some(INHERITED))?;
-            let message = format!("receiver {name} gets no notifications: {cause}");
+            // An error can quote the receiver's response, which the other receivers must not get.
+            let reason = if status.is_inherited { INHERITED } else { "its requests fail" };
+            let message = format!("receiver {name} gets no notifications: {reason}");
             let root = Subject::new("", "Receiver", "", name);
-            let symptom = Symptom::plain(root, "ReceiverFailing", &message, &format!("kubus notify test {name}"));
+            let mut symptom = Symptom::plain(root, "ReceiverFailing", &message, &format!("kubus notify test {name}"));
+            symptom.finding.evidence.push(crate::text::line(cause));
             Some(Symptom { delay: RETRY_DELAY, ..symptom })
         })
     }
@@ -110,6 +119,7 @@ impl Notifier {
                     deliveries.entry(name.clone()).or_insert(Delivery::Pending);
                 }
             }
+            problem.receipts.retain(|name, _| deliveries.contains_key(name));
             problem.deliveries = deliveries;
         }
     }
@@ -141,18 +151,20 @@ impl Notifier {
                 if !is_working || has_failed_receiver {
                     continue;
                 }
-                Message::new(name, receiver, cluster, &[])
+                Message::new(name, receiver, cluster, &[], &pace.batch)
             } else {
-                let selected = select(problems, name, receiver.format, now);
+                let mut selected = select(problems, name, receiver, now);
                 if selected.is_empty() {
                     status.error = None;
+                    pace.batch = Batch::default();
                     continue;
                 }
-                let has_news = selected.iter().any(|problem| is_news(problem, name));
+                let has_news = selected.iter().any(|(_, occasion)| *occasion != Occasion::Repetition);
                 if !has_news && pace.failures == 0 && waited < REPEAT_INTERVAL {
                     continue;
                 }
-                Message::new(name, receiver, cluster, &selected)
+                pace.batch.arrange(&mut selected);
+                Message::new(name, receiver, cluster, &selected, &pace.batch)
             };
             pace.is_sending = true;
             messages.push(message);
@@ -168,6 +180,7 @@ impl Notifier {
         if message.is_test {
             status.test.clone_from(&message.receiver.test);
             status.test_error = error;
+            pace.tested = now;
             return;
         }
         status.error = error;
@@ -177,46 +190,36 @@ impl Notifier {
             let backoff = Backoff::new(FIRST_BACKOFF, BACKOFF_LIMIT).delay(pace.failures);
             pace.pause = backoff.max(failure.retry_after.min(RETRY_AFTER_LIMIT));
             pace.failures += 1;
+            pace.batch.refused(message, failure.refusal);
             return;
         }
         pace.failures = 0;
+        pace.batch.accepted(message);
+        // `kubus notify test` must have had the time to read its result.
+        status.test_error.take_if(|_| elapsed(pace.tested, now) >= TEST_RESULT_LIFETIME);
         pace.pause = match message.receiver.format {
             Format::Heartbeat => REPEAT_INTERVAL,
             Format::Alertmanager => FIRST_BACKOFF,
             Format::Slack | Format::Ntfy | Format::Webhook => MESSAGE_INTERVAL,
         };
-        for sent in &message.problems {
-            if let Some(problem) = problems.iter_mut().find(|problem| problem.id == sent.id) {
-                let delivery = if sent.is_open() { Delivery::Open(sent.severity) } else { Delivery::Resolved };
-                problem.deliveries.insert(message.name.clone(), delivery);
+        for notice in &message.notices {
+            if let Some(problem) = problems.iter_mut().find(|problem| problem.id == notice.problem.id) {
+                notice.record(problem, &message.name, now);
             }
         }
     }
 }
 
-fn is_news(problem: &Problem, receiver: &str) -> bool {
-    match problem.deliveries.get(receiver) {
-        None | Some(Delivery::Resolved) => false,
-        Some(Delivery::Pending) => true,
-        Some(Delivery::Open(severity)) => {
-            !problem.is_open() || *severity < problem.severity && problem.silenced_until.is_none()
-        }
-    }
-}
-
-/// The problems of a receiver's next message, the most urgent first.
-fn select<'a>(problems: &'a [Problem], receiver: &str, format: Format, now: Timestamp) -> Vec<&'a Problem> {
-    // Alertmanager forgets its alerts when it restarts, and lets them expire.
-    let is_repeated = |problem: &Problem| {
-        format == Format::Alertmanager
-            && problem.deliveries.contains_key(receiver)
-            && problem.resolved.is_none_or(|resolved| elapsed(resolved, now) < RESOLVED_REPEAT)
-    };
-    let mut selected: Vec<&Problem> =
-        problems.iter().filter(|problem| is_news(problem, receiver) || is_repeated(problem)).collect();
-    selected.sort_by_cached_key(|problem| Reverse((problem.is_open(), problem.severity)));
-    if format != Format::Alertmanager {
-        selected.truncate(BATCH_LIMIT);
-    }
+/// What a receiver is owed, the most urgent first.
+fn select<'a>(
+    problems: &'a [Problem],
+    name: &str,
+    receiver: &Receiver,
+    now: Timestamp,
+) -> Vec<(&'a Problem, Occasion)> {
+    let owed = problems.iter().filter_map(|problem| Some((problem, occasion(problem, name, receiver, now)?)));
+    let mut selected = Vec::from_iter(owed);
+    // New problems and updates rank alike. Reminders come after all news, which they would otherwise starve.
+    selected.sort_by_cached_key(|(problem, occasion)| (Occasion::Update.max(*occasion), Reverse(problem.severity)));
     selected
 }

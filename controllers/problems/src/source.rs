@@ -1,20 +1,21 @@
 //! The cluster as one diagnosis sees it.
 //!
-//! The users of a namespace read its problems, so the diagnosis of an object sees no other namespace. It sees no logs either,
-//! since they can contain secrets. Pods come from the controller manager's cache.
+//! The users of a namespace read its problems, so the diagnosis of an object sees no other namespace. It reads that
+//! namespace's stored logs, but its redacted report quotes none. Pods come from the controller manager's cache.
 
 use crate::lock;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use kubus_client::Bus;
 use kubus_problems_types::internal::Subject;
+use kubus_proto::internal::json::list;
 use kubus_proto::internal::pod::{is_ready, statuses};
 use kubus_proto::kinds::{custom::DEFINITIONS_PATH, secret};
 use kubus_proto::path::{ResourcePath, query_pairs};
 use kubus_proto::request::Method;
 use kubus_proto::selector::Selector;
 use kubus_proto::{ApiRequest, ApiResponse, KindRow, codec};
-use kubus_telemetry::internal::LOGS_PATH;
+use kubus_telemetry::internal::{EXITS_PATH, ROUTES_PATH, SPACE_PATH};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -56,6 +57,8 @@ pub struct Usage {
     bytes: usize,
     /// Whether a request failed, so that a lack of findings means nothing.
     pub has_failed: bool,
+    /// Whether a query of requests, space or exits got no response from the nodes.
+    pub lacks_measurements: bool,
 }
 
 pub struct Scoped<'a> {
@@ -82,7 +85,7 @@ fn access(request: &ApiRequest, scope: &str, custom: &dyn Fn(&str, &str) -> Opti
     let parameter =
         |name: &str| parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone()).unwrap_or_default();
     let is_visible = |namespace: &str| scope.is_empty() || namespace == scope;
-    if request.method != Method::Get || request.path == LOGS_PATH {
+    if request.method != Method::Get {
         return Access::Denied;
     }
     let Some(path) = ResourcePath::parse_with(&request.path, |group, _, plural| custom(group, plural)) else {
@@ -141,6 +144,13 @@ fn sample(pods: impl Iterator<Item = Arc<Pod>>) -> Option<Vec<Value>> {
     Some(items)
 }
 
+/// Whether a query of the nodes has failed, or is empty while a node is missing.
+fn is_unanswered(response: &ApiResponse) -> bool {
+    let body: Value = codec::decode(&response.body).unwrap_or_default();
+    let is_empty = |field: &str| list(&body[field]).is_empty();
+    response.code != 200 || is_empty("items") && is_empty("series") && !is_empty("missingNodes")
+}
+
 fn response(code: u16, body: &Value) -> ApiResponse {
     ApiResponse { code, body: codec::encode(body).unwrap_or_default().into(), ..ApiResponse::default() }
 }
@@ -168,7 +178,12 @@ impl Scoped<'_> {
                 lock(&self.usage).has_failed |= response.is_none();
                 response
             }
-            Access::Route => tokio::time::timeout(ROUTE_TIMEOUT, self.send(request)).await.ok()?,
+            Access::Route => {
+                let is_measurement = [EXITS_PATH, ROUTES_PATH, SPACE_PATH].contains(&request.path.as_str());
+                let response = tokio::time::timeout(ROUTE_TIMEOUT, self.send(request)).await.ok().flatten();
+                lock(&self.usage).lacks_measurements |= is_measurement && response.as_ref().is_none_or(is_unanswered);
+                response
+            }
         }
     }
 
@@ -214,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn diagnosis_sees_no_other_namespace_and_no_logs() {
+    fn diagnosis_sees_no_other_namespace_and_opens_no_stream() {
         for (url, scope, is_allowed) in [
             ("/api/v1/namespaces/shop/services/db", "shop", true),
             ("/api/v1/nodes/n1", "shop", true),
@@ -224,7 +239,9 @@ mod tests {
             ("/api/v1/services", "shop", false),
             ("/apis/example.com/v1/namespaces/bank/widgets", "shop", false),
             ("/kubus/v1/denials", "shop", false),
-            ("/kubus/v1/logs?namespace=shop", "shop", false),
+            ("/kubus/v1/logs?namespace=shop", "shop", true),
+            ("/kubus/v1/logs?namespace=bank", "shop", false),
+            ("/kubus/v1/space?of=nodes", "shop", false),
             ("/api/v1/namespaces/shop/pods/web/log", "", false),
             ("/api/v1/pods", "", false),
         ] {

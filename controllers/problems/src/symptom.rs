@@ -5,11 +5,16 @@ use k8s_openapi::api::batch::v1::Job;
 use kubus_api::internal::host::FailedCheck;
 use kubus_problems_types::internal::{Finding, Severity, Subject};
 use kubus_proto::history::{Change, FieldChange, Operation};
-use kubus_why::{Cause, ObjectRef, Report};
+use kubus_why::internal::health::WARNINGS;
+use kubus_why::{Cause, Health, ObjectRef, Report};
 use std::time::Duration;
 
 /// How long a failure must last.
 const FAILURE_DELAY: Duration = Duration::from_secs(20);
+/// The same for failing requests, whose finding already covers some time.
+const REQUESTS_DELAY: Duration = Duration::from_secs(10);
+/// The same for one of the [`STEPS`] that makes no progress.
+const STALL_DELAY: Duration = Duration::from_mins(30);
 /// The same for a state that a healthy rollout can pass through.
 const TRANSITION_DELAY: Duration = Duration::from_secs(120);
 /// The same for a Job that may still succeed, and for a receiver.
@@ -40,6 +45,19 @@ const TRANSITIONS: [&str; 16] = [
     "Unschedulable",
     "WrongTargetPort",
 ];
+/// States that `why` calls progressing for any time, because the object does not show when they began.
+pub const STEPS: [&str; 4] = ["NotObserved", "Pulling", "Resizing", "Scaling"];
+/// A Job never retries a pod that waits for one of these reasons.
+const CANNOT_START: [&str; 7] = [
+    "ConfigMapNotFound",
+    "CreateContainerConfigError",
+    "ErrImageNeverPull",
+    "ImagePullBackOff",
+    "InvalidImageName",
+    "PersistentVolumeClaimNotFound",
+    "SecretNotFound",
+];
+const OUT_OF_SPACE: [&str; 2] = ["DiskFull", "VolumeFull"];
 /// States that a user has asked for. They matter once they break something else.
 const INTENDED: [&str; 6] = ["BlocksEviction", "Cordoned", "Released", "RolloutPaused", "ScaledToZero", "Suspended"];
 pub const NODE_FAILURES: [&str; 2] = ["NodeNotReady", "NodeUnreachable"];
@@ -86,24 +104,38 @@ pub fn is_route(subject: &Subject) -> bool {
         || subject.api_version.starts_with("gateway.networking.") && subject.kind.ends_with("Route")
 }
 
+/// Whether findings with this reason can come from the nodes' measurements.
+pub fn is_measured(reason: &str) -> bool {
+    reason == "RequestsFail" || WARNINGS.contains(&reason) || OUT_OF_SPACE.contains(&reason)
+}
+
 impl Symptom {
     pub fn from_report(report: &Report, cause: &Cause, root: Subject, circumstances: Circumstances) -> Self {
         let subject = subject(&report.object);
         let reason = cause.reason.as_str();
         let is_intended =
             INTENDED.contains(&reason) && (subject == root || matches!(&*subject.kind, "Service" | "Node"));
-        // Without a pod's sockets, `why` goes by the declared ports, which need not be complete.
-        let is_guess = reason == "WrongTargetPort" && cause.message.ends_with("do not declare");
-        let severity = if is_intended || is_guess || matches!(&*subject.kind, "NetworkPolicy" | "ResourceQuota") {
+        let is_unused = subject.kind == "PodDisruptionBudget" && reason == "SelectorMatchesNoPods";
+        let severity = if is_intended || is_unused || matches!(&*subject.kind, "NetworkPolicy" | "ResourceQuota") {
             Severity::Info
-        } else if circumstances.is_down || is_route(&subject) || NODE_FAILURES.contains(&reason) {
+        } else if WARNINGS.contains(&reason) {
+            Severity::Warning
+        } else if circumstances.is_down
+            || OUT_OF_SPACE.contains(&reason)
+            || is_route(&subject)
+            || NODE_FAILURES.contains(&reason)
+        {
             Severity::Critical
         } else {
             Severity::Warning
         };
         // Operators report that they are not ready while they install something.
         let is_custom = kubus_proto::kinds::by_kind(&root.api_version, &root.kind).is_none() && !is_route(&root);
-        let delay = if circumstances.is_retrying {
+        let delay = if report.health == Health::Progressing {
+            STALL_DELAY
+        } else if reason == "RequestsFail" {
+            REQUESTS_DELAY
+        } else if circumstances.is_retrying && !CANNOT_START.contains(&reason) {
             RETRY_DELAY
         } else if is_custom || TRANSITIONS.contains(&reason) || subject.kind == "HorizontalPodAutoscaler" {
             TRANSITION_DELAY
@@ -123,7 +155,12 @@ impl Symptom {
             ..Finding::default()
         };
         let lacks_node = rejection.is_some_and(|text| FAILED_NODE_TAINTS.iter().any(|taint| text.contains(taint)));
-        let instance = if delay > FAILURE_DELAY { cause.object.name.clone() } else { String::new() };
+        let instance = match delay {
+            // The summary has the counts of pods, which show progress.
+            STALL_DELAY => format!("{} {}", cause.object.name, report.summary),
+            _ if delay > FAILURE_DELAY => cause.object.name.clone(),
+            _ => String::new(),
+        };
         Self { root, instance, severity, delay, lacks_node, finding }
     }
 
@@ -138,13 +175,12 @@ impl Symptom {
         job.spec.as_ref()?.ttl_seconds_after_finished.filter(|seconds| *seconds < SHORT_TTL_S)?;
         let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
         let failure = conditions.find(|condition| condition.type_ == "Failed" && condition.status == "True")?;
-        let message = format!(
-            "{root} has failed, and was deleted after its ttlSecondsAfterFinished: {}",
-            failure.message.as_deref().unwrap_or_default()
-        );
+        let message = format!("{root} has failed, and was deleted after its ttlSecondsAfterFinished");
         let next = format!("kubus logs {root} -n {} --search .", root.namespace);
         let reason = failure.reason.as_deref().unwrap_or("JobFailed");
-        Some(Self { delay: Duration::ZERO, ..Self::plain(root, reason, &message, &next) })
+        let mut symptom = Self::plain(root, reason, &message, &next);
+        symptom.finding.evidence.extend(failure.message.as_deref().map(line));
+        Some(Self { delay: Duration::ZERO, ..symptom })
     }
 
     /// A warning about something that is its own cause.

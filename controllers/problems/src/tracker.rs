@@ -1,9 +1,10 @@
 //! Turns the verdicts about objects into problems that begin and end. Pure.
 
 use crate::elapsed;
+use crate::impact::{Impact, add_update};
 use crate::symptom::{NODE_FAILURES, Symptom, Verdict};
 use jiff::Timestamp;
-use kubus_problems_types::internal::{Problem, Severity, Subject};
+use kubus_problems_types::internal::{Problem, Severity, Subject, UpdateKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -37,6 +38,8 @@ struct Streak {
 struct Suspect {
     /// The roots of the problems that it keeps from ending.
     holds: Vec<Subject>,
+    /// The roots that its failure was blamed on earlier. Their problems are not resolved while it is as broken.
+    former: Vec<Subject>,
     streak: Option<Streak>,
 }
 
@@ -44,6 +47,7 @@ pub struct Tracker {
     /// All that is saved. A new leader rebuilds the rest.
     pub problems: Vec<Problem>,
     suspects: BTreeMap<Subject, Suspect>,
+    impact: Impact,
     started: Timestamp,
 }
 
@@ -53,10 +57,12 @@ impl Tracker {
         let mut suspects: BTreeMap<Subject, Suspect> = BTreeMap::new();
         for problem in problems.iter().filter(|problem| problem.ended.is_none()) {
             for subject in problem.affected.iter().chain([&problem.finding.subject]) {
-                suspects.entry(subject.clone()).or_default().holds.push(problem.object.clone());
+                let suspect = suspects.entry(subject.clone()).or_default();
+                let roots = if problem.superseded_by.is_some() { &mut suspect.former } else { &mut suspect.holds };
+                roots.push(problem.object.clone());
             }
         }
-        Self { problems, suspects, started: now }
+        Self { impact: Impact::new(&problems, now), problems, suspects, started: now }
     }
 
     pub fn suspects(&self) -> impl Iterator<Item = &Subject> {
@@ -70,7 +76,10 @@ impl Tracker {
 
     pub fn observe(&mut self, subject: &Subject, verdict: Verdict, now: Timestamp) {
         match verdict {
-            Verdict::Healthy => _ = self.suspects.remove(subject),
+            Verdict::Healthy => {
+                self.impact.observe(subject, None, now);
+                self.suspects.remove(subject);
+            }
             Verdict::Progressing => {
                 self.suspects.get_mut(subject).into_iter().for_each(|suspect| suspect.streak = None)
             }
@@ -88,11 +97,13 @@ impl Tracker {
     }
 
     fn observe_failure(&mut self, subject: &Subject, mut symptom: Symptom, now: Timestamp) {
+        self.impact.observe(subject, Some(symptom.severity), now);
         let mut suspect = self.suspects.remove(subject).unwrap_or_default();
         if let Some(node) = self.failed_node_behind(&symptom, &suspect, now) {
             symptom.root = node;
         }
-        let streak = suspect.streak.filter(|streak| streak.root == symptom.root && streak.instance == symptom.instance);
+        let streak =
+            suspect.streak.take().filter(|streak| streak.root == symptom.root && streak.instance == symptom.instance);
         let since = streak.as_ref().map_or(now, |streak| streak.since);
         let severity = streak.map_or(symptom.severity, |streak| streak.severity.max(symptom.severity));
         let is_confirmed = elapsed(since, now) >= symptom.delay;
@@ -100,6 +111,7 @@ impl Tracker {
         suspect.streak = Some(Streak { root, instance: symptom.instance.clone(), since, severity, is_confirmed });
         if is_confirmed {
             let symptom = self.within_limits(Symptom { severity, ..symptom });
+            suspect.former = self.superseded_roots(subject, &suspect, &symptom);
             suspect.holds = vec![symptom.root.clone()];
             self.record(subject, symptom, since, now);
         }
@@ -108,6 +120,21 @@ impl Tracker {
 
     fn open(&self) -> impl Iterator<Item = &Problem> {
         self.problems.iter().filter(|problem| problem.is_open())
+    }
+
+    /// The roots of the other problems that `subject` has failed from, unless they are over for it.
+    fn superseded_roots(&self, subject: &Subject, suspect: &Suspect, symptom: &Symptom) -> Vec<Subject> {
+        let is_superseded = |problem: &&Problem| {
+            let root = &problem.object;
+            if *root == symptom.root || !root.is_object() || symptom.severity == Severity::Info {
+                return false;
+            }
+            let was_affected =
+                suspect.holds.contains(root) || suspect.former.contains(root) || problem.affected.contains(subject);
+            // A root with a diagnosis of its own, such as a node, works again when that says so.
+            root == subject || was_affected && !problem.affected.contains(root) && symptom.severity >= problem.severity
+        };
+        self.open().filter(is_superseded).map(|problem| problem.object.clone()).collect()
     }
 
     /// The node whose failure left no room for a pod. One that has been down for long does not hide new problems.
@@ -151,35 +178,45 @@ impl Tracker {
     }
 
     fn record(&mut self, subject: &Subject, symptom: Symptom, since: Timestamp, now: Timestamp) {
-        let Symptom { root, severity, mut finding, .. } = symptom;
-        let Some(problem) = self.problems.iter_mut().find(|problem| problem.is_open() && problem.object == root) else {
+        let mut open = self.problems.iter_mut().filter(|problem| problem.is_open());
+        let Some(problem) = open.find(|problem| problem.object == symptom.root) else {
             let mut hasher = DefaultHasher::new();
-            (&root.api_version, root.with_namespace(), now).hash(&mut hasher);
-            return self.problems.push(Problem {
+            (&symptom.root.api_version, symptom.root.with_namespace(), now).hash(&mut hasher);
+            let problem = Problem {
                 id: format!("{:010x}", hasher.finish() >> 24),
-                object: root,
-                severity,
+                object: symptom.root.clone(),
+                severity: symptom.severity,
                 began: since,
-                finding,
+                finding: symptom.finding.clone(),
                 diagnosed: now,
                 affected: [subject.clone()].into(),
                 ..Problem::default()
-            });
+            };
+            // The problem itself is the news.
+            self.impact.confirm(subject, &symptom, &problem, true, now);
+            return self.problems.push(problem);
         };
         problem.recurrences += u32::from(problem.ended.take().is_some());
-        add_affected(problem, subject);
+        let is_added = add_affected(problem, subject);
+        let update = self.impact.confirm(subject, &symptom, problem, is_added, now);
+        if let Some(kind) = update {
+            add_update(problem, kind, subject, now);
+        }
+        let Symptom { root, severity, mut finding, .. } = symptom;
         // Each revision is a write, so a problem that only lasts must cause few.
         let old = &problem.finding;
         let is_revised = if finding.subject == old.subject {
             let differs = finding.reason != old.reason || !root.is_object() && finding.cause != old.cause;
-            differs && elapsed(problem.diagnosed, now) >= REVISION_INTERVAL || finding.restarts > 2 * old.restarts
+            differs && elapsed(problem.diagnosed, now) >= REVISION_INTERVAL
+                || finding.restarts > 2 * old.restarts
+                || update.is_some()
         } else {
             finding.subject == root && severity >= problem.severity
                 || old.subject != root && !self.suspects.contains_key(&old.subject)
         };
         if is_revised || severity > problem.severity {
-            // Later changes are attempts to fix it, unless the reason is new.
-            if finding.reason == old.reason {
+            // Later changes are attempts to fix it, unless the reason or the outage is new.
+            if finding.reason == old.reason && update != Some(UpdateKind::Outage) {
                 finding.change = old.change.clone().or(finding.change);
             }
             problem.finding = finding;
@@ -190,24 +227,45 @@ impl Tracker {
 
     /// Ends the problems that no object holds, and resolves those that have stayed away.
     pub fn step(&mut self, now: Timestamp) {
+        self.impact.forget_recovered(now);
         let held: BTreeSet<&Subject> = self.suspects.values().flat_map(|suspect| &suspect.holds).collect();
         for index in 0..self.problems.len() {
             let problem = &self.problems[index];
-            if !problem.is_open() || held.contains(&problem.object) {
+            if !problem.is_open() {
+                continue;
+            }
+            if held.contains(&problem.object) {
+                self.problems[index].superseded_by = None;
+                continue;
+            }
+            if let Some(suspect) = self.suspects.values().find(|suspect| suspect.former.contains(&problem.object)) {
+                let successor = self.open().find(|other| suspect.holds.contains(&other.object));
+                let id = successor.map(|other| other.id.clone()).or_else(|| problem.superseded_by.clone());
+                self.problems[index].superseded_by = id;
+                self.problems[index].ended = None;
                 continue;
             }
             let ended = problem.ended.unwrap_or(now);
             // A new leader has yet to see whether the problem is back.
             let is_resolved = elapsed(ended, now) >= self.quiet_period(problem)
                 && elapsed(self.started, now) >= QUIET_PERIODS[0]
-                && self
-                    .suspects
-                    .values()
-                    .flat_map(|suspect| &suspect.streak)
-                    .all(|streak| streak.root != problem.object);
-            self.problems[index].ended = Some(ended);
-            self.problems[index].resolved = is_resolved.then_some(now);
+                && !self.may_be_back(problem);
+            let problem = &mut self.problems[index];
+            problem.superseded_by = None;
+            problem.ended = Some(ended);
+            if is_resolved {
+                problem.resolved = Some(now);
+                self.impact.forget_problem(&problem.id);
+            }
         }
+    }
+
+    /// Whether a symptom that is still within its delay would keep `problem` open.
+    fn may_be_back(&self, problem: &Problem) -> bool {
+        self.suspects.iter().any(|(subject, suspect)| {
+            let is_named = *subject == problem.object || *subject == problem.finding.subject;
+            suspect.streak.iter().any(|streak| streak.root == problem.object || is_named && !streak.is_confirmed)
+        })
     }
 
     fn quiet_period(&self, problem: &Problem) -> Duration {
@@ -218,14 +276,13 @@ impl Tracker {
     }
 }
 
-fn add_affected(problem: &mut Problem, subject: &Subject) {
+/// Returns whether `subject` was added.
+fn add_affected(problem: &mut Problem, subject: &Subject) -> bool {
     let neighbours = problem.affected.iter().filter(|other| other.namespace == subject.namespace).count();
     if neighbours >= AFFECTED_PER_NAMESPACE_LIMIT || problem.affected.contains(subject) {
-        return;
+        return false;
     }
     // The first object of a namespace routes the problem there, so most of the room is kept for those.
     let limit = if neighbours == 0 { AFFECTED_LIMIT_BYTES } else { AFFECTED_LIMIT_BYTES / 4 };
-    if crate::retention::size(&problem.affected) < limit {
-        problem.affected.insert(subject.clone());
-    }
+    crate::retention::size(&problem.affected) < limit && problem.affected.insert(subject.clone())
 }

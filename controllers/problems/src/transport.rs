@@ -1,5 +1,6 @@
 //! Sends a message over HTTP. No error repeats the URL's path, query or login, or the token.
 
+use crate::batch::Refusal;
 use crate::message::{Message, basic_credentials};
 use crate::notifier::Failure;
 use crate::text::line;
@@ -7,7 +8,7 @@ use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout, status_wit
 use kubus_client::internal::retry_after;
 use kubus_proto::clock;
 use kubus_proto::path::decode;
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::time::Duration;
 use ureq::Error;
 
@@ -20,12 +21,19 @@ const DISTINCT_BYTES: usize = 6;
 /// Blocks.
 pub fn send(message: &Message) -> Result<(), Failure> {
     let origin = message.receiver.origin().unwrap_or_default();
-    let failure = |error: Error| Failure { cause: format!("{origin}: {}", describe(&error)), ..Failure::default() };
+    let failure = |error: Error| {
+        // A server can close the connection instead of reading a large body.
+        let is_closed = matches!(&error, Error::Io(error)
+            if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof));
+        let refusal = if is_closed { Refusal::Unclear } else { Refusal::Unrelated };
+        Failure { cause: format!("{origin}: {}", describe(&error)), refusal, ..Failure::default() }
+    };
     let builder = match message.receiver.ca.as_str() {
         "" => ClientBuilder::external(),
         pem => ClientBuilder::external().trusting(pem.as_bytes()).map_err(|error| failure(error.into()))?,
     };
     let agent = builder.blocking(Timeout::Request(REQUEST_TIMEOUT), Redirects::Never);
+    let mut result = Ok(());
     for request in message.requests(clock::now()).map_err(|error| failure(error.into()))? {
         let response = if request.body().is_empty() { agent.run(request.map(drop)) } else { agent.run(request) };
         let response = response.map_err(failure)?;
@@ -36,14 +44,23 @@ pub fn send(message: &Message) -> Result<(), Failure> {
             400 | 404 | 405 | 410 => "; check the URL and the type",
             _ => "",
         };
+        let refusal = match response.status().as_u16() {
+            400 | 413 | 422 => Refusal::Content,
+            403 | 406 | 500 => Refusal::Unclear,
+            _ => Refusal::Unrelated,
+        };
         let retry_after = retry_after(response.headers(), clock::now()).unwrap_or_default();
         let (head, body) = response.into_parts();
         let body = std::io::read_to_string(body.into_reader().take(REASON_LIMIT_BYTES as u64));
         let body = body.ok().filter(|body| body.len() < REASON_LIMIT_BYTES).unwrap_or_default();
         let status = status_with_reason(head.status, without_secrets(&body, message).as_bytes());
-        return Err(Failure { cause: format!("{origin} responded with {status}{advice}"), retry_after });
+        result = Err(Failure { cause: format!("{origin} responded with {status}{advice}"), retry_after, refusal });
+        // One refused alert must not let those in the later requests expire.
+        if refusal != Refusal::Content {
+            break;
+        }
     }
-    Ok(())
+    result
 }
 
 /// Hides each word that has a part of the URL or of the credentials. Parts survive whatever escaping the server applies.

@@ -10,9 +10,10 @@ use crate::route::not_allowed;
 use http::{Method, Response};
 use kubus_client::metrics;
 use kubus_http::Body;
-use kubus_proto::ApiError;
 use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
 use kubus_proto::subject::node_identity;
+use kubus_proto::{ApiError, ApiRequest, Reason, codec, request};
+use serde_json::{Value, json};
 
 /// The path prefix of all nodes.
 pub(super) const PATH: &str = "/api/v1/nodes/";
@@ -51,6 +52,23 @@ pub(super) async fn handle(
     let mut out = Response::new(kubus_http::full(text));
     response::set_content_type(&mut out, content_type);
     Ok(out)
+}
+
+/// Log files also need `nodes/log`, since `nodes/proxy` is granted for monitoring and reaches nothing else of pods' output.
+pub(super) async fn authorize_logs(opener: &StreamOpener, node: &str) -> Result<(), ApiError> {
+    let attributes = json!({"verb": "get", "resource": "nodes", "subresource": "log", "name": node});
+    let mut review = ApiRequest::new(request::Method::Post, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews");
+    review.on_behalf.clone_from(&opener.request.on_behalf);
+    review.body =
+        codec::encode(&json!({"spec": {"resourceAttributes": attributes}})).map_err(|error| failed(&error))?.into();
+    let verdict = opener.bus.request_ok(review).await.map_err(bus_error)?;
+    if codec::decode::<Value>(&verdict).is_ok_and(|verdict| verdict["status"]["allowed"] == true) {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        Reason::Forbidden,
+        format!("the log files of node {node:?} need the permission to get nodes/log"),
+    ))
 }
 
 /// Returns the node name and the requested endpoint.

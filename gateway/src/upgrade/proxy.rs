@@ -49,8 +49,11 @@ pub async fn handle(
         if !node::is_streamed(&method, &cut) {
             return node::handle(&opener, &method, &cut).await;
         }
-        let (sender, receiver) = opener.port(KUBELET_PORT).await.map_err(connect_error)?;
         let target = ProxyTarget::parse(&cut.name).ok_or_else(not_found)?;
+        if cut.rest.contains("logs") {
+            node::authorize_logs(&opener, target.name).await?;
+        }
+        let (sender, receiver) = opener.port(KUBELET_PORT).await.map_err(connect_error)?;
         return exchange(gateway, Connection::new(sender, receiver), request, &cut, &target).await;
     }
     let (sender, receiver) = opener.open().await.map_err(connect_error)?;

@@ -1,6 +1,7 @@
 //! `kubus cluster`: lists the clusters on this machine.
 
-use crate::config::clusters::all;
+use super::in_docker;
+use crate::config::clusters::{all, in_containers};
 use crate::processes::process;
 use crate::progress::print_line;
 
@@ -18,5 +19,9 @@ pub fn run(ClusterCommand::List: ClusterCommand) {
         let (state, api) =
             (if is_running { "Running" } else { "Stopped" }, crate::config::kubeconfig::ApiAddresses::of(&home).url);
         print_line!("{name:<20} {state:<8} {:<6} {:<24} {api}", spec.nodes.len(), spec.context());
+    }
+    for (name, spec) in in_containers() {
+        let state = in_docker::is_running(&spec).map_or("Unknown", |runs| if runs { "Running" } else { "Stopped" });
+        print_line!("{name:<20} {state:<8} {:<6} {:<24} {}", "-", spec.context, spec.url());
     }
 }

@@ -1,6 +1,7 @@
 //! `kubus down`: stops the cluster's processes and containers; `--purge` also deletes its files.
 
-use crate::commands::purge;
+use crate::commands::{in_docker, purge};
+use crate::config::container::ContainerSpec;
 use crate::config::spec::ClusterSpec;
 use crate::processes::control::{stop_pods, stop_processes};
 use crate::processes::{nat, process, supervise};
@@ -10,6 +11,9 @@ use anyhow::Context;
 use std::io::ErrorKind;
 
 pub async fn run(args: DownArgs, home: Home) -> anyhow::Result<()> {
+    if let Some(spec) = ContainerSpec::load(&home)? {
+        return in_docker::down(&spec, args.purge, &home);
+    }
     if let Some(spec) = ClusterSpec::load(&home)?.filter(|_| args.purge) {
         purge::confirm(&spec, &home)?;
     }

@@ -2,8 +2,10 @@
 
 pub mod cluster;
 pub mod down;
+mod in_docker;
 pub mod join;
 pub mod member;
+mod next_steps;
 pub mod node;
 mod plan;
 pub mod purge;

@@ -7,7 +7,7 @@ use crate::commands::{recover, validate};
 use crate::config::options::Request;
 use crate::config::ports::Ports;
 use crate::config::spec::ClusterSpec;
-use crate::config::{clusters, kubeconfig, retention};
+use crate::config::{clusters, container, kubeconfig, retention};
 use crate::health::preflight;
 use crate::membership::{api_address, hosts};
 use anyhow::ensure;
@@ -33,6 +33,7 @@ pub struct Plan {
 impl Plan {
     /// Applies the request to the saved spec.
     pub fn new(request: &Request, home: &Home) -> anyhow::Result<Self> {
+        container::refuse(home)?;
         let choosing = clusters::lock(home);
         let saved = ClusterSpec::load(home)?;
         let is_new = saved.is_none();

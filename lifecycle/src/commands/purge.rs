@@ -64,6 +64,10 @@ pub fn confirm(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let names = directories.flat_map(|directory| home::names(&directory).unwrap_or_default());
     // The others hold deleted and replaced volumes.
     let volumes: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
+    confirm_volumes(&volumes)
+}
+
+pub fn confirm_volumes(volumes: &[String]) -> anyhow::Result<()> {
     if volumes.is_empty() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(());
     }

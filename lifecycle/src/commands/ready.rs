@@ -168,6 +168,10 @@ async fn adopt_service_cidr(spec: &ClusterSpec, home: &Home, is_locked: bool) ->
 
 /// Prints that the cluster is up, and suggests next steps.
 fn announce(spec: &ClusterSpec, home: &Home, started: Instant) {
+    // The command outside the container knows the paths and ports that the user has.
+    if crate::config::container::is_inside() {
+        return;
+    }
     let root = home.root().display();
     eprintln!("Cluster {:?} is up after {:.1} s. Home directory: {root}", spec.name, started.elapsed().as_secs_f64());
     if let Some(ports) = spec.ingress {
@@ -177,14 +181,7 @@ fn announce(spec: &ClusterSpec, home: &Home, started: Instant) {
             ports.http, ports.https
         );
     }
-    let [lifecycle, others] = crate::config::clusters::hint_flags(home);
-    eprintln!("Next:  kubus get nodes{others}");
-    eprintln!("       kubus create deployment web --image=nginx --replicas=2{others}");
-    eprintln!("       export KUBECONFIG={}    # for kubectl, helm and client libraries", home.kubeconfig().display());
-    match spec.is_on_one_machine() {
-        true => eprintln!("       kubus down{lifecycle}"),
-        false => eprintln!("       kubus token create{lifecycle}    # lets another host join"),
-    }
+    super::next_steps::print(home, spec.context(), spec.merged_kubeconfig.as_deref(), spec.is_on_one_machine());
 }
 
 /// Waits for this machine's control plane and nodes, and bootstraps the cluster.

@@ -1,20 +1,20 @@
 //! `kubus up`: turns the spec into configuration files and running processes.
 
 use super::plan::Plan;
-use super::{purge, ready};
+use super::{in_docker, purge, ready};
 use crate::backup::{revocations, takeover};
 use crate::cluster_settings::command;
 use crate::commands::recover;
 use crate::config::options::{Request, Stage, UpOptions};
 use crate::config::ports::Ports;
 use crate::config::spec::ClusterSpec;
-use crate::config::{effective, kubeconfig};
+use crate::config::{container, effective, kubeconfig};
 use crate::extension::Extension;
 use crate::health::stalls;
 use crate::processes::configuration::write_configuration;
 use crate::processes::control::{self, RESTART_GRACE, start_all, stop_outdated};
 use crate::processes::process::{self, Process};
-use crate::processes::{components, nat, proxies, startup, supervise};
+use crate::processes::{components, nat, nats, proxies, startup, supervise};
 use crate::progress::print_line;
 use crate::security::pki;
 use crate::supervisor::maintenance;
@@ -29,6 +29,14 @@ use std::time::Instant;
 pub async fn run(options: UpOptions, home: Home, extension: Option<Extension>) -> anyhow::Result<()> {
     if options.stage == Some(Stage::Wait) {
         return startup::wait(&home).await;
+    }
+    let is_in_docker = options.in_docker || container::file(&home).exists();
+    ensure!(is_in_docker || options.docker_arg.is_empty(), "--docker-arg needs --in-docker");
+    if options.install_nats_server {
+        nats::install_server().context("--install-nats-server")?;
+    }
+    if is_in_docker {
+        return in_docker::up(options, &home);
     }
     let has_joined = ClusterSpec::load(&home)?.is_some_and(|saved| saved.joined);
     let request = options.resolve(has_joined)?;

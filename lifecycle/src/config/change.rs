@@ -44,7 +44,8 @@ impl ClusterSpec {
         Clearable::apply(&config.manifests_dir, &mut self.manifests_dir);
         self.offsite = Offsite::changed(self.offsite.clone(), config)?;
         if let Some(is_merged) = config.merge_kubeconfig {
-            self.merged_kubeconfig = is_merged.then(super::kubeconfig::user_file).transpose()?;
+            let saved = self.merged_kubeconfig.take();
+            self.merged_kubeconfig = is_merged.then(|| super::kubeconfig::user_file(saved)).transpose()?;
         }
         self.change_gateways(config, &mut free_port)?;
         if let Some(Clearable(address)) = config.api_address {

@@ -1,5 +1,6 @@
 //! Several clusters on one machine: their homes, their contexts, and the ports and ranges that keep them apart.
 
+use super::container::{self, ContainerSpec};
 use super::ports::Ports;
 use super::spec::ClusterSpec;
 use super::value::Clearable;
@@ -47,8 +48,11 @@ pub fn home_of(name: &str) -> anyhow::Result<PathBuf> {
 pub fn default_home(user: Option<&Path>, system: &Path) -> Option<PathBuf> {
     let personal = user.map(|user| Home::at(user.join(".kubus")));
     // Keys without a cluster are there for a restore, and credentials for a remote cluster.
-    let is_used =
-        |home: &Home| [home.spec(), home.pki(""), home.credentials_directory()].iter().any(|path| path.exists());
+    let is_used = |home: &Home| {
+        [home.spec(), container::file(home), home.pki(""), home.credentials_directory()]
+            .iter()
+            .any(|path| path.exists())
+    };
     if !personal.as_ref().is_some_and(is_used) && Home::at(system.to_owned()).spec().exists() {
         return Some(system.to_owned());
     }
@@ -57,10 +61,11 @@ pub fn default_home(user: Option<&Path>, system: &Path) -> Option<PathBuf> {
 
 /// The home of the named cluster that has this context.
 pub fn home_of_context(context: &str) -> Option<PathBuf> {
-    home_of(context.strip_prefix(CONTEXT_PREFIX)?).ok().filter(|home| Home::at(home.clone()).spec().exists())
+    let home = Home::at(home_of(context.strip_prefix(CONTEXT_PREFIX)?).ok()?);
+    (home.spec().exists() || container::file(&home).exists()).then(|| home.root().to_owned())
 }
 
-fn name_of(home: &Home) -> Option<&str> {
+pub fn name_of(home: &Home) -> Option<&str> {
     home.root().file_name()?.to_str().filter(|_| home.root().parent() == parent().as_deref())
 }
 
@@ -76,7 +81,7 @@ pub fn hint_flags(home: &Home) -> [String; 2] {
     match name_of(home) {
         _ if is_implied(home) => Default::default(),
         Some(name) => [format!(" --name {name}"), format!(" --context {CONTEXT_PREFIX}{name}")],
-        None => [(); 2].map(|()| format!(" --home {}", home.root().display())),
+        None => [(); 2].map(|()| format!(" --home {}", super::sudo::quoted(home.root()))),
     }
 }
 
@@ -86,17 +91,25 @@ pub fn context_of(home: &Home) -> Option<String> {
     (name_of(home).is_some() || !is_implied(home)).then(|| format!("{CONTEXT_PREFIX}{}", name.trim_start_matches('.')))
 }
 
-/// The default cluster, the named ones and the service's.
-pub fn all() -> Vec<(String, Home, ClusterSpec)> {
+/// The homes of the default cluster and of the named ones.
+fn homes() -> impl Iterator<Item = (String, Home)> {
     let mut names = parent().and_then(|parent| home::names(&parent).ok()).unwrap_or_default();
     names.sort();
-    let load = |name: String| {
-        let home = Home::at(home_of(&name).ok()?);
-        Some((name, home.clone(), ClusterSpec::load(&home).ok()??))
-    };
+    names.insert(0, DEFAULT.to_owned());
+    names.into_iter().filter_map(|name| home_of(&name).ok().map(|root| (name, Home::at(root))))
+}
+
+/// This user's clusters that run in a container.
+pub fn in_containers() -> impl Iterator<Item = (String, ContainerSpec)> {
+    homes().filter_map(|(name, home)| Some((name, ContainerSpec::load(&home).ok()??)))
+}
+
+/// The default cluster, the named ones and the service's, unless they run in a container.
+pub fn all() -> Vec<(String, Home, ClusterSpec)> {
+    let load = |(name, home): (String, Home)| Some((name, home.clone(), ClusterSpec::load(&home).ok()??));
     let system = Home::at(SYSTEM_HOME.into());
     let system = ClusterSpec::load(&system).ok().flatten().map(|spec| (SYSTEM_HOME.to_owned(), system, spec));
-    [DEFAULT.to_owned()].into_iter().chain(names).filter_map(load).chain(system).collect()
+    homes().filter_map(load).chain(system).collect()
 }
 
 fn others(home: &Home) -> Vec<ClusterSpec> {
@@ -117,7 +130,8 @@ pub fn ports(home: &Home) -> Ports {
         let ingress = spec.ingress.into_iter().flat_map(|ingress| [ingress.http, ingress.https]);
         nats.into_iter().chain(spec.gateways).chain(ingress)
     };
-    Ports::avoiding(others(home).into_iter().flat_map(ports).collect())
+    let published = in_containers().flat_map(|(_, spec)| [spec.api_port, spec.ingress.http, spec.ingress.https]);
+    Ports::avoiding(others(home).into_iter().flat_map(ports).chain(published).collect())
 }
 
 /// `config`, with node names, a Service CIDR and directories of its own for a new named cluster.

@@ -11,7 +11,16 @@ use std::path::Path;
 
 const FILE_LIMIT_BYTES: u64 = 1 << 20;
 /// The flags that do something once, and so do not belong in a file.
-const ACTIONS: [&str; 5] = ["config", "print-config", "restore", "rotate-encryption-key", "help"];
+const ACTIONS: [&str; 8] = [
+    "in-docker",
+    "docker-arg",
+    "install-nats-server",
+    "config",
+    "print-config",
+    "restore",
+    "rotate-encryption-key",
+    "help",
+];
 /// The fields of [`ConfigFile`] beside the settings.
 const OF_COMMAND: [&str; 3] = ["token", "no-node", "supervise"];
 

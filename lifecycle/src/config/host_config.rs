@@ -184,7 +184,7 @@ host_config! {
         control_plane("FILE").variable("KUBUS_SCHEDULER_CONFIG").on_worker(OnWorker::Warn);
     /// Directory of manifests that are applied at start and when they change; empty turns that off
     manifests_dir: Clearable<PathBuf> = control_plane("DIR");
-    /// Keep this cluster's context in ~/.kube/config too; `kubus down --purge` removes it
+    /// Keep this cluster's context in ~/.kube/config too, under sudo in the calling user's; `kubus down --purge` removes it
     merge_kubeconfig: bool = control_plane("BOOL").switch().default("false");
 
     /// IP address at which other hosts reach this one. Without it the cluster listens on loopback only

@@ -2,6 +2,7 @@
 //! by which any kubeconfig can name the cluster.
 
 use crate::config::spec::ClusterSpec;
+use crate::config::sudo::{self, FileOwner};
 use crate::{Home, file_lock};
 use anyhow::{Context, bail};
 use base64::Engine;
@@ -60,21 +61,26 @@ pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     };
     let files = [read("ca.crt")?, read("admin.crt")?, to_sec1(&read("admin.key")?)].map(|file| STANDARD.encode(file));
     let server = url(spec).context("the cluster has no gateway")?;
-    let mut config = KubeconfigFile::load(&home.kubeconfig())?;
-    let before = config.value().clone();
-    let (name, files) = (spec.context(), files.each_ref().map(String::as_str));
+    let name = spec.context();
+    let files = files.each_ref().map(String::as_str);
     let user = if spec.context.is_some() { own_user(name) } else { ADMIN.to_owned() };
-    fill(&mut config, name, &user, &server, files);
+    update(&home.kubeconfig(), name, &user, &server, files)?;
+    spec.merged_kubeconfig.iter().try_for_each(|path| merge(path, name, &server, files))
+}
+
+/// Writes the entries into a kubeconfig that other clusters may share. `files` are the CA, certificate and key in base64.
+pub fn merge(path: &Path, context: &str, server: &str, files: [&str; 3]) -> anyhow::Result<()> {
+    let _owner = FileOwner::assume(path);
+    let _lock = lock(path);
+    update(path, context, &own_user(context), server, files)
+}
+
+fn update(path: &Path, context: &str, user: &str, server: &str, files: [&str; 3]) -> anyhow::Result<()> {
+    let mut config = KubeconfigFile::load(path)?;
+    let before = config.value().clone();
+    fill(&mut config, context, user, server, files);
     if *config.value() != before {
         config.save()?;
-    }
-    let Some(path) = &spec.merged_kubeconfig else { return Ok(()) };
-    let _lock = lock(path);
-    let mut merged = KubeconfigFile::load(path)?;
-    let before = merged.value().clone();
-    fill(&mut merged, name, &own_user(name), &server, files);
-    if *merged.value() != before {
-        merged.save()?;
     }
     Ok(())
 }
@@ -91,16 +97,26 @@ fn own_user(context: &str) -> String {
     format!("{context}-admin")
 }
 
-/// The user's own kubeconfig.
-pub fn user_file() -> anyhow::Result<PathBuf> {
-    Ok(PathBuf::from(std::env::var_os("HOME").context("--merge-kubeconfig: HOME is not set")?).join(".kube/config"))
+/// The kubeconfig of the user behind `sudo`, or else the `saved` one, or else this user's.
+pub fn user_file(saved: Option<PathBuf>) -> anyhow::Result<PathBuf> {
+    let directory = match (sudo::invoker(), saved) {
+        (Some(user), _) => user.dir,
+        (None, Some(saved)) => return Ok(saved),
+        (None, None) => std::env::var_os("HOME").context("--merge-kubeconfig: HOME is not set")?.into(),
+    };
+    Ok(directory.join(".kube/config"))
 }
 
 /// Fails if merging would replace entries that this cluster did not write.
 pub fn check_merge(old: &ClusterSpec, spec: &ClusterSpec) -> anyhow::Result<()> {
-    let Some(path) = spec.merged_kubeconfig.as_ref().filter(|_| old.merged_kubeconfig.is_none()) else { return Ok(()) };
+    let path = spec.merged_kubeconfig.as_ref().filter(|_| old.merged_kubeconfig != spec.merged_kubeconfig);
+    path.map_or(Ok(()), |path| check_unused(path, spec.context()))
+}
+
+/// Fails if the kubeconfig has one of the context's entries.
+pub fn check_unused(path: &Path, context: &str) -> anyhow::Result<()> {
     let config = KubeconfigFile::load(path)?;
-    match entries(spec.context()).into_iter().find(|(section, name)| config.entry(*section, name).is_some()) {
+    match entries(context).into_iter().find(|(section, name)| config.entry(*section, name).is_some()) {
         Some((section, name)) => {
             bail!(
                 "--merge-kubeconfig: {} already has a {} {name}; delete it, or use --name",
@@ -122,11 +138,17 @@ fn entries(context: &str) -> [(Section, String); 3] {
 
 /// Removes the cluster from the kubeconfig that it was merged into.
 pub fn unmerge(spec: &ClusterSpec) -> anyhow::Result<()> {
-    let Some(path) = spec.merged_kubeconfig.as_ref().filter(|path| path.exists()) else { return Ok(()) };
+    remove(spec.merged_kubeconfig.as_deref(), spec.context())
+}
+
+/// Removes the context's entries from a kubeconfig, if there is one.
+pub fn remove(path: Option<&Path>, context: &str) -> anyhow::Result<()> {
+    let Some(path) = path.filter(|path| path.exists()) else { return Ok(()) };
+    let _owner = FileOwner::assume(path);
     let _lock = lock(path);
     let mut config = KubeconfigFile::load(path)?;
-    entries(spec.context()).iter().for_each(|(section, name)| _ = config.remove(*section, name));
-    if config.current() == spec.context() {
+    entries(context).iter().for_each(|(section, name)| _ = config.remove(*section, name));
+    if config.current() == context {
         config.set_current("");
     }
     Ok(config.save()?)

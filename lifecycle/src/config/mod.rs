@@ -7,6 +7,7 @@ pub mod acme;
 mod addresses;
 mod change;
 pub mod clusters;
+pub mod container;
 pub mod effective;
 pub mod field;
 mod file;
@@ -25,6 +26,7 @@ mod reference;
 pub mod retention;
 pub mod settings;
 pub mod spec;
+pub mod sudo;
 #[cfg(test)]
 pub mod tests;
 pub mod value;

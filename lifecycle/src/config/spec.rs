@@ -171,6 +171,7 @@ impl ClusterSpec {
 
     /// Reads the spec, and fails if there is no cluster.
     pub fn existing(home: &Home) -> anyhow::Result<Self> {
+        super::container::refuse(home)?;
         Self::load(home)?.with_context(|| {
             let [flags, _] = crate::config::clusters::hint_flags(home);
             format!("no cluster in {}; start one with: kubus up{flags}", home.root().display())

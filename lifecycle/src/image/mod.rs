@@ -1,4 +1,5 @@
-//! `kubus image load`: puts images into the Docker daemon of every host.
+//! Sends whole archives to the Docker daemon of every host. `kubus image load` falls back on this while a host runs 0.4.0,
+//! and for archives that only the daemon accepts.
 
 mod contents;
 
@@ -12,18 +13,8 @@ use std::io::Seek;
 use std::path::Path;
 use std::process::Command;
 
-/// Subcommands of `kubus image`.
-#[derive(clap::Subcommand, Clone, Debug)]
-pub enum ImageCommand {
-    /// Copy images from this host to every node, without a registry
-    Load {
-        /// An image of this host's Docker daemon, or a file that `docker save` wrote
-        #[arg(value_name = "IMAGE|FILE", required = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
-        images: Vec<String>,
-    },
-}
-
-pub async fn run(ImageCommand::Load { images }: ImageCommand, home: &Home) -> anyhow::Result<()> {
+/// Each of `images` is a file, or an image of this host's daemon.
+pub async fn load_whole_archives(images: Vec<String>, home: &Home) -> anyhow::Result<()> {
     Admin::run(home, move |admin| load(admin, &images)).await
 }
 

@@ -19,7 +19,7 @@ use crate::membership::hosts;
 use crate::processes::components;
 use crate::volumes::passes::PassRequest;
 use crate::volumes::restic::{group, host as restic};
-use crate::volumes::{archive, passes as moves};
+use crate::volumes::{archive, import, passes as moves};
 use crate::{Home, connection, installation};
 use anyhow::Context;
 use futures::StreamExt;
@@ -85,6 +85,8 @@ pub enum Request {
     RestoreSnapshot(restic::RestoreRequest),
     /// Starts the incremental backup of several volumes at one point in time.
     BackUpVolumes { node: String },
+    /// Unpacks the archive of another cluster's volume, and verifies it.
+    ImportVolume(import::ImportRequest),
 }
 
 /// The state of a host.
@@ -102,6 +104,8 @@ pub struct Description {
     pub moves_attributes: bool,
     /// Whether it knows [`Request::BackUpVolumes`]. Release 0.4.0 does not.
     pub captures_groups: bool,
+    /// Whether it knows [`Request::ImportVolume`]. Release 0.4.0 does not.
+    pub imports_volumes: bool,
     /// Release 0.3.0 does not report it.
     architecture: Option<String>,
 }
@@ -119,6 +123,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
                 resumes_transfers: true,
                 moves_attributes: true,
                 captures_groups: true,
+                imports_volumes: true,
                 architecture: Some(architecture::of_this_host().to_owned()),
             })
         }
@@ -136,6 +141,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::BackUpVolume(request) => return restic::back_up(&spec, home, &request, input, output),
         Request::BackUpVolumes { node } => return group::back_up(&spec, home, &node, input, output),
         Request::RestoreSnapshot(request) => return restic::restore(&spec, home, &request, input, output),
+        Request::ImportVolume(request) => serde_json::json!(import::receive(&spec, home, &request, input)?),
         Request::SendVolume(pass) => return moves::send(&spec, home, &pass, output),
         Request::ReceiveVolume(pass) => moves::receive(&spec, home, &pass, input)?.into(),
         Request::PurgeVolume { node, uid } => {

@@ -84,9 +84,9 @@ impl Selection {
 }
 
 /// Stops an archive before its files take the disk's reserve.
-struct Guarded<'a> {
-    archive: &'a mut dyn Read,
-    reserve: ReserveGuard,
+pub(super) struct Guarded<'a> {
+    pub archive: &'a mut dyn Read,
+    pub reserve: ReserveGuard,
 }
 
 impl Read for Guarded<'_> {
@@ -122,7 +122,7 @@ fn volume_in(directory: &Path, name: &str) -> anyhow::Result<Volume> {
     Ok(Volume::at(&directory.join(name)))
 }
 
-fn tar(directory: &Path, action: &[&str]) -> Command {
+pub(super) fn tar(directory: &Path, action: &[&str]) -> Command {
     let mut tar = Command::new("tar");
     tar.args(["--file=-", "--numeric-owner", "--xattrs", "--xattrs-include=*"]).args(action).current_dir(directory);
     tar.env("LC_ALL", "C");

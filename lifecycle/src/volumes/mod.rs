@@ -3,6 +3,7 @@
 pub mod archive;
 #[cfg(test)]
 mod copy_tests;
+pub mod import;
 pub mod passes;
 pub mod restic;
 mod unpacked;

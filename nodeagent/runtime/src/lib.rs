@@ -66,6 +66,9 @@ pub mod internal {
         /// The least memory limit that Docker accepts.
         pub const MEMORY_MINIMUM_BYTES: i64 = 6 << 20;
     }
+    pub mod sim {
+        pub use crate::sim::program::stated_program;
+    }
     pub mod statistics {
         pub use crate::docker::details::{Details, Stall, machine};
     }
@@ -606,6 +609,11 @@ pub trait Runtime: Send + Sync + 'static {
     fn host(&self) -> BoxFuture<'_, Result<HostCounters, RuntimeError>>;
     /// Disk usage of every container of this node. This is expensive for the daemon.
     fn written(&self) -> BoxFuture<'_, Result<Vec<Layer>, RuntimeError>>;
+    /// The same, each with the bytes of it that are its log.
+    #[doc(hidden)]
+    fn written_with_logs(&self) -> BoxFuture<'_, Result<Vec<(Layer, u64)>, RuntimeError>> {
+        Box::pin(async { Ok(self.written().await?.into_iter().map(|layer| (layer, 0)).collect()) })
+    }
     /// Lists every container of this node.
     fn list(&self) -> BoxFuture<'_, Result<Vec<Listed>, RuntimeError>>;
     /// Inspects one container.
@@ -629,6 +637,11 @@ pub trait Runtime: Send + Sync + 'static {
         _login: Option<&'a Login>,
     ) -> BoxFuture<'a, Result<(), PullError>> {
         Box::pin(std::future::ready(Ok(())))
+    }
+    /// Loads an archive in the format of `docker save`.
+    #[doc(hidden)]
+    fn load_image(&self, _archive: BoxStream<'static, io::Result<Bytes>>) -> BoxFuture<'_, Result<(), RuntimeError>> {
+        Box::pin(std::future::ready(Err(RuntimeError::Refused("this runtime stores no images".to_owned()))))
     }
     /// Every named image on this host. Empty for a runtime that stores none.
     fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>> {

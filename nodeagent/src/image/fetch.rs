@@ -1,11 +1,15 @@
 //! Finds or pulls an image by its policy: <https://kubernetes.io/docs/concepts/containers/images/#image-pull-policy>.
 //!
-//! One deliberate deviation: with policy `Always`, an image that is on the host is used when its registry cannot be
+//! A name that `kubus image load` provides is never pulled. There are two more deliberate deviations. An image that was built
+//! on the host is used although a registry refuses its name.
+//!
+//! And with policy `Always`, an image that is on the host is used when its registry cannot be
 //! reached at all (no name, no connection). Kubernetes would not start the container; a cluster that was running when
 //! its registry or its way there failed should go on running. The event says that the registry was not asked.
 
 use super::access::{Access, Intent, fingerprint};
 use super::host_logins;
+use super::loaded::LoadedImages;
 use super::login::{Login, Logins};
 use super::pulled::PulledImages;
 use super::reference::{self, Reference};
@@ -32,6 +36,7 @@ pub struct ImageFetcher {
     /// The node's directory for credentials and access records.
     node_dir: Option<PathBuf>,
     registries: Option<RegistrySettings>,
+    loaded: Option<LoadedImages>,
     permits: WeakMap<Semaphore>,
     /// Pulls in progress and how long they took, by image and credentials.
     pulls: WeakMap<OnceCell<(Result<ImageInfo, PullError>, Duration)>>,
@@ -55,6 +60,7 @@ impl ImageFetcher {
             runtime,
             node_dir: None,
             registries: None,
+            loaded: None,
             permits: WeakMap::default(),
             pulls: WeakMap::default(),
             unreachable: Mutex::default(),
@@ -70,6 +76,25 @@ impl ImageFetcher {
     /// Also uses the cluster's mirrors and default credentials.
     pub(crate) fn with_registries(self, registries: Option<RegistrySettings>) -> Self {
         Self { registries, ..self }
+    }
+
+    /// Also uses the images of `kubus image load`.
+    pub(crate) fn with_loaded(self, loaded: Option<LoadedImages>) -> Self {
+        Self { loaded, ..self }
+    }
+
+    pub(super) fn loaded(&self) -> Option<&LoadedImages> {
+        self.loaded.as_ref()
+    }
+
+    /// Whether the image is a local build that is pulled only because its tag is `latest`.
+    fn is_local_build(&self, reference: &Reference, image: &ImageInfo) -> bool {
+        // The containerd image store gives every image a digest. But no private repository has a name without a slash.
+        let is_unpublished = image.digest.is_none() || !reference.text.contains('/');
+        self.loaded.is_some()
+            && reference.text.ends_with(":latest")
+            && is_unpublished
+            && !self.pulled.all().contains_key(&image.id)
     }
 
     fn access(&self) -> Option<Access> {
@@ -128,6 +153,21 @@ impl ImageFetcher {
         let local = local.filter(|image| !registries::is_unfinished(&reference, image));
         // Whatever becomes of it now, it is not to go before the container is there.
         self.pulled.used(local.iter().map(|image| image.id.as_str()), Timestamp::now());
+        if let Some(loaded) = &self.loaded {
+            let would_pull = local.is_none() || policy == "Always";
+            let image = Box::pin(loaded.for_pod(&reference.text, would_pull, &self.pulled)).await.map_err(|error| {
+                ImageFailure {
+                    reason: "ErrImagePull",
+                    message: format!("cannot get the loaded image {name:?}: {error:#}"),
+                }
+            })?;
+            if let Some(image) = image {
+                return Ok(Fetched {
+                    image,
+                    message: format!("Container image {name:?} was loaded with `kubus image load`"),
+                });
+            }
+        }
         let logins = logins.of(&reference);
         let mut found = Local { is_present: local.is_some(), usable: None, is_public: false };
         if let Some(image) = local {
@@ -171,6 +211,7 @@ impl ImageFetcher {
             (self.pull_and_record(reference, logins, &local).await, began.elapsed())
         };
         let (result, elapsed) = shared.get_or_init(|| pull).await.clone();
+        let is_public = local.is_public;
         match (result, local.usable) {
             (Ok(image), local) => {
                 self.pulled.pulled(&image, &reference.text, local.as_ref(), Timestamp::now());
@@ -186,6 +227,12 @@ impl ImageFetcher {
                 let mut known = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
                 known.insert(reference.registry.clone(), (Instant::now(), why.clone()));
                 Ok(unreachable(name, image, &why))
+            }
+            (Err(PullError::Refused(why)), Some(image)) if is_public && self.is_local_build(reference, &image) => {
+                let message = format!(
+                    "Container image {name:?} already present on machine; used as it is, its registry does not provide it: {why}"
+                );
+                Ok(Fetched { image, message })
             }
             (Err(error), _) => Err(ImageFailure { reason: "ErrImagePull", message: error.to_string() }),
         }

@@ -5,6 +5,7 @@ pub mod collection;
 pub mod collector;
 pub mod fetch;
 mod host_logins;
+pub(crate) mod loaded;
 pub mod login;
 pub mod pulled;
 pub mod reference;

@@ -181,11 +181,12 @@ impl Network {
         }
         let table = host::table(&config.cluster, &config.node);
         status.report(Fault::HostSetupFailed, &host::prepare(&table).await);
-        let names = Arc::new(DnsState::default());
-        let (known, asks) = (names.clone(), api.clone());
-        task::spawn(async move { known.forwarder.follow(&*asks).await });
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
         let (known, layout) = watch::channel((!config.has_own_range && !options.cluster_network).then(Layout::default));
+        let names = Arc::new(DnsState::new(layout.clone()));
+        let dns = names.clone();
+        let dns_api = api.clone();
+        task::spawn(async move { dns.forwarder.follow(&*dns_api).await });
         let (openings, wanted) = watch::channel(None::<Openings>);
         task::spawn(host::maintain(table, wanted, status.clone()));
         let narrow_mtu = watch::Sender::new(None);

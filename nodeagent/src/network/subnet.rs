@@ -214,7 +214,15 @@ async fn network(
     spec: &NetworkSpec,
     had_bridge: bool,
 ) -> Result<Option<PodNetwork>, PodNetworkError> {
-    let Some(network) = runtime.pod_network(spec).await? else { return Ok(None) };
+    let mut created = runtime.pod_network(spec).await;
+    // Docker's nftables backend does not turn it on. The other one must do so itself, because only then does it also
+    // drop foreign traffic.
+    let needs_forwarding =
+        created.as_ref().is_err_and(|error| error.to_string().contains("IPv6 global forwarding is disabled"));
+    if needs_forwarding && host::allow_ipv6().is_ok() {
+        created = runtime.pod_network(spec).await;
+    }
+    let Some(network) = created? else { return Ok(None) };
     if !host::has_device(&network.bridge) {
         if had_bridge {
             return Err(PodNetworkError::NoBridge(network));

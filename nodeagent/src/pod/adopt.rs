@@ -3,6 +3,7 @@
 use super::backoff::Backoff;
 use super::machine::Out;
 use super::message::{Command, Found};
+use super::planned_stop;
 use super::state::{ContainerState, Ended, Intent, PodState, Role, Run, Running, Sandbox};
 use crate::runtime::{Exit, ImageInfo, RunState, SANDBOX, SandboxInfo};
 use jiff::Timestamp;
@@ -31,6 +32,10 @@ pub(super) fn adopt(state: &mut PodState, mut found: Vec<Found>, now: Timestamp,
         };
         if let Some(status) = statuses.iter().flatten().find(|s| s.name == container.name) {
             remember(container, status, now);
+        }
+        // The restart count, from which the back-off is estimated, includes planned stops.
+        if container.last.as_ref().is_some_and(|last| last.reason == planned_stop::REASON) {
+            container.backoff = Backoff::default();
         }
         if let Run::Running(running) = &mut container.run {
             let pod_level = api.resources.as_ref().or(super::state::spec(&state.pod).resources.as_ref());
@@ -141,6 +146,9 @@ fn remember(container: &mut ContainerState, status: &ContainerStatus, now: Times
     container.attempt = count;
     let past = status.state.as_ref().and_then(|s| s.terminated.as_ref()).map(terminated);
     let id = id.trim_start_matches("docker://").to_owned();
+    // A container in back-off has its exit in the last state. It was to run again, so no success is taken from there.
+    let last = status.last_state.as_ref().and_then(|state| state.terminated.as_ref()).map(terminated);
+    let past = past.or(last.filter(|last| last.id == id && (last.exit.code != 0 || last.replaced)));
     let mut ended = past.unwrap_or_else(|| Ended::lost(id, ImageInfo::default(), now));
     ended.image = image(status);
     container.run = Run::Ended(ended);
@@ -168,6 +176,6 @@ fn terminated(past: &ContainerStateTerminated) -> Ended {
         exit,
         reason: past.reason.clone().unwrap_or_default(),
         message: past.message.clone().unwrap_or_default(),
-        replaced: false,
+        replaced: past.reason.as_deref() == Some(planned_stop::REASON),
     }
 }

@@ -22,6 +22,7 @@ pub fn as_container(added: &EphemeralContainer) -> Container {
         env: it.env,
         env_from: it.env_from,
         volume_mounts: it.volume_mounts,
+        volume_devices: it.volume_devices,
         security_context: it.security_context,
         termination_message_path: it.termination_message_path,
         termination_message_policy: it.termination_message_policy,
@@ -48,4 +49,17 @@ pub(super) fn target(state: &PodState, index: usize) -> Option<String> {
     let wanted = all(&state.pod).find(|added| added.name == *name)?.target_container_name.as_ref()?;
     let target = state.containers.iter().find(|c| c.name == *wanted)?;
     matches!(target.run, Run::Running(_)).then(|| target.id().map(str::to_owned)).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn conversion_keeps_mounts_and_devices() {
+        let added = json!({"name": "debug", "volumeMounts": [{"name": "a", "mountPath": "/a"}],
+            "volumeDevices": [{"name": "b", "devicePath": "/dev/b"}]});
+        assert_eq!(json!(as_container(&serde_json::from_value(added.clone()).expect("a container"))), added);
+    }
 }

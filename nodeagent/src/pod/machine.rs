@@ -187,10 +187,14 @@ fn condemn(state: &mut PodState, verdict: Verdict, grace_s: i64, now: Timestamp,
     }
 }
 
-/// After a sandbox is removed, every container that has not finished for good starts again.
 fn sandbox_removed(state: &mut PodState, out: &mut Out) {
     state.sandbox = Sandbox::None;
     state.sandbox_attempt += 1;
+    restart_from_init(state, out);
+}
+
+/// In a new sandbox, every container that has not finished for good starts again.
+pub(super) fn restart_from_init(state: &mut PodState, out: &mut Out) {
     if state.intent != Intent::Run || restart::wants(state).finished {
         return;
     }

@@ -18,7 +18,7 @@ use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
 use super::user::Identities;
 use super::volumes::{self, Claimed};
-use super::{env_file, etc_hosts, runtime_class, service_links, termination, user};
+use super::{env_file, etc_hosts, runtime_class, service_links, simulation, termination, user};
 use crate::api::ApiFailure;
 use crate::configs::{Config, Key};
 use crate::image::login::Logins;
@@ -299,6 +299,10 @@ async fn try_start(
         processes_of: start.processes_of,
     };
     let mut spec = container::build_with_capacity(inputs, context.managers.memory_capacity_bytes);
+    if context.managers.is_simulated && simulation::is_task(pod, start.index) {
+        spec.command = simulation::task_command(&spec.command, &spec.args);
+        spec.args.clear();
+    }
     let name = user::account_name(pod, container, &start.image);
     let account = context.managers.accounts.find(context.runtime.as_ref(), &start.image.id, &name).await;
     match account.map_err(|error| create(error.to_string()))? {

@@ -1,7 +1,7 @@
 //! The resizes that the runtime has not applied yet. Until it has, the pod's status shows the old resources. Pure.
 
-use super::resources::{desired, effective, reported};
-use super::state::{ContainerState, Intent, PodState, Run, Running, Sandbox, containers, spec};
+use super::resources::{desired, desired_of_pod, reported};
+use super::state::{ContainerState, Intent, PodState, Run, Running, Sandbox, containers};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
 use std::collections::BTreeMap;
@@ -56,7 +56,7 @@ pub struct ResizeProgress {
     /// The unfinished ones, by container id.
     containers: BTreeMap<String, Resize>,
     pod: Resize,
-    /// The pod-level resources that `pod` leads to.
+    /// The resources that `pod` leads to.
     pod_target: Option<ResourceRequirements>,
 }
 
@@ -88,6 +88,7 @@ impl ResizeProgress {
     /// Notes that a container which has `applied` is to be resized.
     pub fn begin(&mut self, id: String, applied: Option<ResourceRequirements>) {
         self.containers.entry(id).or_insert(Resize { applied, ..Resize::default() }).invalidate();
+        self.pod.invalidate();
     }
 
     /// Forgets finished resizes and returns the attempts that are due, at most one at a time for each cgroup.
@@ -109,7 +110,7 @@ impl ResizeProgress {
     }
 
     fn due_for_pod(&mut self, state: &PodState, now: Timestamp) -> Option<Attempt> {
-        let target = effective(spec(&state.pod).resources.as_ref(), None);
+        let target = desired_of_pod(&state.pod);
         if target != self.pod_target {
             self.pod_target = target;
             self.pod.invalidate();

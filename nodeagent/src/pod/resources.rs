@@ -3,7 +3,7 @@
 
 use super::oom_score;
 use super::qos::amount;
-use super::state::spec;
+use super::state::{containers, spec};
 use crate::runtime::Limits;
 use crate::runtime::internal::limits::MEMORY_MINIMUM_BYTES;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
@@ -43,11 +43,45 @@ pub(super) fn pod_limit(pod: &Pod, name: &str) -> Option<Quantity> {
     amount(spec(pod).resources.as_ref()?.limits.as_ref(), name)
 }
 
-/// The settings of the pod's cgroup. It has limits only where the pod sets them; the containers enforce their own.
+/// The settings of the pod's cgroup. Only these bound an ephemeral container.
 pub(super) fn of_pod(pod: &Pod) -> Limits {
     let totals = PodResources::from_spec(spec(pod));
     let cpu_request = totals.requests().get("cpu").map_or(0, |cpu| cpu.milli_value());
-    with_memory_floor(settings(cpu_request, |name| pod_limit(pod, name).and_then(|_| totals.ceiling(name))))
+    with_memory_floor(settings(cpu_request, |name| pod_ceiling(pod, &totals, name)))
+}
+
+/// The pod-level limit, or else the total of the containers if each has a limit.
+fn pod_ceiling(pod: &Pod, totals: &PodResources, name: &str) -> Option<Quantity> {
+    let total = totals.ceiling(name)?;
+    if pod_limit(pod, name).is_some() {
+        return Some(total);
+    }
+    // Docker's minimum raises a container's memory limit, and the pod must have room for that.
+    let mut raised_bytes = 0;
+    for (container, _) in containers(pod) {
+        let limit = amount(container.resources.as_ref()?.limits.as_ref(), name)?;
+        raised_bytes += (MEMORY_MINIMUM_BYTES - limit.value()).max(0);
+    }
+    let is_raised = name == "memory" && raised_bytes > 0;
+    Some(if is_raised { Quantity::from_bytes(total.value().saturating_add(raised_bytes)) } else { total })
+}
+
+/// The resources in the pod's status: those at pod level, or else the totals of its containers.
+pub(super) fn desired_of_pod(pod: &Pod) -> Option<ResourceRequirements> {
+    if let Some(pod_level) = &spec(pod).resources {
+        return effective(Some(pod_level), None);
+    }
+    let totals = PodResources::from_spec(spec(pod));
+    let mut resources = ResourceRequirements::default();
+    for (name, request) in totals.requests() {
+        resources.requests.get_or_insert_default().entry(name).or_default().0 = request.to_string();
+    }
+    for name in ["cpu", "memory"] {
+        if let Some(limit) = pod_ceiling(pod, &totals, name) {
+            resources.limits.get_or_insert_default().entry(name.to_owned()).or_default().0 = limit.to_string();
+        }
+    }
+    (resources != ResourceRequirements::default()).then_some(resources)
 }
 
 fn with_memory_floor(mut limits: Limits) -> Limits {
@@ -127,6 +161,22 @@ mod tests {
             let got = limits(&pod, container, 4 * GIB);
             let got = (got.cpu_shares, got.cpu_quota_us, got.memory_bytes, got.oom_score_adj);
             assert_eq!(got, (shares, quota, memory, score), "{resources}");
+        }
+    }
+
+    #[test]
+    fn pod_is_bound_by_the_limits_that_all_its_containers_have() {
+        for (second, quota, memory) in [
+            (json!({"cpu": "300m", "memory": "8Mi"}), 50_000, 40 << 20),
+            (json!({"cpu": "0", "memory": "1Mi"}), 0, 38 << 20),
+            (json!({"cpu": "1"}), 120_000, 0),
+        ] {
+            let containers = [json!({"cpu": "200m", "memory": "32Mi"}), second]
+                .map(|limits| json!({"name": "c", "resources": {"limits": limits, "requests": {"memory": "1Mi"}}}));
+            let pod: Pod = serde_json::from_value(json!({"spec": {"containers": containers}})).expect("a pod");
+            let cgroup = of_pod(&pod);
+            assert_eq!((cgroup.cpu_quota_us, cgroup.memory_bytes), (quota, memory));
+            assert_eq!(json!(desired_of_pod(&pod))["requests"], json!({"memory": "2Mi"}));
         }
     }
 }

@@ -19,6 +19,7 @@ mod changes;
 mod ends;
 mod hooks;
 mod order;
+mod planned_stops;
 mod probes;
 
 fn at(second: i64) -> Timestamp {

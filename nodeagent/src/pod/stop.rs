@@ -124,8 +124,11 @@ pub(super) fn begin(
             out.record(false, "Killing", message, Some(who));
             let pre_stop = kill_at > now && hook::start(state, index, &running.id, Hook::PreStop, out);
             let is_sidecar = state.containers[index].role == Role::Sidecar;
-            let (wanted_by, kill_at) =
-                (kill_at, if is_sidecar { kill_at.max(after(now, LEAST_GRACE_S)) } else { kill_at });
+            // A forced deletion still sends the stop signal, unless the pod itself wants no grace period.
+            let is_forced =
+                state.grace_s() == 0 && super::state::spec(&state.pod).termination_grace_period_seconds != Some(0);
+            let wanted_by = kill_at;
+            let kill_at = if is_sidecar || is_forced { kill_at.max(after(now, LEAST_GRACE_S)) } else { kill_at };
             if kill_at > now && !pre_stop {
                 out.push(Command::Signal { id: running.id.clone(), signal: stop_signal(state, index, &running) });
             }

@@ -1,5 +1,6 @@
 //! The task of one pod: feeds events to the state machine, executes its commands and writes the status.
 
+mod adoption;
 mod resizes;
 
 #[doc(hidden)]
@@ -12,6 +13,7 @@ use super::machine::step;
 use super::message::{Command, Event};
 use super::perform::{self, ContainerStart};
 use super::placement;
+use super::planned_stop::PlannedStop;
 use super::resize_progress::{Attempt, ResizeProgress};
 use super::state::{Cause, Intent, PodState, Removal, Run, Verdict, Volumes};
 use super::status_writer::StatusWriter;
@@ -106,6 +108,7 @@ pub(crate) fn start(
         identities: Arc::default(),
         volume_setup: CancellationToken::new(),
         log_copies: LogCopies::default(),
+        planned_stop: PlannedStop::default(),
         state,
         inbox,
         view: view_sender,
@@ -153,6 +156,7 @@ struct Task {
     /// Cancelled before the volumes are unmounted, so that no mount follows.
     volume_setup: CancellationToken,
     log_copies: LogCopies,
+    planned_stop: PlannedStop,
     state: PodState,
     inbox: mpsc::Receiver<Notice>,
     view: watch::Sender<View>,
@@ -193,11 +197,7 @@ impl Task {
             Reception::Refused(verdict) => self.step(Event::Condemned { verdict, grace_s: 0 }),
             Reception::Orphan => self.step(Event::Vanished { grace_s: None }),
         };
-        let mut found = Vec::new();
-        for observed in observed {
-            found.push(perform::found(&self.context, &self.state.pod, observed).boxed().await);
-        }
-        over |= self.step(Event::Adopted(found));
+        over |= self.adopt(observed).boxed().await;
         let mut files = match self.silent {
             true => future::pending().boxed(),
             false => {
@@ -260,6 +260,7 @@ impl Task {
         let before = self.state.clone();
         let (state, commands) = step(before, event, now);
         self.observer.count_exits(&self.state, &state);
+        self.save_planned_stop(&state);
         self.state = state;
         self.observer.observe(&self.state);
         self.wake = None;
@@ -356,7 +357,14 @@ impl Task {
             .boxed(),
             Command::Signal { id, signal } => {
                 let drained = self.drained.clone();
-                async move { perform::signal(&context, &pod, &id, &signal, &drained).await }.boxed()
+                let restarting = View::of(&self.state).sandbox.filter(|_| self.state.intent == Intent::Run);
+                async move {
+                    if let Some(sandbox) = restarting {
+                        context.managers.stopped_runs.observe(&*context.runtime, &sandbox, &id).await;
+                    }
+                    perform::signal(&context, &pod, &id, &signal, &drained).await
+                }
+                .boxed()
             }
             Command::RemoveContainer { id } => {
                 let copied = self.log_copies.finish(Some(&id));

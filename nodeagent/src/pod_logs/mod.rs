@@ -36,6 +36,10 @@ impl PodLogs {
         Self { directory: directory.to_owned(), max_size }
     }
 
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Removes a pod's files and their links.
     pub fn remove(&self, uid: &str) {
         let suffix = format!("_{uid}");

@@ -10,6 +10,7 @@ use crate::sync::Pods;
 use futures::future::{FutureExt, join_all};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_client::internal::task;
+use kubus_proto::internal::pod::statuses;
 use kubus_proto::usage::DiskUsage;
 use kubus_volumes::internal::Volume;
 use std::collections::BTreeMap;
@@ -47,21 +48,32 @@ pub struct VolumeUsage {
     pub is_ephemeral: bool,
     /// The file system that it is on.
     pub disk: DiskUsage,
+    /// Whether that is the one of the pod's own directory.
+    pub is_on_node_disk: bool,
     pub used_bytes: u64,
 }
 
 /// The last results.
 #[derive(Default)]
 pub struct DiskReport {
-    pub layers: Vec<Layer>,
+    /// Each with the bytes of it that are its log.
+    pub layers: Vec<(Layer, u64)>,
     pub volumes: Vec<VolumeUsage>,
 }
 
 impl DiskReport {
-    /// The writable layers and logs of a container and of its previous instance.
+    /// Those of a container and of its previous instance.
+    fn layers_of(&self, row: &Statistics) -> impl Iterator<Item = &(Layer, u64)> {
+        self.layers.iter().filter(move |(layer, _)| layer.uid == row.owner.uid && layer.container == row.name)
+    }
+
+    /// A container's writable layers, without its logs.
     pub fn layer_bytes(&self, row: &Statistics) -> Option<u64> {
-        let own = self.layers.iter().filter(|layer| layer.uid == row.owner.uid && layer.container == row.name);
-        own.map(|layer| layer.bytes).reduce(u64::saturating_add)
+        self.layers_of(row).map(|(layer, log_bytes)| layer.bytes.saturating_sub(*log_bytes)).reduce(u64::saturating_add)
+    }
+
+    pub fn log_bytes(&self, row: &Statistics) -> Option<u64> {
+        self.layers_of(row).map(|(_, log_bytes)| *log_bytes).reduce(u64::saturating_add)
     }
 }
 
@@ -108,7 +120,7 @@ fn items<T: Clone>(shared: &Shared<T>) -> Vec<T> {
 pub struct Disks {
     context: Arc<Context>,
     pods: Pods,
-    layers: Shared<Layer>,
+    layers: Shared<(Layer, u64)>,
     /// By pod uid.
     volumes: Mutex<BTreeMap<String, Shared<VolumeUsage>>>,
     turns: Arc<Semaphore>,
@@ -136,8 +148,10 @@ impl Disks {
         let runtime = self.context.runtime.clone();
         let layers = async move {
             let began = Instant::now();
-            let layers =
-                runtime.written().await.inspect_err(|error| tracing::debug!(%error, "cannot measure containers"));
+            let layers = runtime
+                .written_with_logs()
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "cannot measure containers"));
             (layers.unwrap_or_default(), began.elapsed())
         };
         refresh(&self.layers, layers).into_iter().chain(self.start_volumes()).collect()
@@ -153,8 +167,8 @@ impl Disks {
                 (view.containers.iter().any(|container| container.running), view.is_removed)
             };
             // Volumes exist once a container has run, and stay while it waits for a restart.
-            let Some(shared) = before.remove(&uid).or_else(|| is_running.then(unmeasured)).filter(|_| !is_removed)
-            else {
+            let has_run = is_running || statuses(&handle.pod.borrow()).any(|status| status.restart_count > 0);
+            let Some(shared) = before.remove(&uid).or_else(|| has_run.then(unmeasured)).filter(|_| !is_removed) else {
                 continue;
             };
             let pod = handle.pod.borrow().clone();
@@ -186,7 +200,8 @@ impl Disks {
 fn measure_volumes(pod: &Pod, pod_directory: &Path) -> Vec<VolumeUsage> {
     let all = spec(pod).volumes.iter().flatten().filter(|volume| volume.host_path.is_none() && volume.image.is_none());
     all.filter_map(|volume| {
-        let (disk, used_bytes) = measure_directory(&volume_directory(pod_directory, &volume.name))?;
+        let directory = volume_directory(pod_directory, &volume.name);
+        let (disk, used_bytes) = measure_directory(&directory)?;
         Some(VolumeUsage {
             uid: uid(pod).to_owned(),
             namespace: pod.metadata.namespace.clone().unwrap_or_default(),
@@ -194,10 +209,15 @@ fn measure_volumes(pod: &Pod, pod_directory: &Path) -> Vec<VolumeUsage> {
             claim: claim_name(pod, volume),
             is_ephemeral: volume.empty_dir.as_ref().is_some_and(|empty| empty.medium.as_deref() != Some("Memory")),
             disk,
+            is_on_node_disk: device(&directory) == device(pod_directory),
             used_bytes,
         })
     })
     .collect()
+}
+
+fn device(path: &Path) -> Option<u64> {
+    path.metadata().map(|metadata| metadata.dev()).ok()
 }
 
 /// A directory's file system and the bytes that it uses. Only one that shares its file system is walked.
@@ -206,7 +226,6 @@ fn measure_directory(link: &Path) -> Option<(DiskUsage, u64)> {
     let path = link.canonicalize().ok().filter(|path| path.is_dir() && Volume::at(path).is_plain())?;
     let stat = nix::sys::statvfs::statvfs(&path).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
-    let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).ok();
     let used = if path.parent().and_then(device) == device(&path) {
         volumes::size(&path)
     } else {

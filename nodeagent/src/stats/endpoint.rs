@@ -12,6 +12,7 @@ pub enum Endpoint {
     HealthMetrics,
     Summary,
     Pods,
+    Logs,
 }
 
 impl Endpoint {
@@ -26,6 +27,7 @@ impl Endpoint {
             "/metrics/slis" => Self::HealthMetrics,
             "/stats/summary" => Self::Summary,
             "/pods" => Self::Pods,
+            path if path == "/logs" || path.starts_with("/logs/") => Self::Logs,
             _ => return None,
         })
     }
@@ -35,6 +37,7 @@ impl Endpoint {
         match self {
             Self::Health => &["healthz", "proxy"],
             Self::Pods => &["pods", "proxy"],
+            Self::Logs => &["log"],
             Self::Summary => &["stats"],
             Self::Metrics | Self::Cadvisor | Self::Resource | Self::Probes | Self::HealthMetrics => &["metrics"],
         }
@@ -52,6 +55,7 @@ mod tests {
             ("/stats/summary", "stats"),
             ("/pods/", "pods proxy"),
             ("/healthz", "healthz proxy"),
+            ("/logs/pods/", "log"),
             ("/metricsx", ""),
             ("/metrics/../pods", ""),
             ("/", ""),

@@ -5,6 +5,7 @@ mod block_io;
 mod disks;
 mod endpoint;
 mod gauges;
+mod log_files;
 mod metrics;
 mod operations;
 mod summary;
@@ -17,7 +18,7 @@ use crate::runtime::internal::statistics::{Details, machine};
 use crate::runtime::{Connection, HostCounters, RuntimeError, Statistics};
 use crate::sync::Pods;
 use crate::usage::{self, Sample};
-use disks::{DiskReport, Disks};
+use disks::{DiskReport, Disks, VolumeUsage};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
@@ -27,6 +28,7 @@ use kubus_http::Body;
 use kubus_proto::usage::NodeUsage;
 use serde_json::{Value, json};
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
@@ -106,12 +108,19 @@ pub struct Stats {
     operations: Arc<Operations>,
     registry: Arc<Registry>,
     snapshots: Semaphore,
+    /// `None` if the node writes no log files.
+    log_directory: Option<PathBuf>,
     /// The last two samples, oldest first.
     samples: watch::Sender<Option<(Arc<Sample>, Arc<Sample>)>>,
 }
 
 impl Stats {
-    pub fn new(context: Arc<Context>, pods: Pods, operations: Arc<Operations>) -> Arc<Self> {
+    pub fn new(
+        context: Arc<Context>,
+        pods: Pods,
+        operations: Arc<Operations>,
+        log_directory: Option<PathBuf>,
+    ) -> Arc<Self> {
         let disks = Arc::new(Disks::new(context.clone(), pods.clone()));
         let mut registry = exposition::registry();
         crate::streams::register(&mut registry);
@@ -120,7 +129,16 @@ impl Stats {
         let gauges = gauges::Gauges { node: context.node.name.clone(), pods: pods.clone(), disks: disks.clone() };
         registry.register_collector(Box::new(gauges));
         let (registry, snapshots) = (Arc::new(registry), Semaphore::new(SNAPSHOTS_IN_FLIGHT));
-        Arc::new(Self { context, pods, disks, operations, registry, snapshots, samples: watch::Sender::default() })
+        Arc::new(Self {
+            context,
+            pods,
+            disks,
+            operations,
+            registry,
+            snapshots,
+            log_directory,
+            samples: watch::Sender::default(),
+        })
     }
 
     /// The metrics of `/metrics`.
@@ -143,12 +161,14 @@ impl Stats {
         self.samples.subscribe()
     }
 
-    /// The last measured size of each volume, with its pod's uid. `refresh` starts the next measurement.
-    pub fn volume_bytes(&self, refresh: bool) -> Vec<(String, u64)> {
-        if refresh {
-            self.disks.start_volumes();
-        }
-        self.disks.report().volumes.into_iter().map(|volume| (volume.uid, volume.used_bytes)).collect()
+    /// Starts the next measurement of the volumes.
+    pub fn measure_volumes(&self) {
+        self.disks.start_volumes();
+    }
+
+    /// The last measurement of each volume.
+    pub fn volumes(&self) -> Vec<VolumeUsage> {
+        self.disks.report().volumes
     }
 
     /// A new connection to an HTTP server of the endpoints, for a client that the API server has authorized.
@@ -174,14 +194,19 @@ impl Stats {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return text(StatusCode::METHOD_NOT_ALLOWED, "405: Method Not Allowed");
         }
-        match self.render(endpoint, uri.query().unwrap_or_default()).await {
-            Ok((content_type, body)) => response(StatusCode::OK, content_type, body),
+        match self.render(endpoint, uri).await {
+            Ok(response) => response,
             Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
         }
     }
 
-    async fn render(&self, endpoint: Endpoint, query: &str) -> Result<(&'static str, String), RuntimeError> {
-        Ok(match endpoint {
+    async fn render(&self, endpoint: Endpoint, uri: &Uri) -> Result<Response<Body>, RuntimeError> {
+        let query = uri.query().unwrap_or_default();
+        let (content_type, body) = match endpoint {
+            Endpoint::Logs => {
+                let uids = self.pods.all().into_iter().map(|(uid, _)| uid).collect();
+                return Ok(log_files::respond(self.log_directory.clone(), uids, uri).await);
+            }
             Endpoint::Health => (TEXT, "ok".to_owned()),
             Endpoint::HealthMetrics => (EXPOSITION, HEALTH_CHECKS.to_owned()),
             Endpoint::Pods => (JSON, self.pod_list().to_string()),
@@ -200,7 +225,8 @@ impl Stats {
                 let has_disks = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
                 (JSON, summary::render(&self.snapshot(has_disks).await?))
             }
-        })
+        };
+        Ok(response(StatusCode::OK, content_type, body))
     }
 
     fn pod_list(&self) -> Value {
@@ -227,7 +253,7 @@ impl Stats {
         let uids = rows
             .iter_mut()
             .map(|row| &mut row.owner.uid)
-            .chain(disks.layers.iter_mut().map(|layer| &mut layer.uid))
+            .chain(disks.layers.iter_mut().map(|(layer, _)| &mut layer.uid))
             .chain(disks.volumes.iter_mut().map(|volume| &mut volume.uid))
             .chain(rates.iter_mut().flat_map(|rates| &mut rates.pods).map(|pod| &mut pod.uid));
         for uid in uids {

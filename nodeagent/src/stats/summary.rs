@@ -90,6 +90,7 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
             container["name"] = row.name.as_str().into();
             container["rootfs"] =
                 snapshot.disks.layer_bytes(row).map(|bytes| share(host.image_disk, bytes, &time)).into();
+            container["logs"] = snapshot.disks.log_bytes(row).map(|bytes| share(host.image_disk, bytes, &time)).into();
             container
         };
         let mut pod = usage(snapshot, &total, rates.map(|all| all.iter().map(|one| one.usage.cpu_nano).sum()), &time);
@@ -101,7 +102,12 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
         let volumes: Vec<_> = snapshot.disks.volumes.iter().filter(|volume| volume.uid == total.owner.uid).collect();
         pod["volume"] =
             (!volumes.is_empty()).then(|| volumes.iter().map(|one| volume(one, &time)).collect::<Value>()).into();
-        let layers = snapshot.disks.layers.iter().filter(|layer| layer.uid == total.owner.uid).map(|layer| layer.bytes);
+        let layers = snapshot
+            .disks
+            .layers
+            .iter()
+            .filter(|(layer, _)| layer.uid == total.owner.uid)
+            .map(|(layer, _)| layer.bytes);
         let scratch = volumes.iter().filter(|volume| volume.is_ephemeral).map(|volume| volume.used_bytes);
         pod["ephemeral-storage"] =
             layers.chain(scratch).reduce(u64::saturating_add).map(|bytes| share(host.disk, bytes, &time)).into();

@@ -1,12 +1,15 @@
 //! Runs the node's stores of logs and usage: their upkeep, their export, and the API servers' queries.
 
 mod export;
+mod journal;
 mod options;
 mod routes;
 mod searches;
+mod stopped_runs;
 mod usage;
 
 pub use options::Options;
+pub use stopped_runs::StoppedRuns;
 
 use crate::agent::Agent;
 use crate::runtime::Runtime;
@@ -19,10 +22,11 @@ use kubus_client::internal::panics::fatal;
 use kubus_client::internal::task;
 use kubus_export::internal::Destinations;
 use kubus_telemetry::internal::{
-    Envelope, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, RouteQuery, STORES_NO_LOGS, SocketQuery, Sockets,
-    ThrottlingQuery, UsageQuery, nanoseconds, serve_queries,
+    Envelope, ExitQuery, ImageQuery, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, RouteQuery, STORES_NO_LOGS,
+    SocketQuery, Sockets, SpaceQuery, ThrottlingQuery, UsageQuery, nanoseconds, serve_queries,
 };
 use routes::Routes;
+use std::future::ready;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -97,6 +101,7 @@ pub struct Telemetry {
     usage: Option<Arc<UsageStore>>,
     routes: Option<Arc<Routes>>,
     destinations: Destinations,
+    pub stopped_runs: Arc<StoppedRuns>,
 }
 
 impl Telemetry {
@@ -126,9 +131,14 @@ impl Telemetry {
 
     /// Starts its tasks, which run until the process ends.
     pub fn start(self, bus: &Bus, agent: &Agent) {
-        let Self { directory, logs, usage, routes, destinations } = self;
+        let Self { directory, logs, usage, routes, destinations, stopped_runs } = self;
         let (context, pods) = (agent.context().clone(), agent.pods().clone());
         let node = context.node.name.clone();
+        let journal = Arc::new(journal::Journal::default());
+        // A simulated node has no directory.
+        if !directory.as_os_str().is_empty() {
+            task::spawn(fatal(journal.clone().record(directory.clone(), node.clone(), pods.clone(), agent.stats())));
+        }
         let export = export::Export { destinations, directory, logs: logs.clone(), usage: usage.clone() };
         task::spawn(export.start(bus.clone(), node.clone()));
         if let Some(logs) = &logs {
@@ -149,6 +159,9 @@ impl Telemetry {
             let (pods, runtime) = (pods.clone(), context.runtime.clone());
             let routes = routes.clone();
             let searches = searches.clone();
+            let stopped_runs = stopped_runs.clone();
+            let journal = journal.clone();
+            let image_context = context.clone();
             let served = async move {
                 if query.name == LogQuery::NAME {
                     let store = logs
@@ -171,9 +184,15 @@ impl Telemetry {
                         })
                         .await
                 } else if query.name == SocketQuery::NAME {
-                    query.handle(|query| sockets(query, &pods, &*runtime)).await
+                    query.handle(|query| sockets(query, &pods, &*runtime, &stopped_runs)).await
                 } else if query.name == ThrottlingQuery::NAME {
                     query.handle(|query| usage::throttling(query, &pods, &*runtime)).await
+                } else if query.name == SpaceQuery::NAME {
+                    query.handle(|query: SpaceQuery| ready(Ok(journal.space(&query)))).await
+                } else if query.name == ExitQuery::NAME {
+                    query.handle(|query: ExitQuery| ready(Ok(journal.exits(&query, &pods)))).await
+                } else if query.name == ImageQuery::NAME {
+                    query.handle(|query| crate::image::loaded::respond(image_context, query)).await
                 } else if query.name == RouteQuery::NAME {
                     let routes = routes.ok_or_else(|| NodeError::failed("it stores no usage"))?;
                     query.handle(|query| routes.query(query)).await
@@ -187,13 +206,18 @@ impl Telemetry {
     }
 }
 
-async fn sockets(query: SocketQuery, pods: &Pods, runtime: &dyn Runtime) -> Result<Sockets, NodeError> {
+async fn sockets(
+    query: SocketQuery,
+    pods: &Pods,
+    runtime: &dyn Runtime,
+    stopped_runs: &StoppedRuns,
+) -> Result<Sockets, NodeError> {
     let sandbox = pods.in_api(&query.uid).and_then(|pod| pod.view.borrow().sandbox.clone());
     let sandbox = sandbox.ok_or_else(|| NodeError::failed("the pod has no network at the moment"))?;
     let listening = tokio::time::timeout(QUERY_TIME_LIMIT, runtime.listening(&sandbox)).await;
     let addresses = listening.map_err(NodeError::failed)?.map_err(NodeError::failed)?;
     let [tcp, udp] = addresses.map(|addresses| addresses.iter().map(ToString::to_string).collect());
-    Ok(Sockets { tcp, udp })
+    Ok(Sockets { tcp, udp, stopped: stopped_runs.in_sandbox(&sandbox) })
 }
 
 async fn in_turn<T: Send + 'static>(

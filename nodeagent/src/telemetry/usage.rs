@@ -14,9 +14,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Traffic is read at every third sample, and volumes at every twelfth, since both cost more than CPU and memory.
+/// Traffic is read at every third sample, since it costs more than CPU and memory.
 const TRAFFIC_EVERY: u64 = 3;
-const VOLUMES_EVERY: u64 = 12;
 /// The node's key among the pods' uids.
 const NODE: &str = "";
 
@@ -143,10 +142,7 @@ pub(super) async fn record(store: Arc<UsageStore>, context: Arc<Context>, pods: 
             recorder.add_traffic(counters.collect(), Instant::now());
         }
         let usage = between(&context.node.name, &before, &now);
-        // A new pod does not wait for the next round.
-        let is_new = |uid: &str| !before.containers.iter().any(|container| container.owner.uid == uid);
-        let has_new_pod = now.containers.iter().any(|container| container.own && is_new(&container.owner.uid));
-        let volumes = stats.volume_bytes(has_new_pod || count.is_multiple_of(VOLUMES_EVERY));
+        let volumes: Vec<_> = stats.volumes().into_iter().map(|volume| (volume.uid, volume.used_bytes)).collect();
         let (store, sample) = (store.clone(), recorder.sample(&usage, &pods, &volumes));
         let result = blocking(move || store.append(&sample)).await;
         if let Some(error) = result.as_ref().err().filter(|_| !has_failed) {

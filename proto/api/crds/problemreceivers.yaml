@@ -14,6 +14,7 @@ spec:
     additionalPrinterColumns:
     - {name: Inherited, type: boolean, jsonPath: .status.isInherited}
     - {name: Error, type: string, jsonPath: .status.error}
+    - {name: Test Error, type: string, jsonPath: .status.testError}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema:
       openAPIV3Schema:
@@ -39,6 +40,6 @@ spec:
                 type: string
                 nullable: true
               testError:
-                description: Why that test failed.
+                description: Why that test failed, until the receiver accepts a message.
                 type: string
                 nullable: true

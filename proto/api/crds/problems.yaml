@@ -53,9 +53,9 @@ spec:
             type: object
             properties:
               state:
-                description: A problem is Recovering while it has gone away but may come back.
+                description: A problem is Recovering while it has gone away but may come back, and Superseded while its objects fail from another problem.
                 type: string
-                enum: [Open, Silenced, Recovering, Resolved]
+                enum: [Open, Silenced, Superseded, Recovering, Resolved]
               severity:
                 description: The highest severity so far.
                 type: string
@@ -173,4 +173,73 @@ spec:
                       type: string
                       enum: [info, warning, critical]
                   required: [receiver, state]
+              receipts:
+                description: The last message about the open problem that each receiver has accepted, by the receiver's name.
+                type: object
+                additionalProperties:
+                  description: An accepted message.
+                  type: object
+                  properties:
+                    time:
+                      description: When it was accepted.
+                      type: string
+                      format: date-time
+                    update:
+                      description: The number of its last update, or 0.
+                      type: integer
+                      minimum: 0
+                    alerts:
+                      description: The alerts that are firing in an Alertmanager.
+                      type: array
+                      items:
+                        description: The labels in which an alert differs from the others.
+                        type: object
+                        properties:
+                          severity:
+                            description: The problem's severity at the time.
+                            type: string
+                            enum: [info, warning, critical]
+                          update:
+                            description: The number of the update that caused the alert, or 0.
+                            type: integer
+                            minimum: 0
+              updates:
+                description: The latest changes for which the receivers get the problem again.
+                type: array
+                items:
+                  description: A change.
+                  type: object
+                  properties:
+                    number:
+                      description: Counts from 1.
+                      type: integer
+                      minimum: 1
+                    kind:
+                      description: One more object fails, an object that was serving is critical, or the diagnosis is new.
+                      type: string
+                      enum: [spread, outage, cause]
+                    object:
+                      description: The object that the change is about.
+                      type: object
+                      properties:
+                        apiVersion:
+                          description: The API version.
+                          type: string
+                        kind:
+                          description: The kind, such as Deployment.
+                          type: string
+                        namespace:
+                          description: The namespace, or empty.
+                          type: string
+                        name:
+                          description: The name.
+                          type: string
+                    time:
+                      description: When the change was confirmed.
+                      type: string
+                      format: date-time
+                  required: [number, kind, object, time]
+              supersededBy:
+                description: The ID of the problem that the affected objects now fail from.
+                type: string
               conditions: {}

@@ -16,10 +16,10 @@ Kubus' own features are objects in the API group `kubus.io/v1alpha1`. Use them w
 and `explain`.
 
 - Their CRDs cannot be edited or deleted. Only Kubus writes a status.
-- The role `view` reads AutoCertificates, ClaimBackups and VolumeOperations. Bound in the whole cluster, it also reads
-  Problems and ProblemReceivers. `edit` and `admin` also create VolumeOperations. The rest is for `cluster-admin`.
+- The role `view` reads AutoCertificates, ClaimBackups, ReleaseGuards and VolumeOperations. Bound in the whole cluster, it also reads
+  Problems and ProblemReceivers. `edit` and `admin` also create ReleaseGuards and VolumeOperations. The rest is for `cluster-admin`.
 - Webhooks, admission policies and quotas apply to your requests, but not to Kubus' own writes of these kinds.
-- A ClusterBackup or VolumeOperation runs once. `kubus undo` skips it, a restore of the cluster marks an unfinished one as
+- A ClusterBackup, ReleaseGuard or VolumeOperation runs once. `kubus undo` skips it, a restore of the cluster marks an unfinished one as
   failed, and a copy that still has `spec.author` is refused. Exclude the group from tools such as Velero.
 ";
 /// The first column of `keys.tsv`, and the start of its section.

@@ -2,6 +2,7 @@
 
 mod checker;
 mod legacy;
+mod news;
 mod objects;
 mod problem;
 mod settings;
@@ -9,6 +10,7 @@ mod settings;
 /// For Kubus' other crates; not API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::news::{AlertLabels, Receipt, Update, UpdateKind};
     pub use crate::objects::{ProblemObject, ProblemReceiver, ProblemReceiverSpec, ProblemSpec, ProblemStatus};
     pub use crate::problem::{Delivery, Finding, PROBLEMS_PATH, Problem, ProblemList, Severity, Subject};
     pub use crate::settings::{

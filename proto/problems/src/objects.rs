@@ -1,12 +1,13 @@
 //! The kinds `Problem` and `ProblemReceiver`. Both are cluster-scoped: a problem outlives its namespace, and can name
 //! objects of several tenants.
 
+use crate::news::{Receipt, Update};
 use crate::problem::{Delivery, Finding, Problem, Severity, Subject};
 use crate::settings::ReceiverStatus;
 use jiff::Timestamp;
 use kubus_api::internal::{ClusterResourceScope, Condition, Kind, Object};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A stored [`Problem`], named by its ID.
 pub type ProblemObject = Object<ProblemSpec>;
@@ -45,6 +46,12 @@ pub struct ProblemStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     silenced_until: Option<Timestamp>,
     deliveries: Vec<StoredDelivery>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    receipts: BTreeMap<String, Receipt>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    updates: Vec<Update>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    superseded_by: Option<String>,
     conditions: Vec<Condition>,
 }
 
@@ -81,6 +88,9 @@ impl Problem {
             affected: self.affected.clone(),
             silenced_until: self.silenced_until,
             deliveries: self.deliveries.clone().into_iter().map(stored).collect(),
+            receipts: self.receipts.clone(),
+            updates: self.updates.clone(),
+            superseded_by: self.superseded_by.clone(),
             conditions: vec![Condition::new("Resolved", !self.is_open(), self.state(), "", changed)],
         };
         ProblemObject { status, ..Object::new("", &self.id, ProblemSpec { object: self.object.clone() }) }
@@ -102,6 +112,9 @@ impl Problem {
             affected: status.affected,
             silenced_until: status.silenced_until,
             deliveries: status.deliveries.into_iter().map(|stored| (stored.receiver, stored.delivery)).collect(),
+            receipts: status.receipts,
+            updates: status.updates,
+            superseded_by: status.superseded_by,
         })
     }
 }

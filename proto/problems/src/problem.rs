@@ -1,6 +1,7 @@
 //! A problem, and the part of it that the users of a namespace may see. Its JSON is served and sent to webhooks.
 
 use crate::checker::Unknown;
+use crate::news::{Receipt, Update};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,6 +138,15 @@ pub struct Problem {
     /// By the name of each receiver that it was routed to. This is the queue of notifications.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub deliveries: BTreeMap<String, Delivery>,
+    /// By the name of each receiver that has accepted it as open.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub receipts: BTreeMap<String, Receipt>,
+    /// The latest changes that are worth a message, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub updates: Vec<Update>,
+    /// The ID of the problem that its objects now fail from. It stays open until they work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub superseded_by: Option<String>,
 }
 
 impl Problem {
@@ -145,11 +155,17 @@ impl Problem {
         self.resolved.is_none()
     }
 
-    /// `Open`, `Silenced`, `Recovering` or `Resolved`.
+    /// The number of its newest update, or 0.
+    pub fn last_update(&self) -> u32 {
+        self.updates.last().map_or(0, |update| update.number)
+    }
+
+    /// `Open`, `Silenced`, `Superseded`, `Recovering` or `Resolved`.
     pub fn state(&self) -> &'static str {
         match self {
             Self { resolved: Some(_), .. } => "Resolved",
             Self { ended: Some(_), .. } => "Recovering",
+            Self { superseded_by: Some(_), .. } => "Superseded",
             Self { silenced_until: Some(_), .. } => "Silenced",
             _ => "Open",
         }
@@ -168,6 +184,8 @@ impl Problem {
         }
         let is_visible = |object: &Subject| namespaces.contains(&object.namespace);
         self.deliveries.clear();
+        self.receipts.clear();
+        self.updates.retain(|update| is_visible(&update.object));
         self.affected.retain(is_visible);
         if !is_visible(&self.object) || !is_visible(&self.finding.subject) {
             let subject = self.affected.first().unwrap_or(&self.object).clone();

@@ -17,6 +17,9 @@ pub const SETTINGS_NAME: &str = "kubus-notifications";
 const KEY: &str = "settings";
 const RECEIVERS_LIMIT: usize = 32;
 const SILENCES_LIMIT: usize = 200;
+/// Leaves room for the problems in the shortest message.
+const LINK_LIMIT_BYTES: usize = 300;
+const SHORTEST_REMINDER_S: u64 = 60;
 
 /// The settings cannot be used. No message repeats a URL or a token.
 #[derive(Debug, thiserror::Error)]
@@ -32,8 +35,17 @@ pub enum SettingsError {
     Topic(String),
     #[error("the token of receiver {0} is not valid; it must be one word of printable ASCII characters")]
     Token(String),
-    #[error("a heartbeat carries no problems, so it takes no namespaces, severity or cluster name")]
+    #[error("a heartbeat carries no problems, so it takes no namespaces, severity, cluster name, link or reminder")]
     RoutedHeartbeat,
+    #[error(
+        "the dashboard URL of receiver {0} is not valid; use one such as https://HOST:6443/dashboard/, \
+         without a login, query or fragment"
+    )]
+    DashboardUrl(String),
+    #[error("the time between reminders must be at least 1m; 0 turns them off")]
+    ShortReminder,
+    #[error("Alertmanager sends its own reminders; set repeat_interval in its route, and --remind 0 here")]
+    RemindedAlertmanager,
     #[error("a cluster can have {RECEIVERS_LIMIT} receivers and {SILENCES_LIMIT} silences; remove one first")]
     TooMany,
 }
@@ -73,6 +85,12 @@ pub struct Receiver {
     pub severity: Severity,
     /// What messages call the cluster; empty for its ID.
     pub cluster_name: String,
+    /// Where its readers open the dashboard; empty for no links.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dashboard_url: Option<String>,
+    /// How often it gets a problem again that stays open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remind_seconds: Option<u64>,
     /// The ID of the cluster that first saw this URL. A copy of that cluster has another ID, and sends nothing.
     pub owner: Option<String>,
     /// Changes with each request for a test message.
@@ -89,10 +107,29 @@ impl Receiver {
         (address == host || uri.port().is_some()).then(|| format!("{scheme}://{address}"))
     }
 
+    /// The URL of a page of the dashboard. An empty namespace selects all.
+    pub fn link(&self, page: &str, namespace: &str) -> Option<String> {
+        let base = self.dashboard_url.as_ref().filter(|url| !url.is_empty())?.trim_end_matches('/');
+        let query = if namespace.is_empty() { "" } else { "?ns=" };
+        Some(format!("{}/dashboard/#/{page}{query}{namespace}", without_dashboard_path(base)))
+    }
+
+    /// Whether a URL has no login, query or markup, so that any message can have it as it is.
+    pub fn is_dashboard_url(url: &str) -> bool {
+        url.len() <= LINK_LIMIT_BYTES
+            && url.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/.-_~%[]".contains(&byte))
+            && Self { url: url.to_owned(), ..Self::default() }.origin().is_some()
+    }
+
     fn check(&self, name: &str) -> Result<(), SettingsError> {
         let cluster_name = Some(&self.cluster_name).filter(|name| !name.is_empty());
         let mut names = self.namespaces.iter().chain(cluster_name).map(String::as_str).chain([name]);
-        let is_routed = !self.namespaces.is_empty() || self.severity != Severity::default() || cluster_name.is_some();
+        let dashboard_url = self.dashboard_url.as_ref().filter(|url| !url.is_empty());
+        let is_routed = !self.namespaces.is_empty()
+            || self.severity != Severity::default()
+            || cluster_name.is_some()
+            || self.remind_seconds.is_some()
+            || dashboard_url.is_some();
         if let Some(invalid) = names.find(|name| !is_dns_label(name)) {
             Err(SettingsError::Name(invalid.to_owned()))
         } else if self.origin().is_none() {
@@ -103,10 +140,21 @@ impl Receiver {
             Err(SettingsError::Token(name.to_owned()))
         } else if self.format == Format::Heartbeat && is_routed {
             Err(SettingsError::RoutedHeartbeat)
+        } else if dashboard_url.is_some_and(|url| !Self::is_dashboard_url(url)) {
+            Err(SettingsError::DashboardUrl(name.to_owned()))
+        } else if self.remind_seconds.is_some_and(|seconds| seconds < SHORTEST_REMINDER_S) {
+            Err(SettingsError::ShortReminder)
+        } else if self.format == Format::Alertmanager && self.remind_seconds.is_some() {
+            Err(SettingsError::RemindedAlertmanager)
         } else {
             Ok(())
         }
     }
+}
+
+/// The gateway's URL. `dashboard` can also be the name of its host.
+fn without_dashboard_path(url: &str) -> &str {
+    url.strip_suffix("/dashboard").filter(|gateway| !gateway.ends_with('/')).unwrap_or(url)
 }
 
 /// Holds back the notifications of the problems that match all of its non-empty fields.
@@ -181,6 +229,6 @@ pub struct ReceiverStatus {
     pub error: Option<String>,
     /// The last [`Receiver::test`] that was attempted.
     pub test: Option<String>,
-    /// Why that failed.
+    /// Why that failed, until the receiver accepts a message.
     pub test_error: Option<String>,
 }

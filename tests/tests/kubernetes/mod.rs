@@ -7,6 +7,7 @@ mod cron;
 mod definitions;
 mod differential;
 mod generated;
+mod import;
 mod monitoring;
 mod network;
 pub mod node;
@@ -14,6 +15,7 @@ mod pods;
 mod quotas;
 mod requests;
 mod stored_objects;
+mod watches;
 
 use kubus_tests::https::{Answer, Https};
 use kubus_tests::{Cluster, require, tools};

@@ -87,10 +87,28 @@ async fn statistics_and_methods_agree_with_kubernetes() {
     // First, because a DELETE of /metrics resets those of kube-apiserver.
     let seats = r#"apiserver_flowcontrol_nominal_limit_seats{priority_level="catch-all"}"#;
     assert!(reference.client.get("/metrics").await.text().contains(seats));
-    assert!(kubus.get("/metrics/apiserver-1").await.text().contains(seats));
+    assert!(kubus.get("/metrics").await.text().contains(seats));
+    for (client, path) in [(&reference.client, "/metrics"), (&kubus, "/metrics/apiserver-1")] {
+        // An administrator's requests are exempt.
+        client.showing(None).get("/version").await;
+        let metrics = client.get(path).await.text();
+        assert!(metrics.contains(seats));
+        for name in ["dispatched_requests_total", "current_executing_requests", "current_inqueue_requests"] {
+            assert!(metrics.contains(&format!("apiserver_flowcontrol_{name}{{flow_schema=")), "{path} lacks {name}");
+        }
+    }
 
     let (ours, theirs) = tokio::join!(fields(&kubus, "first"), fields(&reference.client, NODE_NAME));
     let mut found: Vec<String> = theirs.difference(&ours).cloned().collect();
+
+    for (client, node) in [(&kubus, "first"), (&reference.client, NODE_NAME)] {
+        let listing = client.get(&format!("/api/v1/nodes/{node}/proxy/logs/")).await.text();
+        assert!(listing.contains("pods/</a>"), "{node}: {listing}");
+    }
+    cluster.run("kubus create clusterrole proxy --verb=get --resource=nodes/proxy");
+    cluster.run("kubus create clusterrolebinding proxy --clusterrole=proxy --user=monitor");
+    let refused = kubus.ask("GET", "/api/v1/nodes/first/proxy/logs/", &["impersonate-user: monitor"], "").await;
+    assert!(refused.code == 403 && refused.text().contains("nodes/log"), "{}", refused.text());
 
     let address = cluster.run("kubus get node first -o jsonpath={.status.addresses[0].address}");
     let apis = [kubus.port, reference.client.port].map(|port| format!("localhost:{port}"));

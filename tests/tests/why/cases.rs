@@ -61,7 +61,7 @@ fn containers() -> Vec<Case> {
                 ),
                 "",
             )
-            .expect("pod/p", "pod/p StartupProbeFailed", "port 81"),
+            .expect("pod/p", "pod/p StartupProbeFailed", "port 81, but the pod listens on"),
         Case::new("readiness")
             .pod(
                 &format!(
@@ -115,7 +115,7 @@ fn configuration() -> Vec<Case> {
             .expect("pod/p", "configmap/site KeyNotFound", "has no key typo"),
         Case::new("pull-secret")
             .pod("image: '<<localhost:1/private:1|nginx:1.14.2>>'", "imagePullSecrets: [{name: registry}]")
-            .expect("pod/p", "secret/registry SecretNotFound", "pull secret"),
+            .expect("pod/p", "pod/p ImagePullBackOff", "possibly: secret/registry does not exist"),
         Case::new("host-path")
             .pod(
                 "volumeMounts: [{name: v, mountPath: /v}]",
@@ -272,7 +272,7 @@ fn network() -> Vec<Case> {
     };
     let policy = |app: &str, rules: &str| format!("spec: {{podSelector: {{matchLabels: {{app: {app}}}}}, {rules}}}");
     let client = |url: &str| {
-        spec(&format!("env: [{{name: API, value: '{url}'}}], command: [sh, -c, '<<exit 1|sleep 999>>']"), "")
+        spec(&format!("env: [{{name: API, value: '{url}'}}], command: [sh, -c, '<<busybox wget $API|sleep 999>>']"), "")
     };
     let web = ("web", "80");
     vec![

@@ -3,6 +3,7 @@
 use super::CONTROLLER_TIMEOUT_S;
 use crate::finding::Finding;
 use crate::object::Object;
+use crate::phrase::{Name, Quote, phrase};
 use crate::view::View;
 use kubus_acme_types::internal::{AutoCertificateSpec, REQUEST_KEY, Reason, event_prefix};
 use kubus_api::internal::{API_VERSION, Kind};
@@ -28,14 +29,14 @@ pub fn problem(view: &View, source: &Object, secret: &str, symptom: Option<Findi
             return Some(symptom.evidence([line]).next("kubus status"));
         }
         let health = view.overdue(source.created(), CONTROLLER_TIMEOUT_S);
-        let summary = format!("gets no {subject}: no event shows an attempt, so acme-email may not be set");
+        let summary = phrase!("gets no {}: no event shows an attempt, so acme-email may not be set", Name(&subject));
         return Some(Finding::new(health, "AcmeNotConfigured", summary).next("kubus up --acme-email ADDRESS"));
     };
     if event.reason == Reason::StateUnknown.as_str() {
         view.skip(format!("the renewal of the {subject}: {}", &event.message[prefix.len()..]));
         symptom
     } else if event.is_warning {
-        let summary = format!("gets no new {subject}: {}", &event.message[prefix.len()..]);
+        let summary = phrase!("gets no new {}{}", Name(&subject), Quote(&event.message[prefix.len()..]));
         let state = symptom.and_then(|symptom| symptom.cause).map(|cause| cause.message);
         Some(Finding::unhealthy(event.reason, summary).evidence(state))
     } else if event.reason == Reason::CertificatePending.as_str() {

@@ -4,6 +4,7 @@ use super::{conditions, follow, service};
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
+use crate::phrase::{Name, Phrase, phrase};
 use crate::report::ObjectRef;
 use crate::text::{quoted, word_after};
 use crate::typed::{Event, Quota};
@@ -61,24 +62,24 @@ fn defaults_behind(view: &View, owner: &Object, message: &str) -> Vec<String> {
 }
 
 fn cause(view: &View, namespace: &str, message: &str, summary: &str) -> Option<Finding> {
-    let refused_by = |reason: &str, object: ObjectRef, predicate: &str| {
+    let refused_by = |reason: &str, object: ObjectRef, predicate: Phrase| {
         let next = object.command("describe");
         Some(Finding::unhealthy(reason, summary).caused_by(object, predicate).next(next))
     };
     if let Some(quota) = word_after(message, "exceeded quota: ") {
-        return refused_by("QuotaExceeded", ObjectRef::new(QUOTA, namespace, quota), "is exceeded");
+        return refused_by("QuotaExceeded", ObjectRef::new(QUOTA, namespace, quota), phrase!("is exceeded"));
     }
     if let Some(quota) = word_after(message, "failed quota: ") {
-        let predicate = "requires requests or limits that the pod does not set";
+        let predicate = phrase!("requires requests or limits that the pod does not set");
         return refused_by("QuotaRequiresResources", ObjectRef::new(QUOTA, namespace, quota), predicate);
     }
     if let Some(level) = word_after(message, "violates PodSecurity ") {
-        let predicate = format!("enforces the Pod Security level {level}");
-        return refused_by("PodSecurity", ObjectRef::new(NAMESPACE, "", namespace), &predicate);
+        let predicate = phrase!("enforces the Pod Security level {}", Name(level));
+        return refused_by("PodSecurity", ObjectRef::new(NAMESPACE, "", namespace), predicate);
     }
     if let Some(policy) = word_after(message, "ValidatingAdmissionPolicy ") {
         let kind = (VALIDATING_WEBHOOKS.0, "ValidatingAdmissionPolicy");
-        return refused_by("PolicyDenied", ObjectRef::new(kind, "", policy), "denies the request");
+        return refused_by("PolicyDenied", ObjectRef::new(kind, "", policy), phrase!("denies the request"));
     }
     for (marker, kind, namespace) in [
         ("serviceaccount \"", SERVICE_ACCOUNT, namespace),
@@ -101,7 +102,7 @@ fn cause(view: &View, namespace: &str, message: &str, summary: &str) -> Option<F
             bounds.flatten().flatten().any(|(_, amount)| message.contains(&format!(" is {}", amount.0)))
         };
         let range = ranges.iter().find(mentions).or(ranges.first())?;
-        return refused_by("LimitRangeViolated", range.reference(), "does not allow these requests or limits");
+        return refused_by("LimitRangeViolated", range.reference(), phrase!("does not allow these requests or limits"));
     }
     let failed = word_after(message, "failed calling webhook ");
     let hook = failed.or(word_after(message, "admission webhook "))?;
@@ -111,9 +112,11 @@ fn cause(view: &View, namespace: &str, message: &str, summary: &str) -> Option<F
     let object = configuration.reference();
     match failed {
         Some(_) => follow(view, Lookup::Found(configuration), summary).or_else(|| {
-            refused_by("WebhookFailed", object, &format!("has the webhook {hook}, which cannot be called"))
+            refused_by("WebhookFailed", object, phrase!("has the webhook {}, which cannot be called", Name(hook)))
         }),
-        None => refused_by("WebhookDenied", object, &format!("has the webhook {hook}, which denies the request")),
+        None => {
+            refused_by("WebhookDenied", object, phrase!("has the webhook {}, which denies the request", Name(hook)))
+        }
     }
 }
 
@@ -156,7 +159,7 @@ pub fn quota(view: &View, quota: Quota) -> Finding {
     let sets = view.list(REPLICA_SET, quota.namespace(), Filter::All).unwrap_or_default();
     let mut refusals = sets.iter().filter_map(|set| set.condition("ReplicaFailure", "True")).map(|found| found.message);
     match refusals.find(|refusal| word_after(refusal, "exceeded quota: ") == Some(quota.name())) {
-        Some(refusal) => Finding::unhealthy("QuotaExceeded", "is exceeded").evidence([refusal]).evidence(full),
+        Some(refusal) => Finding::unhealthy("QuotaExceeded", phrase!("is exceeded")).evidence([refusal]).evidence(full),
         None => Finding::healthy("is not holding back any ReplicaSet").evidence(full),
     }
 }

@@ -1,24 +1,29 @@
 //! Diagnoses Jobs and CronJobs.
 
-use super::{CONTROLLER_TIMEOUT_S, admission, diagnose, pods};
+use super::{CONTROLLER_TIMEOUT_S, admission, diagnose, pods, schedule};
 use crate::cache::Filter;
 use crate::finding::{Finding, Log};
 use crate::object::Object;
+use crate::phrase::{Name, Quote, phrase};
 use crate::typed::{CronJob, Event, Job, OrEmpty, time};
 use crate::view::{JOB, View};
+use kubus_proto::duration::human;
 use kubus_proto::internal::sort::SharedSort;
+
+/// How long a Job without a deadline of its own may run, in seconds.
+const LONG_RUN_S: i64 = 12 * 3_600;
 
 fn suspended(object: &Object) -> Finding {
     let patch = r#"-p '{"spec":{"suspend":false}}'"#;
-    Finding::unhealthy("Suspended", "is suspended").next(format!("{} {patch}", object.reference().command("patch")))
+    Finding::unhealthy("Suspended", phrase!("is suspended"))
+        .next(format!("{} {patch}", object.reference().command("patch")))
 }
 
 /// Adds what the nodes have kept of the logs of a workload whose pods are gone.
 fn with_stored_log(workload: &Object, mut finding: Finding) -> Finding {
     let of = workload.reference();
     let next = format!("{} --search .", of.command("logs"));
-    finding.log =
-        Some(Log { of, container: String::new(), previous: false, since: workload.created(), is_of_ready: false });
+    finding.log = Some(Log { of, since: workload.created(), ..Log::default() });
     finding.next(next)
 }
 
@@ -30,7 +35,7 @@ pub fn job(view: &View, job: Job) -> Finding {
     }
     let failure = job.condition("Failed", "True").or(job.condition("FailureTarget", "True"));
     if let Some(failure) = failure.filter(|failure| failure.reason == "DeadlineExceeded") {
-        let summary = format!(
+        let summary = phrase!(
             "has failed: it ran longer than activeDeadlineSeconds ({})",
             spec.active_deadline_seconds.unwrap_or(0)
         );
@@ -42,14 +47,14 @@ pub fn job(view: &View, job: Job) -> Finding {
     let mut all = pods::selected(view, job.namespace(), spec.selector.as_ref()).unwrap_or_default();
     all.retain(|pod| pod.is_controlled_by(&job));
     if let Some(failure) = failure {
-        let summary = format!("has failed: {}", failure.message);
+        let summary = phrase!("has failed{}", Quote(failure.message));
         all.retain(|pod| pod.status.phase.or_empty() == "Failed" && !pod.is_deleting());
         let gone = "its pods are gone; with restartPolicy Never, failed pods are kept";
         return pods::problem(view, &all, &summary)
             .unwrap_or_else(|| with_stored_log(&job, Finding::unhealthy(failure.reason, summary).evidence([gone])));
     }
     let wanted = spec.completions.unwrap_or(1);
-    let summary = format!("has {succeeded} of {wanted} completions");
+    let summary = phrase!("has {} of {} completions", succeeded, wanted);
     let is_running = all.iter().any(|pod| pod.is_ready());
     // Retries are normal: a failure counts while the Job backs off, or once it repeats without any success.
     let is_failing = succeeded == 0 && (!is_running || failed > 1);
@@ -65,11 +70,33 @@ pub fn job(view: &View, job: Job) -> Finding {
             .unwrap_or_else(|| Finding::healthy(format!("is running, and {summary}"))),
         None if spec.parallelism == Some(0) => Finding::unhealthy("Suspended", "starts no pods: its parallelism is 0"),
         None if status.start_time.is_none() => {
-            let summary = "has not been started by its controller";
+            let summary = phrase!("has not been started by its controller");
             Finding::new(view.overdue(job.created(), CONTROLLER_TIMEOUT_S), "NotObserved", summary).next("kubus status")
         }
         None => Finding::progressing("Starting", summary),
     }
+}
+
+/// The warning about a Job that may hang.
+pub fn runs_long(view: &View, job: Job) -> Option<Finding> {
+    let age = view.age(Some(time(&job.status.start_time)?));
+    let is_unbounded = job.spec.active_deadline_seconds.is_none() && job.spec.suspend != Some(true);
+    (is_unbounded && !is_finished(&job) && age >= LONG_RUN_S).then(|| {
+        let summary =
+            phrase!("has been running for {}; if that is intended, set activeDeadlineSeconds", Name(human(age)));
+        Finding::unhealthy("JobRunsLong", summary).next(job.reference().command("logs"))
+    })
+}
+
+/// The same for the Jobs of a CronJob.
+pub fn has_long_run(view: &View, cron_job: &Object) -> Option<Finding> {
+    let jobs: Vec<Job> = view.list_of(cron_job.namespace(), Filter::Owner(cron_job.uid().into()))?;
+    let inner = jobs.into_iter().find_map(|job| Some(runs_long(view, job)?.about(job.reference())))?;
+    Some(Finding::through(phrase!("has a run that does not end"), inner))
+}
+
+fn is_finished(job: &Object) -> bool {
+    job.has_condition("Complete") || job.has_condition("Failed")
 }
 
 pub fn cron_job(view: &View, cron_job: CronJob) -> Finding {
@@ -81,11 +108,20 @@ pub fn cron_job(view: &View, cron_job: CronJob) -> Finding {
         return Finding::unknown("has Jobs that could not be read");
     };
     jobs.shared_sort_by_key(|job| std::cmp::Reverse((job.created(), job.name())));
-    let is_finished = |job: &&&Object| ["Complete", "Failed"].iter().any(|end| job.has_condition(end));
-    // A run that has only just started says less than the last finished one.
-    for (job, which) in [(jobs.first(), "latest"), (jobs.iter().find(is_finished), "last finished")] {
+    let scheduled = time(&status.last_schedule_time);
+    let succeeded = time(&status.last_successful_time);
+    // The history limits can keep a failed Job for longer than the success after it.
+    let is_current =
+        |job: &&Object| job.condition("Failed", "True").and_then(|failed| failed.since).or(job.created()) >= succeeded;
+    let current: Vec<&Object> = jobs.iter().copied().filter(is_current).collect();
+    // A run that has only just started says less than the earlier ones.
+    for (job, which) in [
+        (current.first(), "latest"),
+        (current.iter().find(|job| is_finished(job)), "last finished"),
+        (current.iter().rfind(|job| !is_finished(job)), "oldest active"),
+    ] {
         if let Some(inner) = job.map(|job| diagnose(view, job)).filter(Finding::is_unhealthy) {
-            let mut finding = Finding::through(format!("fails: its {which} Job does not succeed"), inner);
+            let mut finding = Finding::through(phrase!("fails: its {} Job does not succeed", which), inner);
             finding.suspects.push(cron_job.reference());
             finding.suspects.retain(|suspect| suspect.kind != "Job");
             return finding;
@@ -99,23 +135,25 @@ pub fn cron_job(view: &View, cron_job: CronJob) -> Finding {
         Some(("JobAlreadyActive", _)) => {
             if let Some(job) = jobs.iter().find(|job| !is_finished(job)).map(|job| job.reference()) {
                 let next = job.command("logs");
-                return Finding::unhealthy("JobAlreadyActive", "skips runs: its concurrencyPolicy is Forbid")
-                    .caused_by(job, "is still running")
+                return Finding::unhealthy("JobAlreadyActive", phrase!("skips runs: its concurrencyPolicy is Forbid"))
+                    .caused_by(job, phrase!("is still running"))
                     .next(next);
             }
         }
         Some(("SuccessfulCreate", _)) | None => {}
-        Some((reason, message)) => return Finding::unhealthy(reason, format!("cannot run: {message}")),
+        Some((reason, message)) => return Finding::unhealthy(reason, phrase!("cannot run{}", Quote(message))),
     }
-    let (scheduled, succeeded) = (time(&status.last_schedule_time), time(&status.last_successful_time));
-    match (scheduled, succeeded) {
-        _ if !status.active.or_empty().is_empty() => Finding::healthy("is running a Job"),
-        _ if !jobs.is_empty() => Finding::healthy("has no failure in its latest Job"),
-        (None, _) => Finding::healthy("is waiting for its first run"),
-        (_, Some(at)) if succeeded >= scheduled => Finding::healthy(format!("last succeeded at {at}")),
-        (Some(at), _) => {
-            let summary = format!("has no success since its run at {at}, whose Job is gone");
-            with_stored_log(&cron_job, Finding::unhealthy("JobFailed", summary))
-        }
+    let is_running = !status.active.or_empty().is_empty();
+    let newest = jobs.first().copied();
+    let is_gone = !is_running && newest.and_then(Object::created) < scheduled;
+    if let Some(at) = scheduled.filter(|_| is_gone && succeeded < scheduled) {
+        let summary = phrase!("has no success since its run at {}, whose Job is gone", at);
+        return with_stored_log(&cron_job, Finding::unhealthy("JobFailed", summary));
     }
+    schedule::overdue(view, cron_job, newest).unwrap_or_else(|| match succeeded {
+        _ if is_running => Finding::healthy("is running a Job"),
+        Some(at) => Finding::healthy(format!("last succeeded at {at}")),
+        None if newest.is_some() => Finding::healthy("has no failure in its latest Job"),
+        None => Finding::healthy("is waiting for its first run"),
+    })
 }

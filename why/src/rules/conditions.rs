@@ -47,6 +47,8 @@ const NEGATIVE: [&str; 12] = [
 const GOOD_PHASES: [&str; 9] =
     ["ready", "running", "active", "available", "healthy", "succeeded", "completed", "bound", "ok"];
 const BAD_PHASES: [&str; 7] = ["failed", "failure", "error", "errored", "degraded", "unhealthy", "invalid"];
+const PENDING_PHASES: [&str; 8] =
+    ["pending", "creating", "provisioning", "initializing", "installing", "progressing", "updating", "upgrading"];
 /// How long a warning event counts, in seconds.
 const WARNING_WINDOW_S: i64 = 600;
 /// The kinds that operators usually create.
@@ -73,6 +75,16 @@ pub fn problems(view: &View, status: &Value, subject: &str) -> Vec<Finding> {
         Some(Finding::new(health, reason, format!("{subject}has {kind}={status}{}", detail.unwrap_or_default())))
     };
     conditions_in(status).filter_map(problem).collect()
+}
+
+/// Whether a custom resource's controller reports that it is still at work. That is neither a problem nor a success.
+pub fn is_pending(object: &Object) -> bool {
+    let status = &object.json["status"];
+    let phase = status["phase"].as_str().unwrap_or(text(&status["state"]));
+    let is_open = |condition: Condition| expected(&condition) == Some("True") && condition.status == "Unknown";
+    let has_open_part = object.conditions().any(is_open) || PENDING_PHASES.contains(&&*phase.to_lowercase());
+    kubus_proto::kinds::by_kind(text(&object.json["apiVersion"]), object.kind()).is_none()
+        && (object.has_condition("Reconciling") || has_open_part && !object.has_condition("Ready"))
 }
 
 pub fn diagnose(view: &View, object: &Object) -> Finding {

@@ -2,6 +2,7 @@
 
 use crate::cache::Filter;
 use crate::finding::Finding;
+use crate::phrase::phrase;
 use crate::text::{enumerate, labels_text};
 use crate::typed::{Labels, OrEmpty};
 use crate::view::View;
@@ -32,10 +33,13 @@ pub fn without_pods(view: &View, workload: &Workload) -> Finding {
         return Finding::healthy(format!("needs no pods: no node has the label {}", enumerate(&Vec::from_iter(names))));
     }
     let selector = spec.map(|spec| labels_text(spec.node_selector.or_empty())).unwrap_or_default();
-    Finding::unhealthy("NoMatchingNode", "has no pods: its nodeSelector, affinity and tolerations allow no node")
-        .evidence((!selector.is_empty()).then(|| format!("its nodeSelector is {selector}")))
-        .evidence(near_miss.map(|(key, value)| format!("a node has the label {key}={value}")))
-        .next("kubus get nodes --show-labels")
+    Finding::unhealthy(
+        "NoMatchingNode",
+        phrase!("has no pods: its nodeSelector, affinity and tolerations allow no node"),
+    )
+    .evidence((!selector.is_empty()).then(|| format!("its nodeSelector is {selector}")))
+    .evidence(near_miss.map(|(key, value)| format!("a node has the label {key}={value}")))
+    .next("kubus get nodes --show-labels")
 }
 
 /// The node labels that a pod asks for. An empty value stands for any.

@@ -5,6 +5,7 @@ use super::{diagnose as diagnose_any, follow, storage};
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
+use crate::phrase::{Name, phrase};
 use crate::report::group_of;
 use crate::text::{enumerate, quoted};
 use crate::typed::{Claim, Event, OrEmpty, Pod, Volume};
@@ -57,7 +58,7 @@ pub fn diagnose(view: &View, object: &Object) -> Finding {
             .evidence(conditions.map(|found| found.message));
     };
     let patch = quoted(&json!({"metadata": {"finalizers": rest}}).to_string());
-    let summary = format!("is terminating: no controller has removed its finalizer {}", finalizers.join(", "));
+    let summary = phrase!("is terminating: no controller has removed its finalizer {}", Name(finalizers.join(", ")));
     Finding::new(health, "FinalizerPending", summary)
         .evidence([format!("removing {first} by hand skips its cleanup; first check that its controller is running")])
         .next(format!("{} --type=merge -p {patch}", own.command("patch")))

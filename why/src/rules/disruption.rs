@@ -3,6 +3,7 @@
 use super::{placement, pods};
 use crate::cache::Filter;
 use crate::finding::Finding;
+use crate::phrase::phrase;
 use crate::text::counted;
 use crate::typed::Budget;
 use crate::view::{DAEMON_SET, DEPLOYMENT, STATEFUL_SET, View};
@@ -19,7 +20,7 @@ pub fn diagnose(view: &View, budget: Budget) -> Finding {
     }
     let (healthy, desired) = (status.current_healthy.unwrap_or(0), status.desired_healthy.unwrap_or(0));
     let summary =
-        format!("allows no eviction, which blocks node drains: it needs {desired} ready pods and has {healthy}");
+        phrase!("allows no eviction, which blocks node drains: it needs {} ready pods and has {}", desired, healthy);
     let selected = pods::selected(view, &own.namespace, budget.spec.selector.as_ref());
     if budget.annotation("federation.kubus.io/budget").is_some() && healthy >= desired {
         return Finding::healthy(
@@ -36,7 +37,7 @@ pub fn diagnose(view: &View, budget: Budget) -> Finding {
         if let Some(finding) = matching.find_map(|workload| placement::backend(view, workload.object)) {
             return finding;
         }
-        return Finding::unhealthy("SelectorMatchesNoPods", "has no effect: its selector matches no pod")
+        return Finding::unhealthy("SelectorMatchesNoPods", phrase!("has no effect: its selector matches no pod"))
             .next(own.command_in_namespace("get pods --show-labels"));
     }
     let mut selected = selected.unwrap_or_default();

@@ -3,6 +3,7 @@
 use super::{CONTROLLER_TIMEOUT_S, acme, conditions, diagnose, follow, requests, service, tls};
 use crate::finding::Finding;
 use crate::object::{Object, conditions_in};
+use crate::phrase::{Name, Phrase, phrase};
 use crate::view::{Kind, Lookup, View};
 use kubus_proto::internal::json::{items, list, text};
 use serde_json::Value;
@@ -21,7 +22,7 @@ fn is_kind(reference: &Value, default: &str) -> bool {
 }
 
 /// An object whose controller has not reported on its current generation.
-fn unprocessed(view: &View, object: &Object, summary: String) -> Finding {
+fn unprocessed(view: &View, object: &Object, summary: Phrase) -> Finding {
     Finding::new(view.overdue(object.created(), CONTROLLER_TIMEOUT_S), "NotObserved", summary)
 }
 
@@ -56,7 +57,7 @@ pub fn gateway(view: &View, gateway: &Object) -> Finding {
     problems.extend(conditions::problems(view, &gateway.json["status"], ""));
     Finding::worst(problems).unwrap_or_else(|| match gateway.condition("Programmed", "True") {
         Some(_) => Finding::healthy("is accepted and programmed"),
-        None => unprocessed(view, gateway, "has not been programmed by its controller".to_owned()),
+        None => unprocessed(view, gateway, phrase!("has not been programmed by its controller")),
     })
 }
 
@@ -64,7 +65,7 @@ pub fn route(view: &View, route: &Object) -> Finding {
     let parents = list(&route.json["spec"]["parentRefs"]);
     let mut problems = Vec::new();
     if parents.is_empty() {
-        let finding = Finding::unhealthy("NoParent", "gets no traffic: it has no parentRefs");
+        let finding = Finding::unhealthy("NoParent", phrase!("gets no traffic: it has no parentRefs"));
         problems.push(finding.next(route.reference().command("edit")));
     }
     let mut reported = Vec::new();
@@ -79,10 +80,18 @@ pub fn route(view: &View, route: &Object) -> Finding {
             let is_accepted = conditions_in(status).any(|found| found.kind == "Accepted" && found.status == "True");
             problems.extend(parent_problem(view, route, parent, is_accepted));
         }
+        // A mesh's controller need not report on the routes of a Service.
+        let is_of_mesh = parent["kind"] == "Service";
         let parent = text(&parent["name"]);
         reported.extend(conditions::problems(view, status, &format!("is attached to {parent}, where it ")));
-        if conditions_in(status).next().is_none() {
-            reported.push(unprocessed(view, route, format!("has not been accepted by the controller of {parent}")));
+        if is_of_mesh && conditions_in(status).next().is_none() {
+            view.skip(format!("whether a mesh applies it to service/{parent}"));
+        } else if conditions_in(status).next().is_none() {
+            reported.push(unprocessed(
+                view,
+                route,
+                phrase!("has not been accepted by the controller of {}", Name(parent)),
+            ));
         }
     }
     let backends = items(&route.json["spec"]["rules"]).flat_map(|rule| list(&rule["backendRefs"]));

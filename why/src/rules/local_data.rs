@@ -3,11 +3,13 @@
 use super::{node, pod, storage};
 use crate::cache::Filter;
 use crate::finding::Finding;
+use crate::phrase::{Name, Phrase, Private, phrase};
 use crate::report::ObjectRef;
 use crate::typed::{Claim, Event, OrEmpty, Pod};
-use crate::view::{CLAIM, Lookup, View};
+use crate::view::{CLAIM, Lookup, NODE, View};
 use k8s_openapi::api::core::v1;
 use kubus_api::internal::backups::{VOLUMES_LEDGER, newest_backup};
+use kubus_proto::selector::is_dns_label;
 use kubus_proto::storage::{HOSTNAME, LOCAL_FINALIZER, directory_of};
 
 /// The longest time between two events about the same problem, in seconds: of a node agent, and of the controller.
@@ -34,7 +36,7 @@ pub fn under(view: &View, pod: Pod) -> Option<Finding> {
             let claim = view.get_of::<v1::PersistentVolumeClaim>(pod.namespace(), &name).found();
             let finding = claim.and_then(|claim| outage(view, claim)).or_else(|| reported(view, pod, &name))?;
             let finding = finding.about(ObjectRef::new(CLAIM, pod.namespace(), &name));
-            Some(Finding::through(format!("is waiting for the data of its claim {name}"), finding))
+            Some(Finding::through(phrase!("is waiting for the data of its claim {}", Name(&name)), finding))
         })
     })
 }
@@ -50,32 +52,48 @@ fn outage(view: &View, claim: Claim) -> Option<Finding> {
     let [host] = expressions.find(|found| found.key == HOSTNAME && found.operator == "In")?.values.or_empty() else {
         return None;
     };
-    let state = match view.get_of::<v1::Node>("", host) {
-        Lookup::Found(node) if !node.has_condition("Ready") => "is not ready",
-        Lookup::Missing(_) => "no longer exists",
+    let failed_node = match view.get_of::<v1::Node>("", host) {
+        Lookup::Found(node) if !node.has_condition("Ready") => Some(node),
+        Lookup::Missing(_) => None,
         Lookup::Found(_) | Lookup::Unknown => return None,
     };
     let ledger = view.optional(|| view.get((kubus_api::internal::API_VERSION, "BackupLedger"), "", VOLUMES_LEDGER));
     let is_unknown = matches!(ledger, Lookup::Unknown);
     let ledger = ledger.found().map_or(&serde_json::Value::Null, |ledger| &ledger.json);
-    let advice = match newest_backup(ledger, volume.name(), |key| volume.annotation(key)) {
-        Some(backup) => format!(
-            "the newest backup with it is {backup}; bring the host back, or restore it on another; \
-             next: kubus backup restore --key FILE --claim {}/{} --to-node NODE",
-            claim.namespace(),
-            claim.name()
+    let (advice, next) = match newest_backup(ledger, volume.name(), |key| volume.annotation(key)) {
+        Some(backup) => (
+            phrase!("the newest backup with it is {}; bring the host back, or restore it on another", Name(&backup)),
+            Some(format!(
+                "kubus backup restore --key FILE --claim {}/{} --to-node NODE",
+                claim.namespace(),
+                claim.name()
+            )),
         ),
-        None if is_unknown => format!(
-            "bring the host back, or restore it on another; next: kubus get claimbackup {} -n {}",
-            claim.name(),
-            claim.namespace()
+        None if is_unknown => (
+            phrase!("bring the host back, or restore it on another"),
+            Some(format!("kubus get claimbackup {} -n {}", claim.name(), claim.namespace())),
         ),
-        None => format!(
-            "no backup of it is known; bring the host back, or delete the claim to give the data up; \
-             next: kubus status    # on the host of {host}"
-        ),
+        None => {
+            (phrase!("no backup of it is known; bring the host back, or delete the claim to give the data up"), None)
+        }
     };
-    Some(finding(&format!("is out of reach: it is in {path} on node {host}, which {state}; {advice}")))
+    let place =
+        phrase!("has data that is out of reach: it is in {} on node {}", Private(&path, "a directory"), Name(host));
+    let Some(node) = failed_node else {
+        let finding = Finding::unhealthy("VolumeUnavailable", phrase!("{}, which no longer exists; {}", place, advice));
+        return Some(finding.next(next.unwrap_or_else(|| check_host(host))));
+    };
+    let finding = Finding::through(phrase!("{}, which is not ready", place), super::diagnose(view, &node));
+    Some(finding.evidence([advice]).evidence(next.as_deref().map(last_resort)))
+}
+
+fn check_host(node: &str) -> String {
+    format!("kubus status    # on the host of {node}")
+}
+
+/// A restore loses what was written since the backup, so it is not the next step while the node may come back.
+fn last_resort(command: &str) -> Phrase {
+    format!("only if the host is lost: {command}").into()
 }
 
 /// What the node agent or the controller has reported on a pod. Only the agent sees a missing directory, and most users
@@ -114,10 +132,19 @@ fn may_read_nodes(view: &View, claim: &str, pod: Pod) -> bool {
 
 /// `predicate` completes "the data of the claim", and may end with the next step.
 fn finding(predicate: &str) -> Finding {
-    let reason = if predicate.starts_with("is missing") { "VolumeLost" } else { "VolumeUnavailable" };
-    let summary = |predicate: &str| format!("has data that {predicate}");
-    match predicate.split_once("; next: ") {
-        Some((problem, next)) => Finding::unhealthy(reason, summary(problem)).next(next),
-        None => Finding::unhealthy(reason, summary(predicate)),
+    let (problem, next) = predicate.split_once("; next: ").map_or((predicate, None), |(text, next)| (text, Some(next)));
+    let (reason, state) = match problem.starts_with("is missing") {
+        true => ("VolumeLost", "is missing"),
+        false => ("VolumeUnavailable", "is out of reach"),
+    };
+    let finding = Finding::unhealthy(reason, phrase!("has data that {}", Private(problem, state)));
+    let failed_node = problem.split_once(", which is not ready").and_then(|(place, _)| place.rsplit_once(" on node "));
+    match (failed_node.filter(|(_, node)| node.split('.').all(is_dns_label)), next) {
+        (Some((_, node)), _) => finding
+            .caused_by(ObjectRef::new(NODE, "", node), phrase!("is not ready"))
+            .evidence(next.map(last_resort))
+            .next(check_host(node)),
+        (None, Some(next)) => finding.next(next),
+        (None, None) => finding,
     }
 }

@@ -13,19 +13,24 @@ mod gateway;
 mod host_conflicts;
 mod hosts;
 mod ingress;
+mod ingress_secrets;
 mod local_data;
 pub mod neighbours;
 mod network_policy;
 mod node;
+pub mod outlook;
 mod placement;
 mod pod;
 mod pods;
 mod requests;
 pub mod rollout;
+mod schedule;
 mod service;
 mod sockets;
 mod storage;
+mod success;
 mod tls;
+mod unused;
 mod workload;
 
 pub use pod::event_without_values;
@@ -58,6 +63,9 @@ pub fn diagnose(view: &View, object: &Object) -> Finding {
     }
     view.findings.borrow_mut().insert(own.clone(), unknown);
     let mut finding = apply_rule(view, object);
+    if matches!(object.kind(), "Job" | "CronJob") {
+        finding = pod::from_stored_log(view, object, finding);
+    }
     if host_conflicts::KINDS.contains(&object.kind()) && !object.is_deleting() {
         finding = host_conflicts::with_conflicts(view, object, finding);
     }

@@ -1,10 +1,12 @@
 //! Finds the NetworkPolicy that blocks a connection, by the rules that the nodes enforce.
 
-use super::pods;
 use super::service::Target;
+use super::{pod, pods, success, unused};
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::text::{counted, enumerate, port_text};
+use crate::phrase::{Phrase, phrase};
+use crate::report::ObjectRef;
+use crate::text::{counted, enumerate, labels_text, port_text};
 use crate::typed::{OrEmpty, Pod, Policy};
 use crate::view::{NAMESPACE, View};
 use ipnet::IpNet;
@@ -35,8 +37,17 @@ struct Flow<'a> {
 /// The policy that lets no client at all reach a port of `server`.
 pub fn to(view: &View, server: Pod, port: Target, summary: &str) -> Option<Finding> {
     let flow = Flow { client: None, server, port };
-    let predicate = format!("allows no existing pod or address to reach port {}", port.number);
+    let predicate = phrase!("allows no existing pod or address to reach port {}", port.number);
     let policy = blocking(view, server, INGRESS, &flow)?;
+    // A client such as a CronJob has no pod between its runs.
+    let rules = applying(view, server, INGRESS)?.into_iter().flat_map(|policy| policy.spec.ingress.or_empty());
+    let open = rules.filter(|rule| {
+        rule.ports.or_empty().is_empty() || rule.ports.or_empty().iter().any(|port| has_port(port, &flow))
+    });
+    let mut local = open.flat_map(|rule| rule.from.or_empty()).filter(|peer| peer.namespace_selector.is_none());
+    if local.any(|peer| unused::has_template(view, server.namespace(), peer.pod_selector.as_ref())) {
+        return None;
+    }
     Some(blocked(policy, &predicate, summary).evidence(rules_text(policy)))
 }
 
@@ -45,7 +56,7 @@ pub fn between(view: &View, client: Pod, server: Pod, port: Target, summary: &st
     let flow = Flow { client: Some(client), server, port };
     let policy = blocking(view, client, EGRESS, &flow).or_else(|| blocking(view, server, INGRESS, &flow))?;
     let (from, to) = (client.reference(), server.reference());
-    let predicate = format!("does not allow {from} to reach port {} of {to}", port.number);
+    let predicate = phrase!("does not allow {} to reach port {} of {}", from, port.number, to);
     Some(blocked(policy, &predicate, summary).evidence(rules_text(policy)))
 }
 
@@ -61,9 +72,25 @@ pub fn from_ingress(view: &View, server: Pod, port: Target, summary: &str) -> Op
         any_allows(rules.into_iter().map(|rule| (rule.from, rule.ports)).collect(), None, &flow)
     };
     let policy = likeliest(policies.clone(), INGRESS).filter(|_| !policies.iter().any(may_admit))?;
-    let predicate = format!("does not allow the Ingress controller to reach port {} from other hosts", port.number);
+    let predicate = phrase!("does not allow the Ingress controller to reach port {} from other hosts", port.number);
     let advice = "add an ingress rule from the namespace kube-system";
     Some(blocked(policy, &predicate, summary).evidence(rules_text(policy)).evidence([advice]))
+}
+
+/// The policy that lets `pod` reach no port of an address that is not a pod's.
+pub fn to_address(view: &View, pod: Pod, address: IpAddr) -> Option<ObjectRef> {
+    let policies = applying(view, pod, EGRESS)?;
+    let covers = |cidr: &String| cidr.parse::<IpNet>().is_ok_and(|range| range.contains(&address));
+    let is_allowed = policies.iter().flat_map(|policy| policy.spec.egress.or_empty()).any(|rule| {
+        let ports = rule.ports.or_empty();
+        let is_for_dns =
+            !ports.is_empty() && ports.iter().all(|port| port.port == Some(IntOrString::Int(DNS.number.into())));
+        let mut blocks = rule.to.or_empty().iter().flat_map(|peer| &peer.ip_block);
+        !is_for_dns
+            && (rule.to.or_empty().is_empty()
+                || blocks.any(|block| covers(&block.cidr) && !block.except.or_empty().iter().any(covers)))
+    });
+    likeliest(policies, EGRESS).filter(|_| !is_allowed).map(|policy| policy.reference())
 }
 
 /// What each rule of a policy allows.
@@ -99,7 +126,7 @@ fn rules_text(policy: Policy) -> Vec<String> {
     lines.collect()
 }
 
-/// The policy that lets `pod` connect to other pods, but certainly not look up their names.
+/// The policy that certainly keeps `pod` from looking up names. The caller must know that it needs to.
 pub fn without_dns(view: &View, pod: Pod, summary: &str) -> Option<Finding> {
     let uses_dns = matches!(pod.spec.dns_policy.or_empty(), "" | "ClusterFirst") && pod.namespace() != "kube-system";
     let policies = view.optional(|| applying(view, pod, EGRESS)).filter(|_| uses_dns)?;
@@ -110,17 +137,15 @@ pub fn without_dns(view: &View, pod: Pod, summary: &str) -> Option<Finding> {
         (peers.is_empty() || peers.iter().any(leaves_namespace))
             && (ports.is_empty() || ports.iter().any(|port| has_port(port, &flow)))
     });
-    // A pod that may reach only addresses, or nothing, needs no names.
-    let needs_names = |policy: &Policy| {
-        let mut peers = policy.spec.egress.or_empty().iter().map(|rule| rule.to.or_empty());
-        peers.any(|peers| peers.is_empty() || peers.iter().any(|peer| peer.ip_block.is_none()))
-    };
-    let policy = policies.into_iter().find(needs_names).filter(|_| !may_allow)?;
+    let policy = likeliest(policies, EGRESS).filter(|_| !may_allow)?;
     let advice = "add an egress rule for port 53, UDP and TCP, to the namespace kube-system";
-    Some(blocked(policy, "allows no DNS queries", &format!("{summary}; it cannot resolve names")).evidence([advice]))
+    Some(
+        blocked(policy, &phrase!("allows no DNS queries"), &format!("{summary}; it cannot resolve names"))
+            .evidence([advice]),
+    )
 }
 
-fn blocked(policy: Policy, predicate: &str, summary: &str) -> Finding {
+fn blocked(policy: Policy, predicate: &Phrase, summary: &str) -> Finding {
     let policy = policy.reference();
     let next = policy.command("describe");
     Finding::unhealthy(BLOCKED, summary).caused_by(policy, predicate).next(next)
@@ -254,7 +279,16 @@ pub fn diagnose(view: &View, policy: Policy) -> Finding {
     let is_for_all = selector
         .is_none_or(|own| own.match_labels.or_empty().is_empty() && own.match_expressions.or_empty().is_empty());
     if pods.is_empty() && !is_for_all {
-        return Finding::unhealthy("SelectorMatchesNoPods", "has no effect: its podSelector matches no pod")
+        if unused::has_template(view, &own.namespace, selector) {
+            return Finding::healthy("applies to a workload that has no pods at the moment");
+        }
+        let Some(meant) =
+            selector.and_then(|selector| unused::near_miss(view, &own.namespace, selector.match_labels.or_empty()))
+        else {
+            return Finding::unknown("has no effect at the moment: its podSelector matches no pod");
+        };
+        return Finding::unhealthy("SelectorMatchesNoPods", phrase!("has no effect: its podSelector matches no pod"))
+            .evidence([format!("the closest is {}, with {}", meant.reference(), labels_text(meant.labels()))])
             .next(own.command_in_namespace("get pods --show-labels"));
     }
     let node = pods.first().and_then(|pod| super::node::of(view, *pod));
@@ -262,7 +296,10 @@ pub fn diagnose(view: &View, policy: Policy) -> Finding {
         finding.summary = "is not enforced".to_owned();
         return finding;
     }
-    let unresolving = pods.first().and_then(|pod| without_dns(view, *pod, &format!("isolates {}", pod.reference())));
+    let unresolving = pods.first().and_then(|pod| {
+        pod::without_dns(view, *pod, &format!("isolates {}", pod.reference()))
+            .filter(|finding| !success::of_pod(view, *pod, finding))
+    });
     if let Some(finding) = unresolving.filter(|finding| finding.path.first() == Some(&own)) {
         return finding;
     }

@@ -3,6 +3,7 @@
 use super::pods;
 use crate::cache::Filter;
 use crate::finding::Finding;
+use crate::phrase::{Name, Quote, phrase};
 use crate::text::quoted;
 use crate::typed::{Budget, Node, OrEmpty, Pod};
 use crate::view::{Lookup, View};
@@ -13,7 +14,7 @@ pub fn diagnose(view: &View, node: Node) -> Finding {
     let mut problems = Vec::from_iter(not_ready(view, node));
     for condition in node.conditions().filter(|condition| condition.kind != "Ready" && condition.status == "True") {
         let kind = condition.kind;
-        let finding = Finding::unhealthy(kind, format!("has the condition {kind}: {}", condition.message));
+        let finding = Finding::unhealthy(kind, phrase!("has the condition {}{}", Name(kind), Quote(condition.message)));
         problems.push(match kind {
             POD_SYNC_STALLED => finding.next(format!("kubus status    # on the host of {}", node.name())),
             _ if kind.starts_with("Network") => finding.next("kubus doctor"),
@@ -24,7 +25,7 @@ pub fn diagnose(view: &View, node: Node) -> Finding {
         // For a pod that waits for this node, the cordon itself is the cause.
         let is_subject = view.findings.borrow().len() == 1;
         problems.extend(is_subject.then(|| view.optional(|| blocked_drain(view, node))).flatten());
-        let finding = Finding::unhealthy("Cordoned", "is cordoned and accepts no new pods");
+        let finding = Finding::unhealthy("Cordoned", phrase!("is cordoned and accepts no new pods"));
         problems.push(finding.next(format!("kubus uncordon {}", quoted(node.name()))));
     }
     let taints =
@@ -58,15 +59,19 @@ fn not_ready(view: &View, node: Node) -> Option<Finding> {
     let finding = match node.conditions().find(|condition| condition.kind == "Ready") {
         Some(ready) if ready.status == "True" => return None,
         Some(ready) if ready.status == "Unknown" => {
-            let since = ready.since.map(|since| since.to_string()).unwrap_or_default();
-            let mut finding = Finding::unhealthy("NodeUnreachable", format!("has been unreachable since {since}"));
+            let mut finding =
+                Finding::unhealthy("NodeUnreachable", phrase!("has been unreachable since {}", ready.since));
             finding.since = ready.since;
             finding.evidence([ready.message])
         }
-        Some(ready) => Finding::unhealthy("NodeNotReady", format!("is not ready: {}", ready.message)),
+        Some(ready) => Finding::unhealthy("NodeNotReady", phrase!("is not ready{}", Quote(ready.message))),
         None => {
             let health = view.overdue(node.created(), super::CONTROLLER_TIMEOUT_S);
-            Finding::new(health, "NodeNotReady", "has never reported its status: its node agent has not started")
+            Finding::new(
+                health,
+                "NodeNotReady",
+                phrase!("has never reported its status: its node agent has not started"),
+            )
         }
     };
     Some(finding.next(format!("kubus status    # on the host of {}", node.name())))
@@ -75,7 +80,7 @@ fn not_ready(view: &View, node: Node) -> Option<Finding> {
 /// The failure of a pod's node, if it keeps the pod from starting, running or stopping.
 pub fn failure_under(view: &View, pod: Pod) -> Option<Finding> {
     let state = if pod.is_deleting() { "cannot terminate" } else { "is not ready" };
-    let summary = format!("{state}: its node {} has failed", pod.node());
+    let summary = phrase!("{}: its node {} has failed", state, Name(pod.node()));
     match view.get_of::<v1::Node>("", pod.node()) {
         Lookup::Found(node) => {
             let needs_network = pod.spec.host_network != Some(true) && !pod.is_deleting();
@@ -98,7 +103,7 @@ pub fn of<'a>(view: &View<'a>, pod: Pod) -> Option<Node<'a>> {
 /// The failure of a node that runs pods but does not route Services.
 pub fn routing_failure(view: &View, node: Node) -> Option<Finding> {
     let is_unprivileged = node.condition("NetworkDegraded", "True").is_some_and(|c| c.reason == "NotPrivileged");
-    let summary = format!("is not routed on {}", node.reference());
+    let summary = phrase!("is not routed on {}", node.reference());
     let is_down = is_unprivileged || node.has_condition("NetworkUnavailable");
     is_down.then(|| Finding::through(summary, super::diagnose(view, &node)))
 }

@@ -3,6 +3,7 @@
 use super::{pod, pod::Status};
 use crate::cache::Filter;
 use crate::finding::Finding;
+use crate::phrase::Phrase;
 use crate::report::ObjectRef;
 use crate::typed::{Labels, OrEmpty, Pod};
 use crate::view::{DEPLOYMENT, View};
@@ -84,7 +85,7 @@ pub fn matcher(selector: Option<&LabelSelector>) -> impl Fn(&Labels) -> bool + u
 }
 
 /// The worst problem of `pods` as the cause of `summary`, with the other problems as evidence.
-pub fn problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
+pub fn problem(view: &View, pods: &[Pod], summary: impl Into<Phrase>) -> Option<Finding> {
     let mut states: BTreeMap<String, Vec<Pod>> = BTreeMap::new();
     for pod in pods.iter().copied().filter(|pod| !pod::is_settled(view, *pod)) {
         states.entry(state(pod)).or_default().push(pod);
@@ -109,7 +110,7 @@ pub fn problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
 }
 
 /// The problem that ready `pods` have beyond their status, as the cause of `summary`.
-pub fn latent_problem(view: &View, pods: &[Pod], summary: &str) -> Option<Finding> {
+pub fn latent_problem(view: &View, pods: &[Pod], summary: impl Into<Phrase>) -> Option<Finding> {
     let mut ready: Vec<Pod> = pods.iter().copied().filter(|pod| pod.is_ready()).collect();
     // The container that started first has the oldest configuration.
     ready.shared_sort_by_key(|pod| (pod.statuses().filter_map(Status::running_since).min(), pod.object.name()));

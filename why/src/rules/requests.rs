@@ -2,6 +2,8 @@
 
 use super::{gateway, ingress, pod, pods, service};
 use crate::finding::Finding;
+use crate::health::{FAILURES_MINIMUM, Grade, Requests};
+use crate::phrase::{Name, Phrase, phrase};
 use crate::report::ObjectRef;
 use crate::text::{counted, enumerate, has_any};
 use crate::typed::{Ingress, OrEmpty, Pod, Service};
@@ -11,18 +13,22 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::internal::sort::SharedSort;
 use kubus_telemetry::internal::{RouteCounts, RouteKey, RoutePoint, RouteSeries};
 
-/// The fewest failed requests that make a finding.
-const FAILURES_MINIMUM: u64 = 3;
 /// The verdict is about the latest requests: at least this many, and those of at least this time.
 const SAMPLE_REQUESTS: u64 = 10;
 const SAMPLE_MS: i64 = 30_000;
 /// So many successes in a row end a failure.
 const RECOVERY_REQUESTS: u64 = 5;
-/// A series is read in detail if one in this many of its requests has failed.
+/// A smaller share of failures is judged by more requests. It must last for [`SAMPLE_MS`] and show in this many windows,
+/// so that the errors of one stopping pod do not count.
+const LONG_SAMPLE_REQUESTS: u64 = 200;
+const LONG_SAMPLE_MS: i64 = 120_000;
+const WINDOWS_MINIMUM: usize = 3;
+/// It has ended after a run of successes in which this many failures were to be expected.
+const RECOVERY_FAILURES: f64 = 7.0;
+/// A backend is examined if one in this many of its requests has failed, or its latest requests are not served.
 const SUSPECT_RATIO: u64 = 40;
 /// The most workloads behind one Service whose logs are compared.
 const WORKLOADS_LIMIT: usize = 4;
-const REASON: &str = "RequestsFail";
 
 /// A route's backend that has ready pods, and its requests.
 struct Backend<'a> {
@@ -32,12 +38,18 @@ struct Backend<'a> {
     /// The newest first.
     pods: Vec<Pod<'a>>,
     latest: RouteCounts,
+    /// Whether `latest` is the long sample, because only that shows a failure.
+    is_degraded: bool,
     total: RouteCounts,
 }
 
 /// The objects show whether pods are ready now, so requests that found none are no evidence.
 fn failures(counts: &RouteCounts) -> u64 {
     counts.errors.saturating_sub(counts.unavailable)
+}
+
+fn results(counts: &RouteCounts) -> Requests {
+    Requests { failed: failures(counts), ..Requests::from_counts(counts) }
 }
 
 fn unserved(counts: &RouteCounts) -> u64 {
@@ -71,6 +83,30 @@ fn latest(points: &[RoutePoint], since_ms: i64) -> RouteCounts {
     sum
 }
 
+/// The sum of a longer time, if a share of its requests keeps failing.
+fn degraded(points: &[RoutePoint], since_ms: i64) -> Option<RouteCounts> {
+    let last_ms = points.last()?.at_ms;
+    let mut sum = RouteCounts::default();
+    let mut sample = Vec::new();
+    for point in points.iter().rev().take_while(|point| point.at_ms >= since_ms) {
+        if sum.requests >= LONG_SAMPLE_REQUESTS && last_ms - point.at_ms >= LONG_SAMPLE_MS {
+            break;
+        }
+        sum.add(&point.counts);
+        sample.push(point);
+    }
+    let share = results(&sum).unserved_share();
+    // A busy route has a stray error in every window.
+    let is_bad = |point: &RoutePoint| {
+        (failures(&point.counts) + point.counts.abandoned) as f64 > point.counts.requests as f64 * share / 4.0
+    };
+    let served_since: u64 = sample.iter().take_while(|point| !is_bad(point)).map(|point| point.counts.requests).sum();
+    sample.retain(|point| is_bad(point));
+    let lasts = sample.len() >= WINDOWS_MINIMUM && sample.first()?.at_ms - sample.last()?.at_ms >= SAMPLE_MS;
+    let has_recovered = served_since as f64 * share >= RECOVERY_FAILURES;
+    (results(&sum).grade() != Grade::Serving && lasts && !has_recovered).then_some(sum)
+}
+
 /// The selected backends of a namespace's routes that have not served all requests.
 fn suspects<'a>(view: &View<'a>, namespace: &str, is_selected: &dyn Fn(&RouteKey) -> bool) -> Vec<Backend<'a>> {
     let totals = view.route_totals(namespace);
@@ -87,8 +123,13 @@ impl<'a> Backend<'a> {
         let key = &series.key;
         let total = series.total();
         // Any client can cause a 404 or a 413, so those are no problems of the cluster.
-        let bad = if view.cache.is_routine { failures(&total) } else { unserved(&total) };
-        if bad < FAILURES_MINIMUM.max(total.requests / SUSPECT_RATIO) {
+        let bad = if view.cache.is_routine { failures(&total) + total.abandoned } else { unserved(&total) };
+        if bad < FAILURES_MINIMUM {
+            return None;
+        }
+        // Clients that hang send far fewer requests than before, so the total can hide an outage.
+        let points = view.route_points(key);
+        if bad < total.requests / SUSPECT_RATIO && results(&latest(&points, 0)).grade() == Grade::Serving {
             return None;
         }
         let (namespace, name) = service_of(key);
@@ -112,23 +153,30 @@ impl<'a> Backend<'a> {
         let edits = changes.iter().filter_map(|change| change.time.parse::<Timestamp>().ok());
         let starts = [created, service.created(), pods.first().and_then(ready_since)];
         let since_ms = edits.chain(starts.into_iter().flatten()).max().map_or(0, Timestamp::as_millisecond);
-        let latest = latest(&view.route_points(key), since_ms);
-        Some(Self { route, port: key.port.clone(), service, pods, latest, total })
+        let latest = latest(&points, since_ms);
+        let degraded = degraded(&points, since_ms).filter(|_| results(&latest).grade() != Grade::Failing);
+        let is_degraded = degraded.is_some();
+        Some(Self {
+            route,
+            port: key.port.clone(),
+            service,
+            pods,
+            latest: degraded.unwrap_or(latest),
+            is_degraded,
+            total,
+        })
     }
 
-    /// Any client can leave early, so that counts only while no request is served, and not for the whole cluster.
-    fn failed(&self, view: &View) -> u64 {
-        let failures = failures(&self.latest);
-        let is_stalled = !view.cache.is_routine && failures + self.latest.abandoned == self.latest.requests;
-        if is_stalled { self.latest.requests } else { failures }
+    fn failed(&self) -> u64 {
+        results(&self.latest).unserved()
     }
 
     fn is_most(&self, count: u64) -> bool {
         count >= FAILURES_MINIMUM && count > self.latest.requests / 2
     }
 
-    fn share(&self, count: u64) -> String {
-        format!("{count} of the last {} requests", self.latest.requests)
+    fn share(&self, count: u64) -> Phrase {
+        phrase!("{} of the last {} requests", count, self.latest.requests)
     }
 
     fn ingress(&self, view: &View<'a>) -> Option<Ingress<'a>> {
@@ -146,25 +194,27 @@ impl<'a> Backend<'a> {
                 "AuthenticationFails",
                 internal,
                 500,
-                "the server in its auth-url annotation fails or cannot be reached".to_owned(),
+                phrase!("the server in its auth-url annotation fails or cannot be reached"),
             )
         } else if self.is_most(unreachable) {
             let mut ports = self.service.spec.ports.or_empty().iter();
             let port = ports.find(|port| port.port.to_string() == self.port || port.name.or_empty() == self.port)?;
             let names = format!("{} {} {:?}", port.name.or_empty(), port.port, port.target_port);
-            let explanation =
-                match setting("backend-protocol").filter(|protocol| !protocol.eq_ignore_ascii_case("http")) {
-                    Some(protocol) => {
-                        format!("its backend-protocol is {protocol}, which the pods of {service} may not speak")
-                    }
-                    None if port.app_protocol.is_none() && has_any(&names, "https|tls|443|grpc") => {
-                        format!(
-                            "it sends plain HTTP/1.1 to port {} of {service}; set backend-protocol to HTTPS or GRPC",
-                            self.port
-                        )
-                    }
-                    None => return None,
-                };
+            let explanation = match setting("backend-protocol")
+                .filter(|protocol| !protocol.eq_ignore_ascii_case("http"))
+            {
+                Some(protocol) => {
+                    phrase!("its backend-protocol is {}, which the pods of {} may not speak", Name(protocol), service)
+                }
+                None if port.app_protocol.is_none() && has_any(&names, "https|tls|443|grpc") => {
+                    phrase!(
+                        "it sends plain HTTP/1.1 to port {} of {}; set backend-protocol to HTTPS or GRPC",
+                        Name(&self.port),
+                        service
+                    )
+                }
+                None => return None,
+            };
             ("WrongBackendProtocol", unreachable, 502, explanation)
         } else if view.cache.is_routine {
             return None;
@@ -173,7 +223,7 @@ impl<'a> Backend<'a> {
                 "RequestsTooLarge",
                 too_large,
                 413,
-                format!("its proxy-body-size is {}", setting("proxy-body-size").unwrap_or("the default")),
+                format!("its proxy-body-size is {}", setting("proxy-body-size").unwrap_or("the default")).into(),
             )
         } else if self.is_most(not_found) && self.total.not_found + self.total.errors == self.total.requests {
             let mut paths = ingress::paths(ingress).map(|(_, path)| path);
@@ -188,11 +238,11 @@ impl<'a> Backend<'a> {
                     format!("its rewrite-target turns {path} into {target}, which {service} does not serve")
                 }
             };
-            ("PathNotServed", not_found, 404, explanation)
+            ("PathNotServed", not_found, 404, explanation.into())
         } else {
             return None;
         };
-        let summary = format!("returned {status} for {}: {explanation}", self.share(count));
+        let summary = phrase!("returned {} for {}: {}", status, self.share(count), explanation);
         Some(Finding::unhealthy(reason, summary).next(self.route.command("edit")))
     }
 
@@ -226,7 +276,7 @@ impl<'a> Backend<'a> {
                 samples.push(*pod);
             }
         }
-        let failed = self.failed(view);
+        let failed = self.failed();
         // One broken workload among several fails only its share.
         let is_failing = failed >= FAILURES_MINIMUM && self.is_most(failed * samples.len().clamp(1, 2) as u64);
         let service = self.service.reference();
@@ -238,11 +288,13 @@ impl<'a> Backend<'a> {
                 || service::backend(view, &service.namespace, &service.name, Some(port), "").is_some()
                 || self.route_fault(view).is_some()
         };
-        if !is_failing || has_other_cause() {
+        if !is_failing && !self.is_degraded || has_other_cause() {
             return None;
         }
-        let summary = format!("is ready, but failed {} through {}", self.share(failed), self.route);
-        let mut finding = Finding::unhealthy(REASON, &summary).evidence(self.details(view));
+        let verb = if failures(&self.latest) == 0 { "did not respond to" } else { "failed" };
+        let summary = phrase!("is ready, but {} {} through {}", verb, self.share(failed), self.route);
+        let reason = if is_failing { "RequestsFail" } else { "RequestsDegraded" };
+        let mut finding = Finding::unhealthy(reason, &summary).evidence(self.details(view));
         if samples.len() > 1 {
             let workloads: Vec<ObjectRef> = samples.iter().map(|pod| pod.workload()).collect();
             finding =
@@ -260,7 +312,7 @@ impl<'a> Backend<'a> {
         Some(if inner.path[0] == service {
             inner
         } else {
-            Finding::through("has ready endpoints that fail its requests", inner).about(service)
+            Finding::through(phrase!("has ready endpoints that fail its requests"), inner).about(service)
         })
     }
 }
@@ -268,9 +320,9 @@ impl<'a> Backend<'a> {
 /// The finding of a route that has no other problem.
 pub fn of_route(view: &View, route: &ObjectRef, healthy: Finding) -> Finding {
     for backend in suspects(view, &route.namespace, &|key| is_of_route(key, route)) {
-        let summary = match backend.failed(view) {
-            failed if failed > failures(&backend.latest) => format!("did not serve {}", backend.share(failed)),
-            failed => format!("returned 5xx for {}", backend.share(failed)),
+        let summary = match backend.failed() {
+            failed if failed > failures(&backend.latest) => phrase!("did not serve {}", backend.share(failed)),
+            failed => phrase!("returned 5xx for {}", backend.share(failed)),
         };
         let behind = || backend.service_failure(view).map(|inner| Finding::through(summary, inner));
         if let Some(finding) = backend.route_fault(view).or_else(behind) {

@@ -1,14 +1,14 @@
 //! How far an applied object has come. Unlike a diagnosis, it looks only at the pods of the current template, and accepts
 //! the states that the manifests ask for.
 
-use super::pod::{Status, read_at_start};
-use super::pods;
+use super::pod::{Status, is_planned_stop, read_at_start};
+use super::{conditions, pods};
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
-use crate::rollout::{BlockingPod, Crashes, Stage, Standing};
+use crate::rollout::{BlockingPod, Crashes, Damage, Stage, Standing};
 use crate::text::counted;
-use crate::typed::{Job, OrEmpty, Pod, Service};
+use crate::typed::{Job, OrEmpty, Pod, Service, time};
 use crate::view::{REPLICA_SET, View};
 use crate::workload::Workload;
 
@@ -34,6 +34,12 @@ const MISCONFIGURED: [&str; 11] = [
 ];
 /// Lower-case parts of a pull's error where the registry has responded. An unreachable one may come back.
 const REFUSED_PULL: [&str; 4] = ["not found", "manifest unknown", "pull access denied", "no matching manifest"];
+/// How long a pod that was ready may fail its readiness probe, in seconds.
+const UNREADY_LIMIT_S: i64 = 20;
+/// A pod of this age has had time to start, and a shorter run has served nothing.
+const START_S: i64 = 30;
+/// What a pod counts for that crashes again and again, but serves in between.
+const INTERMITTENT_PERCENT: usize = 25;
 
 /// The standing of `object`, without its report.
 pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
@@ -57,6 +63,7 @@ pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
                 .map(|pod| BlockingPod { name: pod.object.name().to_owned(), uid: pod.uid().to_owned() })
                 .collect();
         }
+        standing.damage = damage(view, &workload, &current);
         let old = workload.existing - workload.updated;
         standing.warning = (workload.is_manual && old > 0).then(|| {
             format!("keeps {} of the previous template, as its update strategy asks", counted(old as usize, "pod"))
@@ -68,6 +75,11 @@ pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
         has_failed = pod.status.phase.or_empty() == "Failed";
         is_done &= pod.is_finished() || pod.spec.restart_policy.or_empty() == "Always";
         current.push(pod);
+    } else if conditions::is_pending(object) && !NOT_AWAITED.contains(&object.kind()) {
+        is_done = false;
+    }
+    if !is_done && Workload::of(object).is_none() {
+        standing.damage.failing_percent = 100;
     }
     let blames_old_pod = outdated.iter().any(|pod| finding.path.contains(&pod.reference()));
     let is_stuck = !standing.blocking_pods.is_empty() && finding.is_unhealthy()
@@ -87,8 +99,71 @@ pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
     standing.failing_pods =
         current.iter().chain(&outdated).filter(is_failing).map(|pod| pod.uid().to_owned()).collect();
     standing.read_at_start = current.iter().flat_map(|pod| read_at_start(*pod)).collect();
-    standing.services = services(view, object, &current);
+    standing.services = services(view, object, if current.is_empty() { &outdated } else { &current });
+    let is_lost = |pod: &&Pod| seconds_since_ready(view, **pod).is_some_and(|seconds| seconds >= UNREADY_LIMIT_S);
+    standing.lost_pod = current.iter().find(is_lost).map(|pod| pod.reference());
     standing
+}
+
+/// Only for a pod that has lost its readiness while its container ran. A lost node changes no container's status.
+fn seconds_since_ready(view: &View, pod: Pod) -> Option<i64> {
+    let since = pod.condition("Ready", "False")?.since?;
+    let is_cause = |status: Status| !status.is_ready && status.running_since().is_some_and(|start| start < since);
+    pod.statuses().any(is_cause).then(|| view.age(Some(since)))
+}
+
+fn failing_percent(view: &View, pod: Pod) -> usize {
+    let looping = pod.statuses().filter(|status| status.restarts > 1 && status.restarted_recently(view));
+    let runs = looping.filter_map(|status| {
+        Some(time(&status.previous.finished_at)?.as_second() - time(&status.previous.started_at)?.as_second())
+    });
+    match runs.min() {
+        None if pod.is_ready() => 0,
+        Some(START_S..) if pod.is_ready() => INTERMITTENT_PERCENT,
+        _ => 100,
+    }
+}
+
+/// `pods` are those of one template.
+fn damage(view: &View, workload: &Workload, pods: &[Pod]) -> Damage {
+    let wanted = workload.wanted.max(0) as usize;
+    let unready = wanted.saturating_sub(workload.ready.max(0) as usize);
+    let failing: usize = pods.iter().map(|pod| failing_percent(view, *pod)).sum();
+    Damage {
+        failing_percent: failing.checked_div(pods.len()).unwrap_or(if wanted > 0 { 100 } else { 0 }),
+        unready_percent: (100 * unready).checked_div(wanted).unwrap_or(0),
+        serving_since: pods.iter().filter_map(|pod| pod.condition("Ready", "True")?.since).min(),
+    }
+}
+
+/// How badly the state fails to which an undo would return. `object` has the release's spec, and still the earlier status.
+pub fn earlier_damage(view: &View, object: &Object, pods: &[Object]) -> Damage {
+    let Some(mut workload) = Workload::of(object) else {
+        let has_failed = conditions::problems(view, &object.json["status"], "").iter().any(Finding::is_unhealthy);
+        return Damage { failing_percent: if has_failed { 100 } else { 0 }, ..Damage::default() };
+    };
+    if workload.observed.unwrap_or(0) == 0 {
+        return Damage::default();
+    }
+    let mut pods: Vec<Pod> = pods.iter().filter_map(Pod::of).collect();
+    pods.retain(|pod| !pod.is_deleting() && !pod.is_finished());
+    pods.retain(|pod| pod.is_controlled_by(&workload) || pod.workload() == workload.reference());
+    let template = |pod: &Pod| format!("{}{}", pod.label("pod-template-hash"), pod.label("controller-revision-hash"));
+    let newest = pods.iter().max_by_key(|pod| pod.created()).map(template);
+    pods.retain(|pod| Some(template(pod)) == newest && !is_just_starting(view, *pod));
+    if workload.existing > 0 {
+        workload.wanted = workload.wanted.min(workload.existing);
+    }
+    let is_stalled = workload.has_condition("ReplicaFailure") || workload.condition("Progressing", "False").is_some();
+    if pods.is_empty() && !is_stalled { Damage::default() } else { damage(view, &workload, &pods) }
+}
+
+fn is_just_starting(view: &View, pod: Pod) -> bool {
+    let has_error = |status: Status| {
+        let reason = status.waiting.map_or("", |waiting| waiting.reason.or_empty());
+        status.restarts > 0 || !matches!(reason, "" | "ContainerCreating" | "PodInitializing")
+    };
+    !pod.is_ready() && view.age(pod.created()) < START_S && !pod.statuses().any(has_error)
 }
 
 fn is_only_warning(finding: &Finding, reason: &str) -> bool {
@@ -147,16 +222,13 @@ fn crashes(pod: Pod, status: Status) -> Crashes {
         Some(run) => run.exit_code != 0 || is_restarted(status.name),
         None => status.waiting.is_some_and(|waiting| waiting.reason.or_empty() == "CrashLoopBackOff"),
     };
+    let last_run = status.terminated.unwrap_or(status.previous);
     Crashes {
         key: format!("{}/{}", pod.uid(), status.name),
-        count: status.restarts + usize::from(is_down),
+        count: if is_planned_stop(last_run.reason.or_empty()) { 0 } else { status.restarts + usize::from(is_down) },
         is_down,
-        last: format!(
-            "container {} of {} {}",
-            status.name,
-            pod.reference(),
-            status.termination(pod, status.terminated.unwrap_or(status.previous))
-        ),
+        at: time(&last_run.finished_at),
+        last: format!("container {} of {} {}", status.name, pod.reference(), status.termination(pod, last_run)),
     }
 }
 

@@ -2,11 +2,12 @@
 
 use super::pod::probe_port;
 use super::sockets::{self, Listening};
-use super::{CONTROLLER_TIMEOUT_S, follow, hosts, network_policy, node, pods, requests};
+use super::{CONTROLLER_TIMEOUT_S, follow, hosts, ingress, network_policy, node, pods, requests, success, unused};
 use crate::cache::{Connection, Filter};
 use crate::finding::Finding;
 use crate::object::Object;
-use crate::report::ObjectRef;
+use crate::phrase::{Name, Phrase, Quote, phrase};
+use crate::report::{Health, ObjectRef};
 use crate::text::{counted, enumerate, labels_text, port_text};
 use crate::typed::{Event, OrEmpty, Pod, Service};
 use crate::view::*;
@@ -22,7 +23,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The reason of a load balancer without an address.
-pub const NO_ADDRESS: &str = "LoadBalancerPending";
+const NO_ADDRESS: &str = "LoadBalancerPending";
 /// The most workloads behind one Service whose ports are checked.
 const WORKLOADS_LIMIT: usize = 4;
 /// The Service that only reserves the address of the cluster DNS.
@@ -40,7 +41,13 @@ pub fn diagnose(view: &View, service: Service) -> Finding {
     if is_alias(service) {
         return external_name(view, service.spec.external_name.or_empty());
     }
-    let mut findings = vec![endpoints(view, service, &Vec::from_iter(service.spec.ports.or_empty()))];
+    let mut finding = endpoints(view, service, &Vec::from_iter(service.spec.ports.or_empty()));
+    if let Some(excuse) =
+        unused::idle_service(view, service, finding.cause_reason()).filter(|_| finding.cause.is_none())
+    {
+        finding = Finding::healthy(format!("is idle: {excuse}")).evidence([format!("it {}", finding.summary)]);
+    }
+    let mut findings = vec![finding];
     findings.extend(requests::of_service(view, service));
     findings.extend(load_balancer(view, service));
     findings.extend(hosts::port_clash(view, service));
@@ -72,8 +79,8 @@ pub fn backend(view: &View, namespace: &str, name: &str, port: Option<IntOrStrin
     if used.is_empty() {
         let known: Vec<String> = ports.iter().map(|own| describe(own.port, &own.protocol, &own.name)).collect();
         let predicate = match &port {
-            Some(port) => format!("has no port {}, only {}", port_text(port), enumerate(&known)),
-            None => "has no ports".to_owned(),
+            Some(port) => phrase!("has no port {}, only {}", Name(port_text(port)), Name(enumerate(&known))),
+            None => phrase!("has no ports"),
         };
         let next = own.command("describe");
         return Some(Finding::unhealthy("PortNotFound", summary).caused_by(own, &predicate).next(next));
@@ -81,6 +88,18 @@ pub fn backend(view: &View, namespace: &str, name: &str, port: Option<IntOrStrin
     // Other ports and the external address do not matter to this client.
     let inner = endpoints(view, service, &used).about(own);
     inner.is_problem().then(|| Finding::through(summary, inner))
+}
+
+/// The problem of a Service for a pod that connects to it, on one port or on any.
+pub fn for_client(view: &View, service: Service, port: Option<IntOrString>, summary: &str) -> Option<Finding> {
+    let whole = super::diagnose(view, &service);
+    if is_alias(service) || whole.cause_reason().starts_with("Requests") {
+        return Some(Finding::through(summary, whole));
+    }
+    let ports = Vec::from_iter(service.spec.ports.or_empty().iter().filter(|own| is_meant(own, port.as_ref())));
+    // An unknown Service may be what has led to this pod.
+    (whole.health != Health::Unknown)
+        .then(|| Finding::through(summary, endpoints(view, service, &ports).about(service.reference())))
 }
 
 fn is_meant(own: &ServicePort, port: Option<&IntOrString>) -> bool {
@@ -179,7 +198,7 @@ fn endpoints(view: &View, service: Service, ports: &[&ServicePort]) -> Finding {
         if (own.namespace.as_str(), own.name.as_str()) == CLUSTER_DNS && has_none {
             return Finding::healthy("needs no endpoints: each node's agent serves its address");
         }
-        let summary = "has no ready endpoints: it has no selector, and no EndpointSlice was created for it";
+        let summary = phrase!("has no ready endpoints: it has no selector, and no EndpointSlice was created for it");
         let next = format!("{} KEY=VALUE", own.command("set selector"));
         return if has_none { Finding::unhealthy("NoSelector", summary).next(next) } else { healthy() };
     }
@@ -194,14 +213,35 @@ fn endpoints(view: &View, service: Service, ports: &[&ServicePort]) -> Finding {
     if serving.is_empty() {
         // A Service keeps its last endpoints while their nodes are silent.
         let state = if ready == 0 { "has no ready endpoints" } else { "has only endpoints that may be down" };
-        let summary = format!("{state}: 0 of {} pods are ready", pods.len());
+        let summary = phrase!("{}: 0 of {} pods are ready", state, pods.len());
         return pods::problem(view, &pods, &summary).unwrap_or_else(|| Finding::unhealthy("NoEndpoints", summary));
     }
     let mut problems = Vec::from_iter(node::of(view, serving[0]).and_then(|node| node::routing_failure(view, node)));
     problems.extend(hosts::ambiguous_endpoint(view, &serving));
     // Clients of a headless Service choose the port themselves.
-    for port in ports.iter().filter(|_| has_virtual_ip(service)) {
-        problems.extend(port_problem(view, &own, port, &serving));
+    let checked = ports.iter().filter(|_| has_virtual_ip(service));
+    let mut closed =
+        Vec::from_iter(checked.filter_map(|port| Some((*port, port_problem(view, &own, port, &serving)?))));
+    // A pod accepts connections from an Ingress controller on its own host, whatever its policies.
+    let is_local = |host: &&str| serving.iter().all(|pod| !is_other_host(*pod, host));
+    let working = closed.extract_if(.., |(port, finding)| {
+        finding.cause_reason() == network_policy::BLOCKED && ingress::hosts_for(view, &own).iter().any(is_local)
+            || success::of_port(view, &own, port, &serving, finding)
+    });
+    let mut notes = Vec::from_iter(working.map(|(_, finding)| finding.as_possibility()));
+    let is_open = |port: &&ServicePort| closed.iter().all(|(other, _)| other != port);
+    let has_open_port = ports.iter().filter(|port| !unused::is_for_metrics(port)).any(is_open);
+
+    for (port, finding) in closed {
+        let is_spare = match finding.cause_reason() {
+            network_policy::BLOCKED => has_open_port || unused::is_for_metrics(port),
+            _ => has_open_port && !unused::misses_listener(view, serving[0], port, ports),
+        };
+        if is_spare {
+            notes.push(finding.as_possibility());
+        } else {
+            problems.push(finding);
+        }
     }
     if let Some(finding) = Finding::worst(problems) {
         return finding;
@@ -209,7 +249,7 @@ fn endpoints(view: &View, service: Service, ports: &[&ServicePort]) -> Finding {
     if has_none {
         let since = serving[0].condition("Ready", "True").and_then(|ready| ready.since);
         let health = view.overdue(since, CONTROLLER_TIMEOUT_S);
-        let summary = "has ready pods, but the controller manager has not made them endpoints";
+        let summary = phrase!("has ready pods, but the controller manager has not made them endpoints");
         return Finding::new(health.min(view.overdue(service.created(), CONTROLLER_TIMEOUT_S)), "NotObserved", summary)
             .next("kubus status");
     }
@@ -220,6 +260,7 @@ fn endpoints(view: &View, service: Service, ports: &[&ServicePort]) -> Finding {
     let mixed = (workloads.len() > 1)
         .then(|| format!("its selector matches the pods of several workloads: {}", enumerate(&workloads)));
     healthy()
+        .evidence(notes)
         .evidence(mixed)
         .evidence((unready > 0).then(|| format!("{unready} of its {} pods are not ready", pods.len())))
 }
@@ -238,15 +279,15 @@ fn port_problem(view: &View, service: &ObjectRef, port: &ServicePort, serving: &
             targets.entry(pod.family()).or_insert((*pod, target));
         }
     }
-    let wrong = |pod: Pod, problem: String| {
+    let wrong = |pod: Pod, problem: Phrase| {
         let target = port.target_port.as_ref().map_or_else(|| port.port.to_string(), port_text);
-        let summary = format!("sends port {} to targetPort {target}, {problem}", port.port);
+        let summary = phrase!("sends port {} to targetPort {}, {}", port.port, Name(target), problem);
         let mut finding = Finding::unhealthy("WrongTargetPort", summary).evidence([declares(pod)]);
         finding.suspects.push(pod.workload());
         Some(finding.next(service.command("edit")))
     };
     if targets.is_empty() {
-        return wrong(serving[0], "a port name that its pods do not have".to_owned());
+        return wrong(serving[0], phrase!("a port name that its pods do not have"));
     }
     let mut workloads: Vec<ObjectRef> = targets.values().map(|(pod, _)| pod.workload()).collect();
     workloads.dedup();
@@ -262,9 +303,9 @@ fn port_problem(view: &View, service: &ObjectRef, port: &ServicePort, serving: &
             None | Some(Some(Listening::Reachable)) => Connection::Accepted,
             Some(Some(Listening::Loopback(address))) => {
                 let (own, workload) = (pod.reference(), pod.workload());
-                let summary = format!("cannot reach {own} on port {}", target.number);
+                let summary = phrase!("cannot reach {} on port {}", own, target.number);
                 let finding = Finding::unhealthy("ListensOnLoopback", summary).evidence(evidence);
-                let mut finding = finding.caused_by(workload, &format!("listens only on {address}"));
+                let mut finding = finding.caused_by(workload, phrase!("listens only on {}", Name(address)));
                 finding.suspects = super::pod::configuration(pod);
                 return Some(finding.next(pod.edit_command()));
             }
@@ -275,11 +316,18 @@ fn port_problem(view: &View, service: &ObjectRef, port: &ServicePort, serving: &
         };
         let problem = match connection {
             Connection::Accepted => None,
-            Connection::Refused => wrong(pod, format!("where {} refuses connections", pod.reference()))
-                .map(|finding| finding.evidence(evidence).evidence(mixed.clone())),
+            Connection::Refused => wrong(pod, phrase!("where {} refuses connections", pod.reference()))
+                .map(|finding| finding.hints(evidence.map(|line| phrase!("{}", Name(line)))).evidence(mixed.clone())),
             Connection::Unknown(_) if ports(pod.spec).any(is_declared) => None,
             Connection::Unknown(_) if ports(pod.spec).next().is_some() => {
-                wrong(pod, format!("a {} port that its pods do not declare", target.protocol))
+                // A pod need not declare its ports.
+                view.skip(format!(
+                    "whether anything listens on targetPort {}/{}: {}",
+                    target.number,
+                    target.protocol,
+                    declares(pod)
+                ));
+                None
             }
             Connection::Unknown(reason) => {
                 view.skip(format!("whether {} listens on port {}: {reason}", pod.reference(), target.number));
@@ -319,7 +367,7 @@ fn connect(view: &View, pod: Pod, target: Target) -> Connection {
 /// A Service that selects no pod: either their workload has none, or the selector is wrong.
 fn no_pods(view: &View, service: Service) -> Finding {
     let (own, selector) = (service.reference(), service.spec.selector.or_empty());
-    let summary = format!("has no ready endpoints: no pod has the labels {}", labels_text(selector));
+    let summary = phrase!("has no ready endpoints: no pod has the labels {}", Name(labels_text(selector)));
     let wanted = Selector::from_map(selector);
     let workloads = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET].map(|kind| view.list(kind, &own.namespace, Filter::All));
     let mut workloads = workloads.into_iter().flatten().flatten().filter_map(Workload::of);
@@ -327,14 +375,16 @@ fn no_pods(view: &View, service: Service) -> Finding {
         if workload.wanted == 0 && workload.kind() != "DaemonSet" {
             let workload = workload.reference();
             let next = format!("{} --replicas=1", workload.command("scale"));
-            return Finding::unhealthy("ScaledToZero", summary).caused_by(workload, "is scaled to zero").next(next);
+            return Finding::unhealthy("ScaledToZero", summary)
+                .caused_by(workload, phrase!("is scaled to zero"))
+                .next(next);
         }
         if let Some(finding) = super::placement::backend(view, workload.object) {
             return finding;
         }
         // The workload has no finding yet if it is what led here, as when a webhook blocks its own pods.
         return follow(view, Lookup::Found(workload.object), &summary).unwrap_or_else(|| {
-            Finding::unhealthy("NoEndpoints", summary).caused_by(workload.reference(), "has no pods")
+            Finding::unhealthy("NoEndpoints", summary).caused_by(workload.reference(), phrase!("has no pods"))
         });
     }
     let likeness = |pod: Pod| -> usize {
@@ -362,11 +412,11 @@ fn load_balancer(view: &View, service: Service) -> Option<Finding> {
     }
     if let Some(event) = Event::last(&view.events(&service), &["SyncLoadBalancerFailed", "AllocationFailed"]) {
         let error = event.message.rsplit("load balancer: ").next().unwrap_or_default();
-        let finding = Finding::unhealthy(NO_ADDRESS, format!("has no load balancer address: {error}"));
+        let finding = Finding::unhealthy(NO_ADDRESS, phrase!("has no load balancer address{}", Quote(error)));
         return Some(finding.next("kubus get services -A"));
     }
     let class = service.spec.load_balancer_class.as_ref();
     let class = class.map(|class| format!("no controller of its loadBalancerClass {class} has assigned one"));
     let health = view.overdue(service.created(), CONTROLLER_TIMEOUT_S);
-    Some(Finding::new(health, NO_ADDRESS, "has no load balancer address").evidence(class))
+    Some(Finding::new(health, NO_ADDRESS, phrase!("has no load balancer address")).evidence(class))
 }

@@ -1,8 +1,9 @@
 //! Judges a pod's port by the sockets that listen in its network.
 
 use crate::text::enumerate;
-use crate::typed::Pod;
+use crate::typed::{OrEmpty, Pod};
 use crate::view::View;
+use kubus_telemetry::internal::Sockets;
 use std::net::SocketAddr;
 
 /// How a pod listens on a port.
@@ -19,7 +20,23 @@ pub enum Listening {
 
 /// `None` if the pod's sockets are not known.
 pub fn check(view: &View, pod: Pod, port: u16, protocol: &str) -> Option<Listening> {
-    let (sockets, other) = (view.sockets(pod)?, if protocol == "TCP" { "UDP" } else { "TCP" });
+    judge(&view.sockets(pod)?, port, protocol)
+}
+
+/// How a TCP port was used by the run of a container that failed its probe. The node remembers that for a run that it has
+/// stopped, while the next one may not have opened its ports yet.
+pub fn in_failed_run(view: &View, pod: Pod, container: &str, port: u16) -> Option<Listening> {
+    let status = pod.statuses().find(|status| status.name == container)?;
+    let mut sockets = view.sockets(pod)?;
+    let id = status.terminated.unwrap_or(status.previous).container_id.or_empty().rsplit('/').next()?;
+    if status.running.is_none() || sockets.tcp.is_empty() && sockets.stopped.contains_key(id) {
+        sockets.tcp = sockets.stopped.remove(id)?;
+    }
+    judge(&sockets, port, "TCP")
+}
+
+fn judge(sockets: &Sockets, port: u16, protocol: &str) -> Option<Listening> {
+    let other = if protocol == "TCP" { "UDP" } else { "TCP" };
     let all = sockets.of(protocol)?;
     let nearest = all.iter().filter(|address| address.port() == port).min_by_key(|address| address.ip().is_loopback());
     Some(match nearest {

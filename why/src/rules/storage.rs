@@ -4,7 +4,7 @@ use super::{CONTROLLER_TIMEOUT_S, local_data};
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
-use crate::report::ObjectRef;
+use crate::phrase::{Name, Quote, phrase};
 use crate::text::{enumerate, message};
 use crate::typed::{Claim, Event, OrEmpty, Pod, Volume};
 use crate::view::{Lookup, STORAGE_CLASS, VOLUME, View};
@@ -34,19 +34,21 @@ pub fn claim(view: &View, claim: Claim) -> Finding {
     let volume = claim.spec.volume_name.or_empty();
     match claim.status.phase.or_empty() {
         "Bound" => return local_data::of_claim(view, claim).unwrap_or_else(|| bound(view, claim, volume)),
-        "Lost" => return Finding::missing("has lost its volume", ObjectRef::new(VOLUME, "", volume)),
+        "Lost" => return lost(view, claim),
         _ => {}
     }
-    let summary = "is not bound";
+    let summary = || phrase!("is not bound");
     if !volume.is_empty()
         && let Lookup::Missing(volume) = view.get(VOLUME, "", volume)
     {
-        return Finding::missing(summary, volume);
+        return Finding::missing(summary(), volume);
     }
     let class_name = claim.annotation(CLASS_ANNOTATION).unwrap_or(claim.spec.storage_class_name.or_empty());
     let lookup = (!class_name.is_empty() && volume.is_empty()).then(|| view.get(STORAGE_CLASS, "", class_name));
     let class = match lookup {
-        Some(Lookup::Missing(class)) => return Finding::missing(summary, class).evidence(candidates(view, class_name)),
+        Some(Lookup::Missing(class)) => {
+            return Finding::missing(summary(), class).evidence(candidates(view, class_name));
+        }
         other => other.and_then(Lookup::found).and_then(Object::decoded::<StorageClass>),
     };
     let events = view.events(&claim);
@@ -56,14 +58,15 @@ pub fn claim(view: &View, claim: Claim) -> Finding {
     let provisioner = class.map_or("", |class| class.provisioner.as_str());
     let no_volume = || {
         let class = if class_name.is_empty() { "it has no StorageClass" } else { "its StorageClass provisions none" };
-        Finding::unhealthy("NoMatchingVolume", format!("{summary}: no PersistentVolume matches it, and {class}"))
+        Finding::unhealthy("NoMatchingVolume", phrase!("is not bound: no PersistentVolume matches it, and {}", class))
             .evidence(candidates(view, class_name))
             .next("kubus get persistentvolumes,storageclasses")
     };
     match last {
         Some(("FailedBinding", _)) if volume.is_empty() => no_volume(),
         Some(("ExternalProvisioning", _)) => {
-            let summary = format!("{summary}: the provisioner {provisioner} has not created a volume; is it running?");
+            let summary =
+                phrase!("is not bound: the provisioner {} has not created a volume; is it running?", Name(provisioner));
             let since = Event::last(&events, &["ExternalProvisioning"]).map_or(claim.created(), |event| event.created);
             let failure = Event::last(&events, &["ProvisioningFailed"]).map(|found| found.message);
             let finding =
@@ -71,7 +74,7 @@ pub fn claim(view: &View, claim: Claim) -> Finding {
             finding.evidence(failure).next("kubus get csidrivers")
         }
         Some((reason, message)) if reason != "WaitForFirstConsumer" => {
-            Finding::unhealthy(reason, format!("{summary}: {message}"))
+            Finding::unhealthy(reason, phrase!("is not bound{}", Quote(message)))
         }
         _ if last.is_some()
             || class.is_some_and(|class| class.volume_binding_mode.or_empty() == "WaitForFirstConsumer") =>
@@ -86,8 +89,37 @@ pub fn claim(view: &View, claim: Claim) -> Finding {
             }
             Finding::healthy("will be bound when a pod that uses it is scheduled")
         }
-        _ => Finding::new(view.overdue(claim.created(), CONTROLLER_TIMEOUT_S), "NotBound", summary),
+        _ => Finding::new(view.overdue(claim.created(), CONTROLLER_TIMEOUT_S), "NotBound", summary()),
     }
+}
+
+/// A claim is also lost if its volume exists and refers to another claim, as after a copy from another cluster.
+fn lost(view: &View, claim: Claim) -> Finding {
+    let summary = phrase!("has lost its volume");
+    let name = claim.spec.volume_name.or_empty();
+    let volume: Volume = match view.get_of("", name) {
+        Lookup::Found(volume) => volume,
+        Lookup::Missing(volume) if !name.is_empty() => return Finding::missing(summary, volume),
+        Lookup::Missing(_) => {
+            return Finding::unhealthy("ClaimLost", phrase!("is marked as bound, but has no volumeName"));
+        }
+        Lookup::Unknown => {
+            let event = Event::last(&view.events(&claim), &["ClaimLost", "ClaimMisbound"]);
+            return Finding::unhealthy("ClaimLost", summary).evidence(event.map(|event| event.message));
+        }
+    };
+    let holder = volume.spec.claim_ref.as_ref().filter(|holder| !["", claim.uid()].contains(&holder.uid.or_empty()));
+    let Some(holder) = holder else { return Finding::progressing("NotObserved", phrase!("waits to be bound again")) };
+    let finding = Finding::unhealthy("ClaimMisbound", summary);
+    if holder.namespace.or_empty() != claim.namespace() || holder.name.or_empty() != claim.name() {
+        return finding
+            .caused_by(volume.reference(), phrase!("belongs to another claim"))
+            .next(volume.reference().command("describe"));
+    }
+    let patch = format!(r#"--type=merge -p '{{"spec":{{"claimRef":{{"uid":"{}"}}}}}}'"#, claim.uid());
+    finding
+        .caused_by(volume.reference(), phrase!("has the UID of an earlier claim of this name in its claimRef"))
+        .next(format!("{} {patch}    # this claim gets its data", volume.reference().command("patch")))
 }
 
 /// The volumes of a class, to compare with a claim that none of them matches.
@@ -124,7 +156,7 @@ fn bound(view: &View, claim: Claim, volume: &str) -> Finding {
     if has.is_empty() || amount(wanted) <= amount(has) {
         return Finding::healthy(format!("is bound to PersistentVolume {volume}"));
     }
-    let summary = format!("has {has} of the {wanted} that it requests");
+    let summary = phrase!("has {} of the {} that it requests", Name(has), Name(wanted));
     match Event::last(&view.events(&claim), &["VolumeResizeFailed", "FileSystemResizeFailed"]) {
         Some(event) => Finding::unhealthy("ResizeFailed", summary).evidence([event.message]),
         None => Finding::progressing("Resizing", summary).evidence(claim.conditions().map(|found| found.message)),
@@ -147,8 +179,11 @@ pub fn volume(_: &View, volume: Volume) -> Finding {
         }
         "Released" => {
             let patch = r#"--type=merge -p '{"spec":{"claimRef":null}}'    # the next claim gets its data"#;
-            Finding::unhealthy("Released", format!("cannot be bound: it still refers to the deleted claim {claim}"))
-                .next(format!("{} {patch}", volume.reference().command("patch")))
+            Finding::unhealthy(
+                "Released",
+                phrase!("cannot be bound: it still refers to the deleted claim {}", Name(&claim)),
+            )
+            .next(format!("{} {patch}", volume.reference().command("patch")))
         }
         _ => Finding::progressing("Pending", "is pending"),
     }

@@ -2,6 +2,7 @@
 
 use super::{CONTROLLER_TIMEOUT_S, admission, daemon_set, pod, pods, requests};
 use crate::finding::Finding;
+use crate::phrase::{Phrase, phrase};
 use crate::report::Health;
 use crate::typed::{OrEmpty, Pod};
 use crate::view::{Lookup, SERVICE, View};
@@ -15,10 +16,11 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
     let Workload { wanted, ready, updated, existing, is_manual, is_paused, observed, .. } = *workload;
     let has_old_pods = existing > updated && (updated < wanted || own.kind == "Deployment");
     let is_rolling = has_old_pods && !is_manual;
-    let mut summary = format!("has {ready} of {wanted} pods ready");
+    let mut summary = phrase!("has {} of {} pods ready", ready, wanted);
     if is_rolling {
         let old = existing - updated;
-        summary = format!("has not finished its rollout: {updated} new and {old} old pods, {ready} of them ready");
+        summary =
+            phrase!("has not finished its rollout: {} new and {} old pods, {} of them ready", updated, old, ready);
     }
     let is_short = ready < wanted || is_rolling;
     let pods = own_pods(view, workload, is_short);
@@ -34,7 +36,8 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
             .map(|finding| if is_rolling { surge_without_room(workload, finding) } else { finding }),
     );
     if is_paused && (is_rolling || existing < wanted) {
-        let paused = Finding::unhealthy("RolloutPaused", format!("is paused with {updated} of {wanted} pods updated"));
+        let paused =
+            Finding::unhealthy("RolloutPaused", phrase!("is paused with {} of {} pods updated", updated, wanted));
         problems.push(paused.next(own.command("rollout resume")));
     }
     let deadline = workload.condition("Progressing", "False").filter(|_| is_short);
@@ -54,7 +57,7 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
     if observed.unwrap_or(0) < workload.generation() {
         // Only a creation has a time to measure the delay from.
         let health = view.overdue(workload.created(), if observed.is_none() { CONTROLLER_TIMEOUT_S } else { i64::MAX });
-        let summary = "has a change that the controller manager has not processed";
+        let summary = phrase!("has a change that the controller manager has not processed");
         return Finding::new(health, "NotObserved", summary).next("kubus status");
     }
     match (is_short, pods) {
@@ -77,7 +80,7 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
 }
 
 /// The pods that say something about a workload's health.
-fn own_pods<'a>(view: &View<'a>, workload: &Workload, is_short: bool) -> Option<Vec<Pod<'a>>> {
+pub fn own_pods<'a>(view: &View<'a>, workload: &Workload, is_short: bool) -> Option<Vec<Pod<'a>>> {
     let own = workload.reference();
     let mut all = pods::selected(view, &own.namespace, Some(&workload.selector))?;
     all.retain(|pod| match (own.kind.as_str(), pod.workload()) {
@@ -98,7 +101,7 @@ fn own_pods<'a>(view: &View<'a>, workload: &Workload, is_short: bool) -> Option<
 }
 
 /// Why the API server refuses the workload's pods or ReplicaSet.
-fn refusal(view: &View, workload: &Workload, lacks_pods: bool, summary: &str) -> Option<Finding> {
+fn refusal(view: &View, workload: &Workload, lacks_pods: bool, summary: &Phrase) -> Option<Finding> {
     let not_created = workload.condition("Progressing", "False").filter(|c| c.reason == "ReplicaSetCreateError");
     let refused =
         workload.condition("ReplicaFailure", "True").or(not_created).map(|found| found.message).or_else(|| {
@@ -150,7 +153,7 @@ fn surge_without_room(workload: &Workload, finding: Finding) -> Finding {
     let patch = r#"-p '{"spec":{"strategy":{"rollingUpdate":{"maxSurge":0,"maxUnavailable":1}}}}'"#;
     let next = format!("{} {patch}", own.command("patch"));
     Finding::unhealthy("RolloutDeadlock", finding.summary)
-        .caused_by(own, "keeps its old pods in the only places where its new pods fit")
+        .caused_by(own, phrase!("keeps its old pods in the only places where its new pods fit"))
         .evidence(finding.evidence)
         .next(next)
 }

@@ -1,7 +1,6 @@
 //! Breakages and their healthy twins that need time, hardware or other controllers. The rest run on a real cluster.
 
 use super::*;
-use base64::Engine;
 
 /// Checks that the first of `objects` is healthy, and has the `expected` verdict once `objects[index]` is patched.
 async fn check(objects: &[Value], index: usize, patch: &str, expected: &str) {
@@ -48,7 +47,6 @@ async fn lost_local_data_is_named_with_its_node_and_backup() {
     let failed = patched(node(), "status: {conditions: [{type: Ready, status: Unknown}]}");
     let outage = event("VolumeUnavailable", "is out of reach:");
     for (pod, more, forbidden, reason) in [
-        (&waiting, vec![failed], vec![], "VolumeUnavailable"),
         (&pending, vec![], vec![], "VolumeUnavailable"),
         (&pending, vec![outage.clone()], vec!["/nodes", "/persistentvolumes"], "VolumeUnavailable"),
         (&waiting, vec![node(), event("FailedMount", "is missing:")], vec![], "VolumeLost"),
@@ -61,6 +59,27 @@ async fn lost_local_data_is_named_with_its_node_and_backup() {
             let message = report.cause.map(|cause| cause.message).unwrap_or_default();
             assert!(message.contains("/v/d on node n1") && message.contains(" b1"), "{message}");
             assert!(report.next.is_some_and(|next| next.starts_with("kubus backup restore")));
+            fake.objects.swap(0, 1);
+        }
+    }
+    // A node that may come back is the cause, also for a user who has only the event.
+    let reported = event("VolumeUnavailable", "is out of reach: /v/d on node n1, which is not ready;");
+    for (pod, forbidden, reason) in [
+        (&waiting, vec![], "NodeUnreachable"),
+        (&pending, vec![], "NodeUnreachable"),
+        (&pending, vec!["/nodes", "/persistentvolumes"], "VolumeUnavailable"),
+    ] {
+        let objects = [pod, &claim, &volume, &failed, &reported].map(Value::clone);
+        let mut fake = Fake { forbidden, ..Fake::with(objects) };
+        for _ in ["pod", "claim"] {
+            let report = fake.explain().await;
+            assert_eq!(verdict(&report), format!("node/n1 {reason}"), "{report:#?}");
+            let text = format!("{} {:?}", report.summary, report.evidence);
+            assert!(
+                ["/v/d on node n1", " b1", "kubus backup restore"].iter().all(|part| text.contains(part)),
+                "{text}"
+            );
+            assert!(report.next.is_some_and(|next| next.starts_with("kubus status")));
             fake.objects.swap(0, 1);
         }
     }
@@ -96,11 +115,10 @@ async fn replaced_pods_count_only_if_evictions_repeat() {
 }
 
 #[tokio::test]
-async fn a_service_without_a_connection_is_judged_by_declared_ports() {
+async fn undeclared_target_port_that_cannot_be_tested_is_unknown() {
     let objects: Vec<Value> = service(true).into_iter().chain([pod("p", ""), node()]).collect();
-    check(&objects, 0, "spec: {ports: [{port: 80, targetPort: 8080}]}", "service/web WrongTargetPort").await;
-    check(&objects, 0, "spec: {ports: [{port: 80, targetPort: 80, protocol: UDP}]}", "service/web WrongTargetPort")
-        .await;
+    check(&objects, 0, "spec: {ports: [{port: 80, targetPort: 8080}]}", "Unknown").await;
+    check(&objects, 0, "spec: {ports: [{port: 80, targetPort: 80, protocol: UDP}]}", "Unknown").await;
     check(&objects, 2, "spec: {containers: [{name: c}]}", "Unknown").await;
     check(&objects, 0, "spec: {type: ExternalName, externalName: example.com}", "Unknown").await;
 }
@@ -110,8 +128,7 @@ async fn certificates_must_be_current_and_cover_their_hosts() {
     let data = |host: &str, year| {
         let mut parameters = rcgen::CertificateParams::new([host.to_owned()]).expect("parameters");
         parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
-        let pem = parameters.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate").pem();
-        format!("data: {{tls.key: eA==, tls.crt: '{}'}}", base64::engine::general_purpose::STANDARD.encode(pem))
+        super::causes::tls_data(&parameters)
     };
     let ingress = "spec: {tls: [{hosts: [www.example.com], secretName: tls}]}, \
         status: {loadBalancer: {ingress: [{ip: 10.0.0.9}]}}";
@@ -119,6 +136,11 @@ async fn certificates_must_be_current_and_cover_their_hosts() {
         [object("networking.k8s.io/v1 Ingress web", ingress), object("v1 Secret tls", &data("*.example.com", 4000))];
     check(&objects, 1, &data("*.example.com", 2000), "secret/tls CertificateExpired").await;
     check(&objects, 1, &data("example.com", 4000), "secret/tls CertificateHostMismatch").await;
+    let other = patched(json!({}), &data("*.example.com", 4000));
+    for key in ["tls.key", "tls.crt"] {
+        check(&objects, 1, &format!("data: {{tls.key: {}}}", other["data"][key]), "secret/tls InvalidCertificate")
+            .await;
+    }
     check(&objects, 1, "data: {tls.key: null}", "secret/tls InvalidCertificate").await;
 }
 

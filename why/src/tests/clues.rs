@@ -35,7 +35,12 @@ async fn errors_lead_to_the_setting_that_explains_them() {
         for (field, is_expected) in [("log", true), ("unless", false)] {
             let Some(line) = case[field].as_str() else { continue };
             let objects = std::iter::once(pod.clone()).chain(neighbours());
-            let report = Fake { documents: vec![log(line)], ..Fake::with(objects) }.explain().await;
+            let fake = Fake { documents: vec![log(line)], ..Fake::with(objects) };
+            let sent = json!(crate::internal::explain_redacted(&fake, &pod).await).to_string();
+            if sent.contains(line) || sent.contains("hunter2") || sent.contains('…') {
+                wrong.push(sent);
+            }
+            let report = fake.explain().await;
             let text = format!("{} {}", report.summary, report.evidence.join(" | ")).replace(line, "");
             if text.contains(case["expect"].as_str().expect("text")) != is_expected || text.contains("hunter2") {
                 wrong.push(format!("{line}: {text}"));
@@ -124,7 +129,8 @@ async fn policy_that_blocks_a_named_service_fails_a_task_and_is_evidence_for_a_s
     {
         let spec = format!("restartPolicy: {restart_policy}, containers: [{{name: c, args: [wget, 'http://web']}}]");
         let client = pod("client", &format!("metadata: {{labels: {{app: client}}}}, spec: {{{spec}}}"));
-        let policy = "spec: {podSelector: {matchLabels: {app: client}}, policyTypes: [Egress]}";
+        let policy = "spec: {podSelector: {matchLabels: {app: client}}, policyTypes: [Egress],
+            egress: [{ports: [{port: 53, protocol: UDP}]}]}";
         let others = [pod("p", ""), node(), object("networking.k8s.io/v1 NetworkPolicy closed", policy)];
         let mut fake = Fake::with([client].into_iter().chain(others).chain(service(true)));
         let sockets = json!({"tcp": ["0.0.0.0:80"], "udp": []});

@@ -52,7 +52,7 @@
 - log: 'FATAL: password authentication failed for user "shop"'
   unless: "FATAL: no such table"
   container: {env: [{name: PGPASSWORD, valueFrom: {secretKeyRef: {name: s, key: echoed}}}]}
-  expect: PGPASSWORD in secret/s ends with a newline
+  expect: code 1; the value of PGPASSWORD in secret/s (from the key echoed) ends with a newline
 - log: Access denied for user 'shop'
   container: {env: [{name: DB_PASS, valueFrom: {secretKeyRef: {name: s, key: twice}}}]}
   expect: base64-encoded twice
@@ -109,3 +109,38 @@
   container: {env: [{name: DB_HOST, value: mysql}]}
   pod: {containers: [{name: c}, {name: mysql}]}
   expect: mysql is a container of the same pod
+- log: 'time: missing unit in duration "30"; invalid configuration'
+  unless: "invalid licence after 30 days"
+  container: {env: [{name: TIMEOUT, value: "30"}]}
+  expect: the error is about the value of TIMEOUT
+- log: 'unknown mode "info"'
+  container: {env: [{name: MODE, valueFrom: {configMapKeyRef: {name: m, key: LOG_LEVEL}}}]}
+  expect: MODE in configmap/m (from the key LOG_LEVEL)
+- log: 'strconv.Atoi: parsing "1e+06": invalid syntax'
+  container: {env: [{name: SIZE, value: "1e+06"}]}
+  expect: SIZE is a number in scientific notation
+- log: "panic: the end"
+  container: {env: [{name: REGION, value: "<no value>"}]}
+  expect: "possibly: the value of REGION is a placeholder"
+- log: "cannot parse the database URL"
+  container: {env: [{name: DSN, value: "postgres://ann:hunter2#1@postgres:5432/shop"}]}
+  expect: must percent-encode
+- log: SHARD_ID must be set
+  container: {env: [{name: SHARD_ID, valueFrom: {fieldRef: {fieldPath: "metadata.labels['shard']"}}}]}
+  expect: SHARD_ID (from metadata.labels['shard']) is empty
+- log: "SyntaxError: Unexpected token A in JSON at position 0"
+  pod: {volumes: [{name: conf, configMap: {name: m, items: [{key: app.env, path: app.json}]}}]}
+  container: {volumeMounts: [{name: conf, mountPath: /conf}]}
+  expect: "code 1; the content of /conf/app.json in configmap/m is not valid JSON"
+- log: 'unknown directive "proxy_pass"'
+  container: {volumeMounts: [{name: conf, mountPath: /conf}]}
+  expect: line 1 of /conf/app.conf in configmap/m
+- log: "getaddrinfo ENOTFOUND db.exmaple.com"
+  container: {env: [{name: DB_HOST, value: db.exmaple.com}]}
+  expect: the host name in DB_HOST does not resolve
+- log: "java.lang.OutOfMemoryError: Java heap space"
+  container: {env: [{name: JAVA_OPTS, value: -Xmx16m}]}
+  expect: JAVA_OPTS sets its heap
+- log: Killed
+  container: {resources: {limits: {memory: 512m}}}
+  expect: the memory limit 512m of container c is less than 1Mi

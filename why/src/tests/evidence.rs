@@ -123,19 +123,21 @@ async fn an_oom_kill_shows_the_memory_of_its_run() {
 }
 
 #[tokio::test]
-async fn an_egress_policy_that_admits_pods_must_admit_dns() {
+async fn egress_policy_must_admit_dns_only_for_a_pod_that_names_a_host() {
     let (to_pods, blocked) = ("{to: [{podSelector: {}}]}", "networkpolicy/n BlockedByNetworkPolicy");
     for (rules, expected) in [
         (to_pods.to_owned(), blocked),
         (format!("{to_pods}, {{ports: [{{port: 53, protocol: TCP}}]}}"), blocked),
         (format!("{to_pods}, {{ports: [{{port: 53, protocol: UDP}}]}}"), "Healthy"),
         (format!("{to_pods}, {{to: [{{namespaceSelector: {{}}}}]}}"), "Healthy"),
-        ("{to: [{ipBlock: {cidr: 10.9.0.0/16}}], ports: [{port: 443}]}".to_owned(), "Healthy"),
-        (String::new(), "Healthy"),
+        ("{to: [{ipBlock: {cidr: 10.9.0.0/16}}], ports: [{port: 443}]}".to_owned(), blocked),
+        (String::new(), blocked),
     ] {
         let spec = format!("spec: {{podSelector: {{}}, policyTypes: [Egress], egress: [{rules}]}}");
         let mut objects =
             [deployment(1, 1), pod("p", ""), node(), object("networking.k8s.io/v1 NetworkPolicy n", &spec)];
+        assert_eq!(verdict(&Fake::with(objects.clone()).explain().await), "Healthy", "{rules}");
+        objects[1] = pod("p", "spec: {containers: [{name: c, env: [{name: DB_HOST, value: db}]}]}");
         for _ in 0..2 {
             assert_eq!(verdict(&Fake::with(objects.clone()).explain().await), expected, "{rules}");
             objects.reverse();

@@ -2,11 +2,14 @@
 
 mod acme;
 mod breakages;
+mod causes;
 mod clues;
 mod evidence;
+mod false_alarms;
 mod host_conflicts;
 mod hosts;
 mod requests;
+mod results;
 mod rollout;
 mod routes;
 

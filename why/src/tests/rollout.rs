@@ -12,7 +12,8 @@ async fn stage(objects: impl IntoIterator<Item = Value>) -> Stage {
 }
 
 fn workload(stage: Stage, count: usize) -> Standing {
-    let crashes = Crashes { key: "pod/c".into(), count, is_down: stage != Stage::Done, last: "crashed".into() };
+    let crashes =
+        Crashes { key: "pod/c".into(), count, is_down: stage != Stage::Done, last: "crashed".into(), at: None };
     Standing { stage, is_provider: true, crashes: vec![crashes], ..Standing::default() }
 }
 
@@ -90,4 +91,42 @@ fn crashes_and_missing_objects_are_excused_while_a_provider_starts() {
 #[test]
 fn one_crash_fails_a_set_that_was_healthy() {
     assert_eq!(verdicts(&[0, 1, 1, 2].map(|count| [workload(Stage::Done, count)])), "whhf");
+}
+
+#[tokio::test]
+async fn custom_resource_is_awaited_while_its_controller_works() {
+    for (status, expected) in [
+        ("conditions: [{type: Ready, status: Unknown}]", Stage::Waiting),
+        ("conditions: [{type: Ready, status: 'True'}, {type: Reconciling, status: 'True'}]", Stage::Waiting),
+        ("phase: Provisioning", Stage::Waiting),
+        ("conditions: [{type: Ready, status: 'True'}, {type: BackupReady, status: Unknown}]", Stage::Done),
+        ("size: 1", Stage::Done),
+    ] {
+        let database = object("example.com/v1 Db main", &format!("status: {{{status}}}"));
+        assert_eq!(stage([database]).await, expected, "{status}");
+    }
+}
+
+#[test]
+fn lost_readiness_fails_a_set_that_was_healthy_but_a_starting_pod_does_not() {
+    let lost = Standing { lost_pod: Some(crate::ObjectRef::default()), ..database(Stage::Waiting) };
+    let steps = [lost.clone(), database(Stage::Done), database(Stage::Done), database(Stage::Waiting), lost];
+    assert_eq!(verdicts(&steps.map(|standing| [standing])), "wwhwf");
+}
+
+#[test]
+fn resumed_watch_counts_only_crashes_since_its_start() {
+    for (at, has_failed) in [(jiff::Timestamp::MIN, false), (jiff::Timestamp::MAX, true)] {
+        let mut standings = [workload(Stage::Done, 1)];
+        standings[0].crashes[0].at = Some(at);
+        let verdict = Monitor::healthy_since(&standings, jiff::Timestamp::UNIX_EPOCH).step(&standings, Duration::ZERO);
+        assert_eq!(matches!(verdict, Verdict::Failed(..)), has_failed);
+    }
+}
+
+#[test]
+fn attempt_to_start_does_not_restart_the_stuck_timeout() {
+    assert_eq!(verdicts(&[Stage::Stuck, Stage::Waiting, Stage::Stuck].map(|stage| [database(stage)])), "wwf");
+    let mended = [Stage::Stuck, Stage::Waiting, Stage::Waiting, Stage::Stuck];
+    assert_eq!(verdicts(&mended.map(|stage| [database(stage)])), "wwww");
 }

@@ -14,7 +14,7 @@ fn ingress(name: &str, annotation: &str) -> Value {
 }
 
 /// `windows` are seconds ago with their counts. The pod became ready 200 s ago.
-fn shop(annotation: &str, windows: &[(i64, &str)]) -> Fake {
+pub fn shop(annotation: &str, windows: &[(i64, &str)]) -> Fake {
     let now_ms = jiff::Timestamp::now().as_millisecond();
     let points = windows
         .iter()
@@ -30,7 +30,7 @@ fn shop(annotation: &str, windows: &[(i64, &str)]) -> Fake {
     Fake { documents, ..Fake::with(objects.into_iter().chain(service(true))) }
 }
 
-const PLAIN: &str = "ssl-redirect: 'false'";
+pub const PLAIN: &str = "ssl-redirect: 'false'";
 const FAILING: &str = "requests: 20, errors: 20";
 
 #[tokio::test]
@@ -106,4 +106,23 @@ async fn workload_fails_for_a_user_who_may_not_read_its_route() {
     let mut fake = Fake { forbidden: vec!["ingresses"], ..shop(PLAIN, &[(5, FAILING)]) };
     fake.objects.swap(0, 1);
     assert_eq!(verdict(&fake.explain().await), "deployment/web RequestsFail");
+}
+
+#[tokio::test]
+async fn continuous_checks_see_hanging_and_partly_failing_routes() {
+    let lasting = |counts| vec![(60, counts), (40, counts), (20, counts), (10, counts)];
+    let third = "requests: 30, errors: 10";
+    for (windows, expected) in [
+        (vec![(100, "requests: 90000"), (5, "requests: 12, abandoned: 12")], "deployment/web RequestsFail"),
+        (lasting("requests: 10, abandoned: 9"), "deployment/web RequestsFail"),
+        (lasting("requests: 30, abandoned: 10"), "deployment/web RequestsDegraded"),
+        (lasting("requests: 100, abandoned: 10"), ""),
+        (lasting("requests: 100, errors: 3"), ""),
+        (lasting(third), "deployment/web RequestsDegraded"),
+        ([lasting(third), vec![(5, "requests: 6")]].concat(), "deployment/web RequestsDegraded"),
+        ([lasting(third), vec![(5, "requests: 40")]].concat(), ""),
+    ] {
+        let found = crate::problems(&shop(PLAIN, &windows), None).await;
+        assert_eq!(String::from_iter(found.items.iter().map(verdict)), expected, "{windows:?}");
+    }
 }

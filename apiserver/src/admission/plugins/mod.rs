@@ -16,6 +16,7 @@ mod pod_resize;
 mod pod_security;
 pub(crate) mod pod_topology_labels;
 mod rbac_escalation;
+mod release_guards;
 pub(crate) mod resource_quota;
 mod service_account;
 mod unsupported_fields;
@@ -45,6 +46,7 @@ pub static PLUGINS: &[&Plugin] = &[
     &rbac_escalation::RBAC_ESCALATION,
     &own_kinds::OWN_KINDS,
     &backup_commands::BACKUP_COMMANDS,
+    &release_guards::RELEASE_GUARDS,
     &webhooks_and_policies::MUTATING_ADMISSION_POLICY,
     &webhooks_and_policies::MUTATING_ADMISSION_WEBHOOK,
     &webhooks_and_policies::VALIDATING_ADMISSION_POLICY,

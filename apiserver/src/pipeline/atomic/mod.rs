@@ -11,6 +11,7 @@ mod staging;
 
 pub(super) use item::Item;
 pub(super) use plan::rank;
+pub(crate) use staging::FIRST_STAGED_REVISION;
 
 use super::call::{PathCall, decode, duplicate_warnings, not_allowed};
 use super::options::Query;

@@ -11,11 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
+/// An object with this revision or a later one is staged.
+pub const FIRST_STAGED_REVISION: u64 = 1 << 62;
 /// Revisions that one fork can use.
 const FORK_REVISIONS: u64 = 1 << 16;
 /// The first revision of the next fork. Parsed CRDs, policies and webhooks are cached by revision, so a staged revision
 /// must never equal a real one or that of another fork.
-static NEXT_FORK: AtomicU64 = AtomicU64::new(1 << 62);
+static NEXT_FORK: AtomicU64 = AtomicU64::new(FIRST_STAGED_REVISION);
 
 /// A store whose writes only its own request sees.
 pub struct Staging {

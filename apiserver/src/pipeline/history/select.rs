@@ -8,6 +8,7 @@ use crate::history::past::Point;
 use crate::history::restore::is_terminating;
 use crate::history::set::{self, NAMESPACES, Step, Verdict};
 use crate::history::{data_loss, decode, managers, references, time};
+use kubus_api::internal::release_guard;
 use kubus_proto::atomic::{ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::text;
@@ -203,6 +204,8 @@ impl Selector {
         let mut changes = Changes::new();
         records.into_iter().for_each(|record| changes.entry(key_of(&record)).or_default().push(record));
         crate::history::volumes::drop_rebound(&mut changes);
+        // A release's guard shares its commit. Cancelling it is no later change, and the caller need not see it.
+        changes.retain(|key, _| key.resource != release_guard::RESOURCE_KEY);
         changes.iter().try_for_each(|(key, records)| self.require_visible(key, records))?;
         let namespaces = changes.keys().map(|key| if key.resource == NAMESPACES { &key.name } else { &key.namespace });
         for namespace in namespaces.filter(|name| !name.is_empty()).collect_by_insert::<BTreeSet<_>>() {

@@ -3,7 +3,7 @@
 use super::visible::Visible;
 use super::{UNREADABLE, bad, call_of, data_loss, is_by_controller, missing, object, unreadable};
 use crate::history::data_loss::Change;
-use crate::history::managers::{self, Tool};
+use crate::history::managers::{self, Tool, UNDO_MANAGER};
 use crate::history::past::Point;
 use crate::history::restore::{Source, is_terminating};
 use crate::history::set::NAMESPACES;
@@ -26,8 +26,6 @@ use kubus_storage::state::State;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The default field manager.
-const MANAGER: &str = "kubus-undo";
 /// How often an undo starts over because a controller changed the object meanwhile.
 const ATTEMPTS: usize = 5;
 
@@ -45,7 +43,7 @@ pub(super) struct Wanted {
 
 /// The `fieldManager` parameter for the writes of an undo.
 pub(super) fn manager_parameter(query: &Query) -> String {
-    let manager = Some(query.text("fieldManager")).filter(|manager| !manager.is_empty()).unwrap_or(MANAGER);
+    let manager = Some(query.text("fieldManager")).filter(|manager| !manager.is_empty()).unwrap_or(UNDO_MANAGER);
     format!("fieldManager={}", encode(manager))
 }
 

@@ -2,13 +2,14 @@
 
 use super::last_applied::with_last_applied;
 use super::server_side::{self, ANNOTATION_MANAGER};
-use super::{ApplyArgs, Release, client_side, field_validation, migration, undo_rights};
+use super::{ApplyArgs, Release, client_side, field_validation, guard, migration, undo_rights};
 use crate::commands::prune::{self, Named};
 use crate::context::{APPLY_MANAGER, Context, PatchKind, Query, Target};
 use crate::error::{CliError, Result};
 use crate::manifest::Manifest;
 use crate::{fail, merge};
 use futures::{StreamExt, TryStreamExt};
+use kubus_api::internal::release_guard::{Member, ReleaseGuard};
 use kubus_proto::atomic::{ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT};
 use kubus_proto::atomic::{Committed, Effect, Write, WriteSet};
 use kubus_proto::path::ResourcePath;
@@ -32,6 +33,7 @@ struct Plan {
     /// For each manifest, the index of the write that has its result.
     applied: Vec<usize>,
     pruned: Vec<(&'static KindRow, Value)>,
+    guard: Option<ReleaseGuard>,
 }
 
 /// Applies `manifests` and prunes objects of the kinds `prunable`, all in one commit.
@@ -119,7 +121,32 @@ async fn plan(
     if args.guard.is_on() {
         undo_rights::check(&undo_needs, context).await?;
     }
+    if args.guard.is_on() && !args.change.dry_run.is_dry() {
+        let applied = manifests
+            .iter()
+            .zip(namespaces)
+            .map(|(manifest, namespace)| Member::new(manifest.row, namespace, manifest.name()));
+        let pruned = plan.pruned.iter().map(|object| Member { pruned: true, ..guard::member(object) });
+        let members = applied.chain(pruned).collect();
+        add_guard(args, members, &mut plan, context).await?;
+    }
     Ok(plan)
+}
+
+/// With the guard in the release's commit, there is no moment at which a killed command leaves the release unguarded.
+async fn add_guard(args: &ApplyArgs, members: Vec<Member>, plan: &mut Plan, context: &Context) -> Result<()> {
+    if plan.writes.len() >= ATOMIC_OBJECTS_LIMIT {
+        guard::report_local("the commit has no room for a ReleaseGuard", context);
+        return Ok(());
+    }
+    plan.guard = guard::prepare(guard::spec(args, members), context).await?;
+    if let Some(guard) = &plan.guard {
+        // It comes first, so that the API server adds no second guard for an annotated workload.
+        let path = ReleaseGuard::collection_path(guard.namespace());
+        plan.writes.insert(0, write(Method::Post, path, Query::new(), json!(guard)));
+        plan.applied.iter_mut().for_each(|index| *index += 1);
+    }
+    Ok(())
 }
 
 /// The live object, if there is one.
@@ -212,7 +239,7 @@ fn report(
     committed: &Committed,
     context: &Context,
 ) -> Result<Release> {
-    let mut release = Release { pruned: plan.pruned, ..Release::default() };
+    let mut release = Release { pruned: plan.pruned, guard: plan.guard, ..Release::default() };
     let mut objects = Vec::new();
     for (manifest, index) in manifests.iter().zip(&plan.applied) {
         let result = &committed.results[*index];

@@ -1,215 +1,177 @@
-//! Polls applied objects, and prints their progress and the explanation of a failure.
+//! What follows the writes of `kubus apply --wait`: prints a guard's progress and the explanation of a failure.
 
-use super::Member;
-use crate::commands::rollout::status;
-use crate::context::{Context, Query, Target};
-use crate::error::Result;
+use super::{ApplyArgs, Release, guard};
+use crate::commands::removal::wait_until_gone;
+use crate::commands::top::routes::requests_since;
+use crate::commands::{history, operation};
+use crate::context::{Context, Target};
+use crate::error::{CliError, Result};
 use crate::why::Diagnosis;
-use futures::{StreamExt, TryStreamExt};
-use kubus_proto::internal::json::{items, text};
-use kubus_proto::{Reason, kinds};
-use kubus_why::internal::rollout::{Monitor, Stage, Standing, Verdict, assess};
-use kubus_why::{Health, ObjectRef, Report};
-use serde_json::Value;
+use jiff::Timestamp;
+use kubus_api::internal::Phase;
+use kubus_api::internal::release_guard::{Member, Outcome, ReleaseGuard, Step};
+use kubus_guard::internal::{Guard, POLL_INTERVAL, WARNING, read_member};
+use kubus_proto::history::{HISTORY_PATH, History};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The shortest pause between two polls. After a slow poll, the pause is as long as the poll.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const READS_IN_FLIGHT: usize = 16;
+/// The exit code after a failed release, if the earlier objects are back and healthy.
+const UNDONE: i32 = 2;
 /// How many objects are explained after a timeout.
 const EXPLAINED_LIMIT: usize = 5;
-/// The reasons of the Event with which a Job's controller gives up.
-const JOB_FAILURES: [&str; 5] =
-    ["BackoffLimitExceeded", "DeadlineExceeded", "FailedIndexes", "MaxFailedIndexesExceeded", "PodFailurePolicy"];
+/// How much longer than its timeout a guard's step may take, since another control plane may have to take it over.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Follows one set of objects. Its vectors have an item for each, once a poll has succeeded.
-pub(super) struct Poller<'a> {
-    members: &'a [Member],
-    context: &'a Context,
-    monitor: Monitor,
-    started: Instant,
-    next_poll: Instant,
-    live: Vec<Option<Value>>,
-    pub standings: Vec<Standing>,
-    /// The uids of the pods that were failing at the first poll.
-    pub failing_at_first: BTreeSet<String>,
-    printed: Vec<String>,
-    has_failed_poll: bool,
+/// Returns at once without `--wait`.
+pub(super) async fn run(args: &ApplyArgs, release: &Release, context: &Context) -> Result<()> {
+    if !args.wait || args.change.dry_run.is_dry() {
+        return Ok(());
+    }
+    let finished = match &release.guard {
+        Some(guard) => follow(guard.clone(), context).await?,
+        None => run_here(args, release, context).await?,
+    };
+    match finished.status.outcome {
+        Some(Outcome::Healthy) => context.console.error_line(&finished.status.message),
+        Some(Outcome::Undone) => {
+            context.console.error_line("The release failed, and was taken back.");
+            return Err(CliError::Exit(UNDONE));
+        }
+        _ => return Err(CliError::Message(finished.status.message)),
+    }
+    for (row, object) in &release.pruned {
+        let Target { namespace, name, .. } = Target::object(row, object);
+        let uid = object["metadata"]["uid"].as_str();
+        wait_until_gone(context, (row, namespace, name), uid, args.removal.limit()).await?;
+    }
+    Ok(())
 }
 
-impl<'a> Poller<'a> {
-    pub fn new(members: &'a [Member], context: &'a Context) -> Self {
-        Self {
-            members,
-            context,
-            monitor: Monitor::default(),
-            started: Instant::now(),
-            next_poll: Instant::now(),
-            live: Vec::new(),
-            standings: Vec::new(),
-            failing_at_first: BTreeSet::new(),
-            printed: vec![String::new(); members.len()],
-            has_failed_poll: false,
-        }
+/// Follows a guard that the cluster runs.
+async fn follow(mut guard: ReleaseGuard, context: &Context) -> Result<ReleaseGuard> {
+    let title = format!("releaseguard/{} -n {}", guard.name(), guard.namespace());
+    // Printed first, because a killed command prints nothing more.
+    context.console.error_line(&format!(
+        "The cluster guards this release even if you interrupt this command; see: kubus get {title}"
+    ));
+    let longest_step = Duration::from_secs(u64::from(guard.spec.timeout_seconds) + u64::from(guard.spec.watch_seconds));
+    let mut printer = Printer::default();
+    while !guard.status.phase.is_finished() {
+        let last_change = Instant::now();
+        let limit = match guard.status.phase {
+            Phase::Pending => Some(TAKEOVER_TIMEOUT),
+            _ => (guard.spec.timeout_seconds > 0).then_some(longest_step + TAKEOVER_TIMEOUT),
+        };
+        let has_changed = |read: &ReleaseGuard| {
+            if read.status == guard.status && limit.is_some_and(|limit| last_change.elapsed() > limit) {
+                crate::fail!("no control plane runs {title}, so the outcome is open; see: kubus status");
+            }
+            Ok(read.status != guard.status)
+        };
+        guard = operation::follow(&guard.path(), context, has_changed).await?;
+        printer.print(&guard, context).await;
     }
+    Ok(guard)
+}
 
-    /// Polls once more. Not being healthy `timeout` after the start is a failure, which has been explained on return.
-    /// An error means that the outcome is unknown.
-    pub async fn next(&mut self, timeout: Option<Duration>) -> Result<Verdict> {
-        tokio::time::sleep_until(self.next_poll).await;
-        let began = Instant::now();
-        let polled = self.poll().await;
-        self.next_poll = Instant::now() + POLL_INTERVAL.max(began.elapsed());
-        let expired = timeout.filter(|timeout| self.started.elapsed() >= *timeout);
-        if let Err(error) = polled {
-            if expired.is_some() || error.is(Reason::Forbidden) || error.is(Reason::Unauthorized) {
-                return Err(error);
-            }
-            if !self.has_failed_poll {
-                self.context.console.error_line(&format!("{error}\nTrying again."));
-            }
-            self.has_failed_poll = true;
-            return Ok(Verdict::Waiting);
-        }
-        self.has_failed_poll = false;
-        self.print_progress();
-        let verdict = self.monitor.step(&self.standings, self.started.elapsed());
-        let mut open: Vec<usize> =
-            (0..self.members.len()).filter(|i| self.standings[*i].stage != Stage::Done).collect();
-        open.sort_by_key(|index| !self.standings[*index].is_provider);
-        match (&verdict, expired, open.first()) {
-            (Verdict::Failed(index, _), ..) => self.explain(&[*index]).await,
-            (Verdict::Waiting, Some(timeout), Some(first)) => {
-                self.explain(&open).await;
-                let object = &self.standings[*first].report.object;
-                let sentence = format!("{object} is not healthy after {} s (--timeout)", timeout.as_secs());
-                return Ok(Verdict::Failed(*first, sentence));
-            }
-            _ => {}
-        }
-        Ok(verdict)
+/// Runs the guard in this process: for `--wait`, and where the cluster takes no ReleaseGuard.
+async fn run_here(args: &ApplyArgs, release: &Release, context: &Context) -> Result<ReleaseGuard> {
+    let applied = release.applied.iter().map(guard::member);
+    let pruned = release.pruned.iter().map(|object| Member { pruned: true, ..guard::member(object) });
+    let mut guard = ReleaseGuard::new("", "", guard::spec(args, applied.chain(pruned).collect()));
+    guard.metadata.uid = Some(kubus_proto::rng::uuid().to_string());
+    let mut start = context.now();
+    if args.guard.is_on() {
+        guard.status.commit = find_commit(release, context).await?.unwrap_or_default();
+        guard.status.revision = guard.status.commit.clone();
+        context.console.error_line(&match &*guard.status.commit {
+            "" => "Nothing was changed, so a failure undoes nothing.".to_owned(),
+            commit => format!("If this command is interrupted, the changes stay. To take them back: kubus undo --commit {commit} --keep-data"),
+        });
+        start = cluster_time(&guard, context).await.unwrap_or(start);
     }
-
-    async fn poll(&mut self) -> Result<()> {
-        let context = self.context;
-        let reads: Vec<_> = self.members.iter().map(|member| read(member, context)).collect();
-        let live: Vec<Option<Value>> = futures::stream::iter(reads).buffered(READS_IN_FLIGHT).try_collect().await?;
-        let present: Vec<&Value> = live.iter().flatten().collect();
-        let mut assessed = assess(context, &present).await.into_iter();
-        let mut standings = Vec::new();
-        for (index, (member, object)) in self.members.iter().zip(&live).enumerate() {
-            let was_done = self.standings.get(index).is_some_and(|standing| standing.stage == Stage::Done);
-            standings.push(match object {
-                Some(object) => refine(assessed.next().unwrap_or_default(), member, object),
-                None => of_deleted(member, was_done, context).await?,
-            });
+    let began = Instant::now();
+    guard.status.start_time = Some(start);
+    let objects = release.applied.iter().chain(&release.pruned).map(|(_, object)| object.clone());
+    let mut running = Guard::with_applied(&guard, objects.collect());
+    let mut printer = Printer::default();
+    loop {
+        let poll_began = Instant::now();
+        running.advance(context, &mut guard, start + began.elapsed()).await;
+        printer.print(&guard, context).await;
+        if guard.status.phase.is_finished() {
+            return Ok(guard);
         }
-        if self.standings.is_empty() {
-            self.failing_at_first.extend(standings.iter().flat_map(|standing| standing.failing_pods.clone()));
-        }
-        self.standings = standings;
-        self.live = live;
-        Ok(())
-    }
-
-    /// Prints the states that have changed, except those of objects that were done from the start.
-    fn print_progress(&mut self) {
-        let done = self.standings.iter().filter(|standing| standing.stage == Stage::Done).count();
-        for (standing, printed) in self.standings.iter().zip(&mut self.printed) {
-            let line = state(&standing.report);
-            if line != *printed && !(printed.is_empty() && standing.stage == Stage::Done) {
-                self.context.console.error_line(&format!("[{done}/{}] {line}", self.members.len()));
-                *printed = line;
-            }
-        }
-    }
-
-    /// Names the objects that count as done without being known to be healthy.
-    pub fn print_warnings(&self) {
-        for Standing { report, warning, .. } in &self.standings {
-            if let Some(warning) = warning {
-                self.context.console.warn(&format!("{} {warning}", report.object));
-            }
-            if report.health != Health::Healthy {
-                let unchecked = report.unchecked.first().map(|what| format!("; not checked: {what}"));
-                self.context.console.warn(&format!("{}{}", state(report), unchecked.unwrap_or_default()));
-            }
-        }
-    }
-
-    /// Prints what `kubus why` does for these objects, once for each cause.
-    pub async fn explain(&self, indexes: &[usize]) {
-        let objects: Vec<&Value> = indexes.iter().flat_map(|index| &self.live[*index]).take(EXPLAINED_LIMIT).collect();
-        let mut causes = BTreeSet::new();
-        for report in kubus_why::explain_all(self.context, &objects).await {
-            if report.cause.as_ref().is_some_and(|cause| causes.insert(cause.message.clone())) {
-                let text = Diagnosis::of(&report, self.context).render(&report.object.to_string(), false);
-                self.context.console.error_line(&format!("\n{text}"));
-            }
-        }
+        tokio::time::sleep(POLL_INTERVAL.max(poll_began.elapsed())).await;
     }
 }
 
-fn state(Report { object, summary, cause, .. }: &Report) -> String {
-    let cause = cause.as_ref().filter(|cause| cause.object != *object).map(|cause| format!(" ({})", cause.reason));
-    format!("{object} {summary}{}", cause.unwrap_or_default())
+/// Requests are counted by the cluster's clock, which may differ from this host's.
+async fn cluster_time(guard: &ReleaseGuard, context: &Context) -> Option<Timestamp> {
+    let member = guard.spec.objects.iter().find(|member| !member.namespace.is_empty())?;
+    let history = requests_since(context, &member.namespace, context.now()).await.ok()?;
+    Timestamp::from_millisecond(history.until_ms).ok()
 }
 
-async fn read((row, applied): &Member, context: &Context) -> Result<Option<Value>> {
-    match context.get_as(&Target::object(row, applied)).await {
-        Err(error) if error.is(Reason::NotFound) => Ok(None),
-        // Its pods may be gone already, so its diagnosis would be about the deletion.
-        Ok(job) if row.kind == "Job" && !job["metadata"]["deletionTimestamp"].is_null() => Ok(None),
-        result => result.map(Some),
-    }
+/// The response to a deletion has no resourceVersion, so that of a commit that only prunes comes from the history.
+async fn find_commit(release: &Release, context: &Context) -> Result<Option<String>> {
+    let (None, Some((row, object))) = (&release.commit, release.pruned.first()) else {
+        return Ok(release.commit.clone());
+    };
+    let Target { namespace, name, .. } = Target::object(row, object);
+    let query = history::address(row, namespace, name).with("controllers", false);
+    let history: History = context.get_typed(HISTORY_PATH, query).await?;
+    let number = |version: &str| version.parse::<u64>().ok();
+    let read = object["metadata"]["resourceVersion"].as_str().and_then(number);
+    let versions = history.items.into_iter().map(|change| change.resource_version);
+    Ok(versions.take_while(|version| number(version) > read).last())
 }
 
-/// Adds what only the applied object and `rollout status` tell.
-fn refine(mut standing: Standing, (row, applied): &Member, live: &Value) -> Standing {
-    if row.group != "apps" || !matches!(row.kind, "Deployment" | "StatefulSet" | "DaemonSet") {
-        return standing;
-    }
-    // Autoscalers and `rollout restart` leave this part alone.
-    let pods = "/spec/template/spec";
-    if applied.pointer(pods).is_some_and(|spec| Some(spec) != live.pointer(pods)) {
-        let standing = with_summary(applied, Stage::Failed, "got another pod template from a later change");
-        return Standing { is_superseded: true, ..standing };
-    }
-    // It knows about minReadySeconds and partitions.
-    let is_rolling = live["spec"]["paused"] != true && matches!(status::progress(row, live), Ok((_, false)));
-    if standing.stage == Stage::Done && is_rolling {
-        standing.stage = Stage::Waiting;
-    }
-    standing
+/// What has been printed of a guard.
+#[derive(Default)]
+struct Printer {
+    lines: usize,
+    causes: BTreeSet<String>,
 }
 
-/// With `ttlSecondsAfterFinished`, a Job can end and go between two polls. Its event tells how it ended.
-async fn of_deleted((row, applied): &Member, was_done: bool, context: &Context) -> Result<Standing> {
-    if row.kind != "Job" {
-        return Ok(with_summary(applied, Stage::Failed, "was deleted"));
-    }
-    if !was_done {
-        let metadata = &applied["metadata"];
-        let query = Query::new().with("fieldSelector", format!("involvedObject.uid={}", text(&metadata["uid"])));
-        let events = context.list(&kinds::event::ROW, text(&metadata["namespace"]), query).await?;
-        let is_final = |event: &&Value| JOB_FAILURES.contains(&text(&event["reason"]));
-        if let Some(failure) = items(&events["items"]).find(is_final) {
-            let logs =
-                format!("kubus logs job/{} -n {} --search .", text(&metadata["name"]), text(&metadata["namespace"]));
-            let summary = format!("has failed, and was deleted: {}; see: {logs}", text(&failure["reason"]));
-            return Ok(with_summary(applied, Stage::Failed, &summary));
+impl Printer {
+    async fn print(&mut self, guard: &ReleaseGuard, context: &Context) {
+        let status = &guard.status;
+        let is_failing = match status.outcome {
+            Some(outcome) => matches!(outcome, Outcome::Kept | Outcome::UndoneUnhealthy),
+            None => status.step == Step::Undoing,
+        };
+        if is_failing {
+            self.explain(guard, context).await;
         }
-        if !items(&events["items"]).any(|event| event["reason"] == "Completed") {
-            return Ok(with_summary(applied, Stage::Stuck, "was deleted without having completed"));
+        for line in status.log.iter().skip(self.lines) {
+            match line.strip_prefix(WARNING) {
+                Some(warning) => context.console.warn(warning),
+                None => context.console.error_line(line),
+            }
+        }
+        self.lines = status.log.len();
+    }
+
+    /// Prints what `kubus why` does for the failed objects, once for each cause.
+    async fn explain(&mut self, guard: &ReleaseGuard, context: &Context) {
+        let mut objects = Vec::new();
+        for index in guard.status.failed_objects.iter().take(EXPLAINED_LIMIT) {
+            if let Some(member) = guard.spec.objects.get(*index) {
+                objects.extend(read_member(context, member).await.ok().flatten());
+            }
+        }
+        let number = |version: &str| version.parse::<u64>().unwrap_or(u64::MAX);
+        for mut report in kubus_why::explain_all(context, &Vec::from_iter(&objects)).await {
+            // The cluster's undo may have overtaken the diagnosis, and is not its cause.
+            if guard.spec.author.is_some() && guard.status.step == Step::Undoing {
+                report.change.take_if(|change| number(&change.resource_version) > number(&guard.status.revision));
+            }
+            if report.cause.as_ref().is_some_and(|cause| self.causes.insert(cause.message.clone())) {
+                let text = Diagnosis::of(&report, context).render(&report.object.to_string(), false);
+                context.console.error_line(&format!("\n{text}"));
+            }
         }
     }
-    Ok(with_summary(applied, Stage::Done, "has completed"))
-}
-
-fn with_summary(object: &Value, stage: Stage, summary: &str) -> Standing {
-    let health = if stage == Stage::Done { Health::Healthy } else { Health::Unhealthy };
-    let report = Report { object: ObjectRef::of(object), health, summary: summary.to_owned(), ..Report::default() };
-    Standing { report, stage, ..Standing::default() }
 }

@@ -9,6 +9,7 @@ use crate::printer::tabwriter::TabWriter;
 use crate::{fail, resource_args};
 use clap::Args;
 use jiff::Timestamp;
+use kubus_proto::history::{HISTORY_PATH, History, Operation};
 use kubus_telemetry::internal::{
     LOGS_PATH, LogLine, LogPage, PAGE_LIMIT_LINES, PodCount, Position, STORES_NO_LOGS, nanoseconds,
 };
@@ -123,6 +124,14 @@ pub(super) async fn of_deleted(word: &str, not_found: CliError, args: &LogsArgs,
         printer.warn(&page);
         return Err(not_found);
     };
+    let is_pod = !word.contains('/') || page.last_pod.is_some();
+    if is_pod && has_successor(&last, &page, context).await {
+        printer.warn(&page);
+        context.console.error_line(&format!(
+"{word} no longer exists, and no output of it is stored. Earlier pods of that name have some: add --search ."
+));
+        return Ok(());
+    }
     context
         .console
         .error_line(&format!("{word} no longer exists; this is what its node has stored of pod/{}.", last.pod));
@@ -131,6 +140,23 @@ pub(super) async fn of_deleted(word: &str, not_found: CliError, args: &LogsArgs,
         query = previous_runs(query, &last, context).await?;
     }
     printer.print_all(query, false).await
+}
+
+/// Whether the pod that wrote `last` was followed by another of its name.
+async fn has_successor(last: &LogLine, page: &LogPage, context: &Context) -> bool {
+    if page.last_pod.as_ref().is_some_and(|pod| pod.uid != last.uid) {
+        return true;
+    }
+    // Only history knows of a pod that never started, or whose node is down.
+    let query = Query::new().with("namespace", context.namespace()).with("resource", "pods").with("name", &last.pod);
+    let history: History = context.get_typed(HISTORY_PATH, query).await.unwrap_or_default();
+    let Some(creation) = history.items.iter().find(|change| change.operation == Operation::Create) else {
+        return false;
+    };
+    match page.last_pod.as_ref().filter(|pod| pod.revision > 0) {
+        Some(pod) => creation.resource_version.parse().is_ok_and(|revision: u64| revision > pod.revision),
+        None => creation.time.parse().is_ok_and(|created: Timestamp| created > last.time),
+    }
 }
 
 /// Narrows a query to the previous run of each container that has restarted. `last` is the pod's last line.

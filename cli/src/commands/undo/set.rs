@@ -5,14 +5,13 @@ use crate::commands::history;
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::printer::Output;
+use kubus_guard::internal::UNDO_SET_PATH;
 use kubus_proto::history::{Change, Operation};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, typed};
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-const UNDO_SET_PATH: &str = "/kubus/v1/undo/set";
 
 /// Which changes to take back.
 pub(super) enum Scope<'a> {
@@ -93,11 +92,6 @@ pub(super) async fn run(scope: Scope<'_>, args: &UndoArgs, context: &Context) ->
     Ok(())
 }
 
-/// Takes back a commit as `--keep-data` does, and returns the changes.
-pub(in crate::commands) async fn of_commit(revision: &str, context: &Context) -> Result<Vec<Change>> {
-    Ok(send(Query::new().with("commit", revision).with("keepData", true).into_string(), context).await?.items)
-}
-
 async fn send(query: String, context: &Context) -> Result<Undone> {
     let mut request = ApiRequest::new(Method::Post, UNDO_SET_PATH);
     request.query = query;
@@ -112,7 +106,7 @@ async fn send(query: String, context: &Context) -> Result<Undone> {
         .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))
 }
 
-pub(in crate::commands) fn line(change: &Change, names_namespace: bool) -> String {
+fn line(change: &Change, names_namespace: bool) -> String {
     let done = match change.operation {
         Operation::Create => "restored",
         Operation::Update => "reverted",

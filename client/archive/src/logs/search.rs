@@ -8,8 +8,8 @@ use super::source::{DAMAGED, Gap, Source, SourceInfo, Summary, is_lost};
 use super::{CLOCK_SLACK_NS, LogStore, context};
 use crate::files::lock;
 use kubus_telemetry::internal::{
-    Dropped, LOGS_VERSION, LogEntry, LogFilter, LogLine, LogQuery, NodeError, NodeLogs, PodCount, Position,
-    QUERY_TIME_LIMIT, Severity, TimeBudget, nanoseconds, timestamp,
+    Dropped, LOGS_VERSION, LogEntry, LogFilter, LogLine, LogQuery, NodeError, NodeLogs, PodCount, PodInstance,
+    Position, QUERY_TIME_LIMIT, Severity, TimeBudget, nanoseconds, timestamp,
 };
 use std::collections::HashMap;
 use std::io;
@@ -114,7 +114,11 @@ impl LogStore {
         self.report_forgotten(&mut search, now_ns);
         search.found.limit(query);
         let resumed = query.behind.iter().map(|(name, _)| name.clone()).filter(|name| name == node).collect();
-        Ok(NodeLogs { complete_ns, resumed, version: LOGS_VERSION, ..search.found })
+        let named = search.sources.iter().map(|selected| &selected.info.pod).filter(|pod| pod.name == query.scope.pod);
+        let last_pod = named
+            .map(|pod| PodInstance { created_ms: pod.created_ms, revision: pod.revision, uid: pod.uid.clone() })
+            .max();
+        Ok(NodeLogs { complete_ns, resumed, last_pod, version: LOGS_VERSION, ..search.found })
     }
 
     fn select(&self, query: &LogQuery) -> Vec<(Arc<Source>, Summary)> {

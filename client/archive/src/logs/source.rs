@@ -241,6 +241,12 @@ impl Source {
     pub fn finish(&self) -> io::Result<()> {
         let mut state = lock(&self.state);
         state.record.is_finished = true;
+        // Without a record of a silent pod, the log of an earlier pod with its name would pass for its own.
+        let SourceInfo { pod, attempt, .. } = &state.record.info;
+        if !state.has_directory && *attempt == 0 && pod.may_reuse_name() {
+            state.record.cursor.latest_ns = pod.created_ms.saturating_mul(1_000_000);
+            return self.create_directory(&mut state);
+        }
         self.save(&state)
     }
 

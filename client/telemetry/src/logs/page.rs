@@ -20,6 +20,18 @@ pub struct PodCount {
     pub lines: u64,
 }
 
+/// One of the pods that have had a name. A later one is greater.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodInstance {
+    /// When it was created, in Unix milliseconds.
+    pub created_ms: i64,
+    /// A resourceVersion that it had; 0 if unknown.
+    pub revision: u64,
+    /// Its uid on the node.
+    pub uid: String,
+}
+
 /// One node's part of a page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -42,6 +54,8 @@ pub struct NodeLogs {
     pub version: u32,
     /// What it lacks in the query's range.
     pub dropped: Vec<Dropped>,
+    /// With `pod`: the last pod of that name that has run, even if it wrote nothing.
+    pub last_pod: Option<PodInstance>,
 }
 
 /// The response to a search.
@@ -65,6 +79,8 @@ pub struct LogPage {
     pub missing_nodes: Vec<MissingNode>,
     /// The ranges whose lines are missing, oldest first.
     pub dropped: Vec<Dropped>,
+    /// With `pod`: the last pod of that name that has run, even if it wrote nothing.
+    pub last_pod: Option<PodInstance>,
 }
 
 impl NodeLogs {
@@ -101,6 +117,7 @@ impl NodeLogs {
         self.pods.extend(other.pods);
         self.lines_of_other_pods = self.lines_of_other_pods.saturating_add(other.lines_of_other_pods);
         self.resumed.extend(other.resumed);
+        self.last_pod = self.last_pod.take().max(other.last_pod);
         self.limit(query);
     }
 
@@ -163,8 +180,18 @@ impl NodeLogs {
             true => self.follow_token(query, end.as_ref(), &mut missing_nodes),
             false => end.map(|end| end.token()).unwrap_or_default(),
         };
-        let Self { lines, has_more, histogram, pods, lines_of_other_pods, dropped, .. } = self;
-        LogPage { lines, continue_token, has_more, histogram, pods, lines_of_other_pods, missing_nodes, dropped }
+        let Self { lines, has_more, histogram, pods, lines_of_other_pods, dropped, last_pod, .. } = self;
+        LogPage {
+            lines,
+            continue_token,
+            has_more,
+            histogram,
+            pods,
+            lines_of_other_pods,
+            missing_nodes,
+            dropped,
+            last_pod,
+        }
     }
 
     /// The nodes that responded move on to `end`, and the others keep their position. Reports those that cannot.

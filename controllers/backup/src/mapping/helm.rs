@@ -1,5 +1,5 @@
-//! Moves a Helm release's record to another namespace. Helm updates and deletes whatever the record's manifests name, so
-//! with an unchanged record it would act on the original.
+//! Reads a Helm release's record, and moves it to another namespace. Helm updates and deletes whatever the record's
+//! manifests name, so with an unchanged record it would act on the original.
 
 use super::rename::Rename;
 use super::{Mapping, builtin_kind, label, name};
@@ -9,17 +9,47 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use kubus_proto::internal::json::text;
+use kubus_proto::internal::json::{items, text};
 use kubus_proto::kinds;
 use serde_json::Value;
 use std::io::{BufReader, Read, Write};
 
 const RELEASE_LIMIT_BYTES: u64 = 64 << 20;
 
+pub fn is_record(object: &Value) -> bool {
+    object["metadata"]["labels"]["owner"] == "helm" && object["data"]["release"].is_string()
+}
+
+/// Null unless the object is the record of a release's current revision.
+fn deployed(record: &Value) -> anyhow::Result<Value> {
+    if !is_record(record) || record["metadata"]["labels"]["status"] != "deployed" {
+        return Ok(Value::Null);
+    }
+    read(record).context("it is not a readable Helm release")
+}
+
+fn objects(manifest: &[u8]) -> anyhow::Result<Vec<Value>> {
+    let parsed = kubus_manifest::parse_file(manifest).context("its Helm manifest cannot be read")?;
+    Ok(parsed.documents.into_iter().flat_map(kubus_manifest::objects).collect())
+}
+
+/// The objects of a release's current revision. Empty for any other object.
+pub fn deployed_objects(record: &Value) -> anyhow::Result<Vec<Value>> {
+    objects(text(&deployed(record)?["manifest"]).as_bytes())
+}
+
+/// The names of the CRDs in its chart's `crds` directory, which Helm neither labels nor installs in an upgrade.
+pub fn definitions(record: &Value) -> Vec<String> {
+    let release = deployed(record).unwrap_or_default();
+    let files = items(&release["chart"]["files"]).filter(|file| text(&file["name"]).starts_with("crds/"));
+    let manifests = files.filter_map(|file| objects(&STANDARD.decode(text(&file["data"])).ok()?).ok());
+    manifests.flatten().map(|definition| name(&definition).to_owned()).collect()
+}
+
 /// Does nothing to other objects. Returns notes.
 pub fn rename(record: &mut Value, mapping: &Mapping, rename: &Rename<'_>) -> anyhow::Result<Vec<String>> {
     let mut notes = Vec::new();
-    if record["metadata"]["labels"]["owner"] != "helm" || !record["data"]["release"].is_string() {
+    if !is_record(record) {
         return Ok(notes);
     }
     let mut release = read(record).context("it is not a readable Helm release")?;
@@ -44,9 +74,8 @@ fn rename_manifest(
     rename: &Rename<'_>,
     notes: &mut Vec<String>,
 ) -> anyhow::Result<String> {
-    let parsed = kubus_manifest::parse_file(manifest.as_bytes()).context("its Helm manifest cannot be read")?;
     let mut renamed = String::new();
-    for mut object in parsed.documents.into_iter().flat_map(kubus_manifest::objects) {
+    for mut object in objects(manifest.as_bytes())? {
         if is_in_namespace(&object, mapping) {
             rename.apply(&mut object);
             renamed.push_str("---\n");

@@ -56,7 +56,7 @@ fn shared_resource(pod: &Value) -> Option<&'static str> {
 }
 
 /// Suspends a CronJob, or keeps a Service inside the cluster. Returns a note if that is a change.
-pub(super) fn restrict(object: &mut Value) -> Option<String> {
+pub fn restrict(object: &mut Value) -> Option<String> {
     let note = match builtin_kind(object) {
         "CronJob" if object["spec"]["suspend"] != true => {
             object["spec"]["suspend"] = json!(true);

@@ -1,7 +1,7 @@
 //! Turns a namespace's stored objects into ones that can be created again, under another name or in another cluster.
 //! Pure. It knows nothing of backups, so the objects may come from any Kubernetes.
 
-mod helm;
+pub mod helm;
 pub mod hold;
 pub mod owners;
 mod rename;
@@ -144,6 +144,16 @@ impl Mapping {
             }
             _ => (&self.storage_classes, claim_templates(object).iter().flat_map(|prefix| of_claim(prefix)).collect()),
         }
+    }
+
+    /// The IngressClasses that an Ingress names, or the StorageClasses that another object does.
+    pub fn classes(object: &Value) -> Vec<&str> {
+        let pointers = Self::default().class_fields(object).1;
+        pointers
+            .iter()
+            .filter_map(|pointer| object.pointer(pointer)?.as_str())
+            .filter(|class| !class.is_empty())
+            .collect()
     }
 
     /// The mapped classes that none of the objects has.

@@ -1,8 +1,10 @@
 //! The checker's requests to the store.
 
+mod events;
 mod legacy;
 mod saved;
 
+pub use events::{EVENTS_LIMIT, EventSink, Transition};
 pub use saved::Saved;
 
 use futures::future::BoxFuture;
@@ -10,7 +12,7 @@ use kubus_api::internal::host::{ClusterHostSpec, FailedCheck};
 use kubus_api::internal::{Kind, Object};
 use kubus_client::{Bus, BusError};
 use kubus_problems_types::internal::{NAMESPACE, SETTINGS_NAME, Settings, SettingsError};
-use kubus_proto::internal::json::items;
+use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde::Deserialize;
@@ -50,18 +52,20 @@ async fn list<K: Kind>(api: &dyn Api) -> Result<Vec<Object<K>>, BusError> {
     Ok(items(&list["items"]).filter_map(|item| Object::deserialize(item).ok()).collect())
 }
 
-/// Replaces an object's status, or creates the object with it. Either is one write.
-async fn put<K: Kind>(api: &dyn Api, object: &Object<K>) -> Result<(), BusError> {
+/// Replaces an object's status, or creates the object with it. Either is one write. Returns its UID.
+async fn put<K: Kind>(api: &dyn Api, object: &Object<K>) -> Result<String, BusError> {
     let patch = ApiRequest {
         content_type: "application/json-patch+json".to_owned(),
         body: codec::encode(&json!([{"op": "add", "path": "/status", "value": object.status}]))?.into(),
         ..ApiRequest::new(Method::Patch, object.status_path())
     };
-    if request(api, patch).await?.is_null() {
+    let mut written = request(api, patch).await?;
+    if written.is_null() {
         let body = codec::encode(&json!(object))?.into();
-        api.send(ApiRequest { body, ..ApiRequest::new(Method::Post, Object::<K>::collection_path("")) }).await?;
+        written =
+            api.send(ApiRequest { body, ..ApiRequest::new(Method::Post, Object::<K>::collection_path("")) }).await?;
     }
-    Ok(())
+    Ok(text(&written["metadata"]["uid"]).to_owned())
 }
 
 /// The findings of the control planes' supervisors, each once.

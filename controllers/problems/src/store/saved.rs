@@ -2,7 +2,7 @@
 //! nothing.
 
 use super::legacy::ConfigMaps;
-use super::{Api, delete, get, list, put};
+use super::{Api, Transition, delete, get, list, put};
 use kubus_api::internal::gate;
 use kubus_client::BusError;
 use kubus_problems_types::internal::*;
@@ -17,6 +17,8 @@ pub struct Saved {
     /// What readers and the next leader get. An object overrides its entry in the ConfigMaps.
     pub problems: Vec<Problem>,
     pub statuses: Statuses,
+    /// What has been written since the caller last took these, to record them as Events.
+    pub transitions: Vec<Transition>,
     /// The IDs whose objects may differ from `problems`: not yet converted, deleted by a user, or after a failed write.
     stale_problems: BTreeSet<String>,
     /// Likewise for `statuses`.
@@ -32,6 +34,7 @@ impl Saved {
         let mut saved = Self {
             problems: legacy.problems(),
             statuses: legacy.statuses(),
+            transitions: Vec::new(),
             stale_problems: BTreeSet::new(),
             stale_statuses: BTreeSet::new(),
             legacy,
@@ -111,7 +114,7 @@ impl Saved {
             self.stale_problems.insert(id.clone());
             let written = match problem {
                 Some(problem) => put(api, &problem.to_object()).await,
-                None => delete(api, &ProblemObject::path_of("", &id)).await,
+                None => delete(api, &ProblemObject::path_of("", &id)).await.map(|()| String::new()),
             };
             match written {
                 // The refusal of one problem must not hold up the others.
@@ -120,7 +123,9 @@ impl Saved {
                     result = Err(error);
                 }
                 Err(error) => return Err(error),
-                Ok(()) => {
+                Ok(uid) => {
+                    let before = self.problems.iter().find(|other| other.id == id);
+                    self.transitions.extend(problem.and_then(|after| Transition::between(before, after, uid)));
                     self.stale_problems.remove(&id);
                     self.problems.retain(|other| other.id != id);
                     self.problems.extend(problem.cloned());
@@ -137,7 +142,7 @@ impl Saved {
         while let Some(name) = self.stale_statuses.first() {
             let receiver = ProblemReceiver::new("", name, ProblemReceiverSpec {});
             match statuses.get(name).cloned() {
-                Some(status) => put(api, &ProblemReceiver { status, ..receiver }).await?,
+                Some(status) => _ = put(api, &ProblemReceiver { status, ..receiver }).await?,
                 None => delete(api, &receiver.path()).await?,
             }
             self.stale_statuses.pop_first();

@@ -5,7 +5,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
 fn request(format: Format, problems: &[&Problem]) -> http::Request<String> {
-    Message::new("r", &receiver(format), CLUSTER, problems).requests(Timestamp::UNIX_EPOCH).expect("valid").remove(0)
+    let owed = Vec::from_iter(problems.iter().map(|problem| (*problem, Occasion::New)));
+    Message::new("r", &receiver(format), CLUSTER, &owed, &Batch::default())
+        .requests(Timestamp::UNIX_EPOCH)
+        .expect("valid")
+        .remove(0)
 }
 
 #[test]
@@ -51,7 +55,8 @@ fn refusal_and_redirect_fail_without_naming_the_url() {
                 .expect("a response");
             request
         });
-        let message = Message::new("r", &Receiver { url, ..receiver(Format::Heartbeat) }, CLUSTER, &[]);
+        let message =
+            Message::new("r", &Receiver { url, ..receiver(Format::Heartbeat) }, CLUSTER, &[], &Batch::default());
         let failure = crate::transport::send(&message).expect_err(head);
         assert!(failure.cause.contains(cause) && !failure.cause.contains("hunter"), "{failure:?}");
         assert!(cause == "redirects" || failure.cause.ends_with(": no_channel … … …"), "{failure:?}");
@@ -66,6 +71,10 @@ fn unusable_receiver_is_refused_without_naming_the_url() {
     let urls = ["hunter", "ftp://h/hunter", "http://h:99999/hunter", "http://u:hunter/2@h/t", "https://u:hunter@h"];
     let others = [
         Receiver { token: "hunter\nX: y".into(), ..receiver(Format::Slack) },
+        Receiver { dashboard_url: Some("https://u:hunter@h".into()), ..receiver(Format::Slack) },
+        Receiver { dashboard_url: Some("https://h/dashboard/#/?ticket=hunter".into()), ..receiver(Format::Slack) },
+        Receiver { remind_seconds: Some(1), ..receiver(Format::Slack) },
+        Receiver { remind_seconds: Some(600), ..receiver(Format::Alertmanager) },
         Receiver { severity: Severity::Info, ..receiver(Format::Heartbeat) },
     ];
     for receiver in urls.map(at).into_iter().chain(others) {

@@ -1,13 +1,18 @@
 //! Tests of the pure core on a virtual clock.
 
+mod batches;
 mod messages;
 mod model;
+mod news;
 mod progress;
+mod ratings;
 mod rollouts;
 mod scenarios;
 mod store;
 
+use crate::batch::Batch;
 use crate::message::Message;
+use crate::notice::Occasion;
 use crate::notifier::{Failure, Notifier};
 use crate::symptom::{Circumstances, Symptom, Verdict};
 use crate::tracker::Tracker;
@@ -42,6 +47,14 @@ fn crash(namespace: &str, name: &str) -> Symptom {
 
 fn receiver(format: Format) -> Receiver {
     Receiver { format, url: "http://receiver.test/path".into(), owner: Some(CLUSTER.into()), ..Receiver::default() }
+}
+
+fn sent(message: &Message) -> impl Iterator<Item = &Problem> {
+    message.notices.iter().map(|notice| &notice.problem)
+}
+
+fn body(message: &Message) -> String {
+    message.requests(Timestamp::UNIX_EPOCH).expect("valid").remove(0).into_body()
 }
 
 /// A leader, in the order of `executor`, and its receivers.
@@ -125,7 +138,7 @@ impl World {
     }
 
     fn received(&self, receiver: &str) -> impl Iterator<Item = &Problem> {
-        self.accepted.iter().filter(move |message| message.name == receiver).flat_map(|message| &message.problems)
+        self.accepted.iter().filter(move |message| message.name == receiver).flat_map(sent)
     }
 
     /// Such as `web warning, web resolved`.

@@ -62,9 +62,9 @@ fn simulate(random: &mut StdRng) {
             world.accepted.extend(in_flight.drain(..).filter(|_| random.random()));
             saved = store.load();
             for message in &world.accepted[recorded..] {
-                unrecorded.extend(message.problems.iter().map(|problem| (message.name.clone(), problem.id.clone())));
+                unrecorded.extend(sent(message).map(|problem| (message.name.clone(), problem.id.clone())));
                 if elapsed(last_saved, world.now) >= UNSAVED_TIMEOUT {
-                    let resolved = message.problems.iter().filter(|problem| !problem.is_open());
+                    let resolved = sent(message).filter(|problem| !problem.is_open());
                     reopened.extend(resolved.map(|problem| problem.id.clone()));
                 }
             }

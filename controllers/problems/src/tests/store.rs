@@ -97,6 +97,19 @@ impl Api for Store {
 }
 
 #[test]
+fn problem_gets_an_event_when_it_opens_and_when_it_is_resolved() {
+    let mut world = World::new([("hook", receiver(Format::Webhook))]);
+    let store = Store::new(0);
+    store.open_gate();
+    let mut saved = store.load();
+    for step in 0..100 {
+        world.run(STEP_S, (step < 50).then(|| crash("shop", "web")).as_slice());
+        store.save(&mut saved, &world).expect("saved");
+    }
+    assert_eq!(Vec::from_iter(saved.transitions.iter().map(|transition| transition.reason)), ["Opened", "Resolved"]);
+}
+
+#[test]
 fn interrupted_conversion_keeps_every_problem_and_repeats_no_notification() {
     let symptoms = Vec::from_iter((0..60).map(|number| crash(&format!("team-{}", number % 3), &number.to_string())));
     let mut world = World::new([("hook", receiver(Format::Webhook))]);
@@ -115,6 +128,7 @@ fn interrupted_conversion_keeps_every_problem_and_repeats_no_notification() {
         world.run(30, &symptoms[..5]);
         _ = store.save(&mut saved, &world);
         store.assert_has(&world);
+        assert_eq!(saved.transitions, []);
     }
     assert_eq!(["configmaps", "problems", "problemreceivers"].map(|plural| store.count(plural)), [0, 60, 1]);
     assert_eq!(world.log("hook"), sent);

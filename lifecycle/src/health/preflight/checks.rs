@@ -28,13 +28,13 @@ pub struct Check {
 }
 
 impl Level {
-    fn of(self, name: &'static str, finding: impl ToString) -> Check {
+    pub(super) fn of(self, name: &'static str, finding: impl ToString) -> Check {
         Check { name, level: self, finding: finding.to_string(), remedy: None }
     }
 }
 
 impl Check {
-    fn fix(self, remedy: impl ToString) -> Self {
+    pub(super) fn fix(self, remedy: impl ToString) -> Self {
         Self { remedy: Some(remedy.to_string()), ..self }
     }
 }
@@ -148,7 +148,8 @@ fn privileges(spec: &ClusterSpec, facts: &Facts) -> Check {
         Level::Error.of("privileges", "--pod-cidr needs root").fix("run this command with sudo")
     } else {
         let finding = "not root: Services, cluster DNS and NetworkPolicy are off; pods run unless a policy selects them; \
-             Secrets are written to disk, and NFS, CSI and device plugins are off";
+             Secrets are written to disk, and NFS, CSI and device plugins are off. A cluster that is created with \
+             --in-docker needs no root";
         Level::Warning.of("privileges", finding).fix(&facts.root_command)
     }
 }

@@ -3,6 +3,7 @@
 use crate::Home;
 use crate::config::network::PodBackend;
 use crate::config::spec::ClusterSpec;
+use crate::config::sudo::quoted;
 use crate::processes::nats;
 use ipnet::Ipv4Net;
 use kubus_host::internal::docker::{ContextError, context_socket, default_socket};
@@ -17,7 +18,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// How long the Docker daemon may take to respond.
-const DOCKER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const DOCKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of its response that are read.
 const RESPONSE_LIMIT: u64 = 8_192;
 /// Tools that the node agent runs, and their Debian packages.
@@ -138,13 +139,4 @@ fn route(line: &str) -> Option<Ipv4Net> {
     let column =
         |index| Some(Ipv4Addr::from(u32::from_str_radix(line.split_whitespace().nth(index)?, 16).ok()?.to_ne_bytes()));
     Ipv4Net::with_netmask(column(1)?, column(7)?).ok()
-}
-
-/// A path as one word for the shell.
-fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    match text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }

@@ -2,6 +2,7 @@
 
 mod checks;
 mod facts;
+mod untested;
 
 use crate::Home;
 use crate::config::HostConfig;
@@ -32,6 +33,7 @@ pub fn doctor(home: &Home, print: impl Fn(&str)) -> anyhow::Result<()> {
     let facts = Facts::gather(&spec, home);
     let mut checks = checks::evaluate(&spec, &facts);
     checks.extend(checks::for_workloads(&facts));
+    checks.extend(untested::check(&facts));
     checks.iter().for_each(|check| print(&check.to_string()));
     verdict(&checks)
 }

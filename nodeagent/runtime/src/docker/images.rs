@@ -1,4 +1,4 @@
-//! Finds, lists and removes images, and loads the pause image.
+//! Finds, lists, loads and removes images.
 
 use super::{failure, is_missing, pause, pins};
 use crate::{ImageInfo, NamedImage, RuntimeError};
@@ -8,7 +8,12 @@ use bollard::query_parameters::{
     ImportImageOptions, ListContainersOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions,
 };
 use futures::TryStreamExt;
+use futures::stream::BoxStream;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The daemon reads and unpacks a whole archive without reporting progress.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 fn info(reference: &str, details: ImageInspect) -> ImageInfo {
     let config = details.config.unwrap_or_default();
@@ -106,6 +111,19 @@ pub(super) async fn untag(docker: &Docker, reference: &str) -> Result<(), Runtim
         Ok(_) => Ok(()),
         Err(error) if is_missing(&error) => Ok(()),
         Err(error) => Err(failure(reference, error)),
+    }
+}
+
+pub(super) async fn load(
+    docker: &Docker,
+    archive: BoxStream<'static, std::io::Result<bytes::Bytes>>,
+) -> Result<(), RuntimeError> {
+    let docker = docker.clone().with_timeout(LOAD_TIMEOUT);
+    let load = docker.import_image(ImportImageOptions::default(), bollard::body_try_stream(archive), None);
+    match tokio::time::timeout(LOAD_TIMEOUT, load.try_for_each(|_| std::future::ready(Ok(())))).await {
+        Ok(Err(bollard::errors::Error::DockerStreamError { error })) => Err(RuntimeError::Refused(error)),
+        Ok(result) => result.map_err(|error| failure("image", error)),
+        Err(_) => Err(RuntimeError::Unreachable(format!("no result within {} s", LOAD_TIMEOUT.as_secs()))),
     }
 }
 

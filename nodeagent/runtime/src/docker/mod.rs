@@ -182,6 +182,10 @@ impl Runtime for DockerRuntime {
     }
 
     fn written(&self) -> BoxFuture<'_, Result<Vec<Layer>, RuntimeError>> {
+        async { Ok(usage::written(self).await?.into_iter().map(|(layer, _)| layer).collect()) }.boxed()
+    }
+
+    fn written_with_logs(&self) -> BoxFuture<'_, Result<Vec<(Layer, u64)>, RuntimeError>> {
         usage::written(self).boxed()
     }
 
@@ -215,6 +219,13 @@ impl Runtime for DockerRuntime {
         login: Option<&'a Login>,
     ) -> BoxFuture<'a, Result<(), PullError>> {
         pull::confirm_access(self, reference, login).boxed()
+    }
+
+    fn load_image(
+        &self,
+        archive: BoxStream<'static, std::io::Result<bytes::Bytes>>,
+    ) -> BoxFuture<'_, Result<(), RuntimeError>> {
+        images::load(&self.docker, archive).boxed()
     }
 
     fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>> {

@@ -62,8 +62,9 @@ pub(super) async fn query_daemon(docker: &Docker, id: &str) -> Option<cgroup_fil
     })
 }
 
-/// Disk usage of each container of the node: its writable layer, and its log if the agent can see it.
-pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<Layer>, RuntimeError> {
+/// Disk usage of each container of the node: its writable layer, and its log if the agent can see it. The number
+/// beside each is the size of that log.
+pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<(Layer, u64)>, RuntimeError> {
     let filters = Some(listing::filters(runtime, None));
     let options = ListContainersOptions { all: true, size: true, filters, ..ListContainersOptions::default() };
     let all = runtime.docker.list_containers(Some(options)).await.map_err(|e| failure("containers", e))?;
@@ -72,11 +73,17 @@ pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<Layer>, Runti
         let layers = all.into_iter().filter_map(|container| {
             let (id, labels) = (container.id?, container.labels.unwrap_or_default());
             let own = u64::try_from(container.size_rw.unwrap_or(0)).unwrap_or(0);
-            Some(Layer {
+            let directory = root.join("containers").join(&id);
+            // The log and its rotated files are named after the container.
+            let files = std::fs::read_dir(&directory).into_iter().flatten().flatten();
+            let logs = files.filter(|file| file.file_name().to_string_lossy().starts_with(&id));
+            let log_bytes: u64 = logs.map(|file| disk_usage(&file.path())).sum();
+            let layer = Layer {
                 uid: listing::text(&labels, label::POD_UID),
                 container: listing::text(&labels, label::CONTAINER_NAME),
-                bytes: own + disk_usage(&root.join("containers").join(id)),
-            })
+                bytes: own + disk_usage(&directory),
+            };
+            Some((layer, log_bytes))
         });
         layers.collect()
     };

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-mod program;
+pub(crate) mod program;
 mod session;
 
 pub use program::Program;

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+const SHELLS: [&str; 5] = ["sh", "ash", "bash", "dash", "busybox"];
+/// After one of these, a script's later statements may never run.
+const CONTROL_WORDS: [&str; 8] = ["if", "case", "for", "while", "until", "function", "trap", "exec"];
+const SLEEP_UNITS: [(char, f64); 4] = [('s', 1.0), ('m', 60.0), ('h', 3_600.0), ('d', 86_400.0)];
+
 /// The behaviour of a simulated process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
@@ -18,35 +23,69 @@ pub enum Program {
 
 impl Program {
     /// Parses a command line. Each `sleep N` adds N seconds and the first `exit N` ends it; the commands `true`,
-    /// `false` and `echo` exit at once. `sleep infinity` and loops run forever.
+    /// `false` and `echo` exit at once. `sleep infinity`, other binaries, and scripts that branch or loop run forever.
     pub fn of(command: &[String], args: &[String]) -> Self {
-        let line = command.iter().chain(args).map(String::as_str).collect::<Vec<_>>().join(" ");
-        let words: Vec<&str> = line.split(|c: char| c.is_whitespace() || c == ';').filter(|w| !w.is_empty()).collect();
-        if words.contains(&"while") || words.contains(&"infinity") {
-            return Program::Runs;
-        }
-        let (mut after, mut sleeps) = (Duration::ZERO, false);
-        for pair in words.windows(2) {
-            match *pair {
-                ["sleep", seconds] => {
-                    sleeps = true;
-                    after += seconds
-                        .parse::<f64>()
-                        .ok()
-                        .and_then(|s| Duration::try_from_secs_f64(s).ok())
-                        .unwrap_or_default();
-                }
-                ["exit", code] => return Program::Ends { after, code: code.parse().unwrap_or(0) },
-                _ => {}
+        stated_program(command, args).unwrap_or(Program::Runs)
+    }
+}
+
+/// The behaviour that a command line states; `None` if it depends on what a real binary would do.
+pub fn stated_program(command: &[String], args: &[String]) -> Option<Program> {
+    let line = command.iter().chain(args).map(String::as_str).collect::<Vec<_>>().join(" ");
+    let statements = script(&line).lines().filter(|line| !line.trim_start().starts_with('#'));
+    let mut after = Duration::ZERO;
+    let mut last_code = None;
+    let mut has_run_binary = false;
+    for statement in statements.flat_map(|line| line.split(';')) {
+        for (position, part) in statement.split("&&").enumerate() {
+            // After an unknown status, `&& exit 1` may or may not run.
+            if position > 0 && last_code? != 0 {
+                break;
             }
-        }
-        match words.first() {
-            Some(&"false") => Program::Ends { after, code: 1 },
-            Some(&("true" | "echo")) => Program::Ends { after, code: 0 },
-            _ if sleeps => Program::Ends { after, code: 0 },
-            _ => Program::Runs,
+            let words: Vec<&str> = part.split_whitespace().collect();
+            let Some(first) = words.first() else { continue };
+            if CONTROL_WORDS.contains(first) || part.contains("||") || part.contains("()") || words.contains(&"&") {
+                return None;
+            }
+            last_code = match (file_name(first), words.get(1).copied()) {
+                ("exit", code) => return Some(Program::Ends { after, code: code.unwrap_or("0").parse().ok()? }),
+                ("sleep", Some("infinity")) => return Some(Program::Runs),
+                ("sleep", Some(length)) => {
+                    after = after.checked_add(sleep_time(length)?)?;
+                    Some(0)
+                }
+                ("false", _) => Some(1),
+                // That binary may be a server, which never gets here.
+                ("true" | "echo", _) if !has_run_binary => Some(0),
+                _ => {
+                    has_run_binary = true;
+                    None
+                }
+            };
         }
     }
+    Some(Program::Ends { after, code: last_code? })
+}
+
+/// The line without a leading shell and its options.
+fn script(line: &str) -> &str {
+    let Some((_, mut rest)) = line.split_once(' ').filter(|(first, _)| SHELLS.contains(&file_name(first))) else {
+        return line;
+    };
+    while let Some((_, tail)) = rest.split_once(' ').filter(|(word, _)| word.starts_with('-')) {
+        rest = tail;
+    }
+    rest
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+fn sleep_time(operand: &str) -> Option<Duration> {
+    let with_unit = SLEEP_UNITS.iter().find_map(|(unit, seconds)| Some((operand.strip_suffix(*unit)?, *seconds)));
+    let (number, unit_s) = with_unit.unwrap_or((operand, 1.0));
+    Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit_s).ok()
 }
 
 #[cfg(test)]
@@ -64,6 +103,15 @@ mod tests {
             ("sh -c sleep 0.5; exit 3", ends(500, 3)),
             ("sh -c exit 1", ends(0, 1)),
             ("false", ends(0, 1)),
+            ("/bin/sh -ec echo no >&2 && sleep 1m && exit 2", ends(60_000, 2)),
+            ("sh -c migrate; exit 4", ends(0, 4)),
+            ("sh -c sleep 5; nginx", Program::Runs),
+            ("sh -c nginx; echo stopped", Program::Runs),
+            ("sh -c test -z $KEY && exit 1; nginx", Program::Runs),
+            ("sh -c check || exit 1; nginx", Program::Runs),
+            ("bash -c if ! check; then\n exit 1\nfi\nnginx", Program::Runs),
+            ("bash -c fail() {\n exit 1\n}\nnginx", Program::Runs),
+            ("server --on-error exit --port 1", Program::Runs),
             ("echo hello", ends(0, 0)),
             ("sh -c while true; do sleep 1; done", Program::Runs),
         ] {

@@ -4,6 +4,7 @@
 
 mod cache;
 mod forwarder;
+mod host_name;
 pub mod records;
 mod response;
 pub(super) mod server;
@@ -13,10 +14,13 @@ mod socket;
 mod upstream;
 pub mod zone;
 
+use super::subnet::Layout;
 use forwarder::Forwarder;
+use host_name::HostName;
 use kubus_proto::internal::IMPORTED_SUFFIX;
 use records::{Lookup, QueryType, Records};
 use std::sync::{PoisonError, RwLock};
+use tokio::sync::watch;
 use zone::Zone;
 
 #[doc(hidden)]
@@ -26,11 +30,16 @@ pub use crate::compat::dns::*;
 #[derive(Debug, Default)]
 pub(super) struct DnsState {
     cluster: RwLock<Zone>,
+    host: HostName,
     /// Resolves all other names.
     pub(super) forwarder: Forwarder,
 }
 
 impl DnsState {
+    pub(super) fn new(layout: watch::Receiver<Option<Layout>>) -> Self {
+        Self { host: HostName::new(layout), ..Self::default() }
+    }
+
     /// Replaces the records of a Service; `None` removes them.
     pub(super) fn set(&self, service: super::cache::Key, names: Option<Records>) {
         self.cluster.write().unwrap_or_else(PoisonError::into_inner).set(service, names);
@@ -38,6 +47,9 @@ impl DnsState {
 
     /// Looks up a name in the cluster zone.
     fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
+        if let Some(found) = self.host.lookup(name, wanted) {
+            return found;
+        }
         let zone = self.cluster.read().unwrap_or_else(PoisonError::into_inner);
         // Other names of `clusterset.local` are forwarded, in case another server has them.
         let imported = imported_service(name).map(|own| zone.lookup(&own, wanted));

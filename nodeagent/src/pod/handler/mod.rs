@@ -1,9 +1,10 @@
 //! Probe and lifecycle hook handlers: HTTP, TCP, gRPC, exec and sleep.
 
-use super::context::Context;
+use super::context::AgentContext;
 use super::expansion::expand;
 use super::hook::Hook;
 use super::probe::{Kind, Outcome};
+use super::simulation;
 use super::state::{containers, spec};
 use crate::runtime::{Connection, SandboxInfo};
 use exec::ExecError;
@@ -30,7 +31,7 @@ const DEFAULT_PORT: u16 = 80;
 /// The running container that a handler acts on.
 pub(super) struct Target<'a> {
     /// What the pod's node has.
-    pub context: &'a Context,
+    pub context: &'a AgentContext<'a>,
     /// Its pod.
     pub pod: &'a Pod,
     /// Which of the pod's containers.
@@ -97,7 +98,8 @@ impl Target<'_> {
 
     /// Runs a process in the container and returns its truncated output and exit code.
     async fn run(&self, command: &[String], limit: Duration) -> Result<(String, Option<i32>), ExecError> {
-        exec::run(self.context.runtime.as_ref(), self.id, command, limit).await
+        let simulated = self.context.managers.is_simulated.then(|| simulation::task_command(command, &[]));
+        exec::run(self.context.runtime.as_ref(), self.id, simulated.as_deref().unwrap_or(command), limit).await
     }
 }
 
@@ -152,6 +154,14 @@ async fn try_probe(target: &Target<'_>, probe: &Probe, limit: Duration) -> Resul
             Err(ExecError::Runtime(error)) => return Err(error),
         });
     }
+    // The simulator serves neither TLS nor gRPC, and a probe's `host` would be a real one.
+    if target.context.managers.is_simulated {
+        let http_port = probe.http_get.as_ref().map(|action| &action.port);
+        if let Some(port) = http_port.or(probe.tcp_socket.as_ref().map(|action| &action.port)) {
+            target.port(port)?;
+        }
+        return Ok(Outcome::Success);
+    }
     if let Some(action) = &probe.http_get {
         return http::probe(target, action, limit).await;
     }
@@ -193,6 +203,9 @@ async fn try_hook(target: &Target<'_>, handler: &LifecycleHandler) -> Result<(),
         };
     }
     if let Some(action) = &handler.http_get {
+        if target.context.managers.is_simulated {
+            return Ok(());
+        }
         return http::hook(target, action, limit).await;
     }
     if let Some(action) = &handler.sleep {

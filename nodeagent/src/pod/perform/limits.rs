@@ -12,7 +12,7 @@ pub async fn limit_pod(context: &Context, pod: &Pod) -> Result<(), String> {
     let limits = resources::of_pod(pod);
     let Err(error) = context.runtime.limit_pod(uid(pod), &limits).await else { return Ok(()) };
     let running_together = containers(pod).filter(|(_, role)| *role != Role::Init).count();
-    if running_together > 1 && (limits.memory_bytes > 0 || limits.cpu_quota_us > 0) {
+    if running_together > 1 && ["cpu", "memory"].iter().any(|name| resources::pod_limit(pod, name).is_some()) {
         return Err(format!("cannot enforce the pod-level limits: {error}"));
     }
     tracing::debug!(uid = uid(pod), %error, "the pod has no cgroup of its own");

@@ -60,7 +60,8 @@ fn the_last_hook_runs_before_the_signal_and_within_the_grace_period() {
     assert_eq!(brief(&commands)[1..], ["SIGTERM c-0", "wake 30"]);
 
     let mut story = Story::running(hooked("preStop"));
-    assert_eq!(brief(&story.delete(0)), ["Killing!", "SIGKILL c-0", "wake 10"], "without grace there is no hook");
+    assert_eq!(brief(&story.delete(0)), ["Killing!", "SIGTERM c-0", "wake 2"], "without grace there is no hook");
+    assert_eq!(brief(&story.at(2, Event::Tick)), ["SIGKILL c-0", "wake 12"]);
 }
 
 #[test]

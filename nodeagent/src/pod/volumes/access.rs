@@ -5,7 +5,7 @@ use super::{VolumeError, claim};
 use crate::node::local_volumes::annotation;
 use crate::pod::context::Context;
 use crate::pod::state::uid;
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod};
 use kubus_proto::internal::local_data::{MOVING_TO, move_target, reaches};
 use kubus_proto::storage::directory_of;
 use kubus_volumes::internal::Users;
@@ -20,9 +20,9 @@ pub enum Refusal {
     Volume(#[from] VolumeError),
 }
 
-/// Refuses a pod's volume that a container uses in the other mode.
-pub fn check_mode(pod: &Pod, in_pod: &str, volume: &PersistentVolume) -> Result<(), VolumeError> {
-    let mut containers = crate::pod::state::containers(pod).map(|(container, _)| container);
+/// Refuses a pod's volume that one of `containers` uses in the other mode.
+pub fn check_mode(containers: &[&Container], in_pod: &str, volume: &PersistentVolume) -> Result<(), VolumeError> {
+    let mut containers = containers.iter();
     let conflict = if claim::is_block(volume) {
         let is_mounted = containers.any(|one| one.volume_mounts.iter().flatten().any(|mount| mount.name == in_pod));
         is_mounted.then_some("Block, but is specified in volumeMounts")

@@ -41,8 +41,18 @@ pub fn create_directories(context: &AgentContext<'_>, pod: &Pod) -> io::Result<L
 }
 
 fn is_mounted_by(container: &Container, volume: &Volume) -> bool {
-    container.volume_mounts.iter().flatten().any(|mount| mount.name == volume.name)
-        || container.volume_devices.iter().flatten().any(|device| device.name == volume.name)
+    container.volume_mounts.iter().flatten().any(|mount| mount.name == volume.name) || is_device_of(container, volume)
+}
+
+fn is_device_of(container: &Container, volume: &Volume) -> bool {
+    container.volume_devices.iter().flatten().any(|device| device.name == volume.name)
+}
+
+/// Whether the pod's start has set the volume up, and checked the mode in which `container` uses it.
+fn is_prepared_for(pod: &Pod, container: &Container, volume: &Volume) -> bool {
+    containers(pod).any(|(other, _)| {
+        is_mounted_by(other, volume) && is_device_of(other, volume) == is_device_of(container, volume)
+    })
 }
 
 fn is_needed(pod: &Pod, volume: &Volume) -> bool {
@@ -53,10 +63,11 @@ fn is_needed(pod: &Pod, volume: &Volume) -> bool {
 pub async fn set_up(context: &AgentContext<'_>, pod: &Pod) -> Result<(), SetupError> {
     let (needed, unused): (Vec<&Volume>, Vec<&Volume>) =
         spec(pod).volumes.iter().flatten().partition(|volume| is_needed(pod, volume));
-    set_up_volumes(context, pod, &needed).await?;
+    let users: Vec<&Container> = containers(pod).map(|(container, _)| container).collect();
+    set_up_volumes(context, pod, &users, &needed).await?;
     // As in the kubelet, a volume that no container mounts never holds up the pod.
     for volume in unused.into_iter().filter(|volume| has_files(volume) || volume.empty_dir.is_some()) {
-        if let Err(error) = set_up_volumes(context, pod, &[volume]).await {
+        if let Err(error) = set_up_volumes(context, pod, &[], &[volume]).await {
             tracing::debug!(%error, "cannot set up an unused volume");
         }
     }
@@ -68,12 +79,18 @@ pub async fn set_up(context: &AgentContext<'_>, pod: &Pod) -> Result<(), SetupEr
 pub async fn set_up_late(context: &AgentContext<'_>, pod: &Pod, container: &Container) -> Result<(), SetupError> {
     let volumes = spec(pod).volumes.iter().flatten();
     let directory = pod_directory(context, pod);
-    let is_due = |volume: &Volume| !is_needed(pod, volume) || presence::is_stale(&directory, &volume.name);
+    let is_due =
+        |volume: &Volume| !is_prepared_for(pod, container, volume) || presence::is_stale(&directory, &volume.name);
     let late: Vec<&Volume> = volumes.filter(|volume| is_mounted_by(container, volume) && is_due(volume)).collect();
-    if late.is_empty() { Ok(()) } else { set_up_volumes(context, pod, &late).await }
+    if late.is_empty() { Ok(()) } else { set_up_volumes(context, pod, &[container], &late).await }
 }
 
-async fn set_up_volumes(context: &AgentContext<'_>, pod: &Pod, volumes: &[&Volume]) -> Result<(), SetupError> {
+async fn set_up_volumes(
+    context: &AgentContext<'_>,
+    pod: &Pod,
+    users: &[&Container],
+    volumes: &[&Volume],
+) -> Result<(), SetupError> {
     let layout = &create_directories(context, pod).map_err(SetupError::Directory)?;
     let needs = super::needs_of(pod, volumes.iter().copied());
     let sources = perform::sources(context, pod, needs).await.map_err(SetupError::Sources)?;
@@ -84,7 +101,7 @@ async fn set_up_volumes(context: &AgentContext<'_>, pod: &Pod, volumes: &[&Volum
     }
     for setup in &all {
         if let Some(persistent) = setup.persistent_volume() {
-            access::check_mode(pod, &setup.volume.name, persistent)?;
+            access::check_mode(users, &setup.volume.name, persistent)?;
             access::grant(context, pod, persistent).await?;
         }
     }

@@ -24,7 +24,9 @@ pub const VERSION: &str = "v1alpha1";
 /// The `apiVersion` of every object.
 pub const API_VERSION: &str = "kubus.io/v1alpha1";
 pub mod host;
+pub mod image;
 pub mod recreate;
+pub mod release_guard;
 pub mod settings;
 pub mod snapshot_api;
 pub mod volume_operation;

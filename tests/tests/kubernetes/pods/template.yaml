@@ -250,6 +250,16 @@ parts:
       until [ -e began ]; do sleep 0.1; done; kill -9 $!; wait; sleep 1; : >go
       until [ -e done ]; do sleep 0.1; done; cat rest
 
+# A container cannot see its pod's cgroup, so this reads it on the host. systemd writes a uid with underscores.
+- &pod_cgroup
+  compare: pod cgroup
+  shell: |
+    while kubectl get pod @POD@ -o 'jsonpath={.status.conditions[*].type}' | grep -q PodResizeInProgress; do sleep 1; done
+    uid=$(kubectl get pod @POD@ -o 'jsonpath={.metadata.uid}' | tr - '?')
+    for group in $(find /sys/fs/cgroup -name "*pod$uid*" -prune 2>/dev/null); do
+      cd "$group" && grep -s . memory.max cpu.max cpu.weight memory.limit_in_bytes cpu.cfs_quota_us cpu.shares
+    done | sed 's/:/: /' | grep . || echo "no cgroup for $uid"
+
 - &resources
   one_of:
   - {}
@@ -265,6 +275,7 @@ parts:
       until: 'main.resources.(requests.cpu: 30m|limits.cpu: 700m|limits.memory: (96|48)Mi)'
       compare: resized
     - {shell: "kubectl exec @POD@ -c main -- sh -c 'cd /sys/fs/cgroup; grep -s . memory.max memory.swap.max memory.oom.group cpu.max cpu.weight memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us cpu/cpu.shares'", compare: resized cgroup}
+    - *pod_cgroup
 
 - &exit {shell: {one_of: ['echo 1 1<>@HOST@/state/control', 'echo 255 1<>@HOST@/state/control']}}
 - &success {shell: 'echo 0 1<>@HOST@/state/control'}
@@ -309,6 +320,7 @@ parts:
   - steps:
     - {request: GET @URL@, until: '(?m)^podIP', compare: running}
     - {request: *log, compare: log}
+    - *pod_cgroup
     - {percent: 50, then: *exec}
   - percent: 10
     then:
@@ -467,6 +479,17 @@ setup:
       echo "$source: $score"
     done
     kubectl delete pod shared critical
+- compare: forced deletion
+  shell: |
+    mkdir -p @HOST@; cd @HOST@; mkfifo output
+    echo "{apiVersion: v1, kind: Pod, metadata: {name: forced}, spec: {terminationGracePeriodSeconds: 600,
+      volumes: [{name: v, hostPath: {path: @HOST@}}], containers: [{name: c, image: 'pod:plain', volumeMounts: [{name: v, mountPath: /v}],
+      command: [sh, -c, 'trap \"echo signal: TERM\" TERM; exec >/v/output; while :; do sleep 999 & wait; done']}]}}" | sed '1i---' | kubectl create -f -
+    exec 3<output
+    kubectl wait pod forced --for=condition=Ready --timeout=180s
+    kubectl delete pod forced --force --grace-period=0
+    # The pipe closes when the container ends.
+    timeout 60 cat <&3 || echo "still running: $KUBECONFIG"
 
 case:
   all_of:

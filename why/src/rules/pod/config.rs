@@ -1,12 +1,13 @@
 //! Traces a node's error message to the ConfigMap, Secret or claim that it is about.
 
 use crate::finding::Finding;
+use crate::phrase::{Name, Phrase, phrase};
 use crate::report::ObjectRef;
 use crate::rules::follow;
 use crate::text::{quoted, word_after};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::{CLAIM, CONFIG_MAP, Kind, SECRET, View};
-use k8s_openapi::api::core::v1::{Container, KeyToPath, Volume};
+use k8s_openapi::api::core::v1::{Container, KeyToPath, Volume, VolumeMount};
 use kubus_api::internal::references;
 
 /// The cause that a message names. The message is used instead of reading the object, since few users may read Secrets.
@@ -23,8 +24,9 @@ pub fn blame(view: &View, pod: Pod, message: &str, summary: &str) -> Option<Find
         let found = view.optional(|| view.get(("v1", &object.kind), &object.namespace, &object.name).found());
         let keys: Vec<&String> =
             found.iter().flat_map(|own| own.json["data"].as_object()).flat_map(|all| all.keys()).collect();
-        let keys = (!keys.is_empty()).then(|| format!("{object} has the keys {}", crate::text::enumerate(&keys)));
-        let (next, predicate) = (object.command("edit"), format!("has no key {key}"));
+        let keys =
+            (!keys.is_empty()).then(|| phrase!("{} has the keys {}", object, Name(crate::text::enumerate(&keys))));
+        let (next, predicate) = (object.command("edit"), phrase!("has no key {}", Name(key)));
         Some(Finding::unhealthy("KeyNotFound", summary).caused_by(object, &predicate).evidence(keys).next(next))
     };
     if let Some(key) = word_after(message, "couldn't find key ") {
@@ -127,28 +129,31 @@ pub fn volume_sources<'a>(volume: &'a Volume) -> Vec<VolumeSource<'a>> {
 }
 
 /// Explains a `subPath` that names no file of its ConfigMap or Secret, for which the node mounts an empty directory.
-pub fn empty_sub_paths(view: &View, pod: Pod) -> Vec<String> {
+pub fn empty_sub_path(view: &View, pod: Pod, mount: &VolumeMount) -> Option<Phrase> {
+    let wanted = mount.sub_path.as_deref()?.split('/').find(|part| !matches!(*part, "" | "."))?;
+    let volume = pod.spec.volumes.or_empty().iter().find(|own| own.name == mount.name && own.projected.is_none())?;
+    let source = volume_sources(volume).into_iter().next()?;
+    let object = view.get(source.kind, pod.namespace(), source.name).found()?;
+    let keys = ["data", "binaryData"]
+        .into_iter()
+        .filter_map(|field| object.json[field].as_object())
+        .flat_map(|all| all.keys());
+    let files: Vec<&String> =
+        if source.items.is_empty() { keys.collect() } else { source.items.iter().map(|item| &item.path).collect() };
+    let is_missing = files.iter().all(|file| file.split('/').next() != Some(wanted));
+    let (own, files) = (object.reference(), crate::text::enumerate(&files));
+    is_missing.then(|| {
+        phrase!(
+            "{} is an empty directory: its subPath {} is not among the files of {}: {}",
+            Name(&mount.mount_path),
+            Name(wanted),
+            own,
+            Name(files)
+        )
+    })
+}
+
+pub fn empty_sub_paths(view: &View, pod: Pod) -> Vec<Phrase> {
     let mounts = kubus_proto::internal::pod::containers(pod.spec).flat_map(|own| own.volume_mounts.or_empty());
-    let describe = |mount: &k8s_openapi::api::core::v1::VolumeMount| {
-        let wanted = mount.sub_path.as_deref()?.split('/').find(|part| !matches!(*part, "" | "."))?;
-        let volume =
-            pod.spec.volumes.or_empty().iter().find(|own| own.name == mount.name && own.projected.is_none())?;
-        let source = volume_sources(volume).into_iter().next()?;
-        let object = view.get(source.kind, pod.namespace(), source.name).found()?;
-        let keys = ["data", "binaryData"]
-            .into_iter()
-            .filter_map(|field| object.json[field].as_object())
-            .flat_map(|all| all.keys());
-        let files: Vec<&String> =
-            if source.items.is_empty() { keys.collect() } else { source.items.iter().map(|item| &item.path).collect() };
-        let is_missing = files.iter().all(|file| file.split('/').next() != Some(wanted));
-        let (own, files) = (object.reference(), crate::text::enumerate(&files));
-        is_missing.then(|| {
-            format!(
-                "{} is an empty directory: its subPath {wanted} is not among the files of {own}: {files}",
-                mount.mount_path
-            )
-        })
-    };
-    view.optional(|| mounts.filter_map(describe).collect())
+    view.optional(|| mounts.filter_map(|mount| empty_sub_path(view, pod, mount)).collect())
 }

@@ -1,21 +1,24 @@
 //! Diagnoses one container by its status and its pod's events.
 
 use super::runtime_error::{is_start_error, without_values};
-use super::{START_TIMEOUT_S, Status, clues, config, remedies, usage};
+use super::{START_TIMEOUT_S, Status, clues, config, pull_secrets, remedies, usage};
 use crate::finding::{Finding, Log};
+use crate::phrase::{Name, Phrase, Private, phrase};
 use crate::report::Health;
 use crate::rules::pods::can_change_template;
 use crate::rules::{node, sockets};
-use crate::text::{enumerate, message, port_text, quoted};
+use crate::text::{enumerate, has_any, message, port_text, quoted};
 use crate::typed::{Event, OrEmpty, Pod, time};
-use crate::view::{Lookup, SECRET, View};
-use jiff::Timestamp;
+use crate::view::View;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{self, ContainerStateTerminated as Run, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::internal::pod::{containers, is_sidecar, resolve_port};
 
 /// The exit codes after SIGKILL and SIGTERM.
 const KILLED: [i32; 2] = [137, 143];
+/// A worker that exits with code 0 after this many seconds has restarted itself on purpose.
+const USEFUL_RUN_S: i64 = 60;
 
 /// One container of a pod.
 struct Container<'a> {
@@ -38,6 +41,9 @@ pub fn diagnose(view: &View, pod: Pod, status: Status, events: &[Event]) -> Opti
         return container.running(view);
     }
     if let Some(ended) = status.terminated {
+        if super::is_planned_stop(ended.reason.or_empty()) && !pod.is_finished() {
+            return None;
+        }
         let must_run = !container.is_init() && pod.spec.restart_policy.or_empty() == "Always";
         return (ended.exit_code != 0 || must_run).then(|| container.crashed(view, ended, false));
     }
@@ -50,13 +56,20 @@ pub fn diagnose(view: &View, pod: Pod, status: Status, events: &[Event]) -> Opti
             Some(container.no_image(view, reason, message))
         }
         _ => {
-            let summary = format!("cannot start container {name}: {message}");
+            let summary = phrase!("cannot start container {}{}", Name(name), remedies::node_error(message));
             let own = || {
                 remedies::for_start(Finding::unhealthy(reason, &summary).next(pod.edit_command()), message, pod.node())
             };
             Some(config::blame(view, pod, message, &summary).unwrap_or_else(own))
         }
     }
+}
+
+fn is_recycled(run: &Run) -> bool {
+    let times = time(&run.started_at).zip(time(&run.finished_at));
+    run.exit_code == 0
+        && run.reason.or_empty() != "OOMKilled"
+        && times.is_some_and(|(start, end)| end.as_second() - start.as_second() >= USEFUL_RUN_S)
 }
 
 /// The port that a probe connects to.
@@ -71,8 +84,8 @@ impl Container<'_> {
         self.pod.spec.init_containers.or_empty().iter().any(|spec| spec.name == self.name && !is_sidecar(spec))
     }
 
-    fn title(&self) -> String {
-        format!("{}container {}", if self.is_init() { "init " } else { "" }, self.name)
+    fn title(&self) -> Phrase {
+        phrase!("{}container {}", self.is_init().then_some("init "), Name(self.name))
     }
 
     fn last_message(&self, start: &str) -> Option<Event<'_>> {
@@ -92,13 +105,14 @@ impl Container<'_> {
         let pod = self.pod.reference();
         let flags = format!("-c {}{}", quoted(self.name), if previous { " --previous" } else { "" });
         let mut finding = finding.next(format!("{} {flags}", pod.command("logs")));
-        finding.log = Some(Log {
-            of: pod,
-            container: self.name.to_owned(),
-            previous,
-            since: self.pod.created(),
-            is_of_ready: false,
-        });
+        let ended = if previous { Some(self.status.previous) } else { self.status.terminated };
+        let started = ended.map_or(self.status.running_since(), |run| time(&run.started_at));
+        // A status has only whole seconds, and the first line may precede the recorded start.
+        let slack = SignedDuration::from_secs(1);
+        let since = started.and_then(|started| started.checked_sub(slack).ok());
+        let mut log = Log { previous, ..Log::from_container(self.pod, self.name, since) };
+        log.run.until = ended.and_then(|run| time(&run.finished_at)?.checked_add(slack * 2).ok());
+        finding.log = Some(log);
         finding
     }
 
@@ -130,17 +144,16 @@ impl Container<'_> {
         let command =
             probe.exec.as_ref().and_then(|exec| Some(format!("the probe runs {}", exec.command.as_ref()?.join(" "))));
         let port = probe_port(probe).and_then(|port| resolve_port(self.pod.spec, &port, "TCP")?.try_into().ok());
-        let port = port.filter(|_| self.status.running.is_some());
-        let listening = port.and_then(|port| sockets::check(view, self.pod, port, "TCP")?.problem());
+        let listening = port.and_then(|port| sockets::in_failed_run(view, self.pod, self.name, port)?.problem());
         failure.into_iter().chain(target).chain(listening).chain(command).collect()
     }
 
     fn killed_by(&self, view: &View, probe: &str, previous: bool) -> Finding {
-        let summary = format!("fails its {} probe, so the node kills {}", probe.to_lowercase(), self.title());
+        let summary = phrase!("fails its {} probe, so the node kills {}", Name(probe.to_lowercase()), self.title());
         let finding = Finding::unhealthy(&format!("{probe}ProbeFailed"), summary);
         let finding = finding
             .evidence(self.probe_evidence(view, probe))
-            .evidence([format!("{} so far", self.status.restarts_text())]);
+            .evidence([phrase!("{} so far", Name(self.status.restarts_text()))]);
         // A server that responds with 404 has started.
         let has_started = self.last_message("Liveness probe ").is_some_and(|event| event.message.ends_with(" 404"));
         let may_be_slow = probe == "Liveness" && self.spec.startup_probe.is_none() && !has_started;
@@ -156,7 +169,9 @@ impl Container<'_> {
         let (started, previous) = (self.status.running_since(), self.status.previous);
         if self.status.restarted_recently(view) {
             let is_loop = self.status.restarts > 1 || previous.reason.or_empty() == "OOMKilled";
-            if is_loop || self.killing_probe(time(&previous.started_at), previous.exit_code).is_some() {
+            if is_loop && !is_recycled(previous)
+                || self.killing_probe(time(&previous.started_at), previous.exit_code).is_some()
+            {
                 return Some(self.crashed(view, previous, true));
             }
         }
@@ -166,12 +181,12 @@ impl Container<'_> {
         let title = self.title();
         let finding = if self.is_init() {
             let age = kubus_proto::duration::age(started.map(|started| started.to_string()).as_deref(), view.now());
-            let summary = format!("is waiting for {title}, which has been running for {age}");
+            let summary = phrase!("is waiting for {}, which has been running for {}", title, Name(age));
             Finding::new(view.overdue(started, START_TIMEOUT_S), "InitContainerRunning", summary)
         } else if self.status.is_ready {
             return None;
         } else if self.status.is_starting && self.spec.startup_probe.is_some() {
-            let summary = format!("is not ready: the startup probe of {title} has not succeeded yet");
+            let summary = phrase!("is not ready: the startup probe of {} has not succeeded yet", title);
             Finding::progressing("StartupProbeFailed", summary).evidence(self.probe_evidence(view, "Startup"))
         } else {
             let probe = self.spec.readiness_probe.as_ref();
@@ -184,7 +199,7 @@ impl Container<'_> {
                 (None, None) => return None,
             };
             let health = view.overdue(started, seconds(|probe| probe.initial_delay_seconds) + timeout);
-            let summary = format!("is running but not ready: the readiness probe of {title} {state}");
+            let summary = phrase!("is running but not ready: the readiness probe of {} {}", title, state);
             Finding::new(health, reason, summary).evidence(self.probe_evidence(view, "Readiness"))
         };
         let error = self.probe_failure(if self.status.is_starting { "Startup" } else { "Readiness" });
@@ -193,19 +208,25 @@ impl Container<'_> {
 
     /// Explains a run that has ended and should not have.
     fn crashed(&self, view: &View, ended: &Run, previous: bool) -> Finding {
-        let (title, how) = (self.title(), self.status.termination(self.pod, ended));
+        let title = self.title();
+        let termination = self.status.termination(self.pod, ended);
+        let how = match ended.reason.or_empty() {
+            "OOMKilled" => phrase!("{}", Name(termination)),
+            // The container has written the rest.
+            _ => phrase!("exited with code {}", ended.exit_code).with_full(&termination),
+        };
         let has_failed =
             self.pod.status.phase.or_empty() == "Failed" || self.pod.spec.restart_policy.or_empty() == "Never";
         let state = if has_failed { "has failed" } else { "is in CrashLoopBackOff" };
-        let count = (!has_failed).then(|| format!("{} so far", self.status.restarts_text()));
-        let finding = |reason: &str, how: &str| {
-            Finding::unhealthy(reason, format!("{state}: {title} {how}")).evidence(count.clone())
+        let count = (!has_failed).then(|| phrase!("{} so far", Name(self.status.restarts_text())));
+        let finding = |reason: &str, how: &Phrase| {
+            Finding::unhealthy(reason, phrase!("{}: {} {}", state, title, how)).evidence(count.clone())
         };
         let workload = self.pod.workload();
         if ended.reason.or_empty() == "OOMKilled" {
             let finding = self.with_log(finding("OOMKilled", &how), previous);
             let finding = finding.evidence(usage::before_kill(view, self.pod, self.name, ended));
-            let finding = finding.evidence(clues::resources::memory(view, self.pod, self.spec));
+            let finding = finding.hints(clues::resources::memory(view, self.pod, self.spec));
             if !can_change_template(&workload) {
                 return finding;
             }
@@ -217,13 +238,13 @@ impl Container<'_> {
         }
         if is_start_error(ended) {
             let error = message(ended.message.or_empty(), ended.reason.or_empty());
-            let how = format!("cannot run: {}", without_values(error, self.spec));
+            let how = phrase!("cannot run{}", remedies::node_error(&without_values(error, self.spec)));
             let finding = finding("ContainerCannotRun", &how).next(self.pod.edit_command());
             let finding = clues::cannot_run(view, self.pod, self.spec, finding, &how);
             return remedies::for_start(finding, &how, self.pod.node());
         }
         if let Some(hook) = Event::last(&self.events, &["FailedPostStartHook"]) {
-            let finding = finding("PostStartHookFailed", "is killed because its postStart hook fails");
+            let finding = finding("PostStartHookFailed", &phrase!("is killed because its postStart hook fails"));
             return finding.evidence([hook.message]).next(self.pod.edit_command());
         }
         match (self.killing_probe(time(&ended.started_at), ended.exit_code), ended.exit_code) {
@@ -231,7 +252,7 @@ impl Container<'_> {
             (None, 0) => {
                 let advice = "its command must keep running in the foreground; use a Job for a task that ends";
                 let mut finding = finding("ContainerCompleted", &how).evidence([advice]);
-                if self.status.restarts == 0 {
+                if self.status.restarts == 0 || is_recycled(ended) {
                     finding.health = Health::Progressing;
                 }
                 clues::completed(view, self.pod, self.spec, self.with_log(finding, previous))
@@ -240,13 +261,17 @@ impl Container<'_> {
                 let meaning = match code {
                     126 => "a shell exits with 126 if a command is not executable",
                     127 => "a shell exits with 127 if a command is not found",
+                    132 => "132 means an illegal instruction: the image needs a newer CPU",
                     139 => "139 means a segmentation fault",
                     _ => "",
                 };
                 let reason = if has_failed { "ContainerFailed" } else { "CrashLoopBackOff" };
                 self.explained(
                     view,
-                    self.with_log(finding(reason, &how).evidence([meaning]), previous),
+                    self.with_log(
+                        finding(reason, &how).hints((!meaning.is_empty()).then(|| phrase!("{}", meaning))),
+                        previous,
+                    ),
                     ended.message.or_empty(),
                 )
             }
@@ -257,16 +282,26 @@ impl Container<'_> {
         let (image, workload) = (self.spec.image.or_empty(), self.pod.workload());
         // During the backoff, an event has the last error in full.
         let error = self.last_message("Failed to pull image").map_or(waiting, |event| event.message);
-        let summary = format!("cannot start: image {image} of {} cannot be pulled", self.title());
+        // An invalid name may be a URL with a login.
+        let shown = if reason == "InvalidImageName" {
+            phrase!("{}", Private(image, "name"))
+        } else {
+            phrase!("{}", Name(image))
+        };
+        let summary = phrase!(
+            "cannot start: image {} of {} cannot be pulled{}",
+            shown,
+            self.title(),
+            Private("", remedies::gist(error))
+        );
         let is_pull = matches!(reason, "ErrImagePull" | "ImagePullBackOff");
-        for secret in self.pod.spec.image_pull_secrets.or_empty().iter().filter(|_| is_pull) {
-            if let Lookup::Missing(secret) = view.get(SECRET, self.pod.namespace(), &secret.name) {
-                return Finding::missing(format!("{summary} without its pull secret"), secret).evidence([error]);
-            }
+        let mut login = is_pull.then(|| pull_secrets::problem(view, self.pod, image, &summary)).flatten();
+        if let Some(login) = login.take_if(|_| has_any(error, pull_secrets::NEEDS_LOGIN)) {
+            return login.evidence([error]);
         }
         let unusable = Event::last(&self.events, &["FailedToRetrieveImagePullSecret"]).map(|found| found.message);
         let reason = if is_pull { "ImagePullBackOff" } else { reason };
-        let mut finding = Finding::unhealthy(reason, summary).evidence([error]).evidence(unusable);
+        let mut finding = Finding::unhealthy(reason, summary).evidence([error]).evidence(unusable).possibly(login);
         if can_change_template(&workload) || workload.kind == "Pod" {
             finding = finding.next(format!("{} {}=IMAGE", workload.command("set image"), self.name));
         }

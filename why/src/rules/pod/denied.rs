@@ -3,6 +3,7 @@
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
+use crate::phrase::{Name, phrase};
 use crate::report::ObjectRef;
 use crate::rules::access::{RBAC, role};
 use crate::rules::pods;
@@ -16,6 +17,9 @@ use serde_json::Value;
 
 /// How recent a repeated denial must be to make a ready pod unhealthy, in seconds. Informers retry more often.
 const RECENT_S: i64 = 120;
+/// How clients report a denied request.
+pub const SIGNS: &str =
+    "forbidden|403|denied|rbac|permission|cannot list|cannot get|failed to list|failed to watch|cache|lease|leader";
 /// The most bindings that are listed as evidence.
 const BINDINGS_LIMIT: usize = 4;
 
@@ -67,7 +71,8 @@ fn dangling_binding(view: &View, account: &Object) -> Option<Finding> {
         let other = named
             .into_iter()
             .find(|other| matches!(view.get(SERVICE_ACCOUNT, other, account.name()), Lookup::Missing(_)))?;
-        let predicate = format!("names {} in the namespace {other}, where it does not exist", account.name());
+        let predicate =
+            phrase!("names {} in the namespace {}, where it does not exist", Name(account.name()), Name(other));
         let (summary, next) = (format!("gets nothing from {own}"), own.command("edit"));
         (binding.label("kubernetes.io/bootstrapping").is_empty())
             .then(|| Finding::unhealthy("WrongSubject", summary).caused_by(own, &predicate).next(next))
@@ -165,7 +170,7 @@ fn blame(view: &View, pod: Pod, denials: &[Denial], summary: &str) -> Option<Fin
     let next = format!("kubus auth can-i --list --as={user} -n {}", quoted(scope));
     let bindings = view.optional(|| bindings(view, &account, scope, first));
     let finding = Finding::unhealthy("Forbidden", summary)
-        .caused_by(account, &format!("may not {}", enumerate(&requests)))
+        .caused_by(account, phrase!("may not {}", Name(enumerate(&requests))))
         .evidence(bindings);
     Some(
         finding

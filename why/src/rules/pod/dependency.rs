@@ -1,51 +1,38 @@
 //! Traces a failing container to a Service that its errors or settings name, or to its denied API requests.
 
 use super::denied;
+use super::host_names::{
+    self, Host, configured, host, hosts_in, is_network_error, is_telemetry, unresolved_name, words_of,
+};
 use super::settings::Settings;
 use crate::cache::Filter;
+use crate::excerpt::is_error;
 use crate::finding::Finding;
+use crate::phrase::{Name, Private, phrase};
 use crate::report::Health;
-use crate::rules::{diagnose, network_policy, pods, service, sockets};
+use crate::rules::{network_policy, pods, service, sockets};
 use crate::text::{has_any, has_word, word_after};
 use crate::typed::{OrEmpty, Pod, Policy, Service};
-use crate::view::{Lookup, NAMESPACE, View};
+use crate::view::{Lookup, NAMESPACE, SERVICE, View};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::selector::{Selector, is_dns_label};
+use kubus_proto::selector::Selector;
 
 /// The most host names of one container that are looked up.
 const HOSTS_LIMIT: usize = 8;
-/// Commands whose first argument, after flags and their numbers, is a host name.
-const BEFORE_HOST: [&str; 6] = ["nslookup", "nc", "netcat", "ping", "dig", "telnet"];
-/// Endings of the names of variables that hold a host name.
-const HOST_VARIABLES: [&str; 4] = ["_HOST", "_HOSTNAME", "_ADDR", "_ADDRESS"];
-/// URL schemes without a host.
-const LOCAL_SCHEMES: [&str; 6] = ["file", "unix", "sqlite", "s3", "gs", "classpath"];
-/// How clients report that a name does not resolve, and what they print before the name.
-pub const UNRESOLVED: &str = "bad address|no such host|enotfound|eai_again|resolve host|can't resolve|cannot resolve|nxdomain|\
-    unknownhost|unknown host|translate host|host not found|service not known|name resolution|getaddrinfo|server host|\
-    does not resolve|failed to resolve|server misbehaving";
-const BEFORE_UNRESOLVED: &str = "bad address | lookup |enotfound |eai_again |resolve host: |resolve host |resolve |can't find |\
-    unknownhostexception: |unknown host |host name |in upstream |server host |host=|getaddrinfo for |connecting to ";
-/// Words that follow those and are no names.
-const NO_HOSTS: [&str; 11] =
-    ["failed", "for", "of", "the", "to", "error", "host", "hostname", "name", "address", "localhost"];
-/// How clients report that they cannot connect.
-pub const UNREACHED: &str =
-    "refused|timed out|timeout|etimedout|unreachable|no route|t connect|to connect|t reach|connection failed";
-
-/// A word that may name a Service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Host<'a> {
-    service: &'a str,
-    namespace: Option<&'a str>,
-    port: Option<u16>,
-    /// Whether it can mean nothing else, so that a missing Service is an error.
-    is_certain: bool,
-}
-
+/// How applications report a missing server in their own words.
+const WAITING: &str = "unavailable|not available|is down|waiting for|not ready|not reachable|connection";
+/// A script that runs one of these on a host depends on that host.
+const CLIENTS: &str = "nc netcat wget curl nslookup getent ping pg_isready psql mysql mysqladmin redis-cli mongosh";
+/// A pod that had run for this many seconds before a Service broke, and failed within that many after it, failed with it.
+const WORKED_BEFORE_S: i64 = 20;
+const FAILED_WITHIN_S: i64 = 120;
 /// Makes `broken` the cause of a container's `finding`.
 pub fn as_cause(mut broken: Finding, finding: Finding) -> Finding {
+    if broken.phrases.summary.public().is_none() {
+        broken.phrases.summary = finding.phrase();
+    }
     broken.evidence.splice(0..0, finding.evidence);
     if broken.log.is_none() {
         broken.log = finding.log;
@@ -56,58 +43,8 @@ pub fn as_cause(mut broken: Finding, finding: Finding) -> Finding {
     broken
 }
 
-pub fn is_network_error(error: &str) -> bool {
-    has_any(error, UNRESOLVED) || has_any(error, UNREACHED)
-}
-
 pub fn services<'a>(view: &View<'a>, pod: Pod) -> Vec<Service<'a>> {
     view.list_of(pod.namespace(), Filter::All).unwrap_or_default()
-}
-
-/// The host name that an error says does not resolve.
-pub fn unresolved_name<'a>(settings: &Settings, error: &'a str) -> Option<&'a str> {
-    if !has_any(error, UNRESOLVED) {
-        return None;
-    }
-    let name_in = |word: &'a str| {
-        let name = word.rsplit("://").next()?.rsplit('@').next()?.split([':', '/']).next()?.trim_end_matches('.');
-        let is_name = name.starts_with(|c: char| c.is_ascii_lowercase()) && name.split('.').all(is_dns_label);
-        (is_name && !NO_HOSTS.contains(&name)).then_some(name)
-    };
-    let lower_case = error.to_ascii_lowercase();
-    let after = |marker: &str| name_in(words_of(&error[lower_case.find(marker)? + marker.len()..]).next()?);
-    let name = BEFORE_UNRESOLVED.split('|').find_map(after).or_else(|| {
-        let hosts = configured(settings);
-        let has_port =
-            |name: &str| word_after(error, &format!("{name}:")).is_some_and(|rest| rest.parse::<u16>().is_ok());
-        words_of(error).filter_map(name_in).find(|name| {
-            hosts.iter().any(|host| name.split('.').next() == Some(host.service))
-                || has_port(name) && settings.origin(name).is_some()
-        })
-    })?;
-    // Some resolvers print the name with each search domain that they have tried.
-    let is_configured =
-        |name: &&str| settings.origin(name).is_some() || settings.words.iter().any(|word| has_word(word, name));
-    let shorter = name.rmatch_indices('.').map(|(at, _)| &name[..at]).filter(|_| error.contains("NXDOMAIN"));
-    Some(std::iter::once(name).chain(shorter).find(is_configured).unwrap_or(name))
-}
-
-/// The hosts in a container's command line and variables.
-fn configured<'a>(settings: &Settings<'a>) -> Vec<Host<'a>> {
-    let mut hosts = hosts_in(settings.words.iter().copied().flat_map(shell_words), false);
-    for variable in settings.variables.iter().filter(|variable| !variable.name.eq_ignore_ascii_case("no_proxy")) {
-        let stem = HOST_VARIABLES.iter().find_map(|end| variable.name.strip_suffix(end));
-        let port = stem.and_then(|stem| settings.variable(&format!("{stem}_PORT"))?.value?.parse().ok());
-        let found = hosts_in(words_of(variable.value.unwrap_or_default()), stem.is_some());
-        // `PGHOST` and `DB_SERVER` count only if such a Service exists.
-        if found.is_empty() && has_any(&variable.name, "host|server|endpoint") {
-            hosts.extend(
-                variable.value.and_then(|value| host(value, true)).map(|host| Host { is_certain: false, ..host }),
-            );
-        }
-        hosts.extend(found.into_iter().map(|host| Host { port: host.port.or(port), ..host }));
-    }
-    hosts
 }
 
 /// A pod of each Service that a container's settings name.
@@ -130,9 +67,7 @@ pub fn in_error(view: &View, settings: &Settings, error: &str, symptom: &str) ->
         host.is_certain |= host.namespace.is_some_and(|namespace| view.get(NAMESPACE, "", namespace).found().is_some());
     }
     let mut known = configured(settings);
-    let in_files = settings.files().flat_map(|file| hosts_in(words_of(file.value.unwrap_or_default()), false));
-    // A file may define names of its own, as nginx's `upstream` does.
-    known.extend(in_files.map(|host| Host { is_certain: false, ..host }));
+    known.extend(settings.files().flat_map(host_names::in_file));
     hosts.extend(known.iter().filter(|host| has_word(error, host.service)));
     for service in services(view, settings.pod).into_iter().filter(|service| service::has_virtual_ip(*service)) {
         let address = service.spec.cluster_ip.or_empty();
@@ -147,25 +82,85 @@ pub fn in_error(view: &View, settings: &Settings, error: &str, symptom: &str) ->
     }
     // A URL in an error may be that of the request which the container was serving.
     hosts.extend(hosts_in(words_of(error), false).into_iter().map(|host| Host { is_certain: false, ..host }));
-    if hosts.is_empty() {
+    if hosts.is_empty() && !host_names::has_address(settings, error) {
         // An error such as `download timed out` names no host, so it may be about any that exists.
-        hosts.extend(known.iter().map(|host| Host { is_certain: false, ..*host }));
+        hosts.extend(
+            known.iter().filter(|host| !is_optional(settings, host)).map(|host| Host { is_certain: false, ..*host }),
+        );
     }
     first_broken(view, settings, &hosts, symptom)
 }
 
-/// A broken Service that a container's settings name, or a permission that it lacks.
-pub fn in_settings(
-    view: &View,
-    settings: &Settings,
-    is_plausible: &dyn Fn(&str) -> bool,
-    symptom: &str,
-) -> Option<Finding> {
+fn is_optional(settings: &Settings, host: &Host) -> bool {
+    is_telemetry(host.service) || settings.origin(host.service).is_some_and(|origin| is_telemetry(&origin.name))
+}
+
+/// A broken Service in a container's settings, or a permission that it lacks, with evidence that this is why it fails.
+pub fn with_evidence(view: &View, settings: &Settings, errors: &[&str], symptom: &str) -> Option<Finding> {
+    let pod = settings.pod;
+    let logged = || errors.iter().copied().filter(|error| !error.contains(" probe "));
+    let is_silent = !logged().any(is_error);
     let mut hosts = configured(settings);
-    hosts.retain(|host| is_plausible(host.service));
-    first_broken(view, settings, &hosts, symptom)
-        .or_else(|| denied::of_failing(view, settings.pod, symptom))
-        .or_else(|| network_policy::without_dns(view, settings.pod, symptom))
+    hosts.retain(|host| !is_optional(settings, host));
+    let is_awaited = |host: &Host| {
+        logged().filter(|error| is_network_error(error) || has_any(error, WAITING)).any(|error| {
+            let names_another =
+                host_names::has_address(settings, error) || hosts.iter().any(|other| has_word(error, other.service));
+            has_word(error, host.service) || !names_another
+        })
+    };
+    let needed: Vec<Host> =
+        hosts.iter().copied().filter(|host| is_awaited(host) || is_silent && is_called(settings, host)).collect();
+    let needs_dns = !needed.is_empty() || logged().any(is_network_error);
+    let is_denied = is_silent || logged().any(|error| has_any(error, denied::SIGNS));
+    first_broken(view, settings, &needed, symptom)
+        .or_else(|| denied::of_failing(view, pod, symptom).filter(|_| is_denied))
+        .or_else(|| network_policy::without_dns(view, pod, symptom).filter(|_| needs_dns))
+        .or_else(|| {
+            first_broken(view, settings, &hosts, symptom).filter(|broken| is_silent && failed_with(view, pod, broken))
+        })
+}
+
+/// The same without evidence.
+pub fn guess(view: &View, settings: &Settings) -> Option<Finding> {
+    let mut hosts = configured(settings);
+    hosts.retain(|host| !is_optional(settings, host));
+    first_broken(view, settings, &hosts, "fails")
+        .or_else(|| denied::of_failing(view, settings.pod, "fails"))
+        .or_else(|| network_policy::without_dns(view, settings.pod, "fails"))
+}
+
+/// Whether the container's script or one of its probes runs a client on a host.
+fn is_called(settings: &Settings, host: &Host) -> bool {
+    let script = Vec::from_iter(settings.commands()).join(" ");
+    let variable = settings.origin(host.service).map_or("", |origin| &origin.name);
+    CLIENTS.split(' ').any(|client| has_word(&script, client))
+        && (has_word(&script, host.service) || has_word(&script, variable))
+}
+
+/// Whether a pod ran until a Service broke.
+fn failed_with(view: &View, pod: Pod, broken: &Finding) -> bool {
+    let changed = || view.changes(&broken.cause.as_ref()?.object).first()?.time.parse::<Timestamp>().ok();
+    let Some(broke) = broken.since.or_else(changed) else { return false };
+    let after = |time: Timestamp| time.as_second() - broke.as_second();
+    let failed = pod.condition("Ready", "False").and_then(|ready| ready.since);
+    pod.created().is_some_and(|created| after(created) <= -WORKED_BEFORE_S)
+        && failed.is_none_or(|failed| (0..=FAILED_WITHIN_S).contains(&after(failed)))
+}
+
+/// The policy that keeps a ready pod from resolving a name in its settings.
+pub fn without_dns(view: &View, pod: Pod, summary: &str) -> Option<Finding> {
+    let names_host = |container| {
+        let settings = Settings::read(view, pod, container);
+        let exists =
+            |host: &Host| view.get(SERVICE, host.namespace.unwrap_or(pod.namespace()), host.service).found().is_some();
+        configured(&settings)
+            .iter()
+            .take(HOSTS_LIMIT)
+            .any(|host| !is_optional(&settings, host) && (host.is_certain || exists(host)))
+    };
+    network_policy::without_dns(view, pod, summary)
+        .filter(|_| view.optional(|| pod.spec.containers.iter().any(names_host)))
 }
 
 /// The NetworkPolicy that keeps a container from a Service which its own command or `env` names. A ConfigMap may be
@@ -173,6 +168,7 @@ pub fn in_settings(
 pub fn blocked(view: &View, settings: &Settings, symptom: &str) -> Option<Finding> {
     let policies: Vec<Policy> = view.list_of(settings.pod.namespace(), Filter::All)?;
     let mut hosts = if policies.is_empty() { Vec::new() } else { configured(settings) };
+    hosts.retain(|host| !is_optional(settings, host));
     hosts.retain(|host| settings.origin(host.service).is_none_or(|origin| origin.source.is_none()));
     let mut broken =
         hosts.iter().take(HOSTS_LIMIT).filter_map(|host| broken_service(view, settings.pod, host, symptom));
@@ -181,72 +177,30 @@ pub fn blocked(view: &View, settings: &Settings, symptom: &str) -> Option<Findin
 
 fn first_broken(view: &View, settings: &Settings, hosts: &[Host], symptom: &str) -> Option<Finding> {
     hosts.iter().take(HOSTS_LIMIT).find_map(|host| {
-        let broken = broken_service(view, settings.pod, host, symptom)?;
+        let mut broken = broken_service(view, settings.pod, host, symptom)?;
+        // A client that misreads its URL looks up a part of the login, so a name from a log or a Secret is private.
+        if let [service] = &broken.path[..]
+            && broken.cause_reason() == "ServiceNotFound"
+            && !host_names::is_public(settings, host)
+            && view.changes(service).is_empty()
+        {
+            let origin = settings.origin(host.service).map(|origin| phrase!("; that name comes from {}", origin));
+            broken.phrases.instead = Some(phrase!("looks up a host name that no Service has{}", origin));
+        }
         let Some(origin) = settings.origin(host.service) else { return Some(broken) };
         let is_misnamed = broken.path.len() == 1 && broken.cause.as_ref()?.reason.ends_with("NotFound");
         let overridden = settings.overridden.iter().find(|other| other.name == origin.name);
-        let overridden = overridden.map(|other| format!(", which overrides the earlier {other}"));
-        let broken = broken.evidence([format!("that name comes from {origin}{}", overridden.or_empty())]);
+        let overridden = overridden.map(|other| phrase!(", which overrides the earlier {}", other));
+        let line = phrase!("that name comes from {}{}", origin, overridden);
+        if is_misnamed {
+            broken.phrases.predicate = phrase!("{}; {}", broken.phrases.predicate, line);
+        }
+        let broken = broken.evidence([line]);
         Some(match origin.source.as_ref().filter(|_| is_misnamed) {
             Some(source) => broken.next(source.command("edit")),
             None => broken,
         })
     })
-}
-
-pub fn words_of(text: &str) -> impl Iterator<Item = &str> {
-    text.split(is_separator).filter(|word| !word.is_empty())
-}
-
-/// The words of a command. One whose host depends on a variable becomes `$`.
-fn shell_words(command: &str) -> impl Iterator<Item = &str> {
-    let words = command.split(|c: char| c != '$' && is_separator(c)).filter(|word| !word.is_empty());
-    words.map(|word| match word.split_once('$') {
-        None => word,
-        Some((start, _)) if start.rsplit("://").next().is_some_and(|host| host.contains(['.', ':', '/'])) => start,
-        Some(_) => "$",
-    })
-}
-
-fn is_separator(c: char) -> bool {
-    c.is_whitespace() || "\"'`,;=()$|&<>\\".contains(c)
-}
-
-fn hosts_in<'a>(words: impl Iterator<Item = &'a str>, is_host_variable: bool) -> Vec<Host<'a>> {
-    let mut is_expected = false;
-    let mut follows_host = false;
-    let mut hosts: Vec<Host> = Vec::new();
-    for word in words {
-        // As in `nc db 5432`.
-        if let Some(last) = hosts.last_mut().filter(|_| follows_host) {
-            last.port = last.port.or(word.parse().ok());
-        }
-        let found = host(word, is_host_variable || is_expected);
-        follows_host = is_expected && found.is_some();
-        hosts.extend(found);
-        // A listener has no host, and `-e` names a command.
-        let is_option = word.starts_with(['-', '+']) && !word.contains(['l', 'e']) || word.parse::<u32>().is_ok();
-        is_expected = BEFORE_HOST.contains(&word) || is_expected && is_option;
-    }
-    hosts
-}
-
-fn host(word: &str, is_expected: bool) -> Option<Host<'_>> {
-    let (scheme, rest) = word.split_once("://").unwrap_or(("", word));
-    let authority = rest.split(['/', '?']).next()?.rsplit('@').next()?;
-    let (host, port) = authority.split_once(':').map_or((authority, None), |(host, port)| (host, port.parse().ok()));
-    let is_named = is_expected || !scheme.is_empty();
-    let (service, namespace, is_certain) = match host.trim_end_matches('.').split('.').collect::<Vec<_>>()[..] {
-        [service] if is_named || port.is_some() => (service, None, is_named),
-        // This may also be a name such as example.com.
-        [service, namespace] if is_named || port.is_some() => (service, Some(namespace), false),
-        [service, namespace, "svc", ..] | [_, service, namespace, "svc", ..] => (service, Some(namespace), true),
-        _ => return None,
-    };
-    let port = port.or((scheme == "http" && !authority.contains(':') && !authority.ends_with('.')).then_some(80));
-    let is_name = service.starts_with(|c: char| c.is_ascii_lowercase()) && service != "localhost";
-    let is_valid = is_name && is_dns_label(service) && namespace.is_none_or(is_dns_label);
-    (is_valid && !LOCAL_SCHEMES.contains(&scheme)).then_some(Host { service, namespace, port, is_certain })
 }
 
 fn broken_service(view: &View, pod: Pod, host: &Host, symptom: &str) -> Option<Finding> {
@@ -261,9 +215,10 @@ fn broken_service(view: &View, pod: Pod, host: &Host, symptom: &str) -> Option<F
     let service: Service = match view.get_of(host.namespace.unwrap_or(pod.namespace()), host.service) {
         Lookup::Found(service) => service,
         Lookup::Missing(_) if host.is_certain && host.namespace.is_none() && is_container(host.service) => {
-            let summary = format!(
-                "{symptom}; {} is a container of the same pod and has no DNS name; use localhost",
-                host.service
+            let summary = phrase!(
+                "{}; {} is a container of the same pod and has no DNS name; use localhost",
+                Private(symptom, "fails"),
+                Name(&host.service)
             );
             return Some(Finding::unhealthy("ContainerHasNoName", summary).next(pod.edit_command()));
         }
@@ -275,23 +230,25 @@ fn broken_service(view: &View, pod: Pod, host: &Host, symptom: &str) -> Option<F
         // Its own Service, or one without a selector.
         return None;
     }
-    let inner = diagnose(view, &service);
-    // A Service that lacks only an external address still works inside the cluster.
-    if inner.is_unhealthy() && inner.cause.as_ref().is_some_and(|cause| cause.reason != service::NO_ADDRESS) {
-        return Some(Finding::through(summary, inner));
+    // Its other ports and its external address do not matter to this client.
+    let used =
+        host.port.map(i32::from).filter(|used| service.spec.ports.or_empty().iter().any(|port| port.port == *used));
+    let broken = service::for_client(view, service, used.map(IntOrString::Int), &summary);
+    if let Some(broken) = broken.filter(Finding::is_unhealthy) {
+        return Some(broken);
     }
     let ports = service.spec.ports.or_empty();
     let Some(port) = ports.iter().find(|port| host.port.is_none_or(|wanted| port.port == i32::from(wanted))) else {
         let (own, wanted) = (service.reference(), host.port.filter(|_| service::has_virtual_ip(service))?);
         let known = crate::text::enumerate(&ports.iter().map(|port| port.port).collect::<Vec<_>>());
-        let predicate = format!("has no port {wanted}, only {known}");
+        let predicate = phrase!("has no port {}, only {}", wanted, Name(known));
         let is_behind = |port: &&ServicePort| {
             port.target_port == Some(IntOrString::Int(wanted.into())) || port.node_port == Some(wanted.into())
         };
         let confused = ports
             .iter()
             .find(is_behind)
-            .map(|port| format!("{wanted} is its targetPort or nodePort; clients use port {}", port.port));
+            .map(|port| phrase!("{} is its targetPort or nodePort; clients use port {}", wanted, port.port));
         return Some(
             Finding::unhealthy("PortNotFound", summary)
                 .caused_by(own, &predicate)
@@ -305,34 +262,8 @@ fn broken_service(view: &View, pod: Pod, host: &Host, symptom: &str) -> Option<F
     if let Some(wanted) = host.port.filter(|wanted| *wanted != target.number && !service::has_virtual_ip(service))
         && sockets::check(view, server, wanted, target.protocol).is_some_and(|listening| listening.problem().is_some())
     {
-        let predicate = format!("is headless, so it does not map port {wanted}; clients must use {}", target.number);
+        let predicate = phrase!("is headless, so it does not map port {}; clients must use {}", wanted, target.number);
         return Some(Finding::unhealthy("PortNotFound", summary).caused_by(service.reference(), &predicate));
     }
     network_policy::between(view, pod, server, target, &summary)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn host_names_are_found_in_commands() {
-        for (command, expected) in [
-            ("until nslookup db.$(cat ns).svc.cluster.local; do sleep 2; done", vec![("db", None, None, true)]),
-            ("until nc -z db 5432; do sleep 1; done", vec![("db", None, Some(5432), true)]),
-            ("until nc -w 2 db 5432; do sleep 1; done; nc -l -p 80 -e cat", vec![("db", None, Some(5432), true)]),
-            ("app --dsn=postgres://me:pw@db:5432/x", vec![("db", None, Some(5432), true)]),
-            ("app --peer db-0.db.data.svc.cluster.local:80", vec![("db", Some("data"), Some(80), true)]),
-            (
-                "app cache:6379 https://example.com",
-                vec![("cache", None, Some(6379), false), ("example", Some("com"), None, false)],
-            ),
-            ("ping $p; ping -c 1 ${p}; wget http://db$i/; wget http://db/$x", vec![("db", None, Some(80), true)]),
-            ("app db http://localhost:80 http://10.0.0.1 s3://bucket file:///x http://a.b.org", vec![]),
-        ] {
-            let hosts = hosts_in(shell_words(command), false);
-            let found: Vec<_> = hosts.iter().map(|h| (h.service, h.namespace, h.port, h.is_certain)).collect();
-            assert_eq!(found, expected, "{command}");
-        }
-    }
 }

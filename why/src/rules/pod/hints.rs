@@ -1,17 +1,18 @@
 //! Relates a container's errors to the settings of its pod that can cause them, where `clues` finds no exact match.
 
+use crate::phrase::{Name, Phrase, phrase};
 use crate::text::enumerate;
 use crate::typed::{OrEmpty, Pod};
 use k8s_openapi::api::core::v1::{Container, Volume, VolumeMount};
 
 /// A line of evidence, and the lower-case parts of an error that it explains.
-pub type Hint = (&'static [&'static str], String);
+pub type Hint = (&'static [&'static str], Phrase);
 
 /// The mode bits that let anyone execute a file.
 pub const EXECUTE: i32 = 0o111;
 
 /// The lines of `hints` that explain an error in `text`.
-pub fn matching(hints: &[Hint], text: &str) -> Vec<String> {
+pub fn matching(hints: &[Hint], text: &str) -> Vec<Phrase> {
     let text = text.to_lowercase();
     let found = hints.iter().filter(|(errors, _)| errors.iter().any(|error| text.contains(error)));
     found.map(|(_, line)| line.clone()).collect()
@@ -39,37 +40,40 @@ pub fn of(pod: Pod, container: &Container) -> Vec<Hint> {
     let others = pod.statuses().filter(|status| status.running.is_some() && status.name != container.name);
     let others: Vec<&str> = others.map(|status| status.name).collect();
     let port_holder = match pod.spec.host_network {
-        Some(true) => Some(format!("it uses the host's network, so another process on {} has its port", pod.node())),
+        Some(true) => {
+            Some(phrase!("it uses the host's network, so another process on {} has its port", Name(pod.node())))
+        }
         _ => (!others.is_empty()).then(|| {
-            format!(
+            phrase!(
                 "the containers of a pod share their ports, so {} may have it; give each its own",
-                enumerate(&others)
+                Name(enumerate(&others))
             )
         }),
     };
-    let hints: [(&[&str], Option<String>); 7] = [
+    let hints: [(&[&str], Option<Phrase>); 7] = [
         (&["address already in use", "address in use", "eaddrinuse"], port_holder),
         (
             &["read-only file system"],
-            is_read_only.then(|| "it has readOnlyRootFilesystem; mount an emptyDir where it writes".into()),
+            is_read_only.then(|| phrase!("it has readOnlyRootFilesystem; mount an emptyDir where it writes")),
         ),
-        (&["read-only file system"], read_only.map(|places| format!("these volumes are read-only: {places}"))),
+        (&["read-only file system"], read_only.map(|places| phrase!("these volumes are read-only: {}", Name(places)))),
         (
             &["permission denied"],
-            unexecutable
-                .map(|places| format!("the files of volume {places} are not executable; set defaultMode: 0755")),
+            unexecutable.map(|places| {
+                phrase!("the files of volume {} are not executable; set defaultMode: 0755", Name(places))
+            }),
         ),
         (
             &["permission denied"],
-            user.map(|user| format!("it runs as user {user}; fsGroup gives it access to volumes")),
+            user.map(|user| phrase!("it runs as user {}; fsGroup gives it access to volumes", user)),
         ),
         (
             &["no such file", "not found", "statuscode: 404"],
-            hiding.map(|places| format!("volumes hide the image's own files in their directories: {places}")),
+            hiding.map(|places| phrase!("volumes hide the image's own files in their directories: {}", Name(places))),
         ),
         (
             &["exec format error"],
-            Some("its image is for another CPU architecture, or its script has no #! line".into()),
+            Some(phrase!("its image is for another CPU architecture, or its script has no #! line")),
         ),
     ];
     hints.into_iter().filter_map(|(errors, line)| Some((errors, line?))).collect()

@@ -7,25 +7,32 @@ mod container;
 mod denied;
 mod dependency;
 mod hints;
+mod host_names;
+mod pull_secrets;
 mod remedies;
 mod runtime_error;
 mod scheduling;
 mod settings;
 mod stale;
 mod status;
+mod template;
 mod usage;
 
 pub use clues::{failing_requests, logs_errors};
 pub use config::{claims, references as configuration};
 pub use container::probe_port;
 pub use denied::service_account;
+pub use dependency::without_dns;
 pub use runtime_error::event_without_values;
 pub use stale::read_at_start;
-pub use status::Status;
+pub use status::{Status, is_planned_stop};
+pub use template::from_stored_log;
+pub use usage::before_kill as memory_before_kill;
 
-use super::{deletion, local_data, network_policy, node, requests};
+use super::{deletion, local_data, network_policy, node, requests, success};
 use crate::finding::Finding;
-use crate::text::{enumerate, message};
+use crate::phrase::{Name, phrase};
+use crate::text::{enumerate, has_any, message};
 use crate::typed::{Event, OrEmpty, Pod, time};
 use crate::view::View;
 use kubus_proto::internal::pod::containers;
@@ -51,6 +58,10 @@ pub fn diagnose(view: &View, pod: Pod) -> Finding {
         let (own, workload) = (pod.reference(), pod.workload());
         if finding.cause.is_none() {
             finding.group = Some(workload.clone());
+            if let Some(unit) = containers(pod.spec).find_map(clues::resources::wrong_unit) {
+                let summary = phrase!("{}; {}", finding.phrase(), unit);
+                finding = finding.restated(summary);
+            }
         }
         // A cause in another pod has its own suspects.
         if !finding.is_latent && !finding.path.iter().any(|object| object.kind == own.kind) {
@@ -104,10 +115,15 @@ fn examine(view: &View, pod: Pod) -> Finding {
 
 /// The problem of a ready pod that its status does not show.
 pub fn latent(view: &View, pod: Pod) -> Option<Finding> {
-    let findings =
-        [denied::of_ready(view, pod), stale::diagnose(view, pod), network_policy::without_dns(view, pod, "is ready")];
+    // What a pod that serves its requests cannot do is something that it does not need.
+    let matters = |finding: &Finding| !success::of_pod(view, pod, finding);
+    let findings = [
+        denied::of_ready(view, pod).filter(matters),
+        stale::diagnose(view, pod),
+        without_dns(view, pod, "is ready").filter(matters),
+    ];
     let mut finding = Finding::worst(findings.into_iter().flatten().collect())
-        .or_else(|| clues::failing_connections(view, pod))
+        .or_else(|| clues::failing_connections(view, pod).filter(matters))
         .or_else(|| is_task(pod).then(|| clues::blocked_connections(view, pod))?)?;
     finding.is_latent = true;
     Some(finding)
@@ -123,8 +139,12 @@ fn is_task(pod: Pod) -> bool {
 pub fn symptoms(view: &View, pod: Pod) -> Vec<String> {
     let containers = pod.spec.containers.iter().filter(|_| !view.cache.is_routine);
     let throttling = containers.filter_map(|container| clues::resources::throttling(view, pod, container));
-    let blocked = clues::blocked_connections(view, pod).and_then(|finding| finding.cause).map(|cause| cause.message);
-    throttling.chain(blocked).chain(clues::unexplained_errors(view, pod)).collect()
+    let blocked = clues::blocked_connections(view, pod).or_else(|| network_policy::without_dns(view, pod, "is ready"));
+    throttling
+        .chain(blocked.map(|finding| finding.as_possibility()))
+        .map(|line| line.full)
+        .chain(clues::unexplained_errors(view, pod))
+        .collect()
 }
 
 fn running(view: &View, pod: Pod) -> Finding {
@@ -152,7 +172,11 @@ fn running(view: &View, pod: Pod) -> Finding {
 
 fn failed(view: &View, pod: Pod) -> Finding {
     if let Some(reason) = &pod.status.reason {
-        let summary = format!("has failed: {reason}: {}", message(pod.status.message.or_empty(), reason));
+        let summary = phrase!(
+            "has failed: {}{}",
+            Name(reason),
+            remedies::node_error(message(pod.status.message.or_empty(), reason))
+        );
         let usage = (reason == "Evicted").then(|| usage::before_eviction(view, pod));
         return Finding::unhealthy(reason, summary).evidence(usage.flatten());
     }
@@ -168,7 +192,7 @@ fn not_ready(view: &View, pod: Pod, events: &[Event]) -> Finding {
     if pod.has_condition("ContainersReady")
         && let Some(gate) = gates.find(|gate| !pod.has_condition(gate))
     {
-        let summary = format!("is not ready: no controller has set its readiness gate {gate} to True");
+        let summary = phrase!("is not ready: no controller has set its readiness gate {} to True", Name(gate));
         return Finding::new(view.overdue(pod.created(), super::CONTROLLER_TIMEOUT_S), "ReadinessGate", summary);
     }
     if let Some(finding) = held_by_sidecar(view, pod) {
@@ -179,7 +203,7 @@ fn not_ready(view: &View, pod: Pod, events: &[Event]) -> Finding {
     let last = Event::last(events, &[&obstacles[..], &["Pulling", "Pulled", "Created", "Started"]].concat());
     match last.map(|event| (event.reason, event.message)) {
         Some((reason, message)) if obstacles.contains(&reason) => {
-            let summary = format!("cannot start: {message}");
+            let summary = phrase!("cannot start{}", remedies::node_error(message));
             config::blame(view, pod, message, &summary)
                 .unwrap_or_else(|| remedies::for_start(Finding::unhealthy(reason, summary), message, pod.node()))
         }
@@ -187,7 +211,7 @@ fn not_ready(view: &View, pod: Pod, events: &[Event]) -> Finding {
         _ => {
             let since = pod.condition("Ready", "False").map_or(pod.created(), |ready| ready.since);
             let node = pod.node();
-            Finding::new(view.overdue(since, START_TIMEOUT_S), "Starting", format!("is starting on {node}"))
+            Finding::new(view.overdue(since, START_TIMEOUT_S), "Starting", phrase!("is starting on {}", Name(node)))
                 .evidence(events.last().map(|event| event_without_values(event.message, pod.spec)))
         }
     }
@@ -202,8 +226,16 @@ fn held_by_sidecar(view: &View, pod: Pod) -> Option<Finding> {
     if running.is_empty() || pod.spec.restart_policy.or_empty() == "Always" {
         return None;
     }
-    let summary =
-        format!("has not completed: container {done} has finished, but {} keeps running", enumerate(&running));
+    let summary = phrase!(
+        "has not completed: container {} has finished, but {} keeps running",
+        Name(done),
+        Name(enumerate(&running))
+    );
     let advice = "if that is a helper that never exits, move it to initContainers with restartPolicy: Always";
-    Some(Finding::new(view.overdue(ended, START_TIMEOUT_S), "ContainerStillRunning", summary).evidence([advice]))
+    // The first container does the work, and may take longer than the others.
+    let is_working = pod.spec.containers.first().is_some_and(|first| {
+        running.contains(&first.name.as_str()) && !has_any(&first.name, "proxy|sidecar|agent|exporter|log")
+    });
+    let timeout = if is_working { i64::MAX } else { START_TIMEOUT_S };
+    Some(Finding::new(view.overdue(ended, timeout), "ContainerStillRunning", summary).evidence([advice]))
 }

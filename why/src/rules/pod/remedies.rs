@@ -1,6 +1,8 @@
 //! The errors of pulls and mounts that no change of the pod can cure.
 
 use crate::finding::Finding;
+use crate::phrase::{Name, Private, phrase};
+use crate::text::has_any;
 
 /// Lower-case parts of an error, what they mean, and the next command. `NODE` stands for the pod's node.
 type Remedy = (&'static [&'static str], &'static str, &'static str);
@@ -8,6 +10,7 @@ type Remedy = (&'static [&'static str], &'static str, &'static str);
 const SET_REGISTRIES: &str = "kubus registry set registries.yaml";
 
 const OF_PULLS: &[Remedy] = &[
+    (&["cannot get the loaded image"], "NODE cannot get that loaded image; load it again", "kubus image load IMAGE"),
     (
         &["http response to https client"],
         "the registry speaks plain HTTP; list its http:// URL as its own endpoint under mirrors",
@@ -53,6 +56,33 @@ const OF_STARTS: &[Remedy] = &[
     (&["mount.nfs is missing"], "NODE has no NFS client", "sudo apt install nfs-common    # on NODE"),
 ];
 
+/// Parts of a node's error, and the fixed words that stand for that error in a notification.
+const GISTS: &[(&str, &str)] = &[
+    ("manifest unknown|manifest for", ": the registry has no such tag"),
+    ("no matching manifest", ": it was not built for the node's platform"),
+    ("no such host|dns error|failed to lookup", ": the server's name does not resolve"),
+    ("connection refused|timeout|timed out|unreachable", ": the server cannot be reached"),
+    ("pull access denied", ": the repository does not exist, or needs a login"),
+    ("runasnonroot", ": runAsNonRoot is set, but its user is root or has no number"),
+    ("subpath", ": a subPath cannot be prepared"),
+    ("hostpath", ": a hostPath is missing or has another type"),
+    ("not a directory", ": a directory is mounted on a file, or the reverse"),
+    ("executable file not found|no such file", ": a program or file does not exist"),
+    ("permission denied", ": a permission is denied"),
+    ("ephemeral|emptydir", ": it ran out of local storage"),
+    ("memory", ": it has too little memory"),
+];
+
+/// What a node's error means, after a colon; empty if that is not known.
+pub fn gist(error: &str) -> &'static str {
+    GISTS.iter().find(|(signs, _)| has_any(error, signs)).map_or("", |(_, gist)| gist)
+}
+
+/// A node's error after a colon. In public it is only the gist.
+pub fn node_error(error: &str) -> Private<String> {
+    Private(format!(": {error}"), gist(error))
+}
+
 /// Replaces the next step if a pull's `error` has its cause in the node or the registry settings.
 pub fn for_pull(finding: Finding, error: &str, node: &str) -> Finding {
     apply(OF_PULLS, finding, error, node)
@@ -66,7 +96,9 @@ pub fn for_start(finding: Finding, error: &str, node: &str) -> Finding {
 fn apply(remedies: &[Remedy], finding: Finding, error: &str, node: &str) -> Finding {
     let error = error.to_lowercase();
     match remedies.iter().find(|(signs, ..)| signs.iter().any(|sign| error.contains(sign))) {
-        Some((_, meaning, next)) => finding.evidence([meaning.replace("NODE", node)]).next(next.replace("NODE", node)),
+        Some((_, meaning, next)) => {
+            finding.hints([phrase!("{}", Name(meaning.replace("NODE", node)))]).next(next.replace("NODE", node))
+        }
         None => finding,
     }
 }

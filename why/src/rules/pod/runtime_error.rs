@@ -21,6 +21,13 @@ pub fn without_values(error: &str, container: &Container) -> String {
         let name = name.rsplit([' ', '"']).next().unwrap_or_default();
         return format!("the runtime refuses the value of the variable {name}; check it for NUL bytes");
     }
+    let mut expanded = container.volume_mounts.or_empty().iter().filter(|mount| mount.sub_path_expr.is_some());
+    if let Some(mount) = expanded.find(|mount| error.contains(&format!("subPath for volumeMount {:?}", mount.name)))
+        && !error.contains("missing value for ")
+    {
+        let expression = mount.sub_path_expr.or_empty();
+        return format!("the subPathExpr {expression} of volume {} gives no usable relative path", mount.name);
+    }
     let program = container.command.or_empty().first().or(container.args.or_empty().first());
     match program.filter(|program| program.contains("$(") && error.contains(BEFORE_PROGRAM)) {
         // A reference that was not expanded reveals nothing.

@@ -3,6 +3,7 @@
 use super::config;
 use crate::cache::Filter;
 use crate::finding::Finding;
+use crate::phrase::{Name, Phrase, phrase};
 use crate::report::ObjectRef;
 use crate::rules::{CONTROLLER_TIMEOUT_S, follow};
 use crate::text::{enumerate, labels_text};
@@ -25,7 +26,7 @@ const NODE_STATES: [&str; 2] = ["node(s) were unschedulable", "untolerated taint
 pub fn diagnose(view: &View, pod: Pod) -> Finding {
     let gates: Vec<&str> = pod.spec.scheduling_gates.or_empty().iter().map(|gate| gate.name.as_str()).collect();
     if !gates.is_empty() {
-        let summary = format!("is pending until its scheduling gates are removed ({})", gates.join(", "));
+        let summary = phrase!("is pending until its scheduling gates are removed ({})", Name(gates.join(", ")));
         return Finding::new(view.overdue(pod.created(), CONTROLLER_TIMEOUT_S), "SchedulingGated", summary);
     }
     let claims = config::claims(pod).into_iter().filter_map(|claim| {
@@ -48,7 +49,17 @@ pub fn diagnose(view: &View, pod: Pod) -> Finding {
     }
     match verdicts(view, pod).filter(|verdicts| !verdicts.is_empty()) {
         Some(verdicts) => unschedulable(view, pod, own.message, verdicts),
-        None => Finding::unhealthy("Unschedulable", "is unschedulable").evidence([own.message]),
+        None => {
+            Finding::unhealthy("Unschedulable", phrase!("is unschedulable")).evidence([rejection(pod, own.message)])
+        }
+    }
+}
+
+/// Kubus' own scheduler names only resources, labels and taints.
+fn rejection(pod: Pod, message: &str) -> Phrase {
+    match pod.spec.scheduler_name.or_empty() {
+        "" | "default-scheduler" => phrase!("{}", Name(message)),
+        _ => message.into(),
     }
 }
 
@@ -57,12 +68,13 @@ fn ignored(view: &View, pod: Pod) -> Finding {
     let health = view.overdue(pod.created(), CONTROLLER_TIMEOUT_S);
     match pod.spec.scheduler_name.or_empty() {
         "" | "default-scheduler" => {
-            Finding::new(health, "NotScheduled", "is pending: the scheduler has not processed it").next("kubus status")
+            Finding::new(health, "NotScheduled", phrase!("is pending: the scheduler has not processed it"))
+                .next("kubus status")
         }
         other => Finding::new(
             health,
             "SchedulerNotFound",
-            format!("is pending: no scheduler named {other} has processed it"),
+            phrase!("is pending: no scheduler named {} has processed it", Name(other)),
         )
         .next(pod.edit_command()),
     }
@@ -116,8 +128,8 @@ fn unschedulable(view: &View, pod: Pod, message: &str, mut verdicts: Vec<NodeVer
     let is_excluded = |verdict: &NodeVerdict| verdict.against.iter().any(|reason| reason.contains(NOT_SELECTED));
     verdicts.sort_by_cached_key(|v| (is_excluded(v), of_spec(v), v.against.len(), v.node.clone()));
     let summary = match verdicts.len() {
-        1 => "is unschedulable: it does not fit on the only node".to_owned(),
-        count => format!("is unschedulable: it fits on none of the {count} nodes"),
+        1 => phrase!("is unschedulable: it does not fit on the only node"),
+        count => phrase!("is unschedulable: it fits on none of the {} nodes", count),
     };
     let shown = &verdicts[..verdicts.len().min(NODES_LIMIT)];
     let width = shown.iter().map(|verdict| verdict.node.len()).max().unwrap_or_default();

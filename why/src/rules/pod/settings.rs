@@ -1,22 +1,60 @@
 //! What a container is configured with: its command line, variables and mounts, and where each comes from.
 
 use super::config::volume_sources;
+use crate::flaw::Flaw;
 use crate::object::Object;
+use crate::phrase::{Name, Part, Phrase};
 use crate::report::ObjectRef;
-use crate::text::has_word;
+use crate::secret;
+use crate::text::{has_any, has_word};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::{CONFIG_MAP, Kind, Lookup, SECRET, View};
-use k8s_openapi::api::core::v1::{Container, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, EnvVarSource, Volume, VolumeMount};
 use kubus_proto::internal::json::{entries, text};
 use std::fmt;
 
 /// A variable or a file. A Secret's value is its mask.
+#[derive(Default)]
 pub struct Setting<'a> {
     /// The variable's name, or the file's path.
     pub name: String,
     /// `None` if it is not known.
     pub value: Option<&'a str>,
     pub source: Option<ObjectRef>,
+    /// The key or the pod's field that supplies it, if that has another name.
+    pub via: Option<String>,
+}
+
+impl<'a> Setting<'a> {
+    pub fn is_secret(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.kind == SECRET.1)
+    }
+
+    pub fn is_credential(&self) -> bool {
+        has_any(&self.name, "pass|pwd|token|secret|key|auth|user")
+    }
+
+    /// Its value, or of a Secret only the hosts in that.
+    pub fn text(&self) -> &'a str {
+        let value = self.value.unwrap_or_default();
+        if self.is_secret() { secret::masked_hosts(value) } else { value }
+    }
+
+    pub fn flaw(&self) -> Option<Flaw> {
+        if self.is_secret() { secret::masked_flaw(self.value?) } else { Flaw::find(&self.name, self.value?.as_bytes()) }
+    }
+
+    /// `None` if the value that the container sees is not known.
+    pub fn fingerprint(&self) -> Option<u64> {
+        let value = self.value.filter(|value| !value.contains("$("))?;
+        if self.is_secret() { secret::masked_fingerprint(value) } else { Some(secret::fingerprint(value)) }
+    }
+}
+
+impl Part for Setting<'_> {
+    fn phrase(&self) -> Phrase {
+        Name(self).phrase()
+    }
 }
 
 impl fmt::Display for Setting<'_> {
@@ -24,7 +62,8 @@ impl fmt::Display for Setting<'_> {
         match &self.source {
             Some(source) => write!(f, "{} in {source}", self.name),
             None => f.write_str(&self.name),
-        }
+        }?;
+        self.via.iter().try_for_each(|via| write!(f, " (from {via})"))
     }
 }
 
@@ -81,23 +120,22 @@ impl<'a> Settings<'a> {
                     name: format!("{}{key}", from.prefix.or_empty()),
                     value: Some(value),
                     source: Some(object.reference()),
+                    via: None,
                 })),
-                Lookup::Missing(source) => {
-                    settings.absent.push(Setting { name: String::new(), value: None, source: Some(source) })
-                }
+                Lookup::Missing(source) => settings.absent.push(Setting { source: Some(source), ..Setting::default() }),
                 Lookup::Unknown => settings.is_complete = false,
             }
         }
         for variable in container.env.or_empty() {
             let name = variable.name.clone();
             let Some(from) = &variable.value_from else {
-                settings.variables.push(Setting { name, value: Some(variable.value.or_empty()), source: None });
+                settings.variables.push(Setting { name, value: Some(variable.value.or_empty()), ..Setting::default() });
                 continue;
             };
             match (&from.config_map_key_ref, &from.secret_key_ref) {
                 (Some(map), _) => settings.add_key(view, name, CONFIG_MAP, &map.name, &map.key),
                 (_, Some(secret)) => settings.add_key(view, name, SECRET, &secret.name, &secret.key),
-                _ => settings.variables.push(Setting { name, value: None, source: None }),
+                _ => settings.variables.push(from_pod(pod, container, name, from)),
             }
         }
         let mut names = std::collections::BTreeSet::new();
@@ -112,11 +150,21 @@ impl<'a> Settings<'a> {
         let is_unknown = matches!(lookup, Lookup::Unknown);
         let value = lookup.found().and_then(|object| data(object).find(|entry| entry.0 == key)).map(|entry| entry.1);
         let list = if value.is_some() || is_unknown { &mut self.variables } else { &mut self.absent };
-        list.push(Setting { name, value, source: Some(ObjectRef::new(kind, self.pod.namespace(), object)) });
+        let via = (key != name).then(|| format!("the key {key}"));
+        list.push(Setting { name, value, via, source: Some(ObjectRef::new(kind, self.pod.namespace(), object)) });
     }
 
     pub fn variable(&self, name: &str) -> Option<&Setting<'a>> {
         self.variables.iter().find(|variable| variable.name == name)
+    }
+
+    /// The words of its command line and of its probes' commands.
+    pub fn commands(&self) -> impl Iterator<Item = &'a str> {
+        let container = self.container;
+        let probes = [&container.startup_probe, &container.liveness_probe, &container.readiness_probe];
+        let probed =
+            probes.into_iter().flatten().flat_map(|probe| &probe.exec).flat_map(|exec| exec.command.or_empty());
+        self.words.iter().copied().chain(probed.map(String::as_str))
     }
 
     pub fn files(&self) -> impl Iterator<Item = &Setting<'a>> {
@@ -125,10 +173,7 @@ impl<'a> Settings<'a> {
 
     /// The variable or file whose value contains `word`.
     pub fn origin(&self, word: &str) -> Option<&Setting<'a>> {
-        self.variables
-            .iter()
-            .chain(self.files())
-            .find(|setting| setting.value.is_some_and(|value| has_word(value, word)))
+        self.variables.iter().chain(self.files()).find(|setting| has_word(setting.text(), word))
     }
 
     /// The user of the container, if the pod sets one other than root.
@@ -156,8 +201,31 @@ fn mount<'a>(view: &View<'a>, pod: Pod<'a>, spec: &'a VolumeMount) -> Option<Mou
                 (Some(file), sub_path) if file == sub_path => path.to_owned(),
                 _ => continue,
             };
-            files.push(Setting { name, value: Some(value), source: Some(object.reference()) });
+            // Binary data is still encoded.
+            let value = Some(value).filter(|_| object.json["binaryData"][key].is_null());
+            files.push(Setting { name, value, source: Some(object.reference()), via: None });
         }
     }
     Some(Mount { spec, volume, path, files })
+}
+
+/// A variable of the downward API.
+fn from_pod<'a>(pod: Pod<'a>, container: &Container, name: String, from: &EnvVarSource) -> Setting<'a> {
+    if let Some(field) = &from.resource_field_ref {
+        let limits = container.resources.as_ref().and_then(|resources| resources.limits.as_ref());
+        let limited = field
+            .resource
+            .strip_prefix("limits.")
+            .filter(|_| field.container_name.as_ref().is_none_or(|other| *other == container.name));
+        let is_unset = limited.is_some_and(|resource| limits.is_none_or(|limits| !limits.contains_key(resource)));
+        let note = if is_unset { ", which is not set and so is the node's" } else { ", in units of its divisor" };
+        return Setting { name, via: Some(format!("{}{note}", field.resource)), ..Setting::default() };
+    }
+    let Some(field) = &from.field_ref else { return Setting { name, ..Setting::default() } };
+    let lookup = |path: &str| path.split('.').fold(&pod.object.json, |json, field| &json[field]);
+    let value = match field.field_path.split_once("['") {
+        Some((map, key)) => Some(text(&lookup(map)[key.trim_end_matches("']")])),
+        None => lookup(&field.field_path).as_str(),
+    };
+    Setting { name, value, source: None, via: Some(field.field_path.clone()) }
 }

@@ -2,9 +2,10 @@
 
 use super::config;
 use crate::finding::Finding;
+use crate::phrase::{Name, phrase};
 use crate::report::ObjectRef;
 use crate::rules::pods::can_change_template;
-use crate::text::enumerate;
+use crate::text::{enumerate, has_any};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::View;
 use jiff::Timestamp;
@@ -31,7 +32,7 @@ pub fn diagnose(view: &View, pod: Pod) -> Option<Finding> {
             // The start has only whole seconds.
             changes.retain(|own| own.time.parse::<Timestamp>().is_ok_and(|at| at.as_second() > started.as_second()));
             if changes.first().is_some_and(|last| last.operation == Operation::Delete) {
-                let summary = format!("is ready, but container {} could not start again", container.name);
+                let summary = phrase!("is ready, but container {} could not start again", Name(&container.name));
                 let undo = used.object.command("undo");
                 findings.extend((!used.is_optional).then(|| Finding::missing(summary, used.object).next(undo)));
                 continue;
@@ -62,15 +63,23 @@ pub fn blame(view: &View, pod: Pod, failure: Finding) -> Finding {
     let Some(found) = failure.is_unhealthy().then(|| diagnose(view, pod)).flatten().filter(is_stale) else {
         return failure;
     };
-    let summary = format!("{}; it {}", failure.summary, found.summary);
+    // A pod that went on working after the change fails for another reason, unless its password was rotated.
+    let changes = found.cause.as_ref().map(|cause| view.changes(&cause.object)).unwrap_or_default();
+    let changed = changes.first().and_then(|change| change.time.parse::<Timestamp>().ok());
+    let failed = pod.condition("Ready", "False").and_then(|ready| ready.since);
+    if changed < failed && !has_any(&failure.errors, super::clues::REJECTED_LOGIN) {
+        return failure.possibly(Some(found));
+    }
+    let summary = phrase!("{}; it {}", failure.phrase(), found.phrase());
     let other = failure.cause.map(|cause| format!("with the old values: {}", cause.message));
     let mut finding = found.evidence(other).evidence(failure.evidence);
-    (finding.summary, finding.log) = (summary, failure.log);
-    finding
+    finding.log = failure.log;
+    finding.restated(summary)
 }
 
 fn stale(pod: Pod, container: &str, object: ObjectRef, keys: &[String]) -> Finding {
-    let summary = format!("runs container {container} with old values of {} from {object}", enumerate(keys));
+    let summary =
+        phrase!("runs container {} with old values of {} from {}", Name(container), Name(enumerate(keys)), object);
     let workload = pod.workload();
     let next = match can_change_template(&workload) {
         true => workload.command("rollout restart"),
@@ -78,7 +87,7 @@ fn stale(pod: Pod, container: &str, object: ObjectRef, keys: &[String]) -> Findi
         false => format!("{} -o yaml | kubus replace --force -f -", pod.reference().command("get")),
     };
     Finding::unhealthy(STALE, summary)
-        .caused_by(object, "has changed since the container started")
+        .caused_by(object, phrase!("has changed since the container started"))
         .evidence(["variables and subPath mounts are read only at the start, so the pod needs a restart"])
         .next(next)
 }

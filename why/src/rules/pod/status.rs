@@ -9,12 +9,16 @@ use k8s_openapi::api::core::v1::{
     ContainerStateRunning, ContainerStateTerminated as Run, ContainerStateWaiting, ContainerStatus,
 };
 use kubus_proto::internal::pod::containers;
+use kubus_telemetry::internal::STABLE_RUN_S;
 use std::sync::LazyLock;
 
 /// A restarted container has recovered once it has run for this many seconds more than twice its previous run.
 const RECOVERY_S: i64 = 30;
-/// A run of this many seconds resets the node's restart backoff, so it is not part of a crash loop.
-const STABLE_RUN_S: i64 = 600;
+
+/// Whether a run with this reason was ended by `kubus down` or the shutdown of its host. That is no crash.
+pub fn is_planned_stop(reason: &str) -> bool {
+    reason == "NodeShutdown"
+}
 
 #[derive(Clone, Copy)]
 pub struct Status<'a> {
@@ -54,7 +58,9 @@ impl<'a> Status<'a> {
     pub fn restarted_recently(self, view: &View) -> bool {
         let Some(finished) = time(&self.previous.finished_at) else { return false };
         let lasted = time(&self.previous.started_at).map_or(0, |started| finished.as_second() - started.as_second());
-        lasted < STABLE_RUN_S && view.age(self.running_since()) < 2 * lasted + RECOVERY_S
+        !is_planned_stop(self.previous.reason.or_empty())
+            && lasted < STABLE_RUN_S
+            && view.age(self.running_since()) < 2 * lasted + RECOVERY_S
     }
 
     /// `3 restarts`.

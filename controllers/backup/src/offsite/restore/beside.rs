@@ -64,15 +64,9 @@ fn is_claimed(run: &Run<'_>) -> anyhow::Result<bool> {
     Ok(claim.is_some_and(|claim| claim["spec"]["volumeName"] == volume_name(run)))
 }
 
-/// A PersistentVolume like `original` in a directory of `node`. The caller sets its name, format and claim.
-pub fn new_volume(
-    admin: &Admin,
-    survey: &Survey,
-    original: &LocalVolume,
-    node: &str,
-    directory: &str,
-) -> anyhow::Result<Value> {
-    let mut volume = json!({"spec": original.object["spec"], "metadata": {
+/// A PersistentVolume like `spec` in a directory of `node`. The caller sets its name, format and claim.
+pub fn new_volume(admin: &Admin, survey: &Survey, spec: &Value, node: &str, directory: &str) -> anyhow::Result<Value> {
+    let mut volume = json!({"spec": spec, "metadata": {
         "finalizers": [LOCAL_FINALIZER], "annotations": {"pv.kubernetes.io/provisioned-by": LOCAL_PROVISIONER}}});
     volume["spec"]["hostPath"] = Value::Null;
     volume["spec"]["local"] = json!({"path": volumes_directory(admin, node)?.join(directory)});
@@ -85,7 +79,7 @@ pub fn create(run: &Run<'_>, survey: &Survey, original: &LocalVolume, status: &R
     let namespace = operation.namespace();
     let name = claim_name(run);
     let node = &status.to_node;
-    let mut volume = new_volume(&run.job.admin, survey, original, node, &status.directory)?;
+    let mut volume = new_volume(&run.job.admin, survey, &original.object["spec"], node, &status.directory)?;
     volume["metadata"]["name"] = json!(volume_name(run));
     if let Some(format) = original.object["metadata"]["annotations"].get(FORMAT) {
         volume["metadata"]["annotations"][FORMAT] = format.clone();

@@ -1,6 +1,7 @@
 //! Matches errors against how a command line is split into words.
 
 use super::{Clue, Settings};
+use crate::phrase::{Name, Private, phrase};
 use crate::text::has_any;
 use crate::typed::OrEmpty;
 
@@ -21,7 +22,7 @@ fn script<'a>(words: &'a [&'a str]) -> Option<&'a [&'a str]> {
 }
 
 /// A word of `words` that an error quotes, and that was written as if a shell would read it.
-pub fn unsplit(words: &[&str], error: &str, what: &str) -> Option<Clue> {
+pub fn unsplit(words: &[&str], error: &str, what: &'static str) -> Option<Clue> {
     if script(words).is_some()
         || !has_any(
             error,
@@ -34,16 +35,17 @@ pub fn unsplit(words: &[&str], error: &str, what: &str) -> Option<Clue> {
     if let Some(position) = words.iter().position(|word| word.trim().contains(' ') && is_quoted(word)) {
         return Clue::in_pod(match position {
             1 if is_shell(words[0]) && !words[1].starts_with('-') => {
-                format!("{what} lacks -c, so the shell takes the script for a file name")
+                phrase!("{} lacks -c, so the shell takes the script for a file name", what)
             }
-            _ => format!(
-                "item {} of {what} has spaces but is passed as one word; split it into items, or use sh -c",
-                position + 1
+            _ => phrase!(
+                "item {} of {} has spaces but is passed as one word; split it into items, or use sh -c",
+                position + 1,
+                what
             ),
         });
     }
     let operator = words.iter().find(|word| OPERATORS.contains(word) && error.contains(**word))?;
-    Clue::in_pod(format!("{what} has {operator}, but no shell runs it; use sh -c"))
+    Clue::in_pod(phrase!("{} has {}, but no shell runs it; use sh -c", what, Name(operator)))
 }
 
 pub fn misread(_: &crate::view::View, settings: &Settings, error: &str) -> Option<Clue> {
@@ -51,15 +53,15 @@ pub fn misread(_: &crate::view::View, settings: &Settings, error: &str) -> Optio
     let is_not_found = has_any(error, "not found|no such file");
     if is_not_found && program.starts_with('-') && error.contains(program) {
         return Clue::in_pod(match settings.container.command.or_empty() {
-            [] => "args replaces the image's CMD and starts with a flag; name the program in command",
-            _ => "command replaces the image's ENTRYPOINT and starts with a flag; move flags to args",
+            [] => phrase!("args replaces the image's CMD and starts with a flag; name the program in command"),
+            _ => phrase!("command replaces the image's ENTRYPOINT and starts with a flag; move flags to args"),
         });
     }
     unsplit(&settings.words, error, "its command line").or_else(|| {
         let path =
             settings.variable("PATH").filter(|_| has_any(error, ": not found|command not found|not found in $path"))?;
         let has_system = path.value?.split(':').any(|directory| matches!(directory, "/bin" | "/usr/bin"));
-        Clue::in_setting(path, format!("the variable {path} replaces the image's PATH, to which it cannot refer"))
+        Clue::in_setting(path, phrase!("the variable {} replaces the image's PATH, to which it cannot refer", path))
             .filter(|_| !has_system)
     })
 }
@@ -68,7 +70,7 @@ pub fn misread(_: &crate::view::View, settings: &Settings, error: &str) -> Optio
 pub fn incomplete(settings: &Settings) -> Option<Clue> {
     let [first, _, ..] = script(&settings.words)? else { return None };
     let uses_arguments = has_any(first, "$0|$1|$@|$*|${0|${1|${@") || first.starts_with('-');
-    Clue::in_pod("sh -c runs only the first item after -c and ignores the rest; join them into one string")
+    Clue::in_pod(phrase!("sh -c runs only the first item after -c and ignores the rest; join them into one string"))
         .filter(|_| !uses_arguments)
 }
 
@@ -76,14 +78,23 @@ pub fn incomplete(settings: &Settings) -> Option<Clue> {
 pub fn ends_at_once(settings: &Settings) -> Option<Clue> {
     let words = &settings.words;
     Clue::in_pod(match (&words[..], script(words)) {
-        ([], _) => "it sets no command, and the image's own command ends",
-        ([program], _) if is_shell(program) => "a shell without a script or stdin ends at once",
+        ([], _) => phrase!("it sets no command, and the image's own command ends"),
+        ([program], _) if is_shell(program) => phrase!("a shell without a script or stdin ends at once"),
         (_, Some([script, ..])) if script.trim_end().ends_with('&') => {
-            "its script ends with &, so nothing stays in the foreground"
+            phrase!("its script ends with &, so nothing stays in the foreground")
         }
         (_, None) if words.iter().any(|word| OPERATORS.contains(word)) => {
-            "its command line has shell operators, but no shell runs it; use sh -c"
+            phrase!("its command line has shell operators, but no shell runs it; use sh -c")
         }
         _ => return None,
     })
+}
+
+/// A program that the image lacks.
+pub fn absent_program(_: &crate::view::View, settings: &Settings, error: &str) -> Option<Clue> {
+    let endings = [": not found", ": command not found", ": executable file not found"];
+    let before = endings.iter().find_map(|ending| error.split_once(ending))?.0;
+    let program = before.rsplit(' ').next()?.trim_matches(['"', '\\']);
+    Clue::in_pod(phrase!("its image lacks {}, which its command runs", Private(program, "a program")))
+        .filter(|_| super::hints::programs(settings.container).any(|run| run == program))
 }

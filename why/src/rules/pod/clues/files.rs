@@ -2,6 +2,7 @@
 
 use super::{Clue, Settings};
 use crate::cache::Filter;
+use crate::phrase::{Name, Private, phrase};
 use crate::rules::pod::settings::{Mount, data};
 use crate::rules::pod::{config, hints};
 use crate::text::{enumerate, has_any};
@@ -49,6 +50,11 @@ pub fn explain(view: &View, settings: &Settings, error: &str) -> Option<Clue> {
     paths.iter().find_map(|path| of_path(view, settings, error, path))
 }
 
+/// A path from an error, which may have been built from a credential.
+fn logged(path: &str) -> Private<&str> {
+    Private(path, "a path")
+}
+
 fn is_under(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -60,7 +66,7 @@ fn file_name(path: &str) -> &str {
 fn line_endings(settings: &Settings, path: &str) -> Option<Clue> {
     let file = settings.files().find(|file| file.name == path)?;
     let is_broken = file.value?.contains("\r\n") && (file.value?.starts_with("#!") || path.ends_with(".sh"));
-    Clue::in_setting(file, format!("the script {file} has Windows line endings (CRLF)")).filter(|_| is_broken)
+    Clue::in_setting(file, phrase!("the script {} has Windows line endings (CRLF)", file)).filter(|_| is_broken)
 }
 
 fn of_path(view: &View, settings: &Settings, error: &str, path: &str) -> Option<Clue> {
@@ -76,8 +82,11 @@ fn of_path(view: &View, settings: &Settings, error: &str, path: &str) -> Option<
             Some(false) => "the pod".to_owned(),
             _ => format!("serviceaccount/{}", settings.pod.spec.service_account_name.or_empty()),
         };
-        return Clue::in_pod(format!("it has no token, because {place} sets automountServiceAccountToken: false"))
-            .filter(|_| !is_mounted);
+        return Clue::in_pod(phrase!(
+            "it has no token, because {} sets automountServiceAccountToken: false",
+            Name(place)
+        ))
+        .filter(|_| !is_mounted);
     }
     if has_any(error, "read-only file|erofs") {
         return read_only(settings, mount, path);
@@ -88,36 +97,49 @@ fn of_path(view: &View, settings: &Settings, error: &str, path: &str) -> Option<
     if has_any(error, "no space left|enospc") {
         return Clue::in_pod(match mount {
             Some(mount) => match mount.volume.empty_dir.as_ref().and_then(|directory| directory.size_limit.as_ref()) {
-                Some(limit) => format!("{path} is on the emptyDir {}, whose sizeLimit is {}", mount.spec.name, limit.0),
-                None => format!(
-                    "{path} is on the claim {}, which is full",
-                    mount.volume.persistent_volume_claim.as_ref()?.claim_name
+                Some(limit) => phrase!(
+                    "{} is on the emptyDir {}, whose sizeLimit is {}",
+                    logged(path),
+                    Name(&mount.spec.name),
+                    Name(&limit.0)
+                ),
+                None => phrase!(
+                    "{} is on the claim {}, which is full",
+                    logged(path),
+                    Name(&mount.volume.persistent_volume_claim.as_ref()?.claim_name)
                 ),
             },
             None if is_under(path, "/dev/shm") => {
-                "/dev/shm has its small default size; mount an emptyDir with medium: Memory there".to_owned()
+                phrase!("/dev/shm has its small default size; mount an emptyDir with medium: Memory there")
             }
             None => return None,
         });
+    }
+    if let Some(text) = mount.and_then(|mount| config::empty_sub_path(view, settings.pod, mount.spec)) {
+        return Clue::in_pod(text);
     }
     if let Some(mount) = mount.filter(|mount| mount.path == path && mount.spec.sub_path.is_none()) {
         let volume = &mount.spec.name;
         let is_meant_as_file = mount.files.iter().any(|file| file_name(&file.name) == file_name(path));
         if is_meant_as_file || has_any(error, "a directory|eisdir|not a file|not a regular") {
-            return Clue::in_pod(format!(
-                "volume {volume} is mounted on {path} as a directory; a single file needs subPath"
+            return Clue::in_pod(phrase!(
+                "volume {} is mounted on {} as a directory; a single file needs subPath",
+                Name(volume),
+                logged(path)
             ));
         }
         if has_any(error, "not empty") {
-            return Clue::in_pod(format!(
-                "{path} is the root of volume {volume}, which has other files; use a subdirectory or subPath"
+            return Clue::in_pod(phrase!(
+                "{} is the root of volume {}, which has other files; use a subdirectory or subPath",
+                logged(path),
+                Name(volume)
             ));
         }
     }
     if let Some(file) = settings.files().find(|file| file.name == path) {
         let is_content = has_any(error, "syntax|pars|unexpected|invalid|unknown|not allowed|unmarshal|malformed")
-            && !super::dependency::is_network_error(error);
-        return Clue::in_setting(file, format!("it rejects the content of {file}")).filter(|_| is_content);
+            && !super::host_names::is_network_error(error);
+        return Clue::in_setting(file, phrase!("it rejects the content of {}", file)).filter(|_| is_content);
     }
     if has_any(error, " lock|.lock|/lock|flock|another process|in use") && !has_any(error, MISSING) {
         return shared_claim(view, settings.pod, mount?);
@@ -131,8 +153,9 @@ fn of_path(view: &View, settings: &Settings, error: &str, path: &str) -> Option<
 fn read_only(settings: &Settings, mount: Option<&Mount>, path: &str) -> Option<Clue> {
     let Some(mount) = mount else {
         let is_set = settings.container.security_context.as_ref()?.read_only_root_filesystem?;
-        return Clue::in_pod(format!(
-            "it has readOnlyRootFilesystem, and no volume covers {path}; mount an emptyDir there"
+        return Clue::in_pod(phrase!(
+            "it has readOnlyRootFilesystem, and no volume covers {}; mount an emptyDir there",
+            logged(path)
         ))
         .filter(|_| is_set);
     };
@@ -143,32 +166,53 @@ fn read_only(settings: &Settings, mount: Option<&Mount>, path: &str) -> Option<C
         None if is_set => "which has readOnly: true",
         None => return None,
     };
-    Clue::in_pod(format!("{path} is on volume {}, {reason}", mount.spec.name))
+    Clue::in_pod(phrase!("{} is on volume {}, {}", logged(path), Name(&mount.spec.name), reason))
 }
 
 fn denied(settings: &Settings, mount: Option<&Mount>, path: &str) -> Option<Clue> {
     let is_run = hints::programs(settings.container).any(|program| program == path);
     let Some(mount) = mount else {
         let user = settings.user().filter(|_| !is_run)?;
-        return Clue::in_pod(format!(
-            "runAsUser is {user}, and {path} belongs to another user in the image; change the user, or mount an emptyDir"
+        return Clue::in_pod(phrase!(
+            "runAsUser is {}, and {} belongs to another user in the image; change the user, or mount an emptyDir",
+            Name(user),
+            logged(path)
         ));
     };
     let volume = &mount.spec.name;
     let has_group = settings.pod.spec.security_context.as_ref().is_some_and(|context| context.fs_group.is_some());
     let user = settings.user().map_or("the image's user".to_owned(), |user| format!("user {user}"));
     Clue::in_pod(match hints::file_mode(mount.volume) {
-        Some(mode) if is_run && mode & hints::EXECUTE == 0 => {
-            format!("the files of volume {volume} on {} are not executable; set defaultMode: 0755", mount.path)
+        Some(mode @ (400 | 440 | 444 | 500)) => {
+            phrase!("volume {} has the decimal mode {}; an octal one needs a leading 0", Name(volume), mode)
         }
-        Some(mode) if mode & OTHERS_READ == 0 && !has_group => format!(
-            "volume {volume} gives {path} to root with mode {mode:04o}, but it runs as {user}; set fsGroup or defaultMode"
+        Some(mode) if is_run && mode & hints::EXECUTE == 0 => {
+            phrase!(
+                "the files of volume {} on {} are not executable; set defaultMode: 0755",
+                Name(volume),
+                Name(&mount.path)
+            )
+        }
+        Some(mode) if mode & OTHERS_READ == 0 && !has_group => phrase!(
+            "volume {} gives {} to root with mode {}, but it runs as {}; set fsGroup or defaultMode",
+            Name(volume),
+            logged(path),
+            Name(format!("{mode:04o}")),
+            Name(user)
         ),
         None if is_run => return None,
-        None if mount.volume.host_path.is_some() => format!(
-            "it runs as {user}, and {path} is on the hostPath {volume}, to which fsGroup does not apply; change its owner"
+        None if mount.volume.host_path.is_some() => phrase!(
+            "it runs as {}, and {} is on the hostPath {}, to which fsGroup does not apply; change its owner",
+            Name(user),
+            logged(path),
+            Name(volume)
         ),
-        None if !has_group => format!("it runs as {user}, and no fsGroup gives it access to {path} on volume {volume}"),
+        None if !has_group => phrase!(
+            "it runs as {}, and no fsGroup gives it access to {} on volume {}",
+            Name(user),
+            logged(path),
+            Name(volume)
+        ),
         _ => return None,
     })
 }
@@ -179,9 +223,10 @@ fn shared_claim(view: &View, pod: Pod, mount: &Mount) -> Option<Clue> {
     let other = pods
         .iter()
         .find(|other| other.uid() != pod.uid() && other.is_ready() && config::claims(**other).contains(claim))?;
-    Clue::in_pod(format!(
-        "{} uses the same claim {claim}; run one replica with the Recreate strategy, or a StatefulSet",
-        other.reference()
+    Clue::in_pod(phrase!(
+        "{} uses the same claim {}; run one replica with the Recreate strategy, or a StatefulSet",
+        other.reference(),
+        Name(claim)
     ))
 }
 
@@ -189,10 +234,11 @@ fn shared_claim(view: &View, pod: Pod, mount: &Mount) -> Option<Clue> {
 fn misplaced(view: &View, settings: &Settings, mount: Option<&Mount>, path: &str) -> Option<Clue> {
     let pod = settings.pod;
     if let Some(file) = settings.files().find(|file| file_name(&file.name) == file_name(path)) {
-        return Clue::in_pod(format!(
-            "it looks for {path}, but the file from {} is mounted as {}",
+        return Clue::in_pod(phrase!(
+            "it looks for {}, but the file from {} is mounted as {}",
+            logged(path),
             file.source.as_ref()?,
-            file.name
+            Name(&file.name)
         ));
     }
     for volume in pod.spec.volumes.or_empty() {
@@ -202,7 +248,12 @@ fn misplaced(view: &View, settings: &Settings, mount: Option<&Mount>, path: &str
         for source in config::volume_sources(volume) {
             match view.get(source.kind, pod.namespace(), source.name) {
                 Lookup::Missing(object) if is_here => {
-                    return Clue::in_pod(format!("{path} is on volume {name}, whose optional {object} does not exist"));
+                    return Clue::in_pod(phrase!(
+                        "{} is on volume {}, whose optional {} does not exist",
+                        logged(path),
+                        Name(name),
+                        object
+                    ));
                 }
                 Lookup::Found(object) if data(object).any(|(key, _)| key == file_name(path)) => {
                     let obstacle = match own_mount {
@@ -210,10 +261,12 @@ fn misplaced(view: &View, settings: &Settings, mount: Option<&Mount>, path: &str
                         Some(_) if is_here && !source.items.is_empty() => "it is left out or renamed by the items of",
                         Some(_) => continue,
                     };
-                    return Clue::in_pod(format!(
-                        "{} has {}, but {obstacle} volume {name}",
+                    return Clue::in_pod(phrase!(
+                        "{} has {}, but {} volume {}",
                         object.reference(),
-                        file_name(path)
+                        Name(file_name(path)),
+                        obstacle,
+                        Name(name)
                     ));
                 }
                 _ => {}
@@ -225,18 +278,24 @@ fn misplaced(view: &View, settings: &Settings, mount: Option<&Mount>, path: &str
         let Some(theirs) = theirs else {
             let names_it =
                 other.command.iter().chain(&other.args).flatten().any(|word| crate::text::has_word(word, path));
-            let text =
-                format!("container {} uses {path} too, but has no volume there, so they do not share it", other.name);
+            let text = phrase!(
+                "container {} uses {} too, but has no volume there, so they do not share it",
+                Name(&other.name),
+                logged(path)
+            );
             return Clue::in_pod(text).filter(|_| names_it && !path.contains("bin/"));
         };
         let here = match settings.mounts.iter().find(|mount| mount.spec.name == theirs.name) {
             Some(same) if is_under(path, same.path) => return None,
-            Some(same) => format!("mounts it on {}", same.path),
-            None => "does not mount it".to_owned(),
+            Some(same) => phrase!("mounts it on {}", Name(&same.path)),
+            None => phrase!("does not mount it"),
         };
-        Clue::in_pod(format!(
-            "container {} has {path} on volume {}, but this container {here}",
-            other.name, theirs.name
+        Clue::in_pod(phrase!(
+            "container {} has {} on volume {}, but this container {}",
+            Name(&other.name),
+            logged(path),
+            Name(&theirs.name),
+            here
         ))
     })
 }
@@ -246,12 +305,15 @@ fn hidden(settings: &Settings, mount: &Mount, path: &str) -> Option<Clue> {
     let names: Vec<&str> = mount.files.iter().map(|file| file_name(&file.name)).collect();
     let content = match (mount.files.first().and_then(|file| file.source.as_ref()), &mount.volume.host_path) {
         _ if mount.path == path => return None,
-        (Some(source), _) => format!("has only {} from {source}", enumerate(&names)),
-        (_, Some(host)) => format!("is the directory {} of node {}", host.path, settings.pod.node()),
-        _ => "lacks that file".to_owned(),
+        (Some(source), _) => phrase!("has only {} from {}", Name(enumerate(&names)), source),
+        (_, Some(host)) => phrase!("is the directory {} of node {}", Name(&host.path), Name(settings.pod.node())),
+        _ => phrase!("lacks that file"),
     };
-    Clue::in_pod(format!(
-        "{path} is on volume {}, which {content}, and hides the image's files in {}",
-        mount.spec.name, mount.path
+    Clue::in_pod(phrase!(
+        "{} is on volume {}, which {}, and hides the image's files in {}",
+        logged(path),
+        Name(&mount.spec.name),
+        content,
+        Name(&mount.path)
     ))
 }

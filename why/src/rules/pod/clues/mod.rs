@@ -9,14 +9,19 @@ mod files;
 mod network;
 mod probes;
 pub mod resources;
+mod values;
 mod variables;
 
+pub use values::REJECTED_LOGIN;
+
 use super::settings::{Setting, Settings};
-use super::{config, dependency, hints};
+use super::{config, dependency, hints, host_names};
 use crate::excerpt::Tail;
 use crate::finding::{Finding, Log};
+use crate::phrase::{Name, Phrase, phrase};
 use crate::report::ObjectRef;
-use crate::text::{has_word, quoted};
+use crate::rules::network_policy;
+use crate::text::{has_any, quoted};
 use crate::typed::Pod;
 use crate::view::View;
 use jiff::SignedDuration;
@@ -26,50 +31,72 @@ use k8s_openapi::api::core::v1::Container;
 const READY_LOG_RANGE: SignedDuration = SignedDuration::from_secs(60);
 const REQUESTS_LOG_RANGE: SignedDuration = SignedDuration::from_mins(5);
 
+/// How often a ready container must log an error about a file or a login. Many log one at their start, and go on.
+const REPETITIONS_MINIMUM: usize = 3;
+/// Errors in the program itself. What it logged before one is not why it ended.
+const BUGS: &str = "syntaxerror|referenceerror|nameerror|importerror|modulenotfound|nil map|index out of range|by zero";
+
 /// What explains an error.
 pub struct Clue {
-    text: String,
+    text: Phrase,
     /// The object to edit, unless that is the pod's workload.
     source: Option<ObjectRef>,
 }
 
 impl Clue {
-    fn in_pod(text: impl Into<String>) -> Option<Self> {
-        Some(Self { text: text.into(), source: None })
+    fn in_pod(text: Phrase) -> Option<Self> {
+        Some(Self { text, source: None })
     }
 
-    fn in_setting(setting: &Setting, text: String) -> Option<Self> {
+    fn in_setting(setting: &Setting, text: Phrase) -> Option<Self> {
         Some(Self { text, source: setting.source.clone() })
     }
 
     /// The reason stays, so that a problem keeps its identity while its log cannot be read.
-    pub fn add_to(self, mut finding: Finding, pod: Pod) -> Finding {
-        finding.summary = format!("{}; {}", finding.summary, self.text);
-        finding.next(self.source.map_or_else(|| pod.edit_command(), |source| source.command("edit")))
+    pub fn add_to(self, finding: Finding, pod: Pod) -> Finding {
+        let summary = phrase!("{}; {}", finding.phrase(), self.text);
+        finding.restated(summary).next(self.source.map_or_else(|| pod.edit_command(), |source| source.command("edit")))
     }
 }
 
 type Matcher = fn(&View, &Settings, &str) -> Option<Clue>;
 
 /// The more specific ones first.
-const MATCHERS: [Matcher; 9] = [
+const MATCHERS: [Matcher; 13] = [
     variables::unexpanded,
     variables::service_link,
     command::misread,
     network::unresolved,
     network::misdirected,
-    files::explain,
+    network::closed_egress,
     variables::unset,
-    variables::malformed,
+    values::malformed,
+    files::explain,
+    values::certificate,
+    values::other_password,
     resources::privilege,
+    resources::out_of_memory,
 ];
+/// These only say where a name or value comes from, so they follow the search for a broken Service.
+const TRACERS: [Matcher; 3] = [command::absent_program, values::rejected, network::server_setting];
+
+/// The errors of a run that may be why it failed, newest first.
+fn decisive(mut errors: Vec<&str>, has_exited: bool) -> Vec<&str> {
+    if let Some(bug) = errors.iter().position(|error| has_any(error, BUGS)) {
+        errors.truncate(bug + 1);
+    }
+    let last_words = errors.first().copied().filter(|_| has_exited);
+    errors.retain(|error| !host_names::is_telemetry(error) || Some(*error) == last_words);
+    errors
+}
 
 /// Explains the failure of a container by its log and by `error`, which is the node's message if there is one.
 pub fn explain(view: &View, pod: Pod, container: &Container, mut finding: Finding, error: &str) -> Finding {
     view.optional(|| {
         let settings = Settings::read(view, pod, container);
         let tail = finding.log.as_ref().and_then(|log| view.log(log));
-        let mut errors = tail.map(Tail::reasons).unwrap_or_default();
+        let has_exited = matches!(finding.cause_reason(), "CrashLoopBackOff" | "ContainerFailed");
+        let mut errors = decisive(tail.map(Tail::reasons).unwrap_or_default(), has_exited);
         errors.push(error);
         finding.errors = errors.join("\n");
         if let Some(clue) = probes::misconfigured(view, &settings, error) {
@@ -86,20 +113,20 @@ pub fn explain(view: &View, pod: Pod, container: &Container, mut finding: Findin
         if let Some(clue) = command::incomplete(&settings) {
             return clue.add_to(finding, pod);
         }
-        let origins = variables::origins(view, &settings, &finding.errors);
-        // An error about another setting is not due to a Service that happens to be broken too.
-        let may_be_any = origins.is_empty() || dependency::is_network_error(&finding.errors);
-        let is_plausible = |service: &str| may_be_any || has_word(&finding.errors, service);
-        if let Some(broken) = dependency::in_settings(view, &settings, &is_plausible, &finding.summary) {
+        if let Some(broken) = dependency::with_evidence(view, &settings, &errors, &finding.summary) {
             return dependency::as_cause(broken, finding);
         }
+        let mut hints = hints::matching(&hints::of(pod, container), &finding.errors);
+        if let Some(clue) =
+            errors.iter().find_map(|error| TRACERS.iter().find_map(|tracer| tracer(view, &settings, error)))
+        {
+            return clue.add_to(finding, pod).evidence(hints);
+        }
         // Nothing is certain, so show the settings that the errors touch.
-        let hints = hints::matching(&hints::of(pod, container), &finding.errors);
-        finding
-            .evidence(hints)
-            .evidence(origins)
-            .evidence(probes::limits(&settings, error))
-            .evidence(resources::throttling(view, pod, container))
+        hints.extend(resources::throttling(view, pod, container));
+        hints.extend(probes::limits(&settings, error));
+        hints.extend(values::hints(&settings, &finding.errors));
+        finding.hints(hints).possibly(dependency::guess(view, &settings))
     })
 }
 
@@ -108,11 +135,12 @@ pub fn cannot_run(view: &View, pod: Pod, container: &Container, mut finding: Fin
     error.clone_into(&mut finding.errors);
     let clue = view.optional(|| {
         let settings = Settings::read(view, pod, container);
-        command::misread(view, &settings, error).or_else(|| files::explain(view, &settings, error))
+        let matchers: [Matcher; 3] = [command::misread, files::explain, command::absent_program];
+        matchers.iter().find_map(|matcher| matcher(view, &settings, error))
     });
     match clue {
         Some(clue) => clue.add_to(finding, pod),
-        None => finding.evidence(hints::matching(&hints::of(pod, container), error)),
+        None => finding.hints(hints::matching(&hints::of(pod, container), error)),
     }
 }
 
@@ -130,13 +158,7 @@ pub fn completed(view: &View, pod: Pod, container: &Container, finding: Finding)
 }
 
 fn recent_log(view: &View, pod: Pod, container: &Container, range: SignedDuration) -> Log {
-    Log {
-        of: pod.reference(),
-        container: container.name.clone(),
-        previous: false,
-        since: Some(view.now() - range),
-        is_of_ready: true,
-    }
+    Log { is_of_ready: true, ..Log::from_container(pod, &container.name, Some(view.now() - range)) }
 }
 
 fn erring_container<'a>(view: &View, pod: Pod<'a>) -> Option<&'a Container> {
@@ -161,7 +183,7 @@ pub fn failing_requests(view: &View, pod: Pod, mut finding: Finding) -> Finding 
     finding
 }
 
-/// A ready pod that keeps logging that it cannot connect, where the cluster's objects confirm that it cannot.
+/// A ready pod that keeps logging that it cannot connect, write or log in, where the cluster's objects confirm that.
 pub fn failing_connections(view: &View, pod: Pod) -> Option<Finding> {
     // That would read the log of every workload.
     if view.cache.is_routine {
@@ -169,23 +191,43 @@ pub fn failing_connections(view: &View, pod: Pod) -> Option<Finding> {
     }
     let check = |container: &Container| {
         let log = recent_log(view, pod, container, READY_LOG_RANGE);
-        let errors = view.log(&log).filter(|tail| tail.keeps_failing())?.reasons();
+        let tail = view.log(&log).filter(|tail| tail.keeps_failing())?;
+        let errors = decisive(tail.reasons(), false);
         let settings = Settings::read(view, pod, container);
-        let mut finding = Finding::unhealthy(
-            "ConnectionsFail",
-            format!("is ready, but container {} keeps failing to connect", container.name),
-        );
-        finding.log = Some(log);
-        finding.errors = errors.join("\n");
-        let matchers: [Matcher; 3] = [variables::unexpanded, network::unresolved, network::misdirected];
-        let mut finding = errors.iter().filter(|error| dependency::is_network_error(error)).find_map(|error| {
-            match matchers.iter().find_map(|matcher| matcher(view, &settings, error)) {
-                Some(clue) => Some(clue.add_to(finding.clone(), pod)),
-                None => Some(dependency::as_cause(
-                    dependency::in_error(view, &settings, error, &finding.summary)?,
-                    finding.clone(),
-                )),
+        let failing = |reason: &str, what: &'static str| {
+            let mut finding =
+                Finding::unhealthy(reason, phrase!("is ready, but container {} keeps {}", Name(&container.name), what));
+            finding.log = Some(log.clone());
+            finding.errors = errors.join("\n");
+            finding
+        };
+        let mut finding = errors.iter().find_map(|error| {
+            let first_clue = |matchers: &[Matcher]| matchers.iter().find_map(|matcher| matcher(view, &settings, error));
+            if !host_names::is_network_error(error) {
+                // Any client can make a web server log a missing file.
+                let matchers: &[Matcher] = match has_any(error, "read-only file|permission denied|no space left") {
+                    true => &[files::explain],
+                    false => &[values::malformed, values::other_password, values::certificate],
+                };
+                let clue = first_clue(matchers).filter(|_| tail.repetitions(error) >= REPETITIONS_MINIMUM)?;
+                return Some(clue.add_to(failing("ErrorsRepeat", "logging an error"), pod));
             }
+            let finding = failing("ConnectionsFail", "failing to connect");
+            if let Some(clue) = first_clue(&[
+                variables::unexpanded,
+                network::unresolved,
+                network::misdirected,
+                network::closed_egress,
+                values::malformed,
+            ]) {
+                return Some(clue.add_to(finding, pod));
+            }
+            let without_dns = || {
+                network_policy::without_dns(view, pod, &finding.summary)
+                    .filter(|_| has_any(error, host_names::UNRESOLVED))
+            };
+            let broken = dependency::in_error(view, &settings, error, &finding.summary).or_else(without_dns)?;
+            Some(dependency::as_cause(broken, finding))
         })?;
         if finding.suspects.is_empty() {
             finding.suspects = std::iter::once(pod.workload()).chain(config::references(pod)).collect();

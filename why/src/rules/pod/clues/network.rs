@@ -2,7 +2,10 @@
 
 use super::{Clue, Settings};
 use crate::cache::Filter;
-use crate::rules::pod::dependency::{UNREACHED, is_network_error, services, unresolved_name, words_of};
+use crate::phrase::{Name, Private, phrase};
+use crate::rules::network_policy;
+use crate::rules::pod::dependency::services;
+use crate::rules::pod::host_names::{UNREACHED, address_in, is_network_error, unresolved_name, words_of};
 use crate::rules::service::has_virtual_ip;
 use crate::text::{enumerate, has_any, has_word};
 use crate::typed::{OrEmpty, Pod, Service, StatefulSet};
@@ -25,13 +28,16 @@ pub fn unresolved(view: &View, settings: &Settings, error: &str) -> Option<Clue>
     if meant.is_some() || is_qualified {
         match pod.spec.dns_policy.or_empty() {
             "" | "ClusterFirst" if pod.spec.host_network == Some(true) => {
-                return Clue::in_pod(format!(
-                    "with hostNetwork it asks the node's resolver for {name}; set dnsPolicy: ClusterFirstWithHostNet"
+                return Clue::in_pod(phrase!(
+                    "with hostNetwork it asks the node's resolver for {}; set dnsPolicy: ClusterFirstWithHostNet",
+                    Private(name, "a host name")
                 ));
             }
             policy @ ("Default" | "None") => {
-                return Clue::in_pod(format!(
-                    "its dnsPolicy is {policy}, so it does not ask the cluster's DNS for {name}; set ClusterFirst"
+                return Clue::in_pod(phrase!(
+                    "its dnsPolicy is {}, so it does not ask the cluster's DNS for {}; set ClusterFirst",
+                    Name(policy),
+                    Private(name, "a host name")
                 ));
             }
             _ => {}
@@ -41,7 +47,10 @@ pub fn unresolved(view: &View, settings: &Settings, error: &str) -> Option<Clue>
         return None;
     }
     if containers(pod.spec).any(|other| other.name == name && other.name != settings.container.name) {
-        return Clue::in_pod(format!("{name} is a container of the same pod and has no DNS name; use localhost"));
+        return Clue::in_pod(phrase!(
+            "{} is a container of the same pod and has no DNS name; use localhost",
+            Name(name)
+        ));
     }
     if let Some(peer) =
         view.get_of::<v1::Pod>(pod.namespace(), first).found().filter(|peer| peer.spec.hostname.is_some())
@@ -56,8 +65,13 @@ pub fn unresolved(view: &View, settings: &Settings, error: &str) -> Option<Clue>
         return None;
     }
     let service = meant.map(|service| service.object).or_else(|| view.get(SERVICE, pod.namespace(), first).found())?;
-    let text =
-        format!("{name} is not the DNS name of {}; use {first}.{}.svc", service.reference(), service.namespace());
+    let text = phrase!(
+        "{} is not the DNS name of {}; use {}.{}.svc",
+        Private(name, "a host name"),
+        service.reference(),
+        Name(first),
+        Name(service.namespace())
+    );
     Some(Clue { text, source: settings.origin(name).and_then(|origin| origin.source.clone()) })
 }
 
@@ -68,8 +82,9 @@ fn of_later_pod(view: &View, pod: Pod, peer: &str) -> Option<Clue> {
     pod.controller().filter(|owner| owner.kind == "StatefulSet" && owner.name == set && !pod.is_ready())?;
     let set: StatefulSet = view.get_of(pod.namespace(), set).found()?;
     let is_next = ordinal < set.spec.replicas.unwrap_or(1) && set.spec.pod_management_policy.or_empty() != "Parallel";
-    let text = format!(
-        "{peer} is created only once this pod is ready; set podManagementPolicy: Parallel, and publishNotReadyAddresses on its Service"
+    let text = phrase!(
+        "{} is created only once this pod is ready; set podManagementPolicy: Parallel, and publishNotReadyAddresses on its Service",
+        Name(peer)
     );
     Clue::in_pod(text).filter(|_| is_next && matches!(view.get(POD, pod.namespace(), peer), Lookup::Missing(_)))
 }
@@ -79,25 +94,26 @@ fn of_pod(view: &View, peer: Pod, name: &str) -> Option<Clue> {
     let subdomain = peer.spec.subdomain.or_empty();
     let reason = match view.get_of::<v1::Service>(peer.namespace(), subdomain) {
         Lookup::Unknown => return None,
-        Lookup::Missing(_) => format!(
-            "the serviceName or subdomain of {} is {subdomain:?}, and no headless Service has that name",
-            peer.workload()
+        Lookup::Missing(_) => phrase!(
+            "the serviceName or subdomain of {} is {}, and no headless Service has that name",
+            peer.workload(),
+            Name(format!("{subdomain:?}"))
         ),
         Lookup::Found(service) if has_virtual_ip(service) => {
-            format!("service/{subdomain} is not headless; it needs clusterIP: None")
+            phrase!("service/{} is not headless; it needs clusterIP: None", Name(subdomain))
         }
         Lookup::Found(_) if name.split('.').nth(1) != Some(subdomain) => {
-            format!("the pod's name in DNS is {}.{subdomain}", peer.name())
+            phrase!("the pod's name in DNS is {}.{}", Name(peer.name()), Name(subdomain))
         }
         Lookup::Found(service) if !Selector::from_map(service.spec.selector.or_empty()).matches(peer.labels()) => {
-            format!("service/{subdomain} does not select that pod")
+            phrase!("service/{} does not select that pod", Name(subdomain))
         }
         Lookup::Found(service) if !peer.is_ready() && service.spec.publish_not_ready_addresses != Some(true) => {
-            format!("that pod is not ready, and service/{subdomain} lacks publishNotReadyAddresses")
+            phrase!("that pod is not ready, and service/{} lacks publishNotReadyAddresses", Name(subdomain))
         }
         Lookup::Found(_) => return None,
     };
-    Clue::in_pod(format!("{name} does not resolve: {reason}"))
+    Clue::in_pod(phrase!("{} does not resolve: {}", Private(name, "a host name"), reason))
 }
 
 /// A connection that goes to a proxy, to the pod itself or to a fixed address, instead of a Service.
@@ -113,11 +129,12 @@ pub fn misdirected(view: &View, settings: &Settings, error: &str) -> Option<Clue
             .and_then(|host| host.split(':').next())
             .is_some_and(|host| has_word(error, host))
     };
-    if let Some(proxy) = proxies.find(|proxy| proxy.value.is_some_and(is_named)) {
+    if let Some(proxy) = proxies.find(|proxy| is_named(proxy.text())) {
         return Clue::in_setting(
             proxy,
-            format!(
-                "{proxy} sends its requests to a proxy that it cannot reach; names in the cluster belong in NO_PROXY"
+            phrase!(
+                "{} sends its requests to a proxy that it cannot reach; names in the cluster belong in NO_PROXY",
+                proxy
             ),
         );
     }
@@ -149,8 +166,10 @@ pub fn misdirected(view: &View, settings: &Settings, error: &str) -> Option<Clue
             .list_of::<v1::Pod>(settings.pod.namespace(), Filter::All)?
             .iter()
             .any(|pod| pod.status.pod_ip.or_empty() == address);
-    let text = format!(
-        "{origin} has the fixed address {address}, which no Service and no pod of this namespace has; use a Service's name"
+    let text = phrase!(
+        "{} has the fixed address {}, which no Service and no pod of this namespace has; use a Service's name",
+        origin,
+        Private(address, "of a server")
     );
     Clue::in_setting(origin, text).filter(|_| !is_used)
 }
@@ -160,11 +179,8 @@ fn loopback(view: &View, settings: &Settings, error: &str) -> Option<Clue> {
     let origin = LOOPBACK.iter().find_map(|host| settings.origin(host));
     // Some clients leave the port out of their errors.
     let port_variables = settings.variables.iter().filter(|variable| variable.name.ends_with("_PORT"));
-    let configured = origin
-        .into_iter()
-        .chain(port_variables)
-        .filter_map(|setting| setting.value)
-        .chain(settings.words.iter().copied());
+    let configured =
+        origin.into_iter().chain(port_variables).map(|setting| setting.text()).chain(settings.words.iter().copied());
     let has_port = has_any(error, "localhost:|127.0.0.1:|::1:|::1]:|port");
     let text = std::iter::once(error).chain(configured.filter(|_| !has_port)).collect::<Vec<_>>().join(" ");
     let is_used = |port: i32| has_word(&text, &port.to_string());
@@ -173,8 +189,10 @@ fn loopback(view: &View, settings: &Settings, error: &str) -> Option<Clue> {
     if let Some(server) =
         siblings().find(|other| other.ports.or_empty().iter().any(|port| is_used(port.container_port)))
     {
-        let text =
-            format!("container {} has that port, but starts only after the init containers have ended", server.name);
+        let text = phrase!(
+            "container {} has that port, but starts only after the init containers have ended",
+            Name(&server.name)
+        );
         return Clue::in_pod(text).filter(|_| is_init);
     }
     let listening = view.sockets(pod).and_then(|sockets| sockets.of("TCP")).unwrap_or_default();
@@ -182,17 +200,18 @@ fn loopback(view: &View, settings: &Settings, error: &str) -> Option<Clue> {
         ports(pod.spec).any(|own| own.container_port == port)
             || listening.iter().any(|own| i32::from(own.port()) == port)
     };
-    let place = origin.map_or("it connects".to_owned(), |origin| format!("{origin} points"));
+    let place = origin.map_or(phrase!("it connects"), |origin| phrase!("{} points", origin));
     let service = services(view, pod).into_iter().find_map(|service| {
         let selector = service.spec.selector.or_empty();
         let is_own = !selector.is_empty() && Selector::from_map(selector).matches(pod.labels());
         let port =
             service.spec.ports.or_empty().iter().find(|port| !is_own && is_used(port.port) && !is_local(port.port))?;
-        Some(format!(
-            "{place} to localhost, which is the pod itself; {} has port {}, so use the host {}",
+        Some(phrase!(
+            "{} to localhost, which is the pod itself; {} has port {}, so use the host {}",
+            place,
             service.reference(),
             port.port,
-            service.name()
+            Name(service.name())
         ))
     });
     let in_pod = || {
@@ -200,7 +219,47 @@ fn loopback(view: &View, settings: &Settings, error: &str) -> Option<Clue> {
             && !listening.is_empty()
             && !pod.is_ready()
             && !listening.iter().any(|own| is_used(own.port().into()));
-        is_wrong_port.then(|| format!("{place} to localhost, where the pod listens only on {}", enumerate(&listening)))
+        is_wrong_port
+            .then(|| phrase!("{} to localhost, where the pod listens only on {}", place, Name(enumerate(&listening))))
     };
     Some(Clue { text: service.or_else(in_pod)?, source: origin.and_then(|origin| origin.source.clone()) })
+}
+
+/// The setting that names a server which fails although no Service is broken.
+pub fn server_setting(view: &View, settings: &Settings, error: &str) -> Option<Clue> {
+    if error.contains(" probe ") {
+        return None;
+    }
+    if has_any(
+        error,
+        "wrong version number|http response to https|not look like a tls|not support ssl|ssl is not enabled",
+    ) {
+        let variable = settings
+            .variables
+            .iter()
+            .find(|variable| has_any(variable.text(), "https://|rediss://|sslmode=|require"))?;
+        return Clue::in_setting(variable, phrase!("{} asks for TLS, which its server does not speak", variable));
+    }
+    if let Some(name) = unresolved_name(settings, error) {
+        let origin = settings.origin(name)?;
+        let service: Option<Service> = view.get_of(settings.pod.namespace(), name.split('.').next()?).found();
+        return match service.and_then(|service| Some((service.reference(), service.spec.external_name.as_ref()?))) {
+            Some((service, target)) => {
+                let text = phrase!("{} is an alias for {}, which does not resolve as a name", service, Name(target));
+                Some(Clue { text, source: Some(service) })
+            }
+            None => Clue::in_setting(origin, phrase!("the host name in {} does not resolve", origin)),
+        };
+    }
+    let origin = settings.origin(&address_in(error).filter(|_| is_network_error(error))?.to_string())?;
+    Clue::in_setting(origin, phrase!("it cannot connect to the address in {}", origin))
+}
+
+/// An egress policy that admits no address outside the cluster's pods, for an error about such an address.
+pub fn closed_egress(view: &View, settings: &Settings, error: &str) -> Option<Clue> {
+    let address = address_in(error).filter(|_| has_any(error, UNREACHED) && !error.contains(" probe "))?;
+    let is_outside = !address.is_private() && !address.is_loopback() && !address.is_unspecified();
+    let policy = network_policy::to_address(view, settings.pod, address.into()).filter(|_| is_outside)?;
+    let text = phrase!("{} allows no egress to {}", policy, Private(address, "the address in its error"));
+    Some(Clue { text, source: Some(policy) })
 }

@@ -1,9 +1,10 @@
 //! Matches the node's message about a failed probe against that probe's settings.
 
 use super::{Clue, Settings, command, resources};
+use crate::phrase::{Name, Phrase, Private, phrase};
 use crate::rules::pod::probe_port;
 use crate::rules::sockets::{self, Listening};
-use crate::text::{enumerate, has_any, word_after};
+use crate::text::{enumerate, has_any, port_text, word_after};
 use crate::typed::OrEmpty;
 use crate::view::View;
 use k8s_openapi::api::core::v1::Probe;
@@ -25,15 +26,21 @@ pub fn misconfigured(view: &View, settings: &Settings, error: &str) -> Option<Cl
     if has_any(error, TIMED_OUT)
         && let Some(throttling) = resources::throttling(view, settings.pod, settings.container)
     {
-        return Clue::in_pod(format!("the probe times out, and {throttling}"));
+        return Clue::in_pod(phrase!("the probe times out, and {}", throttling));
     }
     if let Some(exec) = &probe.exec {
         let words: Vec<&str> = exec.command.or_empty().iter().map(String::as_str).collect();
         let absent = || {
-            Clue::in_pod("the image does not have the probe's program")
+            Clue::in_pod(phrase!("the image does not have the probe's program"))
                 .filter(|_| error.contains("executable file not found"))
         };
         return command::unsplit(&words, error, "the probe's command").or_else(absent);
+    }
+    if let Some(name) = probe_port(probe).filter(|port| resolve_port(settings.pod.spec, port, "TCP").is_none()) {
+        return Clue::in_pod(phrase!(
+            "the probe's port is {}, a name that the container does not have",
+            Name(port_text(&name))
+        ));
     }
     let host = probe
         .http_get
@@ -42,8 +49,9 @@ pub fn misconfigured(view: &View, settings: &Settings, error: &str) -> Option<Cl
         .or(probe.tcp_socket.as_ref().map(|socket| &socket.host))?
         .or_empty();
     if !host.is_empty() && settings.pod.spec.host_network != Some(true) {
-        return Clue::in_pod(format!(
-            "the probe sets host, so the node connects to {host} from its own network instead of to the pod"
+        return Clue::in_pod(phrase!(
+            "the probe sets host, so the node connects to {} from its own network instead of to the pod",
+            Private(host, "that")
         ));
     }
     if let Some(clue) = wrong_port(view, settings, probe).filter(|_| error.contains("refused")) {
@@ -52,15 +60,16 @@ pub fn misconfigured(view: &View, settings: &Settings, error: &str) -> Option<Cl
     let get = probe.http_get.as_ref()?;
     let is_tls = get.scheme.or_empty() == "HTTPS";
     Clue::in_pod(match word_after(error, "statuscode: ") {
-        Some("401" | "403") => format!(
+        Some("401" | "403") => phrase!(
             "the application denies the probe access to {}; use an open path, or httpHeaders",
-            get.path.or_empty()
+            Private(get.path.or_empty(), "its path")
         ),
+        Some("404") => phrase!("the application returns 404 for {}", Private(get.path.or_empty(), "the probe's path")),
         None if is_tls && has_any(error, "http response to https|tls|corrupt message") => {
-            "the probe's scheme is HTTPS, but the TLS handshake fails; try HTTP".to_owned()
+            phrase!("the probe's scheme is HTTPS, but the TLS handshake fails; try HTTP")
         }
         None if !is_tls && has_any(error, "malformed http|invalid http") => {
-            "the probe's scheme is HTTP, but the port speaks something else; try HTTPS or tcpSocket".to_owned()
+            phrase!("the probe's scheme is HTTP, but the port speaks something else; try HTTPS or tcpSocket")
         }
         _ => return None,
     })
@@ -68,29 +77,42 @@ pub fn misconfigured(view: &View, settings: &Settings, error: &str) -> Option<Cl
 
 /// With several containers, the open ports may be those of a sidecar while this one is still starting.
 fn wrong_port(view: &View, settings: &Settings, probe: &Probe) -> Option<Clue> {
-    let pod =
-        Some(settings.pod).filter(|pod| pod.statuses().filter(|status| status.terminated.is_none()).count() == 1)?;
+    let pod = Some(settings.pod).filter(|pod| {
+        pod.statuses().all(|status| status.name == settings.container.name || status.terminated.is_some())
+    })?;
     let port = resolve_port(pod.spec, &probe_port(probe)?, "TCP")?.try_into().ok()?;
-    let Listening::Elsewhere(open) = sockets::check(view, pod, port, "TCP")? else { return None };
-    Clue::in_pod(format!("the probe checks port {port}, but the pod listens on {}", enumerate(&open)))
+    let open = match sockets::in_failed_run(view, pod, &settings.container.name, port)? {
+        Listening::Elsewhere(open) => open,
+        Listening::Loopback(address) => {
+            return Clue::in_pod(phrase!(
+                "it listens only on {}, where the probe cannot reach it; bind to 0.0.0.0",
+                Name(address)
+            ));
+        }
+        _ => return None,
+    };
+    Clue::in_pod(phrase!("the probe checks port {}, but the pod listens on {}", port, Name(enumerate(&open))))
         .filter(|_| !open.is_empty())
 }
 
 /// The setting that the failure may only have exceeded.
-pub fn limits(settings: &Settings, error: &str) -> Option<String> {
+pub fn limits(settings: &Settings, error: &str) -> Option<Phrase> {
     let probe = failed(settings, error)?;
     if has_any(error, TIMED_OUT) {
-        return Some(format!(
+        return Some(phrase!(
             "the probe's timeoutSeconds is {}, and the response takes longer",
             probe.timeout_seconds?
         ));
     }
     if error.ends_with("statuscode: 400") {
-        return Some("a server returns 400 if it expects HTTPS, or refuses the pod's address as Host; see scheme and httpHeaders".to_owned());
+        return Some(phrase!(
+            "a server returns 400 if it expects HTTPS, or refuses the pod's address as Host; see scheme and httpHeaders"
+        ));
     }
     let seconds = i64::from(probe.initial_delay_seconds.unwrap_or(0))
         + i64::from(probe.period_seconds?) * i64::from(probe.failure_threshold?);
     let may_be_starting = !error.starts_with("Readiness") && !error.ends_with(" 404");
-    may_be_starting
-        .then(|| format!("initialDelaySeconds, periodSeconds and failureThreshold give it about {seconds} s to start"))
+    may_be_starting.then(|| {
+        phrase!("initialDelaySeconds, periodSeconds and failureThreshold give it about {} s to start", seconds)
+    })
 }

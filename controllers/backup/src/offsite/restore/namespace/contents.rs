@@ -34,10 +34,12 @@ pub struct Item {
 }
 
 impl Item {
+    /// `namespace` is empty for a cluster-scoped object.
     pub fn collection(&self, namespace: &str) -> String {
         let version = text(&self.object["apiVersion"]);
         let root = if version.contains('/') { "apis" } else { "api" };
-        format!("/{root}/{version}/namespaces/{namespace}/{}", self.plural)
+        let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
+        format!("/{root}/{version}{scope}/{}", self.plural)
     }
 
     pub fn path(&self, namespace: &str) -> String {

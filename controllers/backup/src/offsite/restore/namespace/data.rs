@@ -39,6 +39,30 @@ fn collection(claim: &Value) -> String {
     claims_path(text(&claim["metadata"]["namespace"]))
 }
 
+/// Gives a claim a volume like `spec`, whose directory does not exist yet.
+pub fn create_volume(
+    admin: &Admin,
+    controller: &Admin,
+    survey: &Survey,
+    claim: &Value,
+    spec: &Value,
+    place: &Place,
+) -> anyhow::Result<()> {
+    let [namespace, name, uid] = ["namespace", "name", "uid"].map(|key| text(&claim["metadata"][key]));
+    let suffix = if place.format.is_some() { SIZED_SUFFIX } else { "" };
+    let directory = format!("{namespace}_{}_{uid}{suffix}", name.get(..NAME_LIMIT_BYTES).unwrap_or(name));
+    let mut volume = beside::new_volume(admin, survey, spec, &place.node, &directory)?;
+    volume["metadata"]["name"] = claim["spec"]["volumeName"].clone();
+    if let Some(format) = place.format {
+        volume["metadata"]["annotations"][FORMAT] = json!(format.name());
+        volume["spec"]["capacity"]["storage"] = json!(Quantity::from_bytes(place.bytes.try_into()?).to_string());
+    }
+    volume["spec"]["storageClassName"] = json!(place.class);
+    volume["spec"]["claimRef"] =
+        json!({"apiVersion": "v1", "kind": claim["kind"], "namespace": namespace, "name": name, "uid": uid});
+    controller.api(Method::Post, VOLUMES_PATH, &volume).map(drop)
+}
+
 impl Restorer<'_> {
     /// A claim that fails delays no other.
     pub fn run(&self, steps: &[ClaimStep<'_>]) -> anyhow::Result<()> {
@@ -68,7 +92,9 @@ impl Restorer<'_> {
         let Some((original, holder)) = step.data else { return Ok(()) };
         match &step.action {
             ClaimAction::Keep | ClaimAction::Done | ClaimAction::CreateEmpty => return Ok(()),
-            ClaimAction::Create(place) => self.create_volume(claim, original, place)?,
+            ClaimAction::Create(place) => {
+                create_volume(self.admin, self.controller, self.survey, claim, &original.object["spec"], place)?
+            }
             ClaimAction::Fill | ClaimAction::Replace => {}
         }
         let find = |survey: &Survey| survey.volumes.iter().find(|volume| is_bound(volume, claim)).cloned();
@@ -90,22 +116,6 @@ impl Restorer<'_> {
             json!({RESTORING: null, RESTORED_FROM: step.mapped["metadata"]["annotations"][RESTORED_FROM]});
         let patch = json!({"metadata": {"uid": claim["metadata"]["uid"], "annotations": annotations}});
         self.controller.api(Method::Patch, &format!("{}/{}", collection(claim), name(claim)), &patch).map(drop)
-    }
-
-    fn create_volume(&self, claim: &Value, original: &LocalVolume, place: &Place) -> anyhow::Result<()> {
-        let [namespace, name, uid] = ["namespace", "name", "uid"].map(|key| text(&claim["metadata"][key]));
-        let suffix = if place.format.is_some() { SIZED_SUFFIX } else { "" };
-        let directory = format!("{namespace}_{}_{uid}{suffix}", name.get(..NAME_LIMIT_BYTES).unwrap_or(name));
-        let mut volume = beside::new_volume(self.admin, self.survey, original, &place.node, &directory)?;
-        volume["metadata"]["name"] = claim["spec"]["volumeName"].clone();
-        if let Some(format) = place.format {
-            volume["metadata"]["annotations"][FORMAT] = json!(format.name());
-            volume["spec"]["capacity"]["storage"] = json!(Quantity::from_bytes(place.bytes.try_into()?).to_string());
-        }
-        volume["spec"]["storageClassName"] = json!(place.class);
-        volume["spec"]["claimRef"] =
-            json!({"apiVersion": "v1", "kind": claim["kind"], "namespace": namespace, "name": name, "uid": uid});
-        self.controller.api(Method::Post, VOLUMES_PATH, &volume).map(drop)
     }
 
     fn download(

@@ -7,6 +7,8 @@ use serde_json::Value;
 
 /// `BACKUP/NAMESPACE`, and on a claim `BACKUP/NAMESPACE/CLAIM`.
 pub const RESTORED_FROM: &str = "kubus.io/restored-from";
+/// Takes the place of `BACKUP` after `kubus import`, and is followed by the UID in the source.
+pub const IMPORT: &str = "import";
 /// [`STARTED`] or [`DATA_REPLACED`], until the restore has finished.
 pub const RESTORING: &str = "kubus.io/restoring";
 pub const STARTED: &str = "started";

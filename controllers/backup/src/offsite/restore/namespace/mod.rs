@@ -2,13 +2,13 @@
 //! not a controller because it needs the recovery key. Each run plans from what exists, so it can be repeated.
 
 mod claim_plan;
-mod contents;
-mod data;
-mod marks;
-mod objects;
-mod placement;
-mod plan;
-mod target;
+pub mod contents;
+pub mod data;
+pub mod marks;
+pub mod objects;
+pub mod placement;
+pub mod plan;
+pub mod target;
 #[cfg(test)]
 mod tests;
 mod unfinished;
@@ -29,7 +29,7 @@ use std::path::PathBuf;
 use target::Target;
 
 /// These have the cluster's own keys, members and leases.
-const SYSTEM_NAMESPACES: [&str; 3] = ["kube-system", "kube-public", "kube-node-lease"];
+pub const SYSTEM_NAMESPACES: [&str; 3] = ["kube-system", "kube-public", "kube-node-lease"];
 
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct NamespaceArgs {
@@ -88,7 +88,7 @@ pub struct NamespaceArgs {
     pub new_claim: Option<String>,
 }
 
-fn class_pair(text: &str) -> anyhow::Result<(String, String)> {
+pub fn class_pair(text: &str) -> anyhow::Result<(String, String)> {
     let (old, new) = text.split_once('=').unwrap_or_default();
     ensure!(!new.is_empty(), "expected OLD=NEW, such as fast=standard");
     Ok((old.to_owned(), new.to_owned()))

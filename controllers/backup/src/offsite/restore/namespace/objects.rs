@@ -84,11 +84,11 @@ pub fn begin(
 }
 
 /// An object of the backup that the cluster has.
-struct Present<'a> {
-    path: String,
-    original: &'a Value,
-    current: Value,
-    is_written: bool,
+pub struct Present<'a> {
+    pub path: String,
+    pub original: &'a Value,
+    pub current: Value,
+    pub is_written: bool,
 }
 
 /// Runs when all claims have their data.
@@ -137,7 +137,7 @@ pub fn restore(author: &Author, controller: &Admin, plan: &Plan<'_>, args: &Name
     mark(None)
 }
 
-fn write(author: &Author, step: &Step<'_>, namespace: &str) -> anyhow::Result<Value> {
+pub fn write(author: &Author, step: &Step<'_>, namespace: &str) -> anyhow::Result<Value> {
     let path = step.item.path(namespace);
     match step.action {
         Action::Keep => return Ok(step.existing.cloned().unwrap_or_default()),
@@ -169,7 +169,7 @@ fn write(author: &Author, step: &Step<'_>, namespace: &str) -> anyhow::Result<Va
 }
 
 /// Finishes the objects that this run or an interrupted one has written.
-fn return_owners(author: &Author, present: &[Present<'_>]) -> anyhow::Result<()> {
+pub fn return_owners(author: &Author, present: &[Present<'_>]) -> anyhow::Result<()> {
     let uid = |object: &Value| text(&object["metadata"]["uid"]).to_owned();
     let uids: Uids = present.iter().map(|object| (uid(object.original), uid(&object.current))).collect();
     let mut failures = Vec::new();
@@ -192,7 +192,8 @@ fn return_owners(author: &Author, present: &[Present<'_>]) -> anyhow::Result<()>
         failures
             .extend(unless(Reason::NotFound, finish()).err().map(|error| format!("{}: {error:#}", label(original))));
     }
-    fail_with(&failures)
+    ensure!(failures.is_empty(), "cannot set the owners and field managers of:\n  {}", failures.join("\n  "));
+    Ok(())
 }
 
 fn return_managers(author: &Author, path: &str, original: &Value, uids: &Uids) -> anyhow::Result<()> {

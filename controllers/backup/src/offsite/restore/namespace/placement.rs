@@ -51,40 +51,48 @@ impl<'a> Placement<'a> {
 
     pub fn place(&mut self, claim: &Value, original: &LocalVolume, earlier: &str) -> anyhow::Result<Place> {
         let class = class_of(claim, self.target)?;
+        let node =
+            self.node_for(earlier).context("no node is ready for it; choose one with --to-node NODE")?.to_owned();
+        self.follow(earlier, &node);
+        self.place_on(&node, claim, class, capacity_bytes(original))
+    }
+
+    pub fn place_on(&mut self, node: &str, claim: &Value, class: &Value, bytes: u64) -> anyhow::Result<Place> {
         let format = format_for(&from_value(class)?, &from_value(claim)?)?;
         ensure!(
             class["provisioner"] == LOCAL_PROVISIONER && (format.is_some() || claim["spec"]["volumeMode"] != "Block"),
             "the StorageClass {} cannot take its data; choose a suitable one of {LOCAL_PROVISIONER} with --storage-class",
             name(class)
         );
-        let bytes = capacity_bytes(original);
         let bytes = format.map_or(bytes, |format| format.image_bytes(bytes));
-        let node =
-            self.node_for(earlier).context("no node is ready for it; choose one with --to-node NODE")?.to_owned();
-        ensure!(self.responds(&node), "no host with the node {node} responds; choose a node with --to-node NODE");
+        ensure!(self.responds(node), "no host with the node {node} responds; choose a node with --to-node NODE");
         if let Some(format) = format {
             ensure!(
-                self.capacity(&node).supports(format) && bytes <= self.room(&node),
+                self.capacity(node).supports(format) && bytes <= self.room(node),
                 "{node} cannot hold a {} volume of {} MiB; see --to-node, --storage-class and `kubus volume purge`",
                 format.name(),
                 bytes >> 20
             );
-            *self.placed.entry(node.clone()).or_default() += bytes;
+            *self.placed.entry(node.to_owned()).or_default() += bytes;
         }
-        self.follow(earlier, &node);
-        Ok(Place { node, class: name(class).to_owned(), format, bytes })
+        Ok(Place { node: node.to_owned(), class: name(class).to_owned(), format, bytes })
+    }
+
+    pub fn is_usable(&self, node: &Value, earlier: &str) -> bool {
+        // The claim's pods have tolerated the taints of their own node.
+        let is_tolerated =
+            name(node) == earlier || items(&node["spec"]["taints"]).all(|taint| taint["effect"] == "PreferNoSchedule");
+        let is_ready = kubus_proto::kinds::node::is_ready(node) == Some(true);
+        is_tolerated && is_ready && node["spec"]["unschedulable"] != true && self.responds(name(node))
     }
 
     fn node_for(&self, earlier: &str) -> Option<&str> {
-        let is_usable = |node: &&Value| {
-            // The claim's pods have tolerated the taints of their own node.
-            let is_tolerated = name(node) == earlier
-                || items(&node["spec"]["taints"]).all(|taint| taint["effect"] == "PreferNoSchedule");
-            let is_ready = kubus_proto::kinds::node::is_ready(node) == Some(true);
-            is_tolerated && is_ready && node["spec"]["unschedulable"] != true && self.responds(name(node))
-        };
-        let best =
-            self.target.list(NODES).filter(is_usable).map(name).max_by_key(|node| (*node == earlier, self.room(node)));
+        let best = self
+            .target
+            .list(NODES)
+            .filter(|node| self.is_usable(node, earlier))
+            .map(name)
+            .max_by_key(|node| (*node == earlier, self.room(node)));
         self.to_node.or(self.successors.get(earlier).map(String::as_str)).or(best)
     }
 

@@ -24,20 +24,20 @@ pub struct Author(pub Box<dyn Fn(ApiRequest) -> anyhow::Result<Value> + Send>);
 
 impl Author {
     /// Null if there is nothing at `path`.
-    pub(super) fn get(&self, path: &str) -> anyhow::Result<Value> {
+    pub(crate) fn get(&self, path: &str) -> anyhow::Result<Value> {
         Ok(unless(Reason::NotFound, self.0(ApiRequest::new(Method::Get, path)))?.unwrap_or_default())
     }
 
     /// A patch is a merge patch.
-    pub(super) fn write(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
+    pub(crate) fn write(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
         self.send(method, path, format!("fieldManager={MANAGER}"), body)
     }
 
-    pub(super) fn dry_run(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
+    pub(crate) fn dry_run(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
         self.send(method, path, "dryRun=All".to_owned(), body)
     }
 
-    fn send(&self, method: Method, path: &str, query: String, body: &Value) -> anyhow::Result<Value> {
+    pub(crate) fn send(&self, method: Method, path: &str, query: String, body: &Value) -> anyhow::Result<Value> {
         let mut request = ApiRequest::new(method, path);
         let content_type = if method == Method::Patch { "application/merge-patch+json" } else { codec::JSON };
         content_type.clone_into(&mut request.content_type);
@@ -102,14 +102,23 @@ impl Target {
         for path in shared.into_iter().chain([plan::CLUSTER_BINDINGS]) {
             self.add(path, unless(Reason::NotFound, admin.api(Method::Get, path, &Value::Null))?.unwrap_or_default());
         }
+        self.read_allocations(admin)?;
+        if !contents.claims.is_empty() {
+            self.read_volumes(admin)?;
+        }
+        Ok(())
+    }
+
+    pub fn read_allocations(&mut self, admin: &Admin) -> anyhow::Result<()> {
         let services = admin.api(Method::Get, "/api/v1/services", &Value::Null)?;
         self.allocated = allocations(kubus_proto::internal::json::list(&services["items"]));
-        if !contents.claims.is_empty() {
-            let survey = Survey { hosts: admin.hosts()?, ..Survey::of_objects(admin)? };
-            let listings =
-                survey.nodes.keys().filter_map(|node| Some((node.clone(), survey.list(admin, node)?))).collect();
-            self.survey = Survey { listings, ..survey };
-        }
+        Ok(())
+    }
+
+    pub fn read_volumes(&mut self, admin: &Admin) -> anyhow::Result<()> {
+        let survey = Survey { hosts: admin.hosts()?, ..Survey::of_objects(admin)? };
+        let listings = survey.nodes.keys().filter_map(|node| Some((node.clone(), survey.list(admin, node)?))).collect();
+        self.survey = Survey { listings, ..survey };
         Ok(())
     }
 

@@ -23,9 +23,11 @@ impl Unfinished {
         };
         let problem = |kind: &str, name: &str, object: &Value| {
             let (backup, _) = marks::origin(object);
-            format!(
-                "the restore of the {kind} {name} from {backup:?} is unfinished; if its command has ended, run that again"
-            )
+            let work = match backup {
+                marks::IMPORT => format!("import of the {kind} {name}"),
+                _ => format!("restore of the {kind} {name} from {backup:?}"),
+            };
+            format!("the {work} is unfinished; if its command has ended, run that again")
         };
         let mut unfinished = Self::default();
         let namespaces = marked(NAMESPACES)?;

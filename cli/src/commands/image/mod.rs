@@ -1,0 +1,163 @@
+//! `kubus image`: puts images on the cluster's nodes without a registry.
+
+mod plan;
+mod source;
+mod transfer;
+
+use crate::connection::{self, Client};
+use crate::context::{Context, PatchKind, Query};
+use crate::error::{CliError, Result};
+use crate::fail;
+use crate::grammar::GlobalArgs;
+use clap::builder::NonEmptyStringValueParser;
+use futures::stream::{self, StreamExt};
+use kubus_api::internal::gate;
+use kubus_api::internal::image::{ClusterImage, ClusterImageSpec, ImageNode, canonical_name};
+use kubus_lifecycle::Home;
+use kubus_lifecycle::internal::{load_whole_archives, step};
+use kubus_proto::kinds::node;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, Reason, codec};
+use plan::{object_name, plan};
+use serde_json::json;
+use std::io::ErrorKind;
+
+const ROLE: &str = "system:kubus:image-loader";
+/// Nodes that copy from the upload's node at the same time.
+const NODES_IN_FLIGHT: usize = 8;
+
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Copy images from this machine to every node, also to those that join later
+    Load {
+        /// An image of this machine's Docker daemon, a file that `docker save` wrote, or - for standard input
+        #[arg(value_name = "IMAGE|FILE", required = true, value_parser = NonEmptyStringValueParser::new())]
+        images: Vec<String>,
+    },
+    /// Stop providing loaded images, so that pulls of their names go to the registry again
+    Remove {
+        /// An image that `kubus get clusterimages` lists
+        #[arg(value_name = "IMAGE", required = true, value_parser = NonEmptyStringValueParser::new())]
+        images: Vec<String>,
+    },
+}
+
+pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context) -> Result<()> {
+    let result = match command {
+        Command::Load { images } => Box::pin(load(images, global, context)).await,
+        Command::Remove { images } => remove(&images, context).await,
+    };
+    match result {
+        Err(error) if error.is(Reason::Forbidden) => {
+            fail!("{}\nThis command needs a ClusterRoleBinding to the role {ROLE}.", transfer::cause(error))
+        }
+        result => result,
+    }
+}
+
+async fn load(arguments: Vec<String>, global: &GlobalArgs, context: &Context) -> Result<()> {
+    let list = context.list(&node::ROW, "", Query::new()).await?["items"].take();
+    let nodes = ImageNode::select(serde_json::from_value(list).map_err(|error| CliError::message(error.to_string()))?);
+    let Some(first) = nodes.first() else { fail!("no node of this cluster runs containers") };
+    if !is_upgraded(context).await? {
+        return load_whole("not every host is upgraded yet; run `kubus upgrade`", arguments, global, context).await;
+    }
+    transfer::check_permission(first, context).await?;
+
+    let sources = arguments.clone();
+    let read = tokio::task::spawn_blocking(move || source::read_all(&sources)).await;
+    let (archives, spool) = match read.unwrap_or_else(|error| Err(error.into())) {
+        Ok(read) => read,
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            return load_whole(&error.to_string(), arguments, global, context).await;
+        }
+        Err(error) => fail!("{error}"),
+    };
+    let plan = plan(archives, &nodes.iter().map(|node| node.architecture.clone()).collect())?;
+    plan.warnings.iter().for_each(|warning| context.console.warn(warning));
+    let loaded_at = context.now().to_string();
+    let spec =
+        |(image, platforms)| ClusterImageSpec { image, platforms, loaded_at: loaded_at.clone(), node: String::new() };
+    let mut specs: Vec<ClusterImageSpec> = plan.images.into_iter().map(spec).collect();
+    for spec in &specs {
+        apply(spec, Query::new().with("dryRun", "All"), context).await?;
+    }
+
+    // No name changes before a node has all of the data.
+    let receiver = transfer::upload(&nodes, &Vec::from_iter(plan.chunks), &spool, context).await?;
+    for spec in &mut specs {
+        spec.node.clone_from(&receiver);
+        apply(spec, Query::new(), context).await?;
+    }
+    let mut failures = Vec::new();
+    for spec in &specs {
+        failures.extend(distribute(spec, &nodes, context).await);
+    }
+    if !failures.is_empty() {
+        fail!("some nodes lack an image; each tries again once a minute:\n  {}", failures.join("\n  "));
+    }
+    Ok(())
+}
+
+async fn is_upgraded(context: &Context) -> Result<bool> {
+    match context.get_path(gate::PATH, Query::new(), codec::JSON).await {
+        Err(error) if error.is(Reason::NotFound) => Ok(false),
+        definition => Ok(gate::is_open(&definition?)),
+    }
+}
+
+/// Loads as 0.4.0 did, which only the administrator on a control plane can.
+async fn load_whole(reason: &str, arguments: Vec<String>, global: &GlobalArgs, context: &Context) -> Result<()> {
+    let is_administrator = global.credentials.is_none()
+        && matches!(connection::client(context)?, Some(Client::Nats { caller, .. }) if caller.on_behalf.is_none());
+    if !is_administrator || arguments.iter().any(|argument| argument == source::STANDARD_INPUT) {
+        fail!("{reason}");
+    }
+    context.console.warn(&format!("{reason}. Sending whole archives, and only to the present nodes"));
+    load_whole_archives(arguments, &Home::at(global.home()?))
+        .await
+        .map_err(|error| CliError::message(format!("{error:#}")))
+}
+
+async fn apply(spec: &ClusterImageSpec, query: Query, context: &Context) -> Result<()> {
+    let image = ClusterImage::new("", &object_name(&spec.image), spec.clone());
+    let mut request = ApiRequest::new(Method::Patch, image.path());
+    request.query = query.with("fieldManager", "kubus-image").with("force", "true").into_string();
+    request.content_type = PatchKind::Apply.content_type().to_owned();
+    request.body = codec::encode(&json!(image)).map_err(|error| CliError::message(error.to_string()))?.into();
+    context.send(request).await.map(drop)
+}
+
+/// Returns a line for each node that has not loaded the image.
+async fn distribute(spec: &ClusterImageSpec, nodes: &[ImageNode], context: &Context) -> Vec<String> {
+    let image = &spec.image;
+    let progress = step(format!("Loading {image}"));
+    let load = |node: ImageNode| async move { (transfer::load_on(&node, spec, context).await, node.name) };
+    let mut results = stream::iter(nodes.to_vec()).map(load).buffer_unordered(NODES_IN_FLIGHT);
+    let mut loaded = 0;
+    let mut failures = Vec::new();
+    while let Some((result, node)) = results.next().await {
+        match result {
+            Ok(()) => loaded += 1,
+            Err(error) => failures.push(format!("{node}: {image}: {}", transfer::cause(error))),
+        }
+        progress.update(&format!("{loaded} of {} nodes", nodes.len()));
+    }
+    progress.done(format!("Loaded {image} on {loaded} of {} nodes", nodes.len()));
+    failures.sort();
+    failures
+}
+
+async fn remove(images: &[String], context: &Context) -> Result<()> {
+    let mut errors = Vec::new();
+    for image in images.iter().map(|image| canonical_name(image)) {
+        match context.send(ApiRequest::new(Method::Delete, ClusterImage::path_of("", &object_name(&image)))).await {
+            Ok(_) => context.console.line(&format!("Removed {image}; nodes keep their copy as if they had pulled it")),
+            Err(error) if error.is(Reason::NotFound) => {
+                errors.push(CliError::message(format!("{image} is not loaded; see: kubus get clusterimages")));
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    CliError::all(errors)
+}

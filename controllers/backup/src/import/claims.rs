@@ -1,0 +1,315 @@
+//! Decides where each claim's data comes from, and which node gets it. Pure.
+
+use super::compatibility::fits;
+use super::plan::{is_imported_from, origin};
+use super::selection::{Selection, local_class};
+use super::{ImportArgs, full_name, namespace, reader, stop, title};
+use crate::mapping::{Mapping, builtin_kind, name, pod_spec};
+use crate::offsite::restore::namespace::contents::{Item, is_bound};
+use crate::offsite::restore::namespace::marks::{self, RESTORED_FROM, RESTORING, STARTED};
+use crate::offsite::restore::namespace::placement::{Place, Placement};
+use crate::offsite::restore::namespace::target::{CLASSES, NODES, Target, claims_path};
+use crate::offsite::survey::HOSTNAME_OF_VOLUME;
+use anyhow::{Context, bail, ensure};
+use kubus_api::internal::recreate::{controller, is_terminating, remove};
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::quantity::Quantity;
+use kubus_proto::storage::HOSTNAME;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+/// The most replicas of a StatefulSet whose claims are looked for.
+const REPLICA_LIMIT: u64 = 1000;
+/// The longest chain of owners from a pod to its workload.
+const OWNER_DEPTH_LIMIT: usize = 3;
+
+#[derive(Debug)]
+pub enum Data {
+    /// It has none, or an earlier run has finished it.
+    None,
+    /// It stays on its server, behind this PersistentVolume.
+    Shared(Value),
+    /// This pod reads it in the source.
+    Pod(Value),
+    Directory(PathBuf),
+}
+
+pub struct ClaimStep<'a> {
+    pub item: &'a Item,
+    pub mapped: Value,
+    pub existing: Option<&'a Value>,
+    pub data: Data,
+    /// The local volume to create, with its spec.
+    pub volume: Option<(Place, Value)>,
+    pub note: String,
+}
+
+/// The names of the claims of each of a workload's pods.
+pub fn claims_by_pod(workload: &Value) -> Vec<Vec<String>> {
+    let volumes = items(&pod_spec(workload)["volumes"]);
+    let shared: Vec<String> =
+        volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()).map(str::to_owned).collect();
+    if builtin_kind(workload) != "StatefulSet" {
+        return vec![shared];
+    }
+    let spec = &workload["spec"];
+    let first = spec["ordinals"]["start"].as_u64().unwrap_or_default();
+    let of_replica = |index: u64| {
+        let own = |template: &Value| format!("{}-{}-{}", name(template), name(workload), first.saturating_add(index));
+        items(&spec["volumeClaimTemplates"]).map(own).chain(shared.clone()).collect()
+    };
+    // One that was scaled down before its export still has data.
+    (0..spec["replicas"].as_u64().unwrap_or(1).clamp(1, REPLICA_LIMIT)).map(of_replica).collect()
+}
+
+pub fn uses(workload: &Value, claim: &Value) -> bool {
+    namespace(workload) == namespace(claim) && claims_by_pod(workload).iter().flatten().any(|used| used == name(claim))
+}
+
+pub fn is_active_user(pod: &Value, claim: &Value) -> bool {
+    uses(pod, claim) && !reader::is_reader(pod) && !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+}
+
+pub struct ClaimPlanner<'a, 'b> {
+    selection: &'a Selection,
+    target: &'a Target,
+    directories: &'b [PathBuf],
+    args: &'a ImportArgs,
+    placement: Placement<'a>,
+    /// The node of each local claim, existing or planned, by `NAMESPACE/NAME`.
+    nodes: BTreeMap<String, String>,
+}
+
+impl<'a, 'b> ClaimPlanner<'a, 'b> {
+    pub fn new(selection: &'a Selection, target: &'a Target, directories: &'b [PathBuf], args: &'a ImportArgs) -> Self {
+        let claimed = target.survey.volumes.iter().filter(|volume| volume.has_claim());
+        let nodes = claimed.map(|volume| (volume.claim(), volume.node.clone())).collect();
+        Self { selection, target, directories, args, placement: Placement::new(target, None), nodes }
+    }
+
+    /// An error refuses the whole import.
+    pub fn plan(&mut self, item: &'a Item, mut mapped: Value) -> anyhow::Result<ClaimStep<'a>> {
+        let claim = &item.object;
+        let existing = self.target.get(&claims_path(namespace(claim)), name(claim));
+        let is_emptied = self.args.empty_claim.contains(&full_name(claim));
+        let volume_name = text(&claim["spec"]["volumeName"]);
+        ensure!(
+            claim["status"]["phase"] != "Bound" || !volume_name.is_empty(),
+            "it is bound, but lacks spec.volumeName"
+        );
+        let has_data = !is_emptied && !volume_name.is_empty();
+        if has_data || is_emptied {
+            for key in ["volumeName", "dataSource", "dataSourceRef", "selector", "volumeAttributesClassName"] {
+                remove(&mut mapped, &["spec", key]);
+            }
+        }
+        mapped["metadata"]["annotations"][RESTORED_FROM] = origin(claim).into();
+        let mut step =
+            ClaimStep { item, mapped, existing, data: Data::None, volume: None, note: "without data".to_owned() };
+        if let Some(existing) = existing {
+            ensure!(!is_terminating(existing), "it is being deleted here; run this again when it is gone");
+            ensure!(
+                is_imported_from(existing, claim),
+                "a claim of this name has other data here; delete it, or keep it with --exclude"
+            );
+            if !marks::is_unfinished(existing) {
+                ensure!(
+                    !has_data || self.users(claim).is_empty(),
+                    "the source has used it since its import; to copy it again, delete the namespace here, or keep this copy with --exclude"
+                );
+                "it was imported before, and keeps its present data".clone_into(&mut step.note);
+                return Ok(step);
+            }
+            ensure!(has_data, "it waits for the data of an earlier run; first delete it here");
+        }
+        if self.args.source_keeps_running()
+            && !is_emptied
+            && let Some(job) =
+                self.selection.of_kind("CronJob").find(|job| job["spec"]["suspend"] != true && uses(job, claim))
+        {
+            bail!("{} will use it again in the source; pass --stop-source", title(job));
+        }
+        if !has_data {
+            ensure!(
+                is_emptied || self.args.from.is_some() || claim["status"]["phase"] == "Pending",
+                "it has no spec.volumeName, so its data cannot be found; export it whole, or pass --empty-claim {}",
+                full_name(claim)
+            );
+            return Ok(step);
+        }
+        self.check_users(claim)?;
+        let class = Mapping::classes(&step.mapped).pop().unwrap_or_default().to_owned();
+        // An absent class would become the default one, which the volume does not have.
+        step.mapped["spec"]["storageClassName"] = json!(class);
+        step.mapped["metadata"]["annotations"][RESTORING] = json!(STARTED);
+        let volume = self.selection.find("PersistentVolume", "", volume_name).unwrap_or(&Value::Null);
+        if volume["spec"]["nfs"].is_object() {
+            step.note = format!("its data stays on the NFS server {}", text(&volume["spec"]["nfs"]["server"]));
+            step.mapped["spec"]["volumeName"] = json!(volume_name);
+            step.data = Data::Shared(shared_volume(volume, &step.mapped));
+            return Ok(step);
+        }
+        step.data = self
+            .data(claim, volume)
+            .map_err(|error| anyhow::anyhow!("{error}, or pass --empty-claim {}", full_name(claim)))?;
+        if !existing.is_some_and(|existing| self.target.survey.volumes.iter().any(|volume| is_bound(volume, existing)))
+        {
+            step.volume = Some(self.place(existing.unwrap_or(&step.mapped), volume)?);
+        }
+        let node = self.nodes.get(&full_name(claim)).context("its volume was released; first delete the claim here")?;
+        ensure!(
+            self.args.to_node.iter().all(|wanted| wanted == node),
+            "an earlier run has put it or its pod's other claim on {node}; continue there, or first delete that claim"
+        );
+        let host = self.target.survey.host_of(node).and_then(|host| host.description.as_ref().ok());
+        ensure!(
+            host.is_none_or(|host| host.imports_volumes),
+            "{node} runs an older release; see: kubus upgrade --help"
+        );
+        step.note = match &step.data {
+            Data::Directory(path) => format!("on {node}, with the data of {}", path.display()),
+            _ => format!("on {node}, with its data, which a temporary pod in the source reads"),
+        };
+        Ok(step)
+    }
+
+    /// The pods of an export may have stopped since.
+    fn users(&self, claim: &Value) -> Vec<&'a Value> {
+        self.selection.of_kind("Pod").filter(|pod| self.args.from.is_some() && is_active_user(pod, claim)).collect()
+    }
+
+    fn check_users(&self, claim: &Value) -> anyhow::Result<()> {
+        for pod in self.users(claim) {
+            ensure!(self.args.stop_source, "{} uses it in the source; pass --stop-source", title(pod));
+            let owner_of = |object: &&'a Value| {
+                let owner = controller(object)?;
+                self.selection.find(text(&owner["kind"]), namespace(pod), text(&owner["name"]))
+            };
+            let is_stopped = |owner: &Value| {
+                let imported = self.selection.item(text(&owner["kind"]), namespace(pod), name(owner));
+                imported.and_then(stop::stopping_patch).is_some()
+            };
+            ensure!(
+                is_terminating(pod)
+                    || std::iter::successors(Some(pod), owner_of).take(OWNER_DEPTH_LIMIT).any(is_stopped),
+                "{} uses it in the source, and has no imported workload that can be scaled down; stop that pod yourself",
+                title(pod)
+            );
+        }
+        Ok(())
+    }
+
+    fn data(&self, claim: &Value, volume: &Value) -> anyhow::Result<Data> {
+        ensure!(
+            claim["spec"]["volumeMode"] != "Block",
+            "block volumes are not copied; create and fill the claim, and --exclude it"
+        );
+        let spec = &volume["spec"];
+        if self.args.from.is_some() {
+            ensure!(claim["status"]["phase"] == "Bound", "it is not bound in the source; repair it there");
+            // On another node, the pod would find an empty directory.
+            let is_unpinned = spec["hostPath"].is_object()
+                && spec["nodeAffinity"].is_null()
+                && self.selection.of_kind("Node").count() > 1;
+            let node = self.users(claim).into_iter().find_map(|pod| pod["spec"]["nodeName"].as_str());
+            ensure!(
+                !is_unpinned || node.is_some(),
+                "its hostPath volume names no node; give that a nodeAffinity in the source"
+            );
+            let has_quota = self.selection.of_kind("ResourceQuota").any(|quota| namespace(quota) == namespace(claim));
+            return Ok(Data::Pod(reader::pod(claim, &self.args.copy_image, node, has_quota)));
+        }
+        let wanted = directory_name(volume).map_or_else(
+            || format!("{}_{}_{}", text(&claim["spec"]["volumeName"]), namespace(claim), name(claim)),
+            str::to_owned,
+        );
+        let mut found: Vec<&PathBuf> = self.directories.iter().filter(|path| path.ends_with(&wanted)).collect();
+        // Names such as `data` repeat, and then only the whole path tells whose a directory is.
+        let namesakes =
+            self.selection.of_kind("PersistentVolume").filter(|other| directory_name(other) == Some(&wanted));
+        if namesakes.count() > 1 {
+            found.retain(|path| Some(path.as_path()) == directory(volume));
+        }
+        match found[..] {
+            [path] => Ok(Data::Directory(path.clone())),
+            [] => {
+                bail!("its directory {wanted} was not found; name its parent with --data-directory")
+            }
+            _ => bail!("several directories are named {wanted}; give --data-directory only the right one"),
+        }
+    }
+
+    /// The claims that must be on one node with this one, and the workloads that use them.
+    fn companions(&self, claim: &Value) -> (BTreeSet<String>, Vec<&'a Value>) {
+        let workloads = self.selection.source.iter().filter(|object| namespace(object) == namespace(claim));
+        let mut pods: Vec<_> = workloads
+            .flat_map(|workload| claims_by_pod(workload).into_iter().map(move |claims| (workload, claims)))
+            .collect();
+        let mut claims = BTreeSet::from([name(claim).to_owned()]);
+        let mut users = Vec::new();
+        while let Some(index) = pods.iter().position(|(_, used)| used.iter().any(|name| claims.contains(name))) {
+            let (workload, used) = pods.swap_remove(index);
+            claims.extend(used);
+            users.push(workload);
+        }
+        // Pods name the source's nodes, and old ReplicaSets have old selectors.
+        users.retain(|workload| !matches!(builtin_kind(workload), "Pod" | "ReplicaSet"));
+        (claims, users)
+    }
+
+    fn node_for(&self, claim: &Value, earlier: &str) -> Option<String> {
+        let (companions, users) = self.companions(claim);
+        let shared = companions.iter().find_map(|other| self.nodes.get(&format!("{}/{other}", namespace(claim))));
+        let rank = |node: &&Value| {
+            let here = || self.nodes.iter().filter(|(_, other)| *other == name(node));
+            // The replicas of a StatefulSet may have to be apart.
+            let stem = full_name(claim).trim_end_matches(|letter: char| letter.is_ascii_digit()).to_owned();
+            let siblings = here().filter(|(other, _)| other.starts_with(&stem)).count();
+            (users.iter().any(|user| !fits(pod_spec(user), node)), name(node) != earlier, siblings, here().count())
+        };
+        let best = self.target.list(NODES).filter(|node| self.placement.is_usable(node, earlier)).min_by_key(rank);
+        shared.or(self.args.to_node.as_ref()).cloned().or(best.map(|node| name(node).to_owned()))
+    }
+
+    fn place(&mut self, claim: &Value, original: &Value) -> anyhow::Result<(Place, Value)> {
+        let class = text(&claim["spec"]["storageClassName"]);
+        let unnamed = local_class(&Value::Null);
+        let found = self.target.get(CLASSES, class).or(self.selection.item("StorageClass", "", class));
+        let class = found
+            .or(class.is_empty().then_some(&unnamed))
+            .with_context(|| format!("there is no StorageClass {class:?}"))?;
+        let bytes = |size: &Value| Quantity::parse(text(size)).map_or(0, |size| size.value().max(0).cast_unsigned());
+        let requested = &claim["spec"]["resources"]["requests"]["storage"];
+        let size = std::cmp::max_by_key(&original["spec"]["capacity"]["storage"], requested, |size| bytes(size));
+        let earlier = original.pointer(HOSTNAME_OF_VOLUME).map_or("", text);
+        let node = self.node_for(claim, earlier).context("no node is ready for it; choose one with --to-node NODE")?;
+        let place = self.placement.place_on(&node, claim, class, bytes(size))?;
+        self.nodes.insert(full_name(claim), node);
+        let policies = [&original["spec"]["persistentVolumeReclaimPolicy"], &class["reclaimPolicy"]];
+        let policy = if policies.iter().any(|policy| *policy == "Retain") { "Retain" } else { "Delete" };
+        let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [place.node]}]});
+        let spec = json!({"capacity": {"storage": size}, "accessModes": claim["spec"]["accessModes"], "volumeMode": "Filesystem",
+            "persistentVolumeReclaimPolicy": policy, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
+        Ok((place, spec))
+    }
+}
+
+fn directory(volume: &Value) -> Option<&Path> {
+    ["local", "hostPath"].iter().find_map(|source| volume["spec"][source]["path"].as_str()).map(Path::new)
+}
+
+fn directory_name(volume: &Value) -> Option<&str> {
+    directory(volume)?.file_name()?.to_str()
+}
+
+/// The source still has the same data, so this cluster must never delete it.
+fn shared_volume(original: &Value, claim: &Value) -> Value {
+    let metadata = &original["metadata"];
+    let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": original["spec"],
+        "metadata": {"name": metadata["name"], "labels": metadata["labels"], "annotations": metadata["annotations"]}});
+    volume["spec"]["persistentVolumeReclaimPolicy"] = json!("Retain");
+    volume["spec"]["storageClassName"] = claim["spec"]["storageClassName"].clone();
+    volume["spec"]["claimRef"] = json!({"namespace": namespace(claim), "name": name(claim)});
+    volume
+}

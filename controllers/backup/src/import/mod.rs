@@ -1,0 +1,190 @@
+//! `kubus import`: creates another Kubernetes' namespaces here, with their data. It is a command and not a controller
+//! because it uses the user's credentials for the source. Each run plans from what exists, so it can be repeated.
+
+mod claims;
+mod compatibility;
+mod completeness;
+mod data;
+mod directory;
+mod export;
+mod objects;
+mod plan;
+mod reader;
+mod selection;
+mod source;
+mod stop;
+#[cfg(test)]
+mod tests;
+
+pub use source::SourceCluster;
+
+use crate::mapping::{label, name};
+use crate::offsite::restore::namespace::{Author, SYSTEM_NAMESPACES, class_pair};
+use anyhow::{Context, ensure};
+use kubus_lifecycle::Home;
+use kubus_lifecycle::internal::{Admin, Progress};
+use kubus_proto::internal::json::text;
+use kubus_proto::selector::is_dns_label;
+use plan::Plan;
+use selection::Selection;
+use serde_json::Value;
+use std::path::PathBuf;
+
+/// The field manager of the changes in the source, and the name of the pods there.
+const IMPORTER: &str = "kubus-import";
+
+#[derive(clap::Args, Clone, Debug, Default)]
+pub struct ImportArgs {
+    /// Namespaces to import
+    #[arg(value_name = "NAMESPACE", required = true)]
+    namespaces: Vec<String>,
+    /// Kubeconfig of the running source cluster
+    #[arg(long, value_name = "KUBECONFIG", required_unless_present = "filename", conflicts_with = "filename")]
+    pub from: Option<PathBuf>,
+    /// Context in that kubeconfig [default: its current one]
+    #[arg(long, value_name = "NAME", conflicts_with = "filename")]
+    pub from_context: Option<String>,
+    /// An export instead: a YAML or JSON file from `kubectl get`, a directory of them, or - for stdin; can be repeated
+    #[arg(short = 'f', long, value_name = "PATH")]
+    filename: Vec<PathBuf>,
+    /// With an export: where this host has the volumes' directories, such as /var/lib/rancher/k3s/storage; can be repeated
+    #[arg(long, value_name = "DIR", conflicts_with = "from")]
+    data_directory: Vec<PathBuf>,
+    /// Print the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Stop the imported workloads in the source before their data is copied
+    #[arg(long, conflicts_with = "filename")]
+    stop_source: bool,
+    /// Import nothing, and start the workloads that --stop-source has stopped
+    #[arg(long, conflicts_with_all = ["filename", "stop_source", "allow_unsupported", "exclude", "empty_claim",
+        "storage_class", "ingress_class", "to_node", "copy_image"])]
+    pub restart_source: bool,
+    /// Import although the plan lists objects that cannot work
+    #[arg(long)]
+    allow_unsupported: bool,
+    /// Leave these objects out; can be repeated
+    #[arg(long, value_name = "KIND[/NAME]", value_delimiter = ',')]
+    exclude: Vec<String>,
+    /// Create this claim without data; can be repeated
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    empty_claim: Vec<String>,
+    /// Replace a StorageClass; can be repeated [default: create a local class of the same name]
+    #[arg(long, value_name = "OLD=NEW", value_parser = class_pair)]
+    storage_class: Vec<(String, String)>,
+    /// Replace an IngressClass; can be repeated [default: serve it with the built-in controller]
+    #[arg(long, value_name = "OLD=NEW", value_parser = class_pair)]
+    ingress_class: Vec<(String, String)>,
+    /// Put new claims on this node [default: the node of the same name, or else the one with the fewest claims]
+    #[arg(long, value_name = "NODE")]
+    to_node: Option<String>,
+    /// Image of the pods that read claims in the source
+    #[arg(long, value_name = "IMAGE", default_value = "docker.io/library/debian:13-slim", conflicts_with = "filename")]
+    copy_image: String,
+}
+
+impl ImportArgs {
+    fn includes(&self, namespace: &str) -> bool {
+        self.namespaces.iter().any(|name| name == namespace)
+    }
+
+    fn source_keeps_running(&self) -> bool {
+        self.from.is_some() && !self.stop_source
+    }
+
+    fn check_namespaces(&self) -> anyhow::Result<()> {
+        for (index, name) in self.namespaces.iter().enumerate() {
+            ensure!(is_dns_label(name), "{name:?} is not a valid name for a namespace");
+            ensure!(!self.namespaces[..index].contains(name), "the namespace {name} is named twice");
+            ensure!(
+                !SYSTEM_NAMESPACES.contains(&name.as_str()),
+                "{name} belongs to its cluster, and Kubus has its own DNS, Ingress controller, load balancer, metrics \
+                 and local volumes; install other add-ons again"
+            );
+        }
+        Ok(())
+    }
+}
+
+fn namespace(object: &Value) -> &str {
+    text(&object["metadata"]["namespace"])
+}
+
+/// Such as `deployment/web in shop`.
+fn title(object: &Value) -> String {
+    match namespace(object) {
+        "" => label(object),
+        namespace => format!("{} in {namespace}", label(object)),
+    }
+}
+
+/// Such as `shop/data`.
+fn full_name(object: &Value) -> String {
+    format!("{}/{}", namespace(object), name(object))
+}
+
+/// `home` is a control plane's. Its credentials move the data, so the caller checks that `author` may patch volumes.
+pub async fn import(
+    args: ImportArgs,
+    source: Option<SourceCluster>,
+    author: Author,
+    home: &Home,
+) -> anyhow::Result<()> {
+    args.check_namespaces()?;
+    ensure!(
+        !Progress::is_running(home),
+        "the cluster's restore has not finished; first run `kubus backup restore` again"
+    );
+    Admin::run(home, move |admin| run(admin, &author, source.as_ref(), &args)).await
+}
+
+/// The way back, which needs no Kubus cluster.
+pub async fn restart_source(args: ImportArgs, source: SourceCluster) -> anyhow::Result<()> {
+    args.check_namespaces()?;
+    tokio::task::spawn_blocking(move || source.restart(&args)).await?
+}
+
+fn run(admin: &Admin, author: &Author, source: Option<&SourceCluster>, args: &ImportArgs) -> anyhow::Result<()> {
+    // 1. Read both sides.
+    let found = match source {
+        Some(source) => source.read(args).context("nothing was changed: cannot read the source")?,
+        None => export::read(&args.filename).context("nothing was changed")?,
+    };
+    let selection = Selection::new(found, &source::discover(author)?, args);
+    let target = objects::read_target(admin, author, &selection, args)?;
+
+    // 2. Plan, and refuse before the first change.
+    let mut plan = Plan::new(&selection, &target, &directory::list(&args.data_directory)?, args);
+    plan.refusals.extend(objects::check(author, &plan));
+    plan.refusals.extend(data::check(source, &plan));
+    plan.preview().iter().for_each(|line| eprintln!("{line}"));
+    ensure!(plan.refusals.is_empty(), "nothing was changed:\n  {}", plan.refusals.join("\n  "));
+    if args.dry_run {
+        eprintln!("Nothing was changed (dry run)");
+        return Ok(());
+    }
+    // An image that cannot be pulled must not cost the source any downtime.
+    source.map_or(Ok(()), |source| reader::probe(source, &plan, args)).context("nothing was changed")?;
+
+    // 3. The data precedes everything that could use it.
+    let controller = &admin.as_controller()?;
+    let execute = || {
+        let written = objects::begin(author, controller, &plan)?;
+        source.map_or(Ok(()), |source| source.stop(&plan))?;
+        data::Copier { admin, controller, author, source, survey: &target.survey }.run(&plan.claims)?;
+        objects::finish(author, controller, &plan, written)
+    };
+    let result = execute();
+    if let Some(kubeconfig) = args.from.as_ref().filter(|_| args.stop_source) {
+        let context = args.from_context.as_ref().map(|name| format!(" --from-context {name}")).unwrap_or_default();
+        let command = format!("kubus import {} --from {}{context}", args.namespaces.join(" "), kubeconfig.display());
+        eprintln!("To start the source's workloads again: {command} --restart-source");
+    }
+    result.map_err(|error| anyhow::anyhow!("{error:#}\nThe import is unfinished; fix the cause and run this again"))?;
+    eprintln!(
+        "Imported {}. To see what does not run yet: kubus why -n {}",
+        args.namespaces.join(", "),
+        args.namespaces[0]
+    );
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! Reads this cluster for the planner, and checks and writes a plan's objects as the command's user.
+
+use super::claims::Data;
+use super::compatibility::{GATEWAY_CLASSES, INGRESS_CLASSES};
+use super::plan::{Phase, Plan, origin, phase};
+use super::selection::{Selection, defines};
+use super::{ImportArgs, completeness, namespace, title};
+use crate::mapping::{builtin_kind, name};
+use crate::offsite::restore::namespace::Author;
+use crate::offsite::restore::namespace::marks::{RESTORED_FROM, RESTORING, STARTED};
+use crate::offsite::restore::namespace::objects::{Present, return_owners, write};
+use crate::offsite::restore::namespace::plan::{Action, Step};
+use crate::offsite::restore::namespace::target::{CLASSES, NAMESPACES, NODES, Target, claims_path};
+use crate::offsite::survey::VOLUMES_PATH;
+use anyhow::ensure;
+use kubus_api::internal::references;
+use kubus_client::internal::retry::{Backoff, BlockingRetryable};
+use kubus_lifecycle::internal::{Admin, step};
+use kubus_proto::atomic::ATOMIC_APPLY_PATH;
+use kubus_proto::request::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const WEBHOOK_RETRY_DELAY: Duration = Duration::from_secs(3);
+const WEBHOOK_RETRY_LIMIT: usize = 60;
+
+pub fn fail_with(failures: &[String]) -> anyhow::Result<()> {
+    ensure!(failures.is_empty(), "not imported:\n  {}", failures.join("\n  "));
+    Ok(())
+}
+
+pub fn read_target(admin: &Admin, author: &Author, selection: &Selection, args: &ImportArgs) -> anyhow::Result<Target> {
+    let _progress = step("Comparing the source with this cluster");
+    let mut collections =
+        BTreeSet::from([NAMESPACES, NODES, CLASSES, INGRESS_CLASSES, GATEWAY_CLASSES].map(str::to_owned));
+    let served = selection.items.iter().filter(|item| !item.plural.is_empty());
+    collections.extend(served.map(|item| item.collection(namespace(&item.object))));
+    collections.extend(args.namespaces.iter().map(|namespace| claims_path(namespace)));
+    collections.extend(completeness::missing(selection, args).keys().filter_map(completeness::Missing::collection));
+    let mut target = Target::default();
+    for collection in collections {
+        target.add(&collection, author.get(&collection)?);
+    }
+    target.read_allocations(admin)?;
+    target.read_volumes(admin)?;
+    Ok(target)
+}
+
+/// What the API server would refuse. Each object is tried in an atomic dry run, after the new objects that it needs.
+pub fn check(author: &Author, plan: &Plan<'_>) -> Vec<String> {
+    let progress = step("Checking the objects");
+    let steps = plan.steps.iter().filter(|step| step.action == Action::Create);
+    let mut created: Vec<(String, &Value)> =
+        steps.map(|step| (step.item.collection(namespace(&step.mapped)), &step.mapped)).collect();
+    for claim in plan.claims.iter().filter(|claim| claim.existing.is_none()) {
+        created.push((claims_path(namespace(&claim.mapped)), &claim.mapped));
+        if let Data::Shared(volume) = &claim.data {
+            created.push((VOLUMES_PATH.to_owned(), volume));
+        }
+    }
+    let mut refused = Vec::new();
+    let mut refusals = Vec::new();
+    for (index, (_, object)) in created.iter().enumerate() {
+        let scope = namespace(object);
+        let named = references::find(builtin_kind(object), scope, object);
+        let is_needed = |other: &Value| match other["kind"].as_str().unwrap_or_default() {
+            "Namespace" => name(other) == scope,
+            "ServiceAccount" => object["kind"] == "Pod" && namespace(other) == scope,
+            kind @ ("PriorityClass" | "RuntimeClass" | "Role" | "ClusterRole") => {
+                ["", scope].contains(&namespace(other))
+                    && named.iter().any(|named| named.kind == kind && named.name == name(other))
+            }
+            _ => defines(other, object),
+        };
+        let needed: Vec<usize> = (0..index).filter(|other| is_needed(created[*other].1)).collect();
+        let has_namespace = scope.is_empty() || namespaces(plan).any(|namespace| name(namespace) == scope);
+        // The cause has its own refusal.
+        if !has_namespace || needed.iter().any(|other| refused.contains(other)) {
+            continue;
+        }
+        let create = |index: usize| json!({"method": Method::Post, "path": created[index].0, "query": "fieldValidation=Strict", "body": created[index].1});
+        let writes: Vec<Value> = needed.into_iter().chain([index]).map(create).collect();
+        progress.update(&title(object));
+        if let Err(error) = author.dry_run(Method::Post, ATOMIC_APPLY_PATH, &json!({"writes": writes})) {
+            let message = format!("{error:#}");
+            let cause = message.rsplit(&format!("{} failed: ", created[index].0)).next().unwrap_or_default().to_owned();
+            refusals.push(format!("{}: {cause}", title(object)));
+            refused.push(index);
+        }
+    }
+    refusals
+}
+
+/// The source's Namespaces.
+fn namespaces<'a>(plan: &'a Plan<'_>) -> impl Iterator<Item = &'a Value> {
+    plan.steps.iter().map(|step| &step.item.object).filter(|object| builtin_kind(object) == "Namespace")
+}
+
+fn mark_namespaces(controller: &Admin, plan: &Plan<'_>, stage: Option<&str>) -> anyhow::Result<()> {
+    for namespace in namespaces(plan) {
+        let patch = json!({"metadata": {"annotations": {RESTORING: stage, RESTORED_FROM: origin(namespace)}}});
+        controller.api(Method::Patch, &format!("{NAMESPACES}/{}", name(namespace)), &patch)?;
+    }
+    Ok(())
+}
+
+/// Stops after a phase with a failure, so that no workload starts without its Secrets and NetworkPolicies.
+fn write_phases<'a>(author: &Author, plan: &Plan<'a>, is_due: fn(Phase) -> bool) -> anyhow::Result<Vec<Present<'a>>> {
+    let progress = step("Creating the objects");
+    let due: Vec<&Step<'a>> = plan.steps.iter().filter(|step| is_due(phase(&step.mapped))).collect();
+    let mut present = Vec::new();
+    for steps in due.chunk_by(|first, second| phase(&first.mapped) == phase(&second.mapped)) {
+        let mut failures = Vec::new();
+        for step in steps {
+            let original = &step.item.object;
+            let path = step.item.path(namespace(original));
+            progress.update(&title(original));
+            match write(author, step, namespace(original)) {
+                Ok(current) => {
+                    present.push(Present { path, original, current, is_written: step.action != Action::Keep })
+                }
+                Err(error) => failures.push(format!("{}: {error:#}", title(original))),
+            }
+        }
+        fail_with(&failures)?;
+    }
+    Ok(present)
+}
+
+/// Writes what claims need. From here on, `kubus status` reports the import as unfinished.
+pub fn begin<'a>(author: &Author, controller: &Admin, plan: &Plan<'a>) -> anyhow::Result<Vec<Present<'a>>> {
+    let present = write_phases(author, plan, |phase| phase == Phase::Foundations)?;
+    mark_namespaces(controller, plan, Some(STARTED))?;
+    Ok(present)
+}
+
+/// Runs when all claims have their data.
+pub fn finish<'a>(
+    author: &Author,
+    controller: &Admin,
+    plan: &Plan<'a>,
+    mut present: Vec<Present<'a>>,
+) -> anyhow::Result<()> {
+    for claim in &plan.claims {
+        let path = claim.item.path(namespace(&claim.mapped));
+        // Pods may write to it from now on, so no later run replaces its data.
+        let current = controller.api(Method::Patch, &path, &json!({"metadata": {"annotations": {RESTORING: null}}}))?;
+        present.push(Present { path, original: &claim.item.object, current, is_written: false });
+    }
+    present.extend(write_phases(author, plan, |phase| matches!(phase, Phase::Objects(_)))?);
+    return_owners(author, &present)?;
+    let webhooks = write_phases(author, plan, |phase| phase == Phase::Webhooks)?;
+    return_owners(author, &webhooks)?;
+    // A webhook for namespaces refuses this until its server has started.
+    let _progress = step("Waiting for the imported webhooks");
+    let attempts = if webhooks.is_empty() { 0 } else { WEBHOOK_RETRY_LIMIT };
+    (|| mark_namespaces(controller, plan, None))
+        .retry(Backoff::constant(WEBHOOK_RETRY_DELAY).delays().take(attempts))
+        .call()
+}

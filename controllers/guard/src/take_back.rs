@@ -1,0 +1,158 @@
+//! Takes a failed release back, and finds what keeps the earlier one from serving again.
+
+use crate::api::{self, Result};
+use crate::status::Status;
+use jiff::Timestamp;
+use kubus_api::internal::release_guard::{ReleaseGuard, Step};
+use kubus_proto::history::{Change, Operation};
+use kubus_proto::path::ResourcePath;
+use kubus_proto::request::Method;
+use kubus_proto::status::qualified;
+use kubus_proto::{Reason, kinds};
+use kubus_why::internal::rollout::{BlockingPod, Standing};
+use kubus_why::{ObjectRef, Source};
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+pub const UNDO_SET_PATH: &str = "/kubus/v1/undo/set";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Undone {
+    items: Vec<Change>,
+    resource_version: String,
+}
+
+pub async fn undo(source: &dyn Source, guard: &mut ReleaseGuard, now: Timestamp) -> Result<()> {
+    let mut request =
+        api::request(Method::Post, UNDO_SET_PATH, &[("commit", &guard.status.commit), ("keepData", "true")]);
+    // The API server applies a request once, so a controller that takes over gets the result of its predecessor's undo.
+    request.id = guard.uid().parse().unwrap_or(request.id);
+    let response = api::send(source, request).await?;
+    let undone: Undone = api::body(&response)?;
+    // A command prints them by itself.
+    if source.is_unattended() {
+        response.warnings.iter().for_each(|warning| guard.status.warn(warning));
+    }
+    guard.status.revision = undone.resource_version;
+    record(guard, &undone.items, now);
+    Ok(())
+}
+
+fn record(ReleaseGuard { spec, status, .. }: &mut ReleaseGuard, changes: &[Change], now: Timestamp) {
+    for change in changes {
+        let done = match change.operation {
+            Operation::Create => "restored",
+            Operation::Update => "reverted",
+            Operation::Delete => "deleted",
+        };
+        status.report(&format!("{}/{} {done}", qualified(&change.kind.to_lowercase(), &change.group), change.name));
+    }
+    let changes_contents = |change: &Change| {
+        change.operation != Operation::Update || change.diff.iter().any(|field| !field.path.starts_with("metadata"))
+    };
+    for (index, member) in spec.objects.iter().enumerate() {
+        let last_change = changes.iter().rfind(|change| api::is_change_of(change, member));
+        // A workload that the undo has left may use what it reverted.
+        if last_change.map_or(member.group() == "apps", |change| change.operation != Operation::Delete) {
+            status.awaited_objects.push(index);
+        }
+        if last_change.is_some_and(changes_contents) {
+            status.reverted_objects.push(index);
+        }
+    }
+    status.enter(Step::Recovering, "Waiting for the earlier release to become healthy.", now);
+}
+
+/// The StatefulSet and pod that caused the failure at `index`, if that pod was failing before the release. An undo would
+/// take back what may be the fix.
+pub fn blocked_by_earlier_failure<'a>(
+    standings: &'a [Standing],
+    index: usize,
+    failing_at_first: &BTreeSet<String>,
+) -> Option<(&'a ObjectRef, &'a str)> {
+    // A Service or a route fails for lack of the pods behind it.
+    let suspects = if standings[index].is_provider { &standings[index..=index] } else { standings };
+    suspects.iter().find_map(|standing| {
+        let pod = standing.blocking_pods.iter().find(|pod| failing_at_first.contains(&pod.uid))?;
+        Some((&standing.report.object, pod.name.as_str()))
+    })
+}
+
+/// A workload with a container that started while the release was in effect, and the reverted object that it read then.
+pub fn with_undone_values<'a>(
+    guard: &ReleaseGuard,
+    standings: &'a [Standing],
+) -> Option<(&'a ObjectRef, &'a ObjectRef)> {
+    // A container's start has only whole seconds. In the undo's own second, it is the undo's rollout that starts them.
+    let seconds = guard.status.start_time?.as_second()..guard.status.step_time?.as_second();
+    let reverted = guard.status.reverted_objects.iter().filter_map(|index| guard.spec.objects.get(*index));
+    let reverted: Vec<ObjectRef> = reverted.map(api::reference).collect();
+    standings.iter().find_map(|standing| {
+        let mut read = standing.read_at_start.iter();
+        let (source, _) =
+            read.find(|(source, started)| seconds.contains(&started.as_second()) && reverted.contains(source))?;
+        Some((&standing.report.object, source))
+    })
+}
+
+/// A StatefulSet waits for a pod of the failed template to become ready, even once that template is gone.
+pub async fn delete_blocking_pods(source: &dyn Source, guard: &mut ReleaseGuard, standings: &[Standing]) {
+    for standing in standings {
+        for BlockingPod { name, uid } in &standing.blocking_pods {
+            let path = ResourcePath::of(&kinds::pod::ROW, &standing.report.object.namespace, name, "");
+            match api::write(source, Method::Delete, &path, &json!({"preconditions": {"uid": uid}})).await {
+                Ok(()) => guard.status.report(&format!("pod/{name} deleted, because it has the failed template")),
+                Err(error) if matches!(error.reason, Reason::NotFound | Reason::Conflict) => {}
+                Err(error) => guard.status.warn(&format!("cannot replace pod/{name}: {}", error.message)),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::from_value;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).expect("a time")
+    }
+
+    #[test]
+    fn only_a_pod_that_failed_before_the_release_prevents_its_undo() {
+        for (uid, failed, expected) in
+            [("old", 0, Some("db-0")), ("old", 1, Some("db-0")), ("old", 2, None), ("new", 0, None)]
+        {
+            let pod = BlockingPod { name: "db-0".into(), uid: uid.into() };
+            let workload = Standing { is_provider: true, ..Standing::default() };
+            let service = Standing::default();
+            let standings = [Standing { blocking_pods: vec![pod], ..workload.clone() }, service, workload];
+            let found = blocked_by_earlier_failure(&standings, failed, &["old".to_owned()].into());
+            assert_eq!(found.map(|(_, pod)| pod), expected, "{uid} {failed}");
+        }
+    }
+
+    #[test]
+    fn only_a_container_that_started_during_the_release_has_its_values() {
+        for (started, path, expected) in [
+            (15, "data.MODE", true),
+            (5, "data.MODE", false),
+            (25, "data.MODE", false),
+            (15, "metadata.labels.a", false),
+        ] {
+            let source = json!({"kind": "ConfigMap", "namespace": "shop", "name": "flags"});
+            let mut change: Change = from_value(source.clone()).expect("a change");
+            change.operation = Operation::Update;
+            change.diff = from_value(json!([{"path": path}])).expect("a diff");
+            let read_at_start = vec![(from_value(source.clone()).expect("a reference"), at(started))];
+            let standings = [Standing { read_at_start, ..Standing::default() }];
+            let mut guard = ReleaseGuard::default();
+            guard.spec.objects.push(from_value(source).expect("a member"));
+            guard.status.start_time = Some(at(10));
+            record(&mut guard, &[change], at(20));
+            assert_eq!(with_undone_values(&guard, &standings).is_some(), expected, "{started} {path}");
+        }
+    }
+}

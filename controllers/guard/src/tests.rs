@@ -1,0 +1,131 @@
+//! What becomes of a release, given the state before it and after it.
+
+use crate::baseline::last_requests;
+use crate::judge::{Judge, Observation};
+use crate::poll::forget_earlier_deadline;
+use crate::status::Status;
+use jiff::Timestamp;
+use kubus_api::internal::release_guard::{Member, ObjectResult, Outcome, ReleaseGuard, RouteResult, Step};
+use kubus_telemetry::internal::{RouteCounts, RoutePoint};
+use kubus_why::internal::rollout::{Damage, Stage, Standing};
+use serde_json::json;
+
+fn at(second: i64) -> Timestamp {
+    Timestamp::from_second(second).expect("a time")
+}
+
+fn route(failed: u64) -> RouteResult {
+    RouteResult { service: "web".into(), requests: 100, failed, ..RouteResult::default() }
+}
+
+fn workload(failing_percent: usize, unready_percent: usize) -> Standing {
+    Standing {
+        stage: if failing_percent == 0 { Stage::Done } else { Stage::Stuck },
+        is_provider: true,
+        services: vec!["web".into()],
+        damage: Damage { failing_percent, unready_percent, serving_since: None },
+        ..Standing::default()
+    }
+}
+
+/// A guard whose first object failed so badly before the release.
+fn guard(failing_percent: usize) -> ReleaseGuard {
+    let mut guard = ReleaseGuard::default();
+    guard.status.commit = "7".into();
+    guard.status.enter(Step::Waiting, "", at(0));
+    let before = ObjectResult { index: 0, failing_percent, unready_percent: failing_percent };
+    guard.status.objects_before.extend((failing_percent > 0).then_some(before));
+    guard
+}
+
+/// The outcome if every poll shows the same. A decision to undo counts as `Undone`.
+fn outcome(mut guard: ReleaseGuard, standings: Vec<Standing>, failed_requests: u64) -> Outcome {
+    guard.spec.objects = vec![Member::default(); standings.len()];
+    let routes = vec![route(failed_requests)];
+    let mut seen = Observation { now: at(0), standings, late_routes: routes.clone(), routes };
+    let mut judge = Judge::new(&guard, &seen);
+    let decided = (0..1_000).find_map(|second| {
+        seen.now = at(second);
+        judge.step(&mut guard, &seen);
+        guard.status.outcome.or((guard.status.step == Step::Undoing).then_some(Outcome::Undone))
+    });
+    decided.expect("an outcome")
+}
+
+#[test]
+fn only_a_higher_error_rate_is_taken_back() {
+    for (before, now, expected) in [
+        (0, 4, Outcome::Healthy),
+        (0, 20, Outcome::Undone),
+        (100, 0, Outcome::Healthy),
+        (100, 20, Outcome::Kept),
+        (20, 26, Outcome::Kept),
+        (20, 60, Outcome::Undone),
+    ] {
+        let mut guard = guard(0);
+        guard.status.routes_before.extend((before > 0).then(|| route(before)));
+        assert_eq!(outcome(guard, vec![workload(0, 0)], now), expected, "{before} {now}");
+    }
+}
+
+#[test]
+fn undo_never_returns_to_more_failing_pods() {
+    for (case, before, now, failed_requests, expected) in [
+        ("broken", 0, vec![workload(100, 0)], 0, Outcome::Undone),
+        ("worse", 33, vec![workload(100, 33)], 0, Outcome::Undone),
+        ("as broken as before", 100, vec![workload(100, 100)], 100, Outcome::Kept),
+        ("partly mended", 100, vec![workload(33, 33)], 0, Outcome::Kept),
+        ("up, with errors", 100, vec![workload(0, 0)], 20, Outcome::Kept),
+        ("mended", 100, vec![workload(0, 0)], 0, Outcome::Healthy),
+        ("an old failure hides no new one", 100, vec![workload(100, 100), workload(100, 0)], 0, Outcome::Undone),
+        ("mends more than it breaks", 100, vec![workload(0, 0), workload(100, 0)], 0, Outcome::Kept),
+        ("breaks more than it mends", 10, vec![workload(0, 0), workload(100, 0)], 0, Outcome::Undone),
+    ] {
+        assert_eq!(outcome(guard(before), now, failed_requests), expected, "{case}");
+    }
+}
+
+#[test]
+fn release_that_was_applied_again_stays() {
+    let mut repeated = guard(0);
+    repeated.spec.taken_back_by = "web-1".into();
+    assert_eq!(outcome(repeated, vec![workload(100, 100)], 0), Outcome::Kept);
+}
+
+#[test]
+fn return_to_a_failing_route_is_not_called_healthy() {
+    let mut undone = guard(0);
+    undone.status.step = Step::Recovering;
+    assert_eq!(outcome(undone.clone(), vec![workload(0, 0)], 0), Outcome::Undone);
+    undone.status.routes_before.push(route(20));
+    assert_eq!(outcome(undone, vec![workload(0, 0)], 0), Outcome::UndoneUnhealthy);
+}
+
+#[test]
+fn baseline_has_only_the_last_state_before_the_release() {
+    // The last window is the release's own.
+    for (errors, since, expected) in [
+        ([0, 0, 10, 10, 0], 0, (20, 20)),
+        ([10, 10, 0, 0, 10], 0, (0, 20)),
+        ([2, 2, 2, 2, 10], 0, (8, 40)),
+        ([10, 10, 10, 0, 10], 12, (0, 10)),
+    ] {
+        let point = |(window, errors): (i64, u64)| RoutePoint {
+            at_ms: 5_000 * window,
+            counts: RouteCounts { requests: 10, errors, ..RouteCounts::default() },
+        };
+        let points: Vec<_> = (0..).zip(errors).map(point).collect();
+        let sample = last_requests(&RouteResult::default(), &points, at(since), at(22));
+        assert_eq!((sample.failed, sample.requests), expected, "{errors:?}");
+    }
+}
+
+#[test]
+fn only_a_deadline_from_before_the_release_is_ignored() {
+    let stalled = |time: &str| json!({"status": {"conditions": [{"reason": "ProgressDeadlineExceeded", "lastUpdateTime": time}]}});
+    for (time, is_ignored) in [("earlier", true), ("later", false)] {
+        let mut live = stalled(time);
+        forget_earlier_deadline(&mut live, &stalled("earlier"));
+        assert_eq!(live["status"]["conditions"] == json!([]), is_ignored);
+    }
+}

@@ -1,0 +1,72 @@
+//! ReleaseGuards on simulated nodes: a killed command and controller, their authors' rights, and annotated workloads.
+#![allow(clippy::unwrap_used)]
+
+use kubus_tests::Cluster;
+use kubus_tests::cluster::text;
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use std::process::Stdio;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Its pods start only if the ConfigMap SETTINGS exists.
+const WEB: &str = "
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web, annotations: {kubus.io/undo-on-failure: 5s}}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {containers: [{name: web, image: busybox, envFrom: [{configMapRef: {name: SETTINGS}}]}]}";
+
+#[test]
+fn guard_outlasts_its_processes_has_its_authors_rights_and_undoes_once() {
+    let cluster = Cluster::up(&["--runtime=sim"]);
+    let file = |settings: &str| cluster.manifest("web.yaml", &WEB.replace("SETTINGS", settings));
+    let apply = |settings: &str| cluster.run(&format!("kubus --as=ci apply --server-side -f {}", file(settings)));
+    let uses = |settings: &str| cluster.run("kubus get deployment web -o jsonpath={.spec}").contains(settings);
+    let guards = |count: usize, outcome: &str| {
+        let all = cluster.wait("the guards' ends", TIMEOUT, || {
+            let all = cluster.json("kubus get releaseguards")["items"].as_array()?.clone();
+            all.iter().all(|guard| guard["status"]["outcome"].is_string()).then_some(all)
+        });
+        let last: &Value = all.iter().max_by_key(|guard| guard["status"]["startTime"].as_str()).unwrap();
+        assert!(all.len() == count && last["status"]["outcome"] == outcome, "{all:#?}");
+        assert_eq!(last["spec"]["author"]["username"], "ci");
+        last["status"]["message"].to_string()
+    };
+    cluster.run("kubus create configmap present");
+    cluster.run("kubus create rolebinding ci --clusterrole=edit --user=ci");
+    cluster.run("kubus create rolebinding ci-views --clusterrole=view --user=ci");
+    cluster.wait_for("kubus --as=ci auth can-i create releaseguards", TIMEOUT, |_| true);
+    apply("present");
+    cluster.run("kubus rollout status deployment/web");
+    let refusal = cluster.fails("kubus annotate deployment web --overwrite kubus.io/undo-on-failure=soon");
+    assert!(refusal.contains("such as 2m"), "{refusal}");
+
+    let mut command =
+        cluster.command(&["--as=ci", "apply", "--server-side", "--undo-on-failure", "-f", &file("absent")]);
+    let mut pipeline = command.stdout(Stdio::null()).spawn().unwrap();
+    cluster.wait_for("kubus get releaseguards", TIMEOUT, |table| table.contains("Running"));
+    pipeline.kill().unwrap();
+    pipeline.wait().unwrap();
+    cluster.signal("supervisor", Signal::SIGKILL);
+    assert!(uses("absent"));
+    cluster.run("kubus up");
+    guards(1, "Undone");
+    assert!(uses("present"));
+
+    apply("from-git");
+    guards(2, "Undone");
+    assert!(uses("present") && cluster.run("kubus describe deployment web").contains("ReleaseUndone"));
+    let repeated = cluster.kubus(&["--as=ci", "apply", "--server-side", "-f", &file("from-git")]);
+    assert!(text(&repeated.stderr).contains("has taken this release back before"));
+    assert!(guards(3, "Kept").contains("applied again") && uses("from-git"));
+    apply("present");
+    guards(4, "Healthy");
+
+    apply("revoked");
+    cluster.run("kubus delete rolebinding ci");
+    assert!(guards(5, "Kept").contains("cannot update") && uses("revoked"));
+}

@@ -1,0 +1,100 @@
+//! Judges a CronJob by the runs that were due since its last success, whatever has become of their Jobs.
+
+use crate::finding::Finding;
+use crate::object::Object;
+use crate::phrase::phrase;
+use crate::typed::{CronJob, time};
+use crate::view::View;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp, ToSpan};
+use kubus_proto::internal::cron::{self, Schedule, Values};
+
+/// How late a run may start, in seconds.
+const START_TIMEOUT_S: i64 = 300;
+/// So many runs without a success are a failure, once the first is this many seconds ago.
+const RUNS_LIMIT: usize = 3;
+const SUCCESS_TIMEOUT_S: i64 = 900;
+/// A Job that starts this many seconds late makes up for a time in which the cluster or the CronJob was stopped.
+const CATCH_UP_S: i64 = 30;
+/// The most days of the calendar that are searched.
+const DAYS_LIMIT: usize = 1_500;
+
+/// `newest` is the CronJob's newest Job.
+pub fn overdue(view: &View, cron_job: CronJob, newest: Option<&Object>) -> Option<Finding> {
+    judge(view, cron_job, newest, cron_job.created()?)?;
+    // Nothing was due while it was suspended or had another schedule.
+    let mut changes = view.optional(|| view.changes(&cron_job.reference()));
+    let timing = ["spec.schedule", "spec.suspend", "spec.timeZone"];
+    changes.retain(|change| change.diff.iter().any(|field| timing.contains(&field.path.as_str())));
+    let edited = changes.iter().filter_map(|change| change.time.parse::<Timestamp>().ok()).max();
+    judge(view, cron_job, newest, edited.max(cron_job.created())?)
+}
+
+fn judge(view: &View, cron_job: CronJob, newest: Option<&Object>, valid_from: Timestamp) -> Option<Finding> {
+    let scheduled = time(&cron_job.status.last_schedule_time);
+    let succeeded = time(&cron_job.status.last_successful_time);
+    let history = match succeeded {
+        Some(at) => phrase!("last succeeded at {}", at),
+        None => phrase!("has never succeeded"),
+    };
+    let since = succeeded.max(Some(valid_from))?;
+    if cron_job.status.active.as_ref().is_none_or(Vec::is_empty) {
+        let missed = *due(cron_job, scheduled.max(Some(since))?, view.now())?.first()?;
+        let deadline = cron_job.spec.starting_deadline_seconds;
+        let deadline =
+            deadline.map(|seconds| phrase!("its startingDeadlineSeconds skips a run that is {} s late", seconds));
+        let finding =
+            Finding::unhealthy("MissedSchedule", phrase!("did not start its run of {}, and {}", missed, history));
+        let next =
+            cron_job.reference().command_in_namespace(&format!("create job NAME --from={}", cron_job.reference()));
+        return (view.age(Some(missed)) >= START_TIMEOUT_S).then(|| finding.evidence(deadline).next(next));
+    }
+    let runs = due(cron_job, since, scheduled?)?;
+    let is_catching_up = newest?.created()?.as_second() - scheduled?.as_second() > CATCH_UP_S;
+    if runs.len() >= RUNS_LIMIT && view.age(Some(runs[0])) >= SUCCESS_TIMEOUT_S && !is_catching_up {
+        let summary = phrase!("has completed none of its runs since {}, and {}", runs[0], history);
+        let replaces = cron_job.spec.concurrency_policy.as_deref() == Some("Replace");
+        let hint = replaces.then(|| phrase!("its concurrencyPolicy is Replace, so each run stops the one before"));
+        return Some(
+            Finding::unhealthy("NoRecentSuccess", summary).evidence(hint).next(newest?.reference().command("logs")),
+        );
+    }
+    // A new run is no recovery until it has succeeded.
+    (runs.len() > 1).then(|| Finding::progressing("AwaitingSuccess", phrase!("is running a Job, and {}", history)))
+}
+
+/// The first scheduled times after `since`, up to `until`. Those in a change of daylight saving time are left out.
+fn due(cron_job: CronJob, since: Timestamp, until: Timestamp) -> Option<Vec<Timestamp>> {
+    let fields = match cron::parse(&cron_job.spec.schedule).ok()? {
+        Schedule::Fields(fields) => fields,
+        Schedule::Every(nanoseconds) => {
+            // A Job is named after its minute, so there is at most one in each.
+            let interval = SignedDuration::from_nanos(nanoseconds).max(SignedDuration::from_mins(1));
+            let times = std::iter::successors(Some(since), |at| at.checked_add(interval).ok());
+            return Some(times.skip(1).take(RUNS_LIMIT).filter(|at| *at <= until).collect());
+        }
+    };
+    let [minutes, hours, days, months, weekdays] = &fields[..] else { return None };
+    let zone = cron_job.spec.time_zone.as_deref().map_or(Ok(TimeZone::UTC), TimeZone::get).ok()?;
+    let has = |values: &Values, value: i8| values.all.contains(&u32::from(value.unsigned_abs()));
+    let is_due = |date: &Date| {
+        let has_day = has(days, date.day());
+        let has_weekday = has(weekdays, date.weekday().to_sunday_zero_offset());
+        let needs_both = days.is_wildcard || weekdays.is_wildcard;
+        has(months, date.month()) && if needs_both { has_day && has_weekday } else { has_day || has_weekday }
+    };
+    let start = zone.to_datetime(since);
+    let last_date = zone.to_datetime(until).date();
+    let dates = start.date().series(1.day()).take(DAYS_LIMIT).take_while(|date| *date <= last_date).filter(is_due);
+    let local_times = dates.flat_map(|date| {
+        hours
+            .all
+            .iter()
+            .flat_map(move |hour| minutes.all.iter().map(move |minute| date.at(*hour as i8, *minute as i8, 0, 0)))
+    });
+    let times = local_times
+        .filter(|local| *local > start)
+        .filter_map(|local| zone.to_ambiguous_timestamp(local).unambiguous().ok());
+    Some(times.take(RUNS_LIMIT).filter(|at| *at <= until).collect())
+}

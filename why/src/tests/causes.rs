@@ -1,0 +1,137 @@
+//! A cause needs evidence, and its redacted form has no credential.
+
+use super::clues::log;
+use super::evidence::crashed;
+use super::*;
+use crate::internal::explain_redacted;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kubus_telemetry::internal::SOCKETS_PATH;
+
+/// The data of a TLS Secret with a new key.
+pub fn tls_data(parameters: &rcgen::CertificateParams) -> String {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let pem = parameters.self_signed(&key).expect("a certificate").pem();
+    format!("data: {{tls.key: '{}', tls.crt: '{}'}}", STANDARD.encode(key.serialize_pem()), STANDARD.encode(pem))
+}
+
+fn crashing(container: &str, text: &str) -> Fake {
+    let pod = patched(pod("p", &crashed("Error")), &format!("spec: {{containers: [{{name: c, {container}}}]}}"));
+    Fake { documents: vec![log(text)], ..Fake::with([deployment(0, 1), pod, node()]) }
+}
+
+fn secret(key: &str, value: &str) -> Value {
+    object("v1 Secret s", &format!("data: {{'{key}': '{}'}}", STANDARD.encode(value)))
+}
+
+const DB: &str = "env: [{name: DB_HOST, value: db}]";
+const FROM_SECRET: &str = "envFrom: [{secretRef: {name: s}}]";
+
+#[tokio::test]
+async fn missing_service_is_the_cause_only_with_evidence() {
+    let tracing = "env: [{name: OTEL_ENDPOINT, value: 'http://otel-collector:4317'}]";
+    let script = format!("{DB}, command: [sh, -c, 'nc -z $DB_HOST 5432']");
+    for (container, text, is_blamed) in [
+        (DB, "", false),
+        (DB, "SyntaxError: unexpected token in db.js", false),
+        (DB, "bad address 'db'\npanic: assignment to entry in nil map", false),
+        (DB, "dial tcp 192.0.2.1:443: i/o timeout", false),
+        (tracing, "lookup otel-collector: no such host\nfatal: no licence", false),
+        (tracing, "could not connect to the database", false),
+        (&script, "fatal: no licence", false),
+        (&script, "", true),
+        (DB, "waiting for the database", true),
+        (DB, "bad address 'db'\nfatal: cannot start", true),
+    ] {
+        let report = crashing(container, text).explain().await;
+        let expected = if is_blamed { "service/db ServiceNotFound" } else { "pod/p CrashLoopBackOff" };
+        assert_eq!(verdict(&report), expected, "{text}");
+        let is_possible = report.evidence.concat().contains("possibly: service/db does not exist");
+        assert_eq!(is_possible, !is_blamed && container != tracing, "{report:#?}");
+    }
+}
+
+#[tokio::test]
+async fn redacted_report_names_settings_and_no_credential() {
+    let url = "env: [{name: REPO, value: 'https://hunter2:x&y@git.example.com/shop'}]";
+    let read_only = "securityContext: {readOnlyRootFilesystem: true}";
+    let in_status = |status: &str| Fake::with([deployment(0, 1), pod("p", status), node()]);
+    let condition = "status: {conditions: [{type: Ready, status: 'False', reason: hunter2, message: hunter2}]}";
+    for (mut fake, expected) in [
+        (crashing(url, ""), "exited with code 1"),
+        (crashing(url, "bad address 'hunter2'"), "comes from REPO"),
+        (crashing(FROM_SECRET, "bad address 'hunter2'"), "comes from URL in secret/s"),
+        (crashing(DB, "bad address 'db'"), "service/db does not exist; that name comes from DB_HOST"),
+        (crashing(read_only, "cannot create /hunter2: Read-only file system"), "readOnlyRootFilesystem"),
+        (crashing(DB, "MY_HUNTER2 is required"), "do not set a variable"),
+        (crashing("env: [{name: PASS, value: a$hunter2}]", "invalid: a$hunter2"), "PASS"),
+        (in_status(&crashed("Error, message: hunter2")), "exited with code 1"),
+        (in_status(&crashed("StartError, message: 'app -p hunter2: no such file'")), "does not exist"),
+        (in_status(&waiting("CreateContainerConfigError", "subPath /hunter2")), "a subPath cannot"),
+        (Fake::with([object("example.com/v1 Widget w", condition)]), "widget/w"),
+    ] {
+        fake.objects.push(secret("URL", "redis://hunter2:6379"));
+        let report = explain_redacted(&fake, &fake.objects[0]).await;
+        assert!(!json!(report).to_string().to_lowercase().contains("hunter2"), "{report:#?}");
+        assert!(report.cause.as_ref().is_some_and(|cause| cause.message.contains(expected)), "{report:#?}");
+    }
+}
+
+#[tokio::test]
+async fn rejected_password_is_compared_with_that_of_the_server() {
+    for (password, differs) in [("rotated", true), ("hunter2", false)] {
+        let mut fake = crashing(FROM_SECRET, "FATAL: password authentication failed");
+        let server = format!(
+            "metadata: {{labels: {{app: db}}}}, spec: {{containers: [{{name: c, env: [{{name: PASS, value: {password}}}]}}]}}"
+        );
+        fake.objects.extend([
+            secret("URL", "postgres://ann:hunter2@db:5432/shop"),
+            object("v1 Service db", "spec: {selector: {app: db}}"),
+            pod("db", &server),
+        ]);
+        let text = json!(fake.explain().await).to_string();
+        assert_eq!(text.contains("URL in secret/s, differs from PASS"), differs, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn pull_secret_is_blamed_only_if_the_registry_wants_a_login() {
+    let login = |host: &str| {
+        let logins = json!({"auths": {host: {}}}).to_string();
+        patched(secret(".dockerconfigjson", &logins), "type: kubernetes.io/dockerconfigjson")
+    };
+    for (error, secret, expected) in [
+        ("manifest unknown", None, "pod/p ImagePullBackOff"),
+        ("unauthorized", None, "secret/s SecretNotFound"),
+        ("unauthorized", Some(secret("password", "x")), "secret/s InvalidPullSecret"),
+        ("unauthorized", Some(login("ghcr.io")), "secret/s InvalidPullSecret"),
+        ("unauthorized", Some(login("https://index.docker.io/v1/")), "pod/p ImagePullBackOff"),
+    ] {
+        let pod = patched(pod("p", &waiting("ErrImagePull", error)), "spec: {imagePullSecrets: [{name: s}]}");
+        assert_eq!(verdict(&Fake::with([pod, node()].into_iter().chain(secret)).explain().await), expected);
+    }
+}
+
+#[tokio::test]
+async fn probe_port_is_compared_with_the_sockets_of_the_killed_run() {
+    let mut fake = crashing("livenessProbe: {tcpSocket: {port: 81}}", "");
+    fake.objects[1] = patched(fake.objects[1].take(), &crashed("Error, containerID: 'docker://run'"));
+    fake.documents.push((SOCKETS_PATH, json!({"stopped": {"run": ["0.0.0.0:80"]}})));
+    for message in ["Liveness probe failed: connection refused", "Container c failed liveness probe"] {
+        let event = format!("involvedObject: {{kind: Pod, name: p}}, lastTimestamp: AGO:55, message: '{message}'");
+        fake.objects.push(object("v1 Event e", &event));
+    }
+    let report = fake.explain().await;
+    assert!(report.evidence[0].ends_with("port 81, but the pod listens on 0.0.0.0:80"), "{report:#?}");
+    assert!(fake.requests.lock().expect("requests").concat().contains("uid=Pod-p&node=n1"));
+}
+
+#[tokio::test]
+async fn job_without_pods_is_explained_by_its_template_and_stored_log() {
+    let job = format!(
+        "spec: {{template: {{spec: {{containers: [{{name: c, {DB}}}]}}}}}},
+         status: {{conditions: [{{type: Failed, status: 'True', reason: BackoffLimitExceeded}}]}}"
+    );
+    let fake = Fake { documents: vec![log("bad address 'db'")], ..Fake::with([object("batch/v1 Job j", &job)]) };
+    assert_eq!(verdict(&fake.explain().await), "service/db ServiceNotFound");
+}

@@ -1,0 +1,95 @@
+//! Unusual configurations that work, each beside a similar one that does not.
+
+use super::clues::log;
+use super::routes::{PLAIN, shop};
+use super::*;
+use kubus_telemetry::internal::SOCKETS_PATH;
+
+#[tokio::test]
+async fn requests_that_pods_served_since_the_last_change_outweigh_a_closed_port() {
+    let broken = "service/web WrongTargetPort";
+    for (counts, changed, expected) in [
+        ("requests: 9, servedByPods: 9", 100, "Healthy"),
+        ("requests: 9, servedByPods: 9", 10, broken),
+        ("requests: 9", 100, broken),
+        ("requests: 9, servedByPods: 8, errors: 1", 100, broken),
+    ] {
+        let mut fake = shop(PLAIN, &[(50, counts)]);
+        let items = vec![super::evidence::edit(changed, "services", "web", "spec.ports", ["a", "b"])];
+        fake.history = Some(History { items, ..History::default() });
+        fake.documents.push((SOCKETS_PATH, json!({"tcp": ["0.0.0.0:3000"]})));
+        assert_eq!(verdict(&fake.explain().await), expected, "{counts} {changed}");
+    }
+}
+
+#[tokio::test]
+async fn ingress_needs_only_the_backends_and_secrets_that_it_uses() {
+    let with_password = "auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users";
+    for (annotation, expected) in [
+        (PLAIN, "service/web ServiceNotFound"),
+        ("permanent-redirect: 'https://example.com'", "Healthy"),
+        ("canary: 'true'", "Healthy"),
+        ("canary: 'true', nginx.ingress.kubernetes.io/canary-weight: '5'", "service/web ServiceNotFound"),
+        (with_password, "secret/users KeyNotFound"),
+    ] {
+        let mut fake = shop(annotation, &[]);
+        fake.objects.retain(|object| object["kind"] != "Service");
+        fake.objects.push(object("v1 Secret users", "data: {htpasswd: eA==}"));
+        assert_eq!(verdict(&fake.explain().await), expected, "{annotation}");
+    }
+}
+
+#[tokio::test]
+async fn spare_port_or_role_of_a_service_is_no_failure() {
+    let no_pods = "service/web SelectorMatchesNoPods";
+    let task = "spec: {jobTemplate: {spec: {template: {metadata: {labels: {app: report}}}}}}";
+    for (spec, expected) in [
+        ("ports: [{port: 80}, {port: 9090}, {port: 443}]", "Healthy"),
+        ("ports: [{port: 81}, {port: 9090}]", "service/web WrongTargetPort"),
+        ("selector: {role: replica}", "Healthy"),
+        ("selector: {role: primary}", no_pods),
+        ("selector: {app: report}", "Healthy"),
+        ("selector: {app: scheduler}, clusterIP: None, ports: [{name: http-metrics, port: 80}]", "Healthy"),
+        ("selector: {app: scheduler}", no_pods),
+    ] {
+        let [service, slice] = service(true);
+        let objects = [
+            patched(service, &format!("spec: {{{spec}}}")),
+            slice,
+            pod("p", ""),
+            node(),
+            object("batch/v1 CronJob c", task),
+        ];
+        let documents = vec![(SOCKETS_PATH, json!({"tcp": ["0.0.0.0:80", "0.0.0.0:9090"]}))];
+        assert_eq!(verdict(&Fake { documents, ..Fake::with(objects) }.explain().await), expected, "{spec}");
+    }
+}
+
+#[tokio::test]
+async fn ready_pod_fails_only_for_repeated_errors_that_matter() {
+    let spec = "spec: {containers: [{name: c, securityContext: {readOnlyRootFilesystem: true}}]}";
+    for (line, count, expected) in [
+        ("export failed: lookup otel-collector: no such host\n", 5, "Healthy"),
+        ("cannot create /var/out: Read-only file system\n", 2, "Healthy"),
+        ("cannot create /var/out: Read-only file system\n", 5, "pod/p ErrorsRepeat"),
+    ] {
+        let fake = Fake { documents: vec![log(&line.repeat(count))], ..Fake::with([pod("p", spec), node()]) };
+        assert_eq!(verdict(&fake.explain().await), expected, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn default_deny_breaks_a_service_only_for_an_ingress_controller_on_another_host() {
+    for (host, expected) in [("192.0.2.1", "Healthy"), ("192.0.2.2", "networkpolicy/n BlockedByNetworkPolicy")] {
+        let mut fake = shop(PLAIN, &[]);
+        fake.objects[0]["status"]["loadBalancer"]["ingress"][0]["ip"] = json!(host);
+        fake.objects[2]["status"]["hostIP"] = json!("192.0.2.1");
+        fake.objects
+            .push(object("networking.k8s.io/v1 NetworkPolicy n", "spec: {podSelector: {}, policyTypes: [Ingress]}"));
+        fake.documents.push((SOCKETS_PATH, json!({"tcp": ["0.0.0.0:80"]})));
+        let [service, _] = service(true);
+        let service = patched(service, "spec: {ports: [{port: 80}, {port: 443}]}");
+        assert_eq!(verdict(&explain(&fake, &service).await), expected);
+        assert_eq!(verdict(&fake.explain().await), expected);
+    }
+}
