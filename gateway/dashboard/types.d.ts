@@ -96,6 +96,6 @@ interface ObjectContext {
   object: KubeObject;
   /** Aborted when the tab closes. */
   signal: AbortSignal;
-  /** Registers the tab's listener for changes of `object`. */
+  /** Registers a listener for changes of `object`. */
   onChange(listener: () => void): void;
 }

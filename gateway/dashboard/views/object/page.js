@@ -88,14 +88,16 @@ export function objectView(kind, target, signal) {
   const nextTab = successive(signal);
   /** @type {ObjectContext | null} */
   let context = null;
-  let [shownError, listener] = [0, () => {}];
+  let shownError = 0;
+  /** @type {(() => void)[]} */
+  let listeners = [];
 
   const open = (/** @type {KubeObject} */ object) => {
     const available = TABS.filter(({ applies }) => applies?.(object) ?? true);
     const current = available.find(({ id }) => id === route().parameters.get("tab")) ?? TABS[0];
-    listener = () => {};
+    listeners = [];
     const onChange = (/** @type {() => void} */ added) => {
-      listener = added;
+      listeners.push(added);
     };
     const opened = { kind, object, signal: nextTab(), onChange };
     fill(
@@ -133,7 +135,7 @@ export function objectView(kind, target, signal) {
     shownError = 0;
     if (context && context.object.metadata.uid === object.metadata.uid) {
       context.object = object;
-      listener();
+      for (const listener of listeners) listener();
     } else context = open(object);
     const [current, word] = [context, statusOf(object)];
     update(status, word, () => [word && badge(word.text, word.tone)]);
