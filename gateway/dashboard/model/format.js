@@ -75,3 +75,7 @@ export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${
  * @param {T} other
  */
 export const compare = (one, other) => (one < other ? -1 : one > other ? 1 : 0);
+
+/** @type {(one: KubeObject, other: KubeObject) => number} */
+export const newestFirst = (one, other) =>
+  compare(other.metadata.creationTimestamp ?? "", one.metadata.creationTimestamp ?? "");

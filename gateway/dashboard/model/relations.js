@@ -133,6 +133,7 @@ function targets(object) {
       return [...backends.map((backend) => core("Service", backend?.service?.name)), ...secrets];
     }
     case `${GATEWAY_API}/Gateway`:
+    case `${GATEWAY_API}/ListenerSet`:
       return list(spec.listeners).flatMap(({ tls }) =>
         list(tls?.certificateRefs).map((to) => gatewayTarget(to, self, "Secret")),
       );

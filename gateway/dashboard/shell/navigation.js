@@ -42,6 +42,10 @@ export const PAGES = [
   ["Events", "bell", "events"],
   ["Logs", "lines", "logs"],
   ["History", "history", "history"],
+  ["Hosts", "network", "hosts"],
+  ["Backups", "archive", "backups"],
+  ["Certificates", "lock", "certificates"],
+  ["Notifications", "send", "notifications"],
 ];
 
 /** For kinds whose titles do not fit. */
@@ -68,7 +72,8 @@ export function iconOf(kind) {
 
 export function navigation() {
   const first = route().segments[0] ?? "";
-  const current = kindById(first)?.id ?? first;
+  // A custom resource may have the name of a page as its plural.
+  const current = PAGES.some(([, , id]) => id === first) ? first : (kindById(first)?.id ?? first);
   /** @type {(title: string, id: string, name?: Icon) => HTMLElement} */
   const item = (title, id, name) =>
     h(

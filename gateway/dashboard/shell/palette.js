@@ -96,7 +96,7 @@ function picker(label, initial, fallback) {
 }
 
 export function openPalette() {
-  const pages = PAGES.filter(([, , id]) => !kindById(id));
+  const pages = PAGES.filter(([, , id]) => kindById(id)?.id !== id);
   const { input, load } = picker("Search pages, kinds and objects", [
     ...pages.map(([text, icon, id]) => ({
       text,
@@ -135,7 +135,7 @@ export function openNamespacePicker() {
   const { segments } = route();
   // An object stays in its namespace, so its page gives way to its kind's table.
   const target = (/** @type {string} */ ns) =>
-    segments.length > 1 ? href([segments[0]], { ns }) : withParameters({ ns });
+    segments.length > 1 && segments[0] !== "problems" ? href([segments[0]], { ns }) : withParameters({ ns });
   /** @type {(name: string, detail: string) => Choice} */
   const choice = (name, detail) => ({
     text: name || "All namespaces",

@@ -10,10 +10,14 @@ import { fill, h, successive } from "../ui/dom.js";
 import { icon } from "../ui/icons.js";
 import { button, refreshAges } from "../ui/parts.js";
 import { failure, loading, state } from "../ui/states.js";
+import { backupsView } from "../views/backups.js";
+import { certificatesView } from "../views/certificates.js";
 import { createView } from "../views/create.js";
 import { historyView } from "../views/history.js";
+import { hostsView } from "../views/hosts.js";
 import { kindsView } from "../views/kinds.js";
 import { listView } from "../views/list.js";
+import { notificationsView } from "../views/notifications/page.js";
 import { objectView } from "../views/object/page.js";
 import { overview } from "../views/overview.js";
 import { problemsView } from "../views/problems.js";
@@ -31,10 +35,14 @@ const DISCOVERY_MS = 20_000;
 /** @type {Map<string, (signal: AbortSignal) => HTMLElement>} */
 const PAGES = new Map([
   ["", overview],
+  ["backups", backupsView],
+  ["certificates", certificatesView],
   ["create", createView],
   ["history", historyView],
+  ["hosts", hostsView],
   ["kinds", kindsView],
   ["logs", searchView],
+  ["notifications", notificationsView],
   ["problems", problemsView],
 ]);
 
@@ -148,7 +156,8 @@ export function startShell(user, signal) {
 function viewFor(signal) {
   const [id = "", ...rest] = route().segments;
   const [page, kind] = [PAGES.get(id), kindById(id)];
-  if (page) return page(signal);
+  // `certificates/shop/web` is an object of a custom resource with that plural.
+  if (page && (rest.length === 0 || !kind || id === "problems")) return page(signal);
   if (kind && rest.length === 0) return listView(kind, signal);
   if (kind && rest.length === (kind.namespaced ? 2 : 1)) {
     return objectView(kind, kind.namespaced ? { namespace: rest[0], name: rest[1] } : { name: rest[0] }, signal);

@@ -1,6 +1,7 @@
 // Modal dialogs and toasts.
 
 import { fill, h } from "./dom.js";
+import { refreshPanels } from "./panel.js";
 import { button } from "./parts.js";
 import { errorNotice, notice } from "./states.js";
 
@@ -36,7 +37,7 @@ export function modal(label, style, ...content) {
  * @param {boolean} [options.danger]
  * @param {boolean} [options.wide]
  * @param {Child[]} options.content
- * @param {(signal: AbortSignal) => Promise<string>} options.run Returns the message for the toast.
+ * @param {(signal: AbortSignal) => Promise<string>} options.run Returns the message for the toast, if any.
  */
 export function confirm({ title, action, danger, wide, content, run }) {
   const problem = h("div");
@@ -47,7 +48,9 @@ export function confirm({ title, action, danger, wide, content, run }) {
     submit.disabled = true;
     fill(problem);
     try {
-      toast(await run(signal));
+      const message = await run(signal);
+      if (message) toast(message);
+      refreshPanels();
       dialog.close();
     } catch (error) {
       fill(problem, errorNotice(error));

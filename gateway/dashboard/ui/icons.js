@@ -6,6 +6,7 @@ const RING = "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18z";
 
 const PATHS = {
   alert: "M12 4 2.5 20h19zM12 10v4M12 17v.1",
+  archive: "M3 4h18v5H3zM5 9v11h14V9M10 13h4",
   bell: "M6 17v-6a6 6 0 0 1 12 0v6l1.5 1h-15zM10 21h4",
   check: `${RING}M8 12.5l3 3 5-6`,
   chevron: "M9 6l6 6-6 6",
@@ -36,6 +37,7 @@ const PATHS = {
   restart: "M20 12a8 8 0 1 1-2.5-5.8L20 8.5M20 4v4.5h-4.5",
   scale: "M14 4h6v6M20 4l-7 7M10 20H4v-6M4 20l7-7",
   search: "M11 4a7 7 0 1 0 0 14 7 7 0 0 0 0-14zM16 16l5 5",
+  send: "M21 3 3 10l7 4 4 7zM21 3 10 14",
   server: "M4 4h16v7H4zM4 13h16v7H4zM8 7.5h.1M8 16.5h.1",
   shield: "M12 3l8 3v6c0 4-3 7.5-8 9-5-1.5-8-5-8-9V6z",
   sliders: "M4 7h9M17 7h3M4 17h3M11 17h9M15 4v6M9 14v6",

@@ -148,12 +148,18 @@ export function checkbox(label, checked, onChange) {
  * @param {string} chosen
  * @param {(value: string) => void} onChange
  */
-export function select(label, options, chosen, onChange) {
+export function select(label, options, chosen, onChange = () => {}) {
   const items = options.map(([value, text]) => h("option", { value, selected: value === chosen }, text));
   const element = h("select", { "aria-label": label }, ...items);
   element.addEventListener("change", () => onChange(element.value));
   return element;
 }
+
+/**
+ * @param {string} label
+ * @param {HTMLElement} control
+ */
+export const field = (label, control) => h("label", { class: "field" }, label, control);
 
 /**
  * A command with a button that copies it.

@@ -1,31 +1,22 @@
-// The timeline of the problems that the cluster has recorded.
+// The timeline of the problems that the cluster has recorded. Notifications link to one as `#/problems/ID`.
 
 import { poll, request } from "../client/http.js";
+import { ADMINS_ONLY, mayEditNotifications } from "../client/notifications.js";
 import { age, count } from "../model/format.js";
+import { matches, stateOf } from "../model/problems.js";
 import { fixedRange, iso, localSecond, ticks } from "../model/range.js";
 import { href, namespace, route, setParameters } from "../shell/router.js";
 import { h, styled, successive, update } from "../ui/dom.js";
 import { icon } from "../ui/icons.js";
-import { badge, command, facts, heading, link } from "../ui/parts.js";
+import { badge, button, command, facts, heading, link, searchBox } from "../ui/parts.js";
 import { currentRange, rangePicker } from "../ui/range.js";
 import { failure, loading, notice, state } from "../ui/states.js";
+import { askToSilence } from "./notifications/silences.js";
 
 /** @typedef {import("../model/range.js").Span} Span */
-/**
- * @typedef {object} Problem
- * @property {string} id
- * @property {Reference} object
- * @property {"info" | "warning" | "critical"} severity
- * @property {string} began
- * @property {string | null} ended
- * @property {string | null} resolved
- * @property {string | null} silencedUntil
- * @property {number} recurrences
- * @property {Reference[]} affected
- * @property {{ subject: Reference, reason: string, summary: string, cause: string, change: string | null,
- *   next: string | null, restarts: number, evidence?: string[], events?: string[] }} finding
- */
+/** @typedef {import("../model/problems.js").Problem} Problem */
 /** @typedef {{ since: string, cause: string, error: string | null }} Unknown */
+/** @typedef {{ expanded: Set<string>, maySilence: boolean }} View */
 
 const REFRESH_MS = 5000;
 /** The bars of an unchanged list move this often. Redrawing loses the selected text. */
@@ -38,31 +29,84 @@ const TONES = { info: "neutral", warning: "busy", critical: "bad" };
 
 /** @param {AbortSignal} signal */
 export function problemsView(signal) {
-  if (!["range", "from"].some((name) => route().parameters.has(name))) setParameters({ range: "24h" });
+  const [, selected] = route().segments;
+  if (!selected && !["range", "from"].some((name) => route().parameters.has(name))) setParameters({ range: "24h" });
   const list = h("div", { class: "card problem-timeline" }, loading());
   const nextSignal = successive(signal);
-  /** @type {Set<string>} */
-  const expanded = new Set();
+  const permission = mayEditNotifications();
+  /** @type {View} */
+  const view = { expanded: new Set(selected ? [selected] : []), maySilence: false };
+  /** @type {{ items: Problem[], unknown?: Unknown, failingReceivers?: Record<string, string> } | null} */
+  let loaded = null;
+  const searched = () => route().parameters.get("q") ?? "";
+  const draw = () => {
+    if (!loaded) return;
+    const { items, unknown, failingReceivers = {} } = loaded;
+    const range = currentRange();
+    const inRange = items.filter(({ began }) => range.id || Date.parse(began) <= range.until);
+    const shown = selected
+      ? items.filter(({ id }) => id === selected)
+      : inRange.filter((item) => matches(item, searched()));
+    const isFiltered = inRange.length > shown.length;
+    update(
+      list,
+      [shown, isFiltered, unknown, failingReceivers, location.hash, Math.floor(range.until / REDRAW_MS)],
+      () => [
+        unknown && unknownNotice(unknown),
+        ...Object.entries(failingReceivers).map(([name, error]) =>
+          notice("bad", h("a", { href: href(["notifications"]) }, `Receiver ${name}`), ` is failing: ${error}`),
+        ),
+        ...(shown.length > 0
+          ? rows(shown, selected ? spanOf(shown[0]) : range, view)
+          : [!unknown && absence(selected, isFiltered)]),
+      ],
+    );
+  };
   const follow = () => {
     const signal = nextSignal();
     const load = async () => {
-      const range = currentRange();
-      const query = { namespace: namespace(), since: iso(range.since) };
-      /** @type {{ items: Problem[], unknown?: Unknown }} */
-      const { items, unknown } = await request("/kubus/v1/problems", { query, signal });
-      const shown = items.filter(({ began }) => range.id || Date.parse(began) <= range.until);
-      update(list, [shown, unknown, location.hash, Math.floor(range.until / REDRAW_MS)], () => [
-        ...(unknown ? [unknownNotice(unknown)] : []),
-        ...(unknown && shown.length === 0 ? [] : rows(shown, range, expanded)),
-      ]);
+      const query = { namespace: namespace(), since: iso(selected ? 0 : currentRange().since) };
+      view.maySilence = await permission;
+      loaded = await request("/kubus/v1/problems", { query, signal });
+      draw();
     };
-    poll(REFRESH_MS, signal, load, (error) =>
-      update(list, error.message, () => [failure(error, "Select one of your namespaces.")]),
-    );
+    poll(REFRESH_MS, signal, load, (error) => {
+      loaded = null;
+      update(list, error.message, () => [failure(error, "Select one of your namespaces.")]);
+    });
   };
   follow();
+  const search = (/** @type {string} */ q) => {
+    setParameters({ q });
+    draw();
+  };
   const scope = `By root cause, in ${namespace() || "all namespaces"}`;
-  return h("div", { class: "page" }, heading("Problems", scope, rangePicker(follow)), list);
+  const title = selected
+    ? heading("Problem", selected, h("a", { class: "button", href: href(["problems"]) }, "All problems"))
+    : heading(
+        "Problems",
+        scope,
+        searchBox("Search objects, causes and states", searched(), search),
+        rangePicker(follow),
+      );
+  return h("div", { class: "page" }, title, list);
+}
+
+/**
+ * @param {string | undefined} selected
+ * @param {boolean} isFiltered
+ */
+function absence(selected, isFiltered) {
+  if (selected) return state("search", "Problem not found", "It is in another namespace, or is no longer kept.");
+  if (isFiltered) return state("search", "No problems match", "Try fewer words, or a longer time.");
+  return state("check", "No problems in this time");
+}
+
+/** @type {(problem: Problem) => Span} */
+function spanOf(problem) {
+  const began = Date.parse(problem.began);
+  // The browser's clock may be behind the cluster's.
+  return { since: began - LEAD_MS, until: Math.max(began, endOf(problem)) };
 }
 
 /** @param {Unknown} unknown */
@@ -77,10 +121,9 @@ const percent = (time, { since, until }) => Math.max(0, Math.min(100, (100 * (ti
 /**
  * @param {Problem[]} problems
  * @param {Span} range
- * @param {Set<string>} expanded
+ * @param {View} view
  */
-function rows(problems, range, expanded) {
-  if (problems.length === 0) return [state("check", "No problems in this time")];
+function rows(problems, range, { expanded, maySilence }) {
   const labels = ticks(range).map(({ time, text }) =>
     styled(h("span", {}, text), { left: `${percent(time, range)}%` }),
   );
@@ -92,7 +135,7 @@ function rows(problems, range, expanded) {
       "details",
       { class: "problem", open: expanded.has(problem.id) },
       summary(problem, range),
-      details(problem),
+      details(problem, maySilence),
     );
     element.addEventListener("toggle", () => (element.open ? expanded.add(problem.id) : expanded.delete(problem.id)));
     return element;
@@ -111,8 +154,8 @@ const endOf = ({ ended }) => (ended ? Date.parse(ended) : Date.now());
  * @param {Span} range
  */
 function summary(problem, range) {
-  const { object, severity, began, ended, resolved, silencedUntil, finding } = problem;
-  const status = resolved ? "Resolved" : ended ? "Recovering" : silencedUntil ? "Silenced" : "Open";
+  const { object, severity, began, ended, finding } = problem;
+  const status = stateOf(problem);
   const tone = ended ? "good" : TONES[severity];
   const end = percent(endOf(problem), range);
   const bar = styled(h("i", { class: TONES[severity] }), {
@@ -127,7 +170,7 @@ function summary(problem, range) {
     h(
       "div",
       {},
-      h("div", { class: "subject" }, link(object, object.name), where),
+      h("div", { class: "subject" }, subjectLink(object), where),
       h("p", {}, `${finding.reason} · ${severity} · ${age(began, endOf(problem))}`),
     ),
     badge(status, tone),
@@ -136,8 +179,33 @@ function summary(problem, range) {
   );
 }
 
-/** @param {Problem} problem */
-function details(problem) {
+/**
+ * A check or a receiver is no object, even if a custom resource has its kind.
+ * @param {Reference} subject
+ */
+const subjectLink = (subject) => (subject.apiVersion ? link(subject, subject.name) : h("strong", {}, subject.name));
+
+/** @param {string} id */
+const problemLink = (id) => h("a", { href: href(["problems", id]) }, id);
+
+/**
+ * @param {Problem} problem
+ * @param {boolean} maySilence
+ */
+function silenceActions(problem, maySilence) {
+  const silence = Object.assign(
+    button("Silence", () => askToSilence(problem), { icon: "pause" }),
+    { disabled: !maySilence },
+  );
+  const all = problem.silencedUntil && h("a", { href: href(["notifications"]) }, "Show silences");
+  return h("div", { class: "actions" }, silence, maySilence ? all : h("small", {}, ADMINS_ONLY));
+}
+
+/**
+ * @param {Problem} problem
+ * @param {boolean} maySilence
+ */
+function details(problem, maySilence) {
   const { finding } = problem;
   const time = (/** @type {string | null} */ text) => text && localSecond(Date.parse(text));
   const lines = (/** @type {string[] | undefined} */ texts) =>
@@ -148,6 +216,7 @@ function details(problem) {
     ["Preceded by", finding.change],
     ["Began", time(problem.began)],
     ["Ended", time(problem.ended)],
+    ["Continues as", problem.supersededBy && problemLink(problem.supersededBy)],
     ["Came back", problem.recurrences > 0 && count(problem.recurrences, "time")],
     ["Silence ends", time(problem.silencedUntil)],
     ["Affects", h("div", { class: "problem-links" }, ...problem.affected.map((object) => link(object)))],
@@ -156,7 +225,8 @@ function details(problem) {
     ["Events", lines(finding.events)],
     ["At that time", surroundings(problem)],
     ["Next step", !problem.ended && finding.next && command(finding.next)],
-    ["ID", problem.id],
+    ["Notifications", !problem.resolved && silenceActions(problem, maySilence)],
+    ["ID", problemLink(problem.id)],
   ]);
 }
 

@@ -50,15 +50,21 @@ pub(super) async fn why(user: &User, path: &str) -> Result<Value, ApiError> {
 
 /// Everything unhealthy in a namespace, or in the cluster if `namespace` is empty.
 pub(super) async fn problems(user: &User, namespace: &str) -> Result<Value, ApiError> {
-    if !namespace.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
-        return Err(ApiError::new(Reason::BadRequest, format!("{namespace:?} is not a namespace name")));
-    }
+    check_namespace(namespace)?;
     user.require_authenticated().await?;
     let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
     limited(async { Ok(json!(kubus_why::problems(user, namespace).await)) }).await
 }
 
-async fn limited(work: impl Future<Output = Result<Value, ApiError>>) -> Result<Value, ApiError> {
+/// Fails for a text that would change the API path which it becomes a part of.
+pub(super) fn check_namespace(namespace: &str) -> Result<(), ApiError> {
+    if !namespace.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        return Err(ApiError::new(Reason::BadRequest, format!("{namespace:?} is not a namespace name")));
+    }
+    Ok(())
+}
+
+pub(super) async fn limited(work: impl Future<Output = Result<Value, ApiError>>) -> Result<Value, ApiError> {
     let in_turn = async {
         let _permit = RUNNING.acquire().await;
         work.await

@@ -4,8 +4,10 @@
 mod assets;
 mod authenticate;
 mod browser;
+mod certificates;
 mod diagnosis;
 mod manifest;
+mod notifications;
 mod seal;
 mod session;
 mod user;
@@ -33,6 +35,8 @@ const SESSION_PATH: &str = "/dashboard/api/session";
 const WHY_PATH: &str = "/dashboard/api/why";
 const PROBLEMS_PATH: &str = "/dashboard/api/problems";
 const MANIFEST_PATH: &str = "/dashboard/api/manifest";
+const CERTIFICATES_PATH: &str = "/dashboard/api/certificates";
+const NOTIFICATIONS_PATH: &str = "/dashboard/api/notifications";
 const API_PREFIX: &str = "/dashboard/api/";
 
 /// The body of a sign-in request.
@@ -114,7 +118,20 @@ async fn api(
             user.require_authenticated().await?;
             Ok(json_response(&manifest::object(&body::read(content).await?.bytes)?))
         }
-        (_, TICKETS_PATH | SESSION_PATH | WHY_PATH | PROBLEMS_PATH | MANIFEST_PATH) => Err(route::not_allowed()),
+        (Method::GET, CERTIFICATES_PATH) => {
+            Ok(json_response(&certificates::list(&user, parameter("namespace"), parameter("name")).await?))
+        }
+        (Method::GET, NOTIFICATIONS_PATH) => Ok(json_response(&notifications::list(&user).await?)),
+        // Not POST, which another site's form could send through a proxy that adds credentials.
+        (Method::PATCH, NOTIFICATIONS_PATH) => {
+            user.require_authenticated().await?;
+            Ok(json_response(&notifications::edit(&user, &body::read(content).await?.bytes).await?))
+        }
+        (
+            _,
+            TICKETS_PATH | SESSION_PATH | WHY_PATH | PROBLEMS_PATH | MANIFEST_PATH | CERTIFICATES_PATH
+            | NOTIFICATIONS_PATH,
+        ) => Err(route::not_allowed()),
         _ => Err(not_found()),
     }
 }

@@ -55,9 +55,19 @@ impl User {
         Ok(response)
     }
 
-    /// Reads a path. A status code of 400 or above becomes an error.
     pub(super) async fn get(&self, path: &str) -> Result<Value, ApiError> {
-        let response = self.send(ApiRequest::new(Method::Get, path)).await?;
+        self.call(ApiRequest::new(Method::Get, path)).await
+    }
+
+    pub(super) async fn write(&self, method: Method, path: &str, object: &Value) -> Result<Value, ApiError> {
+        let body = codec::encode(object).map_err(|error| ApiError::new(Reason::InternalError, error.to_string()))?;
+        self.call(ApiRequest { body: body.into(), ..ApiRequest::new(method, path) }).await
+    }
+
+    /// Returns the decoded response. A status code of 400 or above becomes an error.
+    pub(super) async fn call(&self, request: ApiRequest) -> Result<Value, ApiError> {
+        let path = request.path.clone();
+        let response = self.send(request).await?;
         let value = match response.content_type.as_str() {
             "" => codec::decode(&response.body).map_err(|error| error.to_string()),
             _ => serde_json::from_slice(&response.body).map_err(|error| error.to_string()),

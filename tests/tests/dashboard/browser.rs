@@ -143,6 +143,40 @@ impl Browser {
         ));
     }
 
+    /// Replaces the text of a dialog's field.
+    #[track_caller]
+    pub fn fill(&self, label: &str, text: &str) {
+        self.click("dialog label", label);
+        self.script("document.activeElement.select()");
+        self.keys(text);
+    }
+
+    /// Fails if a phone would have to scroll the page sideways, or if the labels of its time axis would overlap.
+    #[track_caller]
+    pub fn assert_fits_phone(&self) {
+        let emulate = |command: &str, parameters: Value| {
+            self.must(
+                "POST",
+                "/goog/cdp/execute",
+                &json!({"cmd": format!("Emulation.{command}"), "params": parameters}),
+            )
+        };
+        emulate(
+            "setDeviceMetricsOverride",
+            json!({"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": false}),
+        );
+        let faults = self.script(
+            "const all = (selector) => [...document.querySelectorAll(selector)].filter((found) => found.checkVisibility());
+             const box = (element) => element.getBoundingClientRect();
+             const wide = all('main, .panel, .records .plain, dialog').filter((found) => found.scrollWidth > found.clientWidth);
+             const overlapping = all('.problem-track > span')
+                .filter((label, at, labels) => at > 0 && box(label).left < box(labels[at - 1]).right);
+             return [innerWidth, ...[...wide, ...overlapping].map((found) => found.textContent)]",
+        );
+        assert_eq!(faults, json!([360]));
+        emulate("clearDeviceMetricsOverride", json!({}));
+    }
+
     /// Exceptions and policy violations since the last call. Failed requests are expected, and left out.
     pub fn script_errors(&self) -> Vec<String> {
         let entries = self.must("POST", "/se/log", &json!({"type": "browser"}));

@@ -1,6 +1,7 @@
 //! The dashboard in Chromium, against a real cluster.
 
 mod browser;
+mod operations;
 mod sessions;
 
 use browser::{Browser, ENTER};

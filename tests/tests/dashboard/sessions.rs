@@ -8,6 +8,7 @@ const HOST: &str = "host: gateway.test";
 const OWN: &str = "origin: https://gateway.test";
 const FOREIGN: &str = "origin: https://gateway.test:8443";
 const SESSION: &str = "/dashboard/api/session";
+const NOTIFICATIONS: &str = "/dashboard/api/notifications";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 fn ticket(cluster: &Cluster, flags: &str) -> Value {
@@ -44,6 +45,8 @@ async fn a_session_has_its_users_permissions_and_serves_only_its_own_page() {
     assert!(page.header("content-security-policy").starts_with("default-src 'none'; script-src 'self';"));
     assert_eq!(browser.ask("POST", "/dashboard/api/tickets", &[], "").await.code, 401);
     assert_eq!(browser.get("/dashboard/api/problems").await.code, 401);
+    assert_eq!(browser.get("/dashboard/api/certificates").await.code, 401);
+    assert_eq!(browser.get(NOTIFICATIONS).await.code, 403);
     assert_eq!(browser.get("/dashboard/api/why?path=/api/v1/namespaces/default").await.code, 403);
 
     let link = ticket(&cluster, "");
@@ -63,6 +66,9 @@ async fn a_session_has_its_users_permissions_and_serves_only_its_own_page() {
         ("GET", &watch, [&socket[..], &[token, cookie, OWN]].concat(), 101),
         ("GET", &watch, [&socket[..], &[token, cookie, FOREIGN]].concat(), 403),
         ("GET", "/api/v1/namespaces/default/services/kubernetes/proxy/", vec![token, cookie], 403),
+        ("PATCH", NOTIFICATIONS, vec![token, cookie, FOREIGN], 403),
+        ("POST", NOTIFICATIONS, vec![token, cookie, OWN], 405),
+        ("GET", "/dashboard/api/certificates?namespace=default&name=a/b", vec![token, cookie], 400),
         ("POST", "/dashboard/api/tickets", vec![token, cookie, OWN], 403),
     ] {
         let response = browser.ask(method, path, &[&[HOST], &headers[..]].concat(), "").await;

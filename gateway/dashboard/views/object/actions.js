@@ -1,4 +1,4 @@
-// Scale, restart, cordon, drain, run, suspend and delete.
+// Scale, restart, cordon, drain, run, suspend, expand, move and delete.
 
 import { objectPath } from "../../client/discovery.js";
 import { ApiError, request, requestExact } from "../../client/http.js";
@@ -9,8 +9,9 @@ import { manualJob } from "../../model/jobs.js";
 import { href } from "../../shell/router.js";
 import { confirm, toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
-import { button, requiring } from "../../ui/parts.js";
+import { button, field, requiring } from "../../ui/parts.js";
 import { notice } from "../../ui/states.js";
+import { askToExpand, askToMove } from "../claim/actions.js";
 import { askToDrain } from "./drain.js";
 
 export const RESTARTABLE = ["deployments.apps", "statefulsets.apps", "daemonsets.apps"];
@@ -104,7 +105,7 @@ export function actionsFor(context) {
     confirm({
       title: `Scale ${name}`,
       action: "Scale",
-      content: [h("label", { class: "field" }, `Replicas (now ${current})`, input), warning],
+      content: [field(`Replicas (now ${current})`, input), warning],
       run,
     });
     input.select();
@@ -154,7 +155,11 @@ export function actionsFor(context) {
 
   const [isNode, isCordoned] = [kind.id === "nodes", Boolean(object.spec?.unschedulable)];
   const [isCronJob, isSuspended] = [kind.id === "cronjobs.batch", Boolean(object.spec?.suspend)];
+  const isClaim = kind.id === "persistentvolumeclaims";
   return [
+    isClaim && action("Expand", "scale", allowed("patch"), () => askToExpand(context.object)),
+    isClaim &&
+      action("Move", "drain", can({ verb: "patch", resource: "persistentvolumes" }), () => askToMove(context.object)),
     isCronJob &&
       action("Run now", "play", can({ verb: "create", group: "batch", resource: "jobs", namespace }), runNow),
     isCronJob &&

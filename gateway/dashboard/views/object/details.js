@@ -1,6 +1,7 @@
 // The facts and tables that an object's summary shows for its kind.
 
 import { kindById } from "../../client/discovery.js";
+import { sizeOf } from "../../model/claims.js";
 import { containersOf, environmentOf, mountsOf, podSpecOf } from "../../model/containers.js";
 import { bytes, quantity } from "../../model/format.js";
 import { appLinks } from "../../model/links.js";
@@ -82,7 +83,11 @@ function kindFacts(kind, object) {
       return [
         ["Volume", named("PersistentVolume", spec.volumeName)],
         ["Storage class", named("StorageClass", spec.storageClassName)],
-        ["Size", status.capacity?.storage ?? spec.resources?.requests?.storage],
+        ["Size", sizeOf(object)],
+        [
+          "Expanding to",
+          quantity(spec.resources?.requests?.storage) > quantity(sizeOf(object)) && spec.resources.requests.storage,
+        ],
         ["Access modes", joined(spec.accessModes)],
       ];
     case "namespaces":

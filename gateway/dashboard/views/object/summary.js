@@ -8,6 +8,8 @@ import { fill, h, update } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 import { badge, card } from "../../ui/parts.js";
 import { notice } from "../../ui/states.js";
+import { certificatesPanel } from "../certificates.js";
+import { claimPanels } from "../claim/summary.js";
 import { liveTable } from "../list.js";
 import { HEALTH_TONES, reportDetails } from "../report.js";
 import { podCharts, usageCharts } from "../usage.js";
@@ -36,7 +38,9 @@ export function summaryTab(context) {
     diagnosis(context),
     membersCard(context),
     kind.id === "nodes" && usageCard(context),
+    ...(kind.id === "persistentvolumeclaims" ? claimPanels(context) : []),
     upper,
+    certificatesPanel(context),
     kind.id === "pods" && podUsageCard(context),
     podsCard(context.object, signal),
     lower,
