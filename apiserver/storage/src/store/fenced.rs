@@ -8,11 +8,15 @@ use crate::history::Author;
 use crate::state::{Action, Key, Op, Outcome, Require, State, Transaction};
 use kubus_proto::kinds::lease;
 use kubus_proto::request::FencingToken;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Namespace of the leader election Leases.
 const NAMESPACE: &str = "kube-system";
 /// Maximum number of attempts. An attempt fails if the Lease was renewed meanwhile, which happens once a second.
 const ATTEMPTS: usize = 16;
+/// Shorter than the time between the commit of one renewal and the proposal of the next.
+const RENEWAL_POLL: Duration = Duration::from_millis(1);
 
 /// Proposes `transactions` on the condition that the fencing token `holding` is still valid.
 pub async fn propose(
@@ -31,7 +35,8 @@ pub async fn propose_as(
     transactions: Vec<Transaction>,
 ) -> Result<Vec<Outcome>, StoreError> {
     let mut outcomes: Vec<Option<Outcome>> = vec![None; transactions.len()];
-    for _ in 0..ATTEMPTS {
+    for attempt in 0..ATTEMPTS {
+        let began = Instant::now();
         let check = check(store, holding).await?;
         let left: Vec<usize> = (0..outcomes.len()).filter(|at| outcomes[*at].is_none()).collect();
         let guarded = left.iter().map(|at| {
@@ -45,8 +50,22 @@ pub async fn propose_as(
         if outcomes.iter().all(Option::is_some) {
             return Ok(outcomes.into_iter().flatten().collect());
         }
+        if attempt > 0 {
+            wait_for_renewal(store, &check.key, began.elapsed()).await;
+        }
     }
     Err(StoreError::Unavailable("the Lease changed during every attempt at a fenced write".to_owned()))
+}
+
+/// When a commit takes longer than the renewal interval, a renewal is nearly always in flight. Only a write that is proposed
+/// right after one commits gets ahead of the next.
+async fn wait_for_renewal(store: &dyn Consensus, lease: &Key, timeout: Duration) {
+    let revision = || store.state().get(lease).map(|lease| lease.revision);
+    let before = revision();
+    let deadline = Instant::now() + timeout;
+    while revision() == before && Instant::now() < deadline {
+        tokio::time::sleep(RENEWAL_POLL).await;
+    }
 }
 
 /// Verifies the Lease's holder, and returns a check that fails once the Lease is renewed or taken over.
@@ -122,6 +141,7 @@ mod tests {
     struct Busy {
         store: Arc<Local>,
         holders: std::sync::Mutex<Vec<&'static str>>,
+        commit_time: Duration,
     }
 
     impl Consensus for Busy {
@@ -133,6 +153,7 @@ mod tests {
         }
         fn propose(&self, transactions: Vec<Transaction>) -> BoxFuture<'_, Result<Vec<Outcome>, StoreError>> {
             async move {
+                tokio::time::sleep(self.commit_time).await;
                 let next = self.holders.lock().expect("lock").pop();
                 if let Some(holder) = next {
                     renew(&self.store, holder).await;
@@ -155,6 +176,23 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn write_commits_between_slow_consecutive_renewals() {
+        let holding = FencingToken { lease: "kube-scheduler".to_owned(), holder: "a".to_owned() };
+        let commit_time = Duration::from_secs(2);
+        let store = Arc::new(Local::default());
+        let slow = Busy { store: store.clone(), holders: std::sync::Mutex::default(), commit_time };
+        tokio::spawn(async move {
+            loop {
+                renew(&store, "a").await;
+                tokio::time::sleep(commit_time + Duration::from_millis(10)).await;
+            }
+        });
+        tokio::time::sleep(commit_time / 2).await;
+        let outcomes = propose(&slow, &holding, vec![write("one", Require::absent())]).await.expect("written");
+        assert!(matches!(outcomes[..], [Outcome::Done { .. }]));
+    }
+
     #[tokio::test]
     async fn who_has_lost_its_lease_writes_nothing() {
         let holding = FencingToken { lease: "kube-scheduler".to_owned(), holder: "a".to_owned() };
@@ -172,7 +210,8 @@ mod tests {
                 renew(&store, before).await;
             }
             let case = format!("{before:?} {meanwhile:?}");
-            let busy = Busy { store: store.clone(), holders: std::sync::Mutex::new(meanwhile) };
+            let busy =
+                Busy { store: store.clone(), holders: std::sync::Mutex::new(meanwhile), commit_time: Duration::ZERO };
             let transactions = vec![write("one", Require::absent()), write("two", Require::revision(99))];
             match propose(&busy, &holding, transactions).await {
                 Ok(outcomes) => {
