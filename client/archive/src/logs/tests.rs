@@ -353,9 +353,15 @@ fn follow_returns_each_line_once_despite_late_lines_outages_and_restarts() {
 fn silent_pod_is_the_last_of_its_name_after_a_restart() {
     let (directory, store) = temporary_store();
     append(&store, "task", &numbered(1..2));
-    let pod = PodInfo { name: "task".into(), uid: "later".into(), created_ms: 5_000, ..PodInfo::default() };
+    let pod = PodInfo {
+        namespace: "shop".into(),
+        name: "task".into(),
+        uid: "later".into(),
+        created_ms: 5_000,
+        ..PodInfo::default()
+    };
     store.source("later", SourceInfo { pod: Arc::new(pod), ..SourceInfo::default() }).finish().expect("saved");
     store.maintain(1_401 * SECOND).expect("maintained");
     let store = LogStore::open(directory.path(), LIMITS).expect("a store");
-    assert_eq!(page(&store, "pod=task").last_pod.expect("a pod").uid, "later");
+    assert_eq!(page(&store, "namespace=shop&pod=task").last_pod.expect("a pod").uid, "later");
 }
