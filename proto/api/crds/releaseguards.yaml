@@ -96,7 +96,7 @@ spec:
                   type: object
                   properties:
                     namespace: {type: string, description: The route's namespace.}
-                    route: {type: string, description: Such as `ingress/shop`.}
+                    route: {type: string, description: Such as ingress/shop.}
                     service: {type: string, description: Its backend.}
                     requests: {type: integer, description: The number of its last requests.}
                     failed: {type: integer, description: How many of those failed or got no response.}
