@@ -277,6 +277,19 @@ fn restarts_back_off_ten_seconds_doubling_and_say_so() {
 }
 
 #[test]
+fn previous_log_stays_available_while_a_container_restarts() {
+    let mut story = Story::running(one("Always"));
+    let view = |story: &Story| crate::pod::view::View::of(&story.state).containers.remove(0);
+    let first_id = view(&story).id;
+    story.ended("c", 0, 1);
+    story.at(60, Event::Tick);
+    story.fetched(0);
+    assert!(matches!(story.state.containers[0].run, crate::pod::state::Run::Starting));
+    assert!(first_id.is_some());
+    assert_eq!(view(&story).previous_id, first_id);
+}
+
+#[test]
 fn a_pod_that_is_done_keeps_its_dead_containers_and_loses_its_sandbox() {
     for (policy, code, phase, reason) in [
         ("Never", 0, "Succeeded", "Completed"),

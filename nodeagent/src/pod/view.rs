@@ -72,8 +72,7 @@ fn view(c: &ContainerState, tty: bool) -> ContainerView {
     let previous_id = match &c.run {
         // A container that waits to be started again shows its end as the last one.
         Run::Ended(ended) if c.waiting.is_some() => last(Some(ended)),
-        Run::Running(_) | Run::Ended(_) => last(c.last.as_ref()),
-        Run::Idle | Run::Starting => None,
+        _ => last(c.last.as_ref()),
     };
     ContainerView {
         name: c.name.clone(),
