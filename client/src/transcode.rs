@@ -4,6 +4,11 @@ use bytes::Bytes;
 use kubus_proto::codec;
 use kubus_proto::msgpack::{Reader, Token};
 
+/// The marker of an empty string. A shorter string than [`WINDOW_BYTES`] adds its length to it.
+const EMPTY_STRING: u8 = 0xa0;
+/// Short strings are checked and copied in a window of this size, which needs neither a loop nor a call.
+const WINDOW_BYTES: usize = 32;
+
 /// Converts JSON to MessagePack. Fails unless the input is exactly one document.
 pub fn json_to_msgpack(json: &[u8]) -> Result<Bytes, serde_json::Error> {
     let mut reader = serde_json::Deserializer::from_slice(json);
@@ -26,7 +31,12 @@ pub fn append_json(msgpack: &[u8], out: &mut Vec<u8>) -> Result<(), serde_json::
 
 /// Appends the next value without serde's indirection. Returns `None` for input that [`append_any`] must handle: binary
 /// data, keys that are not strings, deep nesting and errors.
+#[inline(always)]
 fn append_plain(reader: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
+    append_short_text(reader, out).or_else(|| append_token(reader, out, depth))
+}
+
+fn append_token(reader: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
     match reader.token()? {
         Token::Text(text) => append_text(text, out)?,
         Token::Nil => out.extend_from_slice(b"null"),
@@ -50,7 +60,7 @@ fn append_plain(reader: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Opt
                 if position > 0 {
                     out.push(b',');
                 }
-                append_text(reader.text()?, out)?;
+                append_short_text(reader, out).or_else(|| append_text(reader.text()?, out))?;
                 out.push(b':');
                 append_plain(reader, out, depth.checked_sub(1)?)?;
             }
@@ -61,9 +71,35 @@ fn append_plain(reader: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Opt
     Some(())
 }
 
+/// Whether a byte needs an escape, or a check that it is UTF-8.
+fn is_special(byte: u8) -> bool {
+    !(b' '..0x80).contains(&byte) | (byte == b'"') | (byte == b'\\')
+}
+
+/// Appends the next value if it is a short string without special bytes, as most of an object is.
+#[inline(always)]
+fn append_short_text(reader: &mut Reader<'_>, out: &mut Vec<u8>) -> Option<()> {
+    let (marker, rest) = reader.rest().split_first()?;
+    let length = marker.wrapping_sub(EMPTY_STRING);
+    let window = rest.first_chunk::<WINDOW_BYTES>().filter(|_| usize::from(length) < WINDOW_BYTES)?;
+    let mut has_special = false;
+    for (position, byte) in (0..).zip(window) {
+        has_special |= (position < length) & is_special(*byte);
+    }
+    if has_special {
+        return None;
+    }
+    out.push(b'"');
+    let end = out.len() + usize::from(length);
+    out.extend_from_slice(window);
+    out.truncate(end);
+    out.push(b'"');
+    *reader = Reader::new(&rest[length.into()..]);
+    Some(())
+}
+
 fn append_text(text: &[u8], out: &mut Vec<u8>) -> Option<()> {
     // Without an early exit, the compiler vectorizes this loop.
-    let is_special = |byte: u8| !(b' '..0x80).contains(&byte) | (byte == b'"') | (byte == b'\\');
     if text.iter().fold(false, |found, byte| found | is_special(*byte)) {
         return serde_json::to_writer(out, std::str::from_utf8(text).ok()?).ok();
     }
