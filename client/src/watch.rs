@@ -192,7 +192,8 @@ fn open_with<'a>(
             }
             Err(error) => return Err(error),
         };
-        let events = futures::stream::unfold(session, |mut session| async move {
+        // Boxed, or the stream would copy the session twice for each event.
+        let events = futures::stream::unfold(Box::new(session), |mut session| async move {
             session.next().await.map(|event| (event, session))
         });
         let events = match served {

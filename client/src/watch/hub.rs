@@ -5,7 +5,7 @@ use crate::bus::transport::Subscription;
 use crate::{Bus, BusError, transcode};
 use bytes::Bytes;
 use futures::StreamExt;
-use kubus_proto::event::Change;
+use kubus_proto::event::{Change, Selectable};
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use tokio::sync::{Mutex, broadcast};
@@ -23,9 +23,15 @@ pub struct Shared {
     /// The change as received.
     pub(crate) change: Change,
     json: OnceLock<Option<Bytes>>,
+    /// The object's labels and fields, once a watch has needed them.
+    pub(super) selectable: OnceLock<Selectable>,
 }
 
 impl Shared {
+    fn new(change: Change) -> Self {
+        Self { change, json: OnceLock::new(), selectable: OnceLock::new() }
+    }
+
     /// The object as JSON; `None` if it cannot be converted.
     pub(crate) fn json(&self) -> Option<&Bytes> {
         self.json.get_or_init(|| transcode::msgpack_to_json(&self.change.object).ok()).as_ref()
@@ -121,7 +127,7 @@ async fn pump(mut messages: Subscription, sender: broadcast::Sender<Arc<Slot>>) 
     let mut buffer = Buffer { sender, slots: VecDeque::new(), bytes: 0 };
     while let Some(message) = messages.next().await {
         let notification = match Change::decode(&message.payload) {
-            Ok(change) => Notification::Change(Arc::new(Shared { change, json: OnceLock::new() })),
+            Ok(change) => Notification::Change(Arc::new(Shared::new(change))),
             Err(error) => {
                 tracing::warn!(%error, subject = %message.subject, "failed to decode a change");
                 Notification::Missed
@@ -163,7 +169,7 @@ mod tests {
         let (change, before, object) = (ChangeType::Added, None, Bytes::new());
         let change =
             Change { revision, previous: 0, previous_in_scope: 0, change, namespace, name, scope, before, object };
-        Notification::Change(Arc::new(Shared { change, json: OnceLock::new() }))
+        Notification::Change(Arc::new(Shared::new(change)))
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(super) fn events(plan: &Plan, part: &Bytes) -> Result<(Vec<Raw>, u64), BusEr
     let Changes { changes, revision, .. } = Changes::decode(part)?;
     let mut events = Vec::with_capacity(changes.len());
     for change in changes {
-        if selection::select(plan, &change)?.is_some() {
+        if selection::select(plan, &change, &std::sync::OnceLock::new())?.is_some() {
             let (revision, object) = (change.revision, change.object);
             events.push(Raw { event: EventType::Added, revision, object, shared: None });
         }

@@ -4,18 +4,16 @@ use super::EventType;
 use super::plan::{Departures, Plan};
 use kubus_proto::codec::{self, CodecError};
 use kubus_proto::event::{Change, ChangeType, Selectable};
+use kubus_proto::msgpack::Reader;
+use std::sync::OnceLock;
 
 /// Whether the watcher must fetch `change` from an API server. The bus carries a custom resource in its storage version, and
 /// only an API server can convert it, or its previous state for a field selector.
 pub(super) fn needs_conversion(plan: &Plan, change: &Change) -> bool {
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Head {
-        api_version: String,
-    }
+    let api_version = || Reader::new(&change.object).at(&["apiVersion"])?.text();
     kubus_proto::kinds::custom::of(plan.row).is_some()
         && (plan.fields.paths().any(|path| !path.starts_with("metadata."))
-            || codec::decode::<Head>(&change.object).is_ok_and(|head| head.api_version != plan.row.api_version()))
+            || api_version().is_some_and(|version| version != plan.row.api_version().as_bytes()))
 }
 
 /// Whether the `event` for `change` needs the previous object, which only an API server has.
@@ -25,8 +23,13 @@ pub(super) fn needs_previous(plan: &Plan, change: &Change, event: Option<EventTy
         && change.change == ChangeType::Modified
 }
 
-/// The event type of `change` under `plan`; `None` if it is not selected before or after.
-pub(super) fn select(plan: &Plan, change: &Change) -> Result<Option<EventType>, CodecError> {
+/// The event type of `change` under `plan`; `None` if it is not selected before or after. All watches of a change
+/// share `decoded`, so that its object is decoded once.
+pub(super) fn select(
+    plan: &Plan,
+    change: &Change,
+    decoded: &OnceLock<Selectable>,
+) -> Result<Option<EventType>, CodecError> {
     if !plan.namespace.is_empty() && plan.namespace != change.namespace
         || !plan.name.is_empty() && plan.name != change.name
         || plan.fields.required("metadata.namespace").is_some_and(|namespace| namespace != change.namespace)
@@ -45,7 +48,7 @@ pub(super) fn select(plan: &Plan, change: &Change) -> Result<Option<EventType>, 
     };
     let after = change.change != ChangeType::Deleted
         && if inside {
-            matches(&plan.row.selectable(&codec::decode(&change.object)?))
+            matches(selectable(plan, change, decoded)?)
         } else {
             plan.scope.as_ref().is_none_or(|scope| *scope == change.scope)
         };
@@ -55,6 +58,19 @@ pub(super) fn select(plan: &Plan, change: &Change) -> Result<Option<EventType>, 
         (_, true, false) => Some(EventType::Deleted),
         (_, false, false) => None,
     })
+}
+
+/// The versions of a custom resource differ in their fields, but a watch that selects by those [`needs_conversion`].
+fn selectable<'a>(
+    plan: &Plan,
+    change: &Change,
+    decoded: &'a OnceLock<Selectable>,
+) -> Result<&'a Selectable, CodecError> {
+    if let Some(known) = decoded.get() {
+        return Ok(known);
+    }
+    let object = codec::decode(&change.object)?;
+    Ok(decoded.get_or_init(|| plan.row.selectable(&object)))
 }
 
 #[cfg(test)]
@@ -121,8 +137,11 @@ mod tests {
         ] {
             let path = kubus_proto::path::ResourcePath::parse(path).expect(path);
             let plan = Plan::parse(path, query).expect(query);
-            let got = select(&plan, &change(before, after)).expect("select");
-            assert_eq!(got, expected, "{query}: {before:?} -> {after:?}");
+            let decoded = OnceLock::new();
+            for watch in ["first", "second"] {
+                let got = select(&plan, &change(before, after), &decoded).expect("select");
+                assert_eq!(got, expected, "{watch} watch with {query}: {before:?} -> {after:?}");
+            }
         }
     }
 }

@@ -16,7 +16,7 @@ use kubus_proto::event::{Bookmark, Change, Changes, ScopeBookmark};
 use kubus_proto::{ApiError, Reason, codec, subject, typed};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -226,7 +226,7 @@ impl Session {
             return Ok(());
         }
         let change = &shared.change;
-        let event = selection::select(&self.plan, change).map_err(BusError::from)?;
+        let event = selection::select(&self.plan, change, &shared.selectable).map_err(BusError::from)?;
         if selection::needs_conversion(&self.plan, change) || selection::needs_previous(&self.plan, change, event) {
             self.tracker.prove(revision);
             return Ok(());
@@ -292,7 +292,7 @@ impl Session {
         changes.changes.sort_by_key(|change| change.revision);
         for change in changes.changes {
             if self.tracker.replayed(change.revision) {
-                let event = selection::select(&self.plan, &change).map_err(BusError::from)?;
+                let event = selection::select(&self.plan, &change, &OnceLock::new()).map_err(BusError::from)?;
                 self.offer(event, &change, None);
             }
         }
