@@ -18,9 +18,9 @@ const MIN_VERSION: [u32; 3] = [2, 10, 10];
 /// User name that NATS servers authenticate their routes with.
 const ROUTE_USER: &str = "kubus";
 
-/// Unanswered pings after which a route is dropped: 5 s, with one every 250 ms. An overloaded host misses some, and a
+/// Unanswered pings after which a route is dropped: 5 s, with one every second. An overloaded host misses some, and a
 /// dropped route loses messages and adds to the load. Failover does not wait for this, since Raft has its own timeouts.
-const PING_MAX: u8 = 20;
+const PING_MAX: u8 = 5;
 
 /// The variables that a NATS server gets unless the user has set them. Its heap is mostly the long-lived state of
 /// connections, which Go would let double between collections.
@@ -71,7 +71,7 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
         let _ = write!(
             text,
             "cluster {{\n  name: \"{}\"\n  listen: \"{}\"\n{}  routes: [{}]\n  \
-             ping_interval: \"250ms\"\n  ping_max: {PING_MAX}\n  \
+             ping_interval: \"1s\"\n  ping_max: {PING_MAX}\n  \
              # Users have certificates too. Routes to discovered servers use these credentials as well.\n  \
              authorization {{ user: \"{ROUTE_USER}\", password: \"{password}\" }}\n  \
              tls {{\n  {tls}\n  verify: true\n  }}\n}}\n\n",
