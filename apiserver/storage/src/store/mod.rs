@@ -7,6 +7,7 @@ mod copy_pace;
 mod deltas;
 mod directories;
 pub mod disk;
+mod eviction;
 pub mod fenced;
 pub(crate) mod format;
 mod headroom;

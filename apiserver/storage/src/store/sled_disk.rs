@@ -2,6 +2,7 @@
 
 use super::copy_pace::CopyPace;
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
+use super::eviction::Eviction;
 use super::headroom::{self, Pressure, Room};
 use super::journal::{self, JOURNAL_FILE};
 use super::parts::{self, Head, PART_BYTES, Plan, part_key};
@@ -14,17 +15,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Size of sled's page cache in bytes (the default is 1 GiB). Only writes and startup read pages. Actual usage also
-/// depends on [`LOOKUPS_PER_ROW`] and the page size.
+/// depends on [`Eviction`] and the page size.
 const CACHE_BYTES: u64 = 8 << 20;
 /// Size of sled's segments and write buffers, in bytes. A page larger than a quarter of this would go to a blob file,
 /// which sled never syncs. With [`PART_BYTES`] and at most twenty values per page, no page is that large.
 const SEGMENT_BYTES: usize = 2 << 20;
 /// The most rows that sled keeps in one page.
 const PAGE_ROWS: usize = 16;
-/// Extra lookups per row in a long scan. sled evicts from one of its 256 cache shards only after 64 accesses to that
-/// shard, so it would otherwise cache everything that is read once. The eviction itself costs more than these lookups.
-const LOOKUPS_PER_ROW: usize = 4;
-/// Rows scanned before the extra lookups start. Most scans are short.
+/// Rows scanned before [`Eviction`] starts. Most scans are short.
 const SHORT_SCAN_ROWS: usize = 64;
 /// How long to wait for the file lock.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
@@ -63,6 +61,7 @@ pub enum OpenError {
 /// A sled database.
 pub struct SledDisk {
     database: sled::Db,
+    eviction: Eviction,
     file: File,
     space: Space,
     /// The earliest time of the next attempt to allocate headroom.
@@ -87,11 +86,6 @@ fn failed(error: sled::Error) -> DiskError {
         }
         _ => DiskError::Failed(error.to_string()),
     }
-}
-
-/// See [`LOOKUPS_PER_ROW`]. The read that this follows reports any error.
-fn hasten_eviction(database: &sled::Db, key: &[u8]) {
-    (0..LOOKUPS_PER_ROW).for_each(|_| _ = database.get(key));
 }
 
 impl SledDisk {
@@ -140,12 +134,12 @@ impl SledDisk {
 
     /// Wraps a scan so that sled evicts the scanned pages from its cache.
     fn evicting<I: Iterator<Item = StoredRow>>(&self, rows: I) -> impl Iterator<Item = StoredRow> + use<I> {
-        let database = self.database.clone();
+        let eviction = self.eviction.clone();
         rows.enumerate().map(move |(position, row)| {
             if position >= SHORT_SCAN_ROWS
-                && let Ok((key, _)) = &row
+                && let Ok((key, value)) = &row
             {
-                hasten_eviction(&database, key);
+                eviction.hasten(key, value);
             }
             row
         })
@@ -232,6 +226,7 @@ impl SledDisk {
             }
         }
         let disk = Self {
+            eviction: Eviction::new(database.clone(), file.metadata().map_err(io)?.len()),
             database,
             file,
             space,
@@ -251,8 +246,7 @@ impl SledDisk {
 
     fn part(&self, part_key: &[u8]) -> Result<Option<sled::IVec>, DiskError> {
         let bytes = self.database.get(part_key).map_err(failed)?;
-        hasten_eviction(&self.database, part_key);
-        Ok(bytes)
+        Ok(bytes.inspect(|bytes| self.eviction.hasten(part_key, bytes)))
     }
 
     fn part_count(&self, key: &[u8]) -> Result<u16, DiskError> {
