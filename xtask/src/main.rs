@@ -117,7 +117,7 @@ fn main() -> anyhow::Result<()> {
                 Some("volumes") => {
                     tools::ensure(&[tools::CLUSTER_TESTS, tools::SANDBOXED_TESTS, tools::VOLUME_BENCHMARK].concat())?
                 }
-                Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
+                Some("idle" | "versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
                 _ => {}
             }
             let directory = build::benchmarks()?;

@@ -77,6 +77,18 @@ enum Command {
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
     },
+    /// CPU time, memory and disk writes of three idle control planes, compared with Kubernetes (needs root)
+    Idle {
+        /// Number of runs on each system, in alternating order
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+        runs: u8,
+        /// Measure only Kubus
+        #[arg(long)]
+        alone: bool,
+        /// Duration of each measurement in seconds
+        #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..))]
+        seconds: u64,
+    },
     /// Throughput of the Ingress controller with few and many routes, compared with nginx and Traefik (needs root)
     Ingress {
         /// Duration of each measurement in seconds
@@ -209,6 +221,9 @@ fn main() -> anyhow::Result<()> {
                 churn::measure(Duration::from_secs(60 * minutes), control_planes).await
             }
             Command::Federation { deployments, replicas } => federation::measure(deployments, replicas),
+            Command::Idle { runs, alone, seconds } => {
+                versus::idle::compare(runs, alone, Duration::from_secs(seconds)).await
+            }
             Command::Ingress { seconds, routes } => ingress::measure(Duration::from_secs(seconds), &routes),
             Command::Logs { megabytes, only } => logs::measure(megabytes, only),
             Command::Network { seconds, services } => network::measure(Duration::from_secs(seconds), services).await,

@@ -34,13 +34,18 @@ impl ControlPlane {
     /// Starts `replicas` etcd members and API servers, one scheduler and one controller manager.
     pub async fn start(replicas: u8) -> anyhow::Result<Self> {
         // The nodes have no kubelets, and must stay ready.
-        Self::start_on("127.0.0.1", replicas, "*,-nodelifecycle,-ttl").await
+        Self::start_on("127.0.0.1", replicas, "*,-nodelifecycle,-ttl", 1).await
+    }
+
+    /// Starts `replicas` of each component, as on that many hosts.
+    pub async fn with_standbys(replicas: u8) -> anyhow::Result<Self> {
+        Self::start_on("127.0.0.1", replicas, "*", replicas).await
     }
 
     /// Starts one replica and a node with a kubelet, kube-proxy and containerd. Only for the sandbox.
     pub async fn with_node() -> anyhow::Result<Self> {
         kubus_tests::require::sandbox();
-        let mut plane = Self::start_on("0.0.0.0", 1, "*").await?;
+        let mut plane = Self::start_on("0.0.0.0", 1, "*", 1).await?;
         let [directory, kubeconfig] = ["node", "node.kubeconfig"].map(|name| plane.directory.path().join(name));
         let text = std::fs::read_to_string(plane.kubeconfig())?;
         std::fs::write(&kubeconfig, text.replace("127.0.0.1", NODE.1))?;
@@ -60,7 +65,8 @@ impl ControlPlane {
         self.directory.path().join("kubeconfig")
     }
 
-    async fn start_on(address: &str, replicas: u8, controllers: &str) -> anyhow::Result<Self> {
+    /// `managers` is the number of schedulers, and of controller managers.
+    async fn start_on(address: &str, replicas: u8, controllers: &str, managers: u8) -> anyhow::Result<Self> {
         let (directory, token) = (tempfile::tempdir()?, kubus_proto::rng::uuid().to_string());
         let ports = free_ports(3 * usize::from(replicas))?;
         let (members, _) = ports.as_chunks::<3>();
@@ -88,10 +94,16 @@ impl ControlPlane {
         }
         plane.admin.wait_until_listening().await?;
         plane.admin.wait("/readyz", |_| true).await?;
-        let common =
-            "--kubeconfig kubeconfig --secure-port 0 --leader-elect=false --kube-api-qps 10000 --kube-api-burst 10000";
-        plane.spawn(&format!("kube-scheduler {common}"))?;
-        plane.spawn(&format!("kube-controller-manager {common} --root-ca-file ca.crt --controllers {controllers}"))?;
+        let elects = managers > 1;
+        let common = format!(
+            "--kubeconfig kubeconfig --secure-port 0 --leader-elect={elects} --kube-api-qps 10000 --kube-api-burst 10000"
+        );
+        for _ in 0..managers {
+            plane.spawn(&format!("kube-scheduler {common}"))?;
+            plane.spawn(&format!(
+                "kube-controller-manager {common} --root-ca-file ca.crt --controllers {controllers}"
+            ))?;
+        }
         Ok(plane)
     }
 

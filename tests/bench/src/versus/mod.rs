@@ -5,6 +5,7 @@
 mod client;
 mod custom;
 mod floor;
+pub mod idle;
 mod kubernetes;
 pub mod node;
 mod nomad;

@@ -112,7 +112,7 @@ fn figure(name: &str, unit: Unit, value: f64, detail: &str) -> Figure {
 }
 
 /// The cluster consists of all processes but `others`.
-fn measure_rest(others: &Processes, idle: Duration) -> anyhow::Result<Vec<Figure>> {
+pub(super) fn measure_rest(others: &Processes, idle: Duration) -> anyhow::Result<Vec<Figure>> {
     // A process that is in both lists is no short-lived command, whose time its parent is charged for.
     let early = Processes::all()?;
     std::thread::sleep(SETTLE);
