@@ -28,10 +28,6 @@ const CONTINUE_TOO_OLD: &str = "The provided continue parameter is too old to di
 const ESTIMATE_COUNT: usize = 4_096;
 /// Larger lists are encoded on a blocking thread, in bytes.
 const INLINE_BYTES: usize = 64 << 10;
-/// Lists that may visit more objects are selected on a blocking thread.
-const INLINE_COUNT: usize = 1_024;
-/// The same with selectors, for which an object may have to be decompressed.
-const INLINE_FILTERED_COUNT: usize = 128;
 
 /// One page.
 struct Page {
@@ -76,10 +72,8 @@ impl Api {
         let cached = CachedList::from_content_type(&call.content_type)
             .filter(|cached| is_plain && !renews && state.began().is_none_or(|began| began <= cached.revision));
         // A long list would block the runtime's worker threads.
-        let is_short = is_quick_to_select(row, &namespace, &state, freshness, &options);
         let work = move || select_page(row, &namespace, &state, freshness, &options, position.as_ref()).ok_or(position);
-        let selected = if is_short { work() } else { run_blocking("a list failed", work).await? };
-        let page = match selected {
+        let page = match run_blocking("a list failed", work).await? {
             Ok(page) => page,
             Err(position) => return Ok(expired(position)),
         };
@@ -137,21 +131,6 @@ pub(super) fn estimate(call: &Call, state: &State) -> usize {
     let count = if options.limit == 0 { ESTIMATE_COUNT } else { options.limit.min(ESTIMATE_COUNT) };
     let objects = view.candidates(&terms(&options), namespace, None).take(count);
     objects.map(|(_, stored)| stored.encoded_size()).sum::<usize>().min(WHOLE_BYTES)
-}
-
-/// Whether [`select_page`] takes less time than handing it to another thread. A past revision needs the change log.
-fn is_quick_to_select(
-    row: &KindRow,
-    namespace: &str,
-    state: &State,
-    freshness: Freshness,
-    options: &ListOptions,
-) -> bool {
-    let limit =
-        if options.labels.is_empty() && options.fields.is_empty() { INLINE_COUNT } else { INLINE_FILTERED_COUNT };
-    let namespace = (!namespace.is_empty()).then_some(namespace);
-    !matches!(freshness, Freshness::Exact(_))
-        && state.view(&row.resource_key()).candidates(&terms(options), namespace, None).nth(limit).is_none()
 }
 
 /// The requested page; `None` if its revision has expired.
