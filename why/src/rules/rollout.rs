@@ -38,6 +38,8 @@ const REFUSED_PULL: [&str; 4] = ["not found", "manifest unknown", "pull access d
 const UNREADY_LIMIT_S: i64 = 20;
 /// A pod of this age has had time to start, and a shorter run has served nothing.
 const START_S: i64 = 30;
+/// The longest that a restarted container must stay up. A crash loop still shows in the diagnosis after that.
+const PROOF_LIMIT_S: i64 = 60;
 /// What a pod counts for that crashes again and again, but serves in between.
 const INTERMITTENT_PERCENT: usize = 25;
 
@@ -54,7 +56,9 @@ pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
         let deadline = workload.condition("Progressing", "False").filter(|_| is_observed(&workload));
         has_failed = deadline.is_some_and(|condition| condition.reason == "ProgressDeadlineExceeded");
         // Such a container has not yet shown that it stays up.
-        let is_unproven = |status: Status| status.restarts > 0 && status.restarted_recently(view);
+        let is_unproven = |status: Status| {
+            status.restarts > 0 && status.restarted_recently(view) && view.age(status.running_since()) < PROOF_LIMIT_S
+        };
         let mut running = current.iter().flat_map(|pod| pod.statuses()).filter(|status| status.running.is_some());
         is_done &= is_observed(&workload) && !running.any(is_unproven);
         if workload.kind() == "StatefulSet" && !workload.is_manual && is_observed(&workload) {

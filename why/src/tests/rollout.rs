@@ -57,6 +57,18 @@ async fn a_broken_pod_of_the_previous_template_does_not_fail_the_fix() {
 }
 
 #[tokio::test]
+async fn one_earlier_restart_delays_a_release_by_a_minute_at_most() {
+    for (restarts, running_s, expected) in [(1, 20, Stage::Waiting), (1, 70, Stage::Done), (3, 70, Stage::Waiting)] {
+        let status = format!(
+            "status: {{containerStatuses: [{{name: c, ready: true, restartCount: {restarts},
+               state: {{running: {{startedAt: AGO:{running_s}}}}},
+               lastState: {{terminated: {{exitCode: 1, startedAt: AGO:500, finishedAt: AGO:80}}}}}}]}}"
+        );
+        assert_eq!(stage([deployment(1, 1), pod("p", &status)]).await, expected, "{status}");
+    }
+}
+
+#[tokio::test]
 async fn jobs_must_complete_and_suspended_objects_are_not_awaited() {
     let job = |rest: &str| object("batch/v1 Job j", rest);
     let overdue = "status: {conditions: [{type: Progressing, status: 'False', reason: ProgressDeadlineExceeded}]}";
