@@ -20,6 +20,8 @@ const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 /// Scheduled backups are frequent, so that they meet the other steps and expire during a run.
 const BACKUP_FLAGS: &str = "--backup-volumes=true --backup-incremental=true --backup-interval=4m --backup-retention=3";
 const COMMAND_TIMEOUT: &str = "15m";
+/// A command that takes longer has its progress printed, which says what it waited for.
+const SLOW_COMMAND: Duration = Duration::from_secs(90);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_secs(2);
 
@@ -94,7 +96,11 @@ impl Site {
 
     /// Returns the standard output of a command that must end with the exit code `expected`.
     pub fn kubus_exits(&self, expected: i32, line: &str) -> anyhow::Result<String> {
+        let began = Instant::now();
         let Output { status, stdout, stderr } = self.command(line).output()?;
+        if began.elapsed() > SLOW_COMMAND {
+            println!("    kubus {line} took {:.0?}:\n{}", began.elapsed(), String::from_utf8_lossy(&stderr));
+        }
         let stdout = String::from_utf8(stdout)?;
         ensure!(
             status.code() == Some(expected),
