@@ -9,6 +9,7 @@ spec:
     - name: v1
       served: true
       storage: true
+      subresources: {status: {}}
       schema:
         openAPIV3Schema:
           type: object
@@ -27,3 +28,16 @@ spec:
                     properties:
                       article: {type: string}
                       count: {type: integer, minimum: 1, default: 1}
+            status:
+              type: object
+              properties:
+                parcels:
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [carrier]
+                  items:
+                    type: object
+                    required: [carrier]
+                    properties:
+                      carrier: {type: string, enum: [post, courier]}
+                      stops: {type: integer}

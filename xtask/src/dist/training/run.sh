@@ -70,6 +70,16 @@ write_objects() {
         '{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, '"$settings}"
 }
 
+# Each request differs, because the API server stops early when a write changes nothing.
+reconcile_order() {
+    local order=/apis/training.kubus.io/v1/namespaces/$team/orders/standing
+    for round in {1..40}; do
+        send 1 1 PATCH "$order?fieldManager=shop" apply-patch+yaml '{"apiVersion": "training.kubus.io/v1", "kind": "Order",
+            "metadata": {"name": "standing"}, "spec": {"customer": "c-4", "items": [{"article": "ink", "count": '"$round}]}}"
+        send 1 1 PATCH "$order/status" merge-patch+json '{"status": {"parcels": [{"carrier": "post", "stops": '"$round}]}}"
+    done
+}
+
 read_objects() {
     local core=/api/v1/namespaces/$team
     call 3000 24 "/apis/apps/v1/namespaces/$team/deployments/storefront"
@@ -129,6 +139,7 @@ for team in "${teams[@]}"; do
     follow_changes
     wait_for_workloads
     write_objects
+    reconcile_order
     read_objects
     roll_out
     visit_site

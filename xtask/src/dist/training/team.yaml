@@ -9,7 +9,7 @@ metadata: {name: operator}
 rules:
   - {apiGroups: [apps], resources: [deployments], verbs: [get]}
   - apiGroups: ["", training.kubus.io]
-    resources: [configmaps, events, orders, pods, secrets, services]
+    resources: [configmaps, events, orders, orders/status, pods, secrets, services]
     verbs: [create, get, list, patch, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
