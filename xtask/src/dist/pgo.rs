@@ -34,17 +34,26 @@ pub(super) fn build() -> anyhow::Result<PathBuf> {
     tools::ensure(tools::TRAINING)?;
 
     eprintln!("Step 1 of 3: the instrumented build. docs/reference/benchmarks.md has the time; --quick is faster");
-    let instrumented = compile(host, &["-Cprofile-generate"])?;
+    let instrumented = compile_instrumented(host)?;
     eprintln!("Step 2 of 3: training");
     let profile = train(&instrumented, &profdata)?;
     eprintln!("Step 3 of 3: the optimized build");
-    compile(host, &[&format!("-Cprofile-use={}", profile.display()), GROUP_COLD_CODE])
+    compile(host, &[&format!("-Cprofile-use={}", profile.display()), GROUP_COLD_CODE], "build", &[])
+}
+
+/// The libraries get their counters before the link, so optimizing at link time would only speed up the short training.
+fn compile_instrumented(host: &str) -> anyhow::Result<PathBuf> {
+    let flags = ["-Cprofile-generate"];
+    let [main, launchers @ ..] = super::BINARIES;
+    compile(host, &flags, "build", launchers.map(|name| ["--bin", name]).as_flattened())?;
+    compile(host, &flags, "rustc", &["--bin", main, "--", "-Copt-level=0"])
 }
 
 /// With an explicit target, `flags` do not apply to build scripts and macros.
-fn compile(host: &str, flags: &[&str]) -> anyhow::Result<PathBuf> {
+fn compile(host: &str, flags: &[&str], command: &str, arguments: &[&str]) -> anyhow::Result<PathBuf> {
     let flags = format!("build.rustflags={flags:?}");
-    build::cargo(&["build", "--profile", "dist", "--package", "kubus", "--target", host, "--config", &flags])?;
+    let common = [command, "--profile", "dist", "--package", "kubus", "--target", host, "--config", &flags];
+    build::cargo(&[&common, arguments].concat())?;
     Ok(build::target().join(host).join("dist"))
 }
 
