@@ -101,9 +101,10 @@ async fn statistics_and_methods_agree_with_kubernetes() {
     let (ours, theirs) = tokio::join!(fields(&kubus, "first"), fields(&reference.client, NODE_NAME));
     let mut found: Vec<String> = theirs.difference(&ours).cloned().collect();
 
-    for (client, node) in [(&kubus, "first"), (&reference.client, NODE_NAME)] {
+    // The reference's `podLogsDir` is outside /var/log.
+    for (client, node, directory) in [(&kubus, "first", "pods"), (&reference.client, NODE_NAME, "containers")] {
         let listing = client.get(&format!("/api/v1/nodes/{node}/proxy/logs/")).await.text();
-        assert!(listing.contains("pods/</a>"), "{node}: {listing}");
+        assert!(listing.contains(&format!("{directory}/</a>")), "{node}: {listing}");
     }
     cluster.run("kubus create clusterrole proxy --verb=get --resource=nodes/proxy");
     cluster.run("kubus create clusterrolebinding proxy --clusterrole=proxy --user=monitor");
