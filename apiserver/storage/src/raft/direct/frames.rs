@@ -1,12 +1,13 @@
 //! The frames of a direct connection: a length, then the call's id, its name and its payload in MessagePack.
 
+use super::codec::Codec;
 use bytes::Bytes;
 use futures::{Sink, SinkExt, Stream, StreamExt};
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio_util::codec::LengthDelimitedCodec;
+use tokio_util::codec::Framed;
 
 /// Maximum size of a frame, in bytes. Larger API responses come in parts.
 const FRAME_BYTES: usize = 16 << 20;
@@ -59,7 +60,7 @@ impl Sender {
 pub fn split<S: AsyncRead + AsyncWrite + Send>(
     stream: S,
 ) -> (Sender, impl Future<Output = io::Result<()>> + Send, impl Stream<Item = io::Result<Frame>> + Send + Unpin) {
-    let (sink, received) = LengthDelimitedCodec::builder().max_frame_length(FRAME_BYTES).new_framed(stream).split();
+    let (sink, received) = Framed::new(stream, Codec::new(FRAME_BYTES)).split();
     let (queue, queued) = mpsc::unbounded_channel();
     (Sender { queue, budget: Budget::new() }, write(queued, sink), received.map(|bytes| decode(&bytes?.freeze())))
 }

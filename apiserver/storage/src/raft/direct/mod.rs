@@ -9,6 +9,7 @@
 //!
 //! Without a connection that responds, an RPC goes over NATS.
 
+mod codec;
 mod frames;
 mod link;
 mod listener;
