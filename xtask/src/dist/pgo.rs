@@ -42,6 +42,7 @@ pub(super) fn build() -> anyhow::Result<PathBuf> {
 }
 
 /// The libraries get their counters before the link, so optimizing at link time would only speed up the short training.
+/// Only the few functions of `main.rs` lose their profile.
 fn compile_instrumented(host: &str) -> anyhow::Result<PathBuf> {
     let flags = ["-Cprofile-generate"];
     let [main, launchers @ ..] = super::BINARIES;
