@@ -5,6 +5,7 @@ mod failover;
 mod kube;
 mod refresh;
 mod requests;
+mod slow_responses;
 mod streams;
 mod support;
 mod watch;

@@ -10,6 +10,7 @@ use super::{BusError, api_error, retry};
 use crate::{metrics, pieces};
 use async_nats::Subject;
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use kubus_proto::atomic::{ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, OBJECT_LIMIT_BYTES};
@@ -97,6 +98,7 @@ async fn send_with_retries(
         payload,
         deadline: started + deadline,
         slot: None,
+        abandoned: None,
         leader_change: LeaderChange::of(connection, is_write),
         number: 0,
         timeouts: 0,
@@ -138,6 +140,13 @@ async fn send_with_retries(
     }
 }
 
+/// An attempt whose response may still arrive in the pause before the next. If that response were dropped, the API server
+/// would start again, take equally long, and respond in a pause again.
+struct Abandoned {
+    response: BoxFuture<'static, Option<ApiResponse>>,
+    is_forwarded: bool,
+}
+
 /// What the attempts of one request share.
 struct Attempts<'a> {
     connection: &'a Connection,
@@ -147,6 +156,7 @@ struct Attempts<'a> {
     upload: Option<Upload>,
     deadline: Instant,
     slot: Option<Slot>,
+    abandoned: Option<Abandoned>,
     leader_change: LeaderChange<'a>,
     /// Counts the attempts, from 0.
     number: u32,
@@ -187,6 +197,12 @@ impl Attempts<'_> {
         self.may_take_shortcut = is_write && !takes_shortcut;
         let timeout = attempt_duration(true, self.timeouts + 1, connection.heartbeat);
         let mut path = Path { connection, is_forwarded: takes_shortcut, timeout };
+        if let Some(Abandoned { response, is_forwarded }) = self.abandoned.take()
+            && let Some(response) = response.now_or_never().flatten()
+            && retry::verdict(response.code) == retry::Verdict::Final
+        {
+            return self.receive(response, Path { is_forwarded, ..path }).await;
+        }
 
         // The transfers are boxed, or every request would allocate their state.
         let message = match &mut self.upload {
@@ -209,6 +225,11 @@ impl Attempts<'_> {
             Some(pending) => self.over_shortcut(pending, transit).await?,
             None => self.over_nats(message, transit).await?,
         };
+        self.receive(response, path).await
+    }
+
+    /// Checks a response, and downloads its body if that comes in pieces.
+    async fn receive(&mut self, response: ApiResponse, path: Path<'_>) -> Result<ApiResponse, Failure> {
         if self.upload.as_mut().is_some_and(|upload| upload.restart_after(&response)) {
             return Err(Failure::NoResponse);
         }
@@ -228,15 +249,18 @@ impl Attempts<'_> {
 
     async fn over_shortcut(
         &mut self,
-        response: BoxFuture<'static, Option<ApiResponse>>,
+        mut pending: BoxFuture<'static, Option<ApiResponse>>,
         transit: Duration,
     ) -> Result<ApiResponse, Failure> {
         // A read stays in this process, where it cannot be lost.
         let is_write = self.request.method.is_write();
         let response = tokio::select! {
             biased;
-            response = response => response.ok_or(Failure::NoResponse)?,
-            () = attempt_timeout(self.connection, 0, transit, self.deadline), if is_write => return Err(Failure::NoResponse),
+            response = &mut pending => response.ok_or(Failure::NoResponse)?,
+            () = attempt_timeout(self.connection, 0, transit, self.deadline), if is_write => {
+                self.abandoned = Some(Abandoned { response: pending, is_forwarded: true });
+                return Err(Failure::NoResponse);
+            }
             () = self.leader_change.next(), if is_write => return Err(Failure::NoResponse),
             () = tokio::time::sleep_until(self.deadline), if !is_write => return Err(Failure::NoResponse),
         };
@@ -251,7 +275,7 @@ impl Attempts<'_> {
         if !wait_connected(connection, self.deadline).await {
             return Err(Failure::Disconnected);
         }
-        let (reply, response) = self.slot.get_or_insert_with(|| connection.replies.register()).attempt(self.number);
+        let (reply, mut response) = self.slot.get_or_insert_with(|| connection.replies.register()).attempt(self.number);
         let to_leader =
             self.request.method.is_write() || (!self.tried_leader && connection.read_timed_out.is_within(LEADER_READS));
         let may_be_local = self.number == 0 && !to_leader && self.server.is_none();
@@ -261,7 +285,7 @@ impl Attempts<'_> {
         self.tried_leader = to_leader;
         let exchange = async {
             connection.transport.publish(subject.clone(), Some(reply.into()), message).await.ok()?;
-            response.await.ok()
+            (&mut response).await.ok()
         };
         let reply = tokio::select! {
             // `biased` keeps simulations deterministic.
@@ -272,6 +296,11 @@ impl Attempts<'_> {
                 if self.server.is_none() {
                     if to_leader { connection.read_timed_out.clear() } else { connection.read_timed_out.record() }
                 }
+                let response = response.map(|reply| match reply {
+                    Ok(Reply::Payload(payload)) => ApiResponse::decode(&payload).ok(),
+                    _ => None,
+                });
+                self.abandoned = Some(Abandoned { response: response.boxed(), is_forwarded: false });
                 return Err(Failure::NoResponse);
             }
             () = self.leader_change.next() => Reply::Interrupted,

@@ -2,6 +2,7 @@
 #![allow(dead_code, clippy::unwrap_used)]
 
 pub mod apiserver;
+pub mod in_memory;
 
 use kubus_client::{Bus, Credentials};
 use kubus_testbed::NatsServer;

@@ -1,0 +1,53 @@
+//! Responses that take longer than an attempt, on a paused clock.
+
+use crate::support::in_memory::{InMemory, Server};
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use kubus_client::Bus;
+use kubus_client::internal::{Destination, Shortcut, use_shortcut};
+use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, Method};
+use kubus_proto::{ApiRequest, ApiResponse};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// Like an API server, it joins an attempt to the run in progress.
+#[derive(Clone)]
+struct SlowServer {
+    latency: Duration,
+    run_ends: Arc<Mutex<Vec<Instant>>>,
+}
+
+impl Server for SlowServer {
+    fn respond(&self) -> BoxFuture<'static, ApiResponse> {
+        let mut ends = self.run_ends.lock().expect("not poisoned");
+        if ends.last().is_none_or(|end| *end < Instant::now()) {
+            ends.push(Instant::now() + self.latency);
+        }
+        sleep_until(ends[ends.len() - 1]).map(|()| ApiResponse { code: 200, ..ApiResponse::default() }).boxed()
+    }
+}
+
+impl Shortcut for SlowServer {
+    fn send(&self, _: &str, _: Destination<'_>, _: Bytes) -> Option<BoxFuture<'static, Option<ApiResponse>>> {
+        Some(self.respond().map(Some).boxed())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_between_two_attempts_ends_the_request() {
+    for (method, has_shortcut) in [(Method::Get, false), (Method::Post, false), (Method::Post, true)] {
+        for latency_ms in (ATTEMPT_TIMEOUT_MS..4 * ATTEMPT_TIMEOUT_MS).step_by(23) {
+            let server = SlowServer { latency: Duration::from_millis(latency_ms), run_ends: Arc::default() };
+            let bus = Bus::on(InMemory::new(server.clone()), "admin").await.expect("connects");
+            if has_shortcut {
+                let shortcut: Box<dyn Shortcut> = Box::new(server.clone());
+                use_shortcut(&bus, Arc::new(shortcut.into()));
+            }
+            let code = bus.request(ApiRequest::new(method, "/slow")).await.ok().map(|response| response.code);
+            let runs = server.run_ends.lock().expect("not poisoned").len();
+            assert_eq!((code, runs), (Some(200), 1), "{method:?} of {latency_ms} ms, shortcut: {has_shortcut}");
+        }
+    }
+}
