@@ -33,27 +33,51 @@ async fn eventually(cluster: &Cluster, path: &str, holds: impl Fn(&Reply) -> boo
     }
 }
 
+async fn create_api_service(cluster: &Cluster, server: &Hook) {
+    let port: u16 = server.url.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
+    let api = json!({"metadata": {"name": "v1beta1.custom.metrics.k8s.io"}, "spec": {
+        "group": "custom.metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100,
+        "insecureSkipTLSVerify": true, "service": {"namespace": "default", "name": "adapter", "port": port}}});
+    cluster.post(SERVICES, api).await.ok(201);
+}
+
+async fn create_service(cluster: &Cluster) {
+    let service =
+        json!({"metadata": {"name": "adapter"}, "spec": {"type": "ExternalName", "externalName": "localhost"}});
+    cluster.post("/api/v1/namespaces/default/services", service).await.ok(201);
+}
+
+#[tokio::test]
+async fn a_retried_write_is_proxied_once() {
+    let cluster = Cluster::new().await;
+    let server = Hook::new(adapter).await;
+    create_api_service(&cluster, &server).await;
+    create_service(&cluster).await;
+    for method in [Method::Post, Method::Put, Method::Patch, Method::Delete, Method::Get] {
+        let id = uuid::Uuid::new_v4();
+        let attempt = || cluster.ask(method, HITS).id(id);
+        let before = server.asked().len();
+        assert_eq!(attempt().send().await.ok(200), attempt().send().await.ok(200));
+        assert_eq!(server.asked().len() - before, if method.is_write() { 1 } else { 2 }, "{method:?}");
+        assert_eq!(attempt().user("jane", &["system:masters"]).send().await.ok(200)["user"], "jane");
+    }
+}
+
 #[tokio::test]
 async fn an_aggregated_api_server_serves_its_version() {
     let cluster = Cluster::new().await;
     let (_leads, leadership) = tokio::sync::watch::channel(true);
     tokio::spawn(kubus_apiserver::tasks::api_service_availability::run(cluster.api.clone(), leadership));
     let server = Hook::new(adapter).await;
-    let port: u16 = server.url.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
     assert_eq!(cluster.get(HITS).await.code, 404);
-    let api = json!({"metadata": {"name": "v1beta1.custom.metrics.k8s.io"}, "spec": {
-        "group": "custom.metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100,
-        "insecureSkipTLSVerify": true, "service": {"namespace": "default", "name": "adapter", "port": port}}});
-    cluster.post(SERVICES, api).await.ok(201);
+    create_api_service(&cluster, &server).await;
     // Without its Service it is unavailable, which the APIService reports at once.
     let name = format!("{SERVICES}/v1beta1.custom.metrics.k8s.io");
     let reason = |answer: &Reply| answer.body["status"]["conditions"][0]["reason"].clone();
     eventually(&cluster, &name, |answer| reason(answer) == "ServiceNotFound").await;
     let refused = cluster.get(HITS).await;
     assert_eq!((refused.code, &refused.body["reason"]), (502, &json!("ServiceUnavailable")));
-    let service =
-        json!({"metadata": {"name": "adapter"}, "spec": {"type": "ExternalName", "externalName": "localhost"}});
-    cluster.post("/api/v1/namespaces/default/services", service).await.ok(201);
+    create_service(&cluster).await;
     eventually(&cluster, &name, |answer| reason(answer) == "Passed").await;
 
     // It appears in discovery.

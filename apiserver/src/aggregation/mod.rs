@@ -2,6 +2,7 @@
 //! there with the user's identity.
 //! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>
 
+mod completed;
 mod documents;
 mod identity;
 mod proxy;
@@ -11,6 +12,7 @@ mod watches;
 
 #[doc(hidden)]
 pub use crate::compat::aggregation::*;
+pub(crate) use completed::WriteId;
 pub use documents::{extend, without_watch};
 pub use identity::{FRONT_PROXY, authentication_config_map};
 pub use proxy::ProxyRequest;
@@ -19,8 +21,9 @@ pub use request_info::RequestInfo;
 
 use crate::webhook::tls::{ClientCertificate, TlsConfigs};
 use arc_swap::ArcSwap;
+use completed::CompletedWrites;
 use serde_json::Value;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Semaphore;
 
 /// The one built-in group that an APIService can take over, as metrics-server does.
@@ -36,6 +39,7 @@ pub struct Aggregation {
     in_flight: Semaphore,
     reading_bytes: Semaphore,
     discovered: ArcSwap<Vec<DiscoveredServer>>,
+    completed_writes: Mutex<CompletedWrites>,
     pub(crate) watches: watches::Watches,
 }
 
@@ -66,8 +70,13 @@ impl Aggregation {
             in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
             reading_bytes: Semaphore::new(READING_LIMIT_BYTES),
             discovered: ArcSwap::default(),
+            completed_writes: Mutex::default(),
             watches: watches::Watches::default(),
         }
+    }
+
+    pub(crate) fn completed_writes(&self) -> MutexGuard<'_, CompletedWrites> {
+        self.completed_writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// All aggregated API servers, as of the last availability check.

@@ -2,12 +2,13 @@
 
 use super::call::{PathCall, decode};
 use super::{Api, internal, response};
-use crate::aggregation::{ProxyRequest, Remote, RequestInfo};
+use crate::aggregation::{ProxyRequest, Remote, RequestInfo, WriteId};
 use crate::authorize;
 use kubus_client::watch::aggregated::{OPEN, POLL_PATH};
 use kubus_proto::codec::JSON;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason};
 use serde_json::Value;
+use tokio::time::Instant;
 
 /// The status for an unavailable aggregated API server. To bus clients 503 and 504 mean that this API server is
 /// unavailable, and they would keep retrying.
@@ -40,6 +41,20 @@ impl Api {
             }
             None => self.authorize(|state| call.authorize(state)).await?,
         }
+        if !call.method.is_write() {
+            return self.send_to_aggregated(call, remote).await;
+        }
+        // The dispatcher joins the attempts that overlap. This covers a retry after the first has ended.
+        let id = WriteId { user: call.caller.user.name.clone(), request: call.id };
+        if let Some(response) = self.aggregation.completed_writes().get(&id) {
+            return Ok(response);
+        }
+        let response = self.send_to_aggregated(call, remote).await?;
+        self.aggregation.completed_writes().record(id, &response, Instant::now());
+        Ok(response)
+    }
+
+    async fn send_to_aggregated(&self, call: &PathCall, remote: &Remote) -> Result<ApiResponse, ApiError> {
         let body = if call.body.is_empty() {
             Vec::new()
         } else {
