@@ -22,6 +22,18 @@ pub fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
+/// Waits until no other xtask holds the lock `name`, and holds it until the file is dropped.
+pub fn lock(name: &str) -> anyhow::Result<std::fs::File> {
+    let directory = target().join("locks");
+    std::fs::create_dir_all(&directory)?;
+    let file = std::fs::File::create(directory.join(name))?;
+    if file.try_lock().is_err() {
+        eprintln!("Waiting for another xtask, which holds the lock {name}");
+        file.lock()?;
+    }
+    Ok(file)
+}
+
 /// Builds `kubus` for use, and returns its directory.
 pub fn release() -> anyhow::Result<PathBuf> {
     eprintln!("Building the release. The first build takes about {RELEASE_BUILD_MINUTES} minutes on 2 cores");

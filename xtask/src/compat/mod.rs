@@ -106,6 +106,7 @@ fn released_sources() -> anyhow::Result<PathBuf> {
 /// A directory with something of the last release, which `fill` creates on first use.
 fn cached(name: &str, fill: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<PathBuf> {
     let directory = build::target().join("compat").join(LAST_RELEASE).join(name);
+    let _lock = build::lock(&format!("released-{name}"))?;
     if !directory.exists() {
         let partial = directory.with_extension("partial");
         _ = fs::remove_dir_all(&partial);

@@ -60,10 +60,10 @@ impl Journal {
         self.attempts(step).count()
     }
 
-    /// Ends the attempt that began last.
-    pub fn end(&mut self, outcome: Outcome, seconds: u64) {
-        if let Some(attempt) = self.0.last_mut() {
-            *attempt = Attempt { step: attempt.step, outcome, seconds };
+    /// Ends the step's last attempt.
+    pub fn end(&mut self, step: Step, outcome: Outcome, seconds: u64) {
+        if let Some(attempt) = self.0.iter_mut().rfind(|attempt| attempt.step == step) {
+            *attempt = Attempt { step, outcome, seconds };
         }
     }
 
@@ -114,7 +114,7 @@ mod tests {
         for step in Step::select(only) {
             if journal.is_due(step) {
                 journal.begin(step);
-                journal.end(if failing.contains(&step) { Outcome::Failed } else { Outcome::Passed }, 90);
+                journal.end(step, if failing.contains(&step) { Outcome::Failed } else { Outcome::Passed }, 90);
                 ran.push(step);
             }
         }
@@ -148,6 +148,16 @@ mod tests {
         assert_eq!(row(&journal, "short"), "notrun||0|");
         assert_eq!(journal.remaining(), Step::value_variants().len() - 3);
         assert!(journal.is_due(Step::Chaos));
+    }
+
+    #[test]
+    fn overlapping_steps_keep_their_own_results() {
+        let mut journal = Journal::default();
+        journal.begin(Step::Chaos);
+        journal.begin(Step::Soak);
+        journal.end(Step::Chaos, Outcome::Failed, 60);
+        assert_eq!(row(&journal, "chaos"), "FAILED|1.0|1|");
+        assert_eq!(row(&journal, "soak"), "unfinished||0|");
     }
 
     #[test]

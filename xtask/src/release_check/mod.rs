@@ -59,23 +59,20 @@ impl Check {
         // The short tier would leave tests out, and pass.
         test::require_privileges()?;
         fs::create_dir_all(&self.directory)?;
-        let lock = File::create(self.directory.with_file_name("lock"))?;
-        lock.try_lock().context("another release check is running")?;
         tools::ensure(tools::SANDBOX)?;
 
-        let mut journal = self.load()?;
         for step in Step::select(only) {
-            if !journal.is_due(step) {
+            let _lock = build::lock(&format!("step-{step}"))?;
+            if !self.load()?.is_due(step) {
                 continue;
             }
-            let log = self.directory.join(format!("{step}-{}.log", journal.begin(step)));
-            self.save(&journal)?;
+            let attempt = self.update(|journal| journal.begin(step))?;
+            let log = self.directory.join(format!("{step}-{attempt}.log"));
             eprintln!("{step}: running, with its output in {}", log.display());
             let began = Instant::now();
             let outcome = self.execute(step, &log)?;
             ensure!(clean_commit()? == self.commit, "HEAD has changed during the step {step}");
-            journal.end(outcome, began.elapsed().as_secs());
-            self.save(&journal)?;
+            self.update(|journal| journal.end(step, outcome, began.elapsed().as_secs()))?;
             eprintln!("{step}: {}", outcome.name());
         }
         Ok(())
@@ -103,9 +100,14 @@ impl Check {
         Journal::parse(&text).with_context(|| format!("{} is damaged; remove it to start again", path.display()))
     }
 
-    fn save(&self, journal: &Journal) -> anyhow::Result<()> {
+    /// Reads the journal again, because another process may be running other steps.
+    fn update<T>(&self, change: impl FnOnce(&mut Journal) -> T) -> anyhow::Result<T> {
+        let _lock = build::lock("release-journal")?;
+        let mut journal = self.load()?;
+        let result = change(&mut journal);
         let partial = self.journal_path().with_extension("partial");
         fs::write(&partial, journal.serialize())?;
-        Ok(fs::rename(partial, self.journal_path())?)
+        fs::rename(partial, self.journal_path())?;
+        Ok(result)
     }
 }
