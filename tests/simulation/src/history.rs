@@ -94,7 +94,9 @@ impl History {
         for (revision, entry) in &seen.changes {
             made.insert(entry.request, *revision);
             // One transaction may change several objects, but each of them once.
-            if let Some(first) = objects.insert((entry.request, &entry.resource, &entry.name), *revision) {
+            if let Some(first) = objects.insert((entry.request, &entry.resource, &entry.name), *revision)
+                && !is_forced_deletion(&seen.changes[&first], entry)
+            {
                 violations.push(format!("{:?} was applied twice, at {first} and {revision}", entry.request));
             }
         }
@@ -130,6 +132,12 @@ fn out_of_order(calls: &[Call]) -> Option<String> {
         }
     }
     None
+}
+
+/// As in kube-apiserver, a deletion without a grace period marks a pod and then removes it. Both are one transaction.
+fn is_forced_deletion(first: &Entry, second: &Entry) -> bool {
+    let is_one_commit = second.revision == first.revision + 1 && second.at_ms == first.at_ms;
+    is_one_commit && &*second.resource == "/pods" && first.before.is_some() && second.after.is_none()
 }
 
 #[cfg(test)]
