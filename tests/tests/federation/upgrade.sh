@@ -7,8 +7,7 @@ pods() { for name in east west; do NAMESPACE=$1 on $name get pods -o 'jsonpath={
 
 PATH=$1:$PATH
 start main east west
-federation join east
-federation join west
+for name in east west; do federation join $name --share-namespaces=default; done
 hub create namespace shop
 for NAMESPACE in shop default; do
     policy web '{resources: [{kind: Deployment}, {kind: Service}, {kind: ConfigMap, name: zone}], replicas: ByWeight,
@@ -20,10 +19,12 @@ for NAMESPACE in shop default; do
     eventually is west west configmap/zone .data.zone
 done
 before=$(pods shop; pods default)
+old_version=$(hub get --raw /version)
 
 PATH=$current:$PATH
 kubus restart --name main
-eventually reports "share-namespaces"
+new_version=$(hub get --raw /version)
+[ "$new_version" != "$old_version" ]
 for NAMESPACE in shop default; do
     # Each change shows that the new controller has planned this namespace.
     hub label configmap/zone deployment/web service/web tier=front
