@@ -174,6 +174,8 @@ $ kubectl describe serviceaccount robot
 $ kubectl describe serviceaccount puller
 $ kubectl describe role reader
 $ kubectl describe rolebinding readers
+$ kubectl wait --for=jsonpath='{.status.used.configmaps}'=2 quota/budget --timeout=60s
+$ kubectl wait --for=jsonpath='{.status.used.pods}'=0 quota/scoped --timeout=60s
 $ kubectl describe quota budget
 $ kubectl describe quota scoped
 $ kubectl describe limitrange limits

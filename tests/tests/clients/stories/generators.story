@@ -40,6 +40,7 @@ $ kubectl create service clusterip a --tcp=80:8080
 $ kubectl create poddisruptionbudget a --selector=app=web --min-available=1
 $ kubectl create ingress a --rule='example.com/x*=web:80'
 $ kubectl create cronjob a --image=busybox --schedule='0 0 1 1 *' -- echo hello
+$ kubectl wait --for=jsonpath='{.status.used.services}'=1 quota/a --timeout=60s
 $ kubectl get configmap,secret,serviceaccount,role,rolebinding,quota,service,pdb,ingress,cronjob
 $ kubectl create job a --from=cronjob/a
 $ kubectl create deployment
