@@ -225,3 +225,25 @@ fn a_name_runs_once(testbed: &Testbed, cut: &Host) {
     kubus(&["delete", "statefulset", "named"]);
     testbed.wait("the end of the name", || Ok(hosts().is_empty())).unwrap();
 }
+
+#[test]
+fn every_daemon_has_the_thread_that_returns_free_memory() {
+    let testbed = testbed(1, 0, false);
+    let host = &testbed.hosts[0];
+    // From now on, the supervisor runs as it does under systemd.
+    host.power_off().unwrap();
+    host.power_on().unwrap();
+    testbed.wait("the API server", || Ok(host.kubus(&["get", "namespaces"]).is_ok())).unwrap();
+    let has_thread = |process: i32| {
+        let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+        threads.flat_map(|thread| std::fs::read(thread.path().join("comm"))).any(|name| name == b"return-memory\n")
+    };
+    let all_have_it = || {
+        let daemons = kubus_tests::testbed::internal::daemons(host)?;
+        for (name, process) in &daemons {
+            anyhow::ensure!(name.starts_with("nats") || has_thread(*process), "{name} lacks it");
+        }
+        Ok(daemons.iter().any(|(name, _)| name == "supervisor"))
+    };
+    testbed.wait("the thread in every daemon", all_have_it).unwrap();
+}
