@@ -11,9 +11,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// From `build.rs`; empty if the sources do not name their commit.
 const COMMIT: &str = env!("KUBUS_COMMIT");
-/// The commands that can run for as long as the cluster does. Under systemd, the supervisor is `kubus up --supervise`.
-const DAEMON_COMMANDS: [&str; 3] = ["federation", "supervise", "up"];
-/// How often a component returns free memory to the kernel.
+/// How often a process returns free memory to the kernel.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(10);
 /// mimalloc keeps free memory for four times this long. With its default of a second, sled's buffers pile up.
 const PURGE_DELAY_MS: std::ffi::c_long = 25;
@@ -35,9 +33,8 @@ fn main() -> anyhow::Result<()> {
             return Ok(writeln!(std::io::stdout(), "{release}")?);
         }
         _ => {
-            if std::env::args_os().skip(1).any(|argument| DAEMON_COMMANDS.iter().any(|command| argument == *command)) {
-                return_free_memory()?;
-            }
+            // Supervisors, proxies and watches can run for as long as the cluster does.
+            return_free_memory()?;
             std::process::exit(kubus_cli::run::main())
         }
     };
