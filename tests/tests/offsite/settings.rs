@@ -1,7 +1,7 @@
 //! The bucket and other cluster settings on three control planes, and `kubus status` from outside them.
 
 use super::bucket::Bucket;
-use kubus_tests::cluster::program;
+use kubus_tests::cluster::{Cluster, program, text};
 use kubus_tests::testbed::command::output;
 use kubus_tests::testbed::{Host, Size, Testbed};
 use std::process::Command;
@@ -68,4 +68,24 @@ fn a_setting_is_changed_once_and_reaches_a_control_plane_that_was_down() {
     testbed.wait("a healthy status", || laptop("status").map(|_| true)).unwrap();
     third.kubus(&["leave"]).unwrap();
     testbed.wait("the host's removal", || Ok(!laptop("get clusterhosts")?.contains("control-plane-3"))).unwrap();
+}
+
+#[test]
+fn backups_without_a_bucket_are_reported_until_they_are_turned_off() {
+    let cluster = Cluster::up(&["--runtime=sim"]);
+    cluster.run("status");
+    // What remains if the only host with the bucket is lost during the upgrade from 0.4.0.
+    cluster.run("create configmap kubus-offsite-backups -n kube-system --from-literal=since=2026-01-01T00:00:00Z");
+    let status = cluster.fails("status");
+    assert!(status.contains("no remaining control plane has their bucket"), "{status}");
+    let backup = cluster.home().join("with-uploads").display().to_string();
+    cluster.run(&format!("backup create {backup}"));
+
+    cluster.run("up --backup-bucket=");
+    cluster.run("status");
+
+    cluster.run("down");
+    let restore = text(&cluster.kubus(&["recover", "--backup", &backup]).stderr);
+    assert!(restore.contains("off-site backups are off until"), "{restore}");
+    cluster.run("status");
 }

@@ -5,6 +5,7 @@ use super::survey::{LocalVolume, Presence, Survey};
 use super::{attempt, copies, run_file};
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::internal::backups::ClusterBackup;
+use kubus_api::internal::settings::{self, ClusterSettings};
 use kubus_client::Bus;
 use kubus_lifecycle::Home;
 use kubus_lifecycle::internal::{Admin, ClusterSpec, Progress, Record, is_overdue, print_line, summary, unless};
@@ -34,8 +35,14 @@ pub async fn status(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>) -> Vec<S
         }
     };
     _ = std::fs::remove_file(run_file(home, "unknown"));
+    // Turning the bucket off clears this.
+    let expects_uploads = record.since.is_some();
     let checked = Admin::run(home, move |admin| {
-        let stalled = if has_bucket { stalled_work(admin)? } else { Vec::new() };
+        let stalled = match has_bucket {
+            true => stalled_work(admin)?,
+            false if expects_uploads => Vec::from_iter(lost_bucket(admin)?),
+            false => Vec::new(),
+        };
         Ok(Vec::from_iter(lost_volumes(admin)?.into_iter().chain(stalled)))
     });
     problems.extend(checked.await.unwrap_or_else(|error| vec![format!("cannot check the local volumes: {error:#}")]));
@@ -71,6 +78,15 @@ fn first_failed_read(home: &Home) -> Timestamp {
     _ = std::fs::File::create_new(&file);
     let modified = std::fs::metadata(&file).and_then(|metadata| metadata.modified());
     modified.ok().and_then(|time| Timestamp::try_from(time).ok()).unwrap_or_else(Timestamp::now)
+}
+
+/// Under 0.4.0, only one host may have had the bucket, and it can be lost before it has shared its settings.
+fn lost_bucket(admin: &Admin) -> anyhow::Result<Option<String>> {
+    let path = ClusterSettings::path_of("", settings::NAME);
+    let shared = unless(Reason::NotFound, admin.api(Method::Get, &path, &Value::Null))?.unwrap_or_default();
+    let problem = "the off-site backups have stopped, because no remaining control plane has their bucket; set it again \
+        with `kubus up --backup-bucket URL`, or turn them off with `kubus up --backup-bucket ''`";
+    Ok((shared["spec"]["backup-bucket"] == "").then(|| problem.to_owned()))
 }
 
 /// Names the pods that may still be locked, and a request that no controller works on.
