@@ -165,9 +165,10 @@ impl Site {
             // The host would boot with the old release's script.
             _ = std::fs::remove_file(host.programs.join("host.sh"));
         }
-        eventually("the conversion", || {
-            let mark = self.field("crd/clustersettings.kubus.io", ".metadata")?;
-            ensure!(mark.contains("kubus.io/hosts-upgraded"), "it has not begun");
+        // Until then only the first host has the bucket.
+        eventually("the shared settings", || {
+            let bucket = self.field("clustersettings/cluster", ".spec.backup-bucket")?;
+            ensure!(bucket.trim() == self.bucket.url, "the cluster's bucket is {bucket:?}");
             Ok(())
         })
     }
