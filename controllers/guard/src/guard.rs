@@ -1,7 +1,7 @@
 //! Advances one guard: reads what the judge needs, and executes the undo that it decides on.
 
 use crate::api::{self, READS_IN_FLIGHT, Result};
-use crate::judge::{Judge, Observation, is_awaited, overtime};
+use crate::judge::{Judge, Observation, RECOVERY_WATCH, is_awaited, overtime};
 use crate::poll::{self, Followed, WithoutRequests};
 use crate::routes::Traffic;
 use crate::status::Status;
@@ -137,6 +137,7 @@ async fn count_requests(source: &dyn Source, guard: &mut ReleaseGuard, seen: &mu
     let since = match guard.status.step {
         Step::Watching if guard.spec.watches_routes() => began,
         Step::Waiting if !guard.status.routes_before.is_empty() => began.max(seen.now - LATEST_REQUESTS),
+        Step::Recovering if !guard.status.routes_before.is_empty() => began.max(seen.now - RECOVERY_WATCH),
         _ => return Ok(()),
     };
     let traffic = Traffic::read(source, &seen.standings, since, seen.now, "1").await?;

@@ -1,10 +1,10 @@
 //! Decides, from one poll after another, what becomes of a release. Pure: each decision is a change of the guard's status.
 
-use crate::compare::Comparison;
+use crate::compare::{Comparison, percent};
 use crate::routes::{leads_to, sentence};
 use crate::status::Status;
 use crate::take_back::{blocked_by_earlier_failure, with_undone_values};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kubus_api::internal::release_guard::{Outcome, ReleaseGuard, RouteResult, Step};
 use kubus_why::internal::rollout::{Monitor, Stage, Standing, Verdict};
 use kubus_why::{Health, Report};
@@ -13,13 +13,17 @@ use std::time::Duration;
 
 /// What a failed object weighs against a mended one although it costs no replica or request, in percentage points.
 const FAILED_OBJECT_LOSS: f64 = 25.0;
+/// How long a route that failed before the release is watched after the undo. Its outage may have ended since.
+pub const RECOVERY_WATCH: SignedDuration = SignedDuration::from_secs(30);
+/// Fewer requests in that time do not show that it has.
+const RECOVERY_REQUESTS: u64 = 20;
 
 /// One poll.
 #[derive(Default)]
 pub struct Observation {
     pub now: Timestamp,
     pub standings: Vec<Standing>,
-    /// The requests of the watch. Before the watch, the latest since the release.
+    /// The requests of the watch. Before the watch and after an undo, the latest ones.
     pub routes: Vec<RouteResult>,
     /// Those of its second half, once its time is over.
     pub late_routes: Vec<RouteResult>,
@@ -34,6 +38,8 @@ pub struct Judge {
     /// The failures that are no worse than before the release, by object. They must not end the watch of the others.
     tolerated: BTreeMap<usize, String>,
     reported: Vec<String>,
+    /// When the reverted objects were first healthy.
+    recovered_at: Option<Timestamp>,
 }
 
 impl Judge {
@@ -45,6 +51,7 @@ impl Judge {
             failing_at_first: first.standings.iter().flat_map(|standing| standing.failing_pods.clone()).collect(),
             tolerated: BTreeMap::new(),
             reported: vec![String::new(); first.standings.len()],
+            recovered_at: None,
         }
     }
 
@@ -60,7 +67,7 @@ impl Judge {
                 guard.status.failed_objects = vec![index];
                 finish_undone(guard, Some(failure), seen.now);
             }
-            (Step::Recovering, Verdict::Healthy, _) => finish_undone(guard, left_after_undo(guard, seen), seen.now),
+            (Step::Recovering, Verdict::Healthy, _) => self.finish_recovery(guard, seen),
             (_, Verdict::Failed(index, failure), _) => self.object_failed(guard, seen, index, failure),
             (Step::Watching, _, Some((index, failure))) => fail(guard, seen, index, failure, 0.0),
             (Step::Waiting, Verdict::Healthy, _) if guard.spec.watch_seconds > 0 => begin_watch(guard, seen),
@@ -109,6 +116,17 @@ impl Judge {
         }
     }
 
+    fn finish_recovery(&mut self, guard: &mut ReleaseGuard, seen: &Observation) {
+        let is_first_poll = self.recovered_at.is_none();
+        let is_watched = seen.now >= *self.recovered_at.get_or_insert(seen.now) + RECOVERY_WATCH;
+        if is_watched || own_routes_before(guard, seen).next().is_none() {
+            finish_undone(guard, left_after_undo(guard, seen), seen.now);
+        } else if is_first_poll {
+            let seconds = RECOVERY_WATCH.as_secs();
+            guard.status.report(&format!("Requests failed before the release too; watching them for {seconds} s."));
+        }
+    }
+
     /// Ends a release that has made nothing worse.
     fn finish(&self, guard: &mut ReleaseGuard, seen: &Observation) {
         for Standing { report, warning, stage, .. } in &seen.standings {
@@ -124,13 +142,7 @@ impl Judge {
         let object = self.tolerated.iter().find(|(index, _)| seen.standings[**index].stage != Stage::Done);
         // Requests that hung in the earlier pods are counted when they end, which is early in the watch.
         let has_recovered = |route: &RouteResult| {
-            let is_same = |late: &&RouteResult| {
-                (&late.namespace, &late.route, &late.service) == (&route.namespace, &route.route, &route.service)
-            };
-            seen.late_routes
-                .iter()
-                .find(is_same)
-                .is_some_and(|late| crate::compare::percent(late) <= guard.spec.max_error_percent)
+            find_route(&seen.late_routes, route).is_some_and(|late| percent(late) <= guard.spec.max_error_percent)
         };
         let route = comparison.failing_routes().find(|(_, route)| guard.spec.watches_routes() && !has_recovered(route));
         let route = route.map(|(index, route)| {
@@ -236,8 +248,20 @@ fn left_after_undo(guard: &ReleaseGuard, seen: &Observation) -> Option<String> {
         let restart = format!("kubus rollout restart {workload} -n {}", workload.namespace);
         return Some(format!("{workload} still runs with its values from {source}; run: {restart}"));
     }
-    let is_own = |route: &&RouteResult| seen.standings.iter().any(|standing| leads_to(route, standing));
-    guard.status.routes_before.iter().find(is_own).map(|route| format!("{} before it too", sentence(route)))
+    let is_healthy =
+        |now: &RouteResult| now.requests >= RECOVERY_REQUESTS && percent(now) <= guard.spec.max_error_percent;
+    let failing = own_routes_before(guard, seen).find(|route| !find_route(&seen.routes, route).is_some_and(is_healthy));
+    failing.map(|route| format!("{} before it too", sentence(route)))
+}
+
+/// The routes to the release's objects that failed before it.
+fn own_routes_before<'a>(guard: &'a ReleaseGuard, seen: &Observation) -> impl Iterator<Item = &'a RouteResult> {
+    guard.status.routes_before.iter().filter(|route| seen.standings.iter().any(|standing| leads_to(route, standing)))
+}
+
+fn find_route<'a>(routes: &'a [RouteResult], wanted: &RouteResult) -> Option<&'a RouteResult> {
+    let key = (&wanted.namespace, &wanted.route, &wanted.service);
+    routes.iter().find(|route| (&route.namespace, &route.route, &route.service) == key)
 }
 
 fn finish_undone(guard: &mut ReleaseGuard, left: Option<String>, now: Timestamp) {

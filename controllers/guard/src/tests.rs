@@ -98,7 +98,26 @@ fn return_to_a_failing_route_is_not_called_healthy() {
     undone.status.step = Step::Recovering;
     assert_eq!(outcome(undone.clone(), vec![workload(0, 0)], 0), Outcome::Undone);
     undone.status.routes_before.push(route(20));
-    assert_eq!(outcome(undone, vec![workload(0, 0)], 0), Outcome::UndoneUnhealthy);
+    assert_eq!(outcome(undone, vec![workload(0, 0)], 20), Outcome::UndoneUnhealthy);
+}
+
+#[test]
+fn only_enough_requests_after_the_undo_show_that_an_outage_has_ended() {
+    for (requests, expected) in [(0, Outcome::UndoneUnhealthy), (19, Outcome::UndoneUnhealthy), (20, Outcome::Undone)] {
+        let mut guard = guard(0);
+        guard.status.step = Step::Recovering;
+        guard.status.routes_before.push(route(20));
+        let routes = vec![RouteResult { requests, ..route(0) }];
+        let mut seen = Observation { standings: vec![workload(0, 0)], routes, ..Observation::default() };
+        let mut judge = Judge::new(&guard, &seen);
+        let decided_at = (0..100).find(|second| {
+            seen.now = at(*second);
+            judge.step(&mut guard, &seen);
+            guard.status.outcome.is_some()
+        });
+        assert!(decided_at >= Some(30), "earlier requests may be those of the undone release");
+        assert_eq!(guard.status.outcome, Some(expected), "{requests}");
+    }
 }
 
 #[test]
