@@ -114,6 +114,9 @@ fn dead_node_and_member_are_reported_once_through_an_outage_and_a_restart_but_no
     cluster.signal("nodeagent-sim", Signal::SIGKILL);
     cluster.signal("apiserver-3", Signal::SIGKILL);
     cluster.wait("the member's alert", SOON, || alertmanager.alerts("Check").pop());
+    let warnings = |arguments: &[&str]| String::from_utf8_lossy(&cluster.kubus(arguments).stderr).into_owned();
+    cluster.wait("the warning of `why`", SOON, || warnings(&["why"]).contains("Warning: check/").then_some(()));
+    assert!(!warnings(&["why", "-n", "default"]).contains("check/"));
     cluster.wait("the failing receiver", SOON, || cluster.fails("status").contains("receiver hook").then_some(()));
     let problems = crate::webhook::listen(WEBHOOK);
     let next_two = || {

@@ -8,6 +8,7 @@ use crate::printer::Output;
 use crate::selection::{Selection, SelectorArgs, select};
 use crate::why::{Diagnosis, named, unchecked_lines};
 use clap::Args;
+use kubus_problems_types::internal::Problem;
 use kubus_why::{Health, Problems, Report};
 use serde_json::{Value, json};
 
@@ -88,12 +89,14 @@ async fn list_problems(args: &WhyArgs, context: &Context) -> Result<Health> {
     let namespace = context.explicit_namespace.as_deref().or(configured).filter(|_| !args.all_namespaces);
     let problems = kubus_why::problems(context, namespace).await;
     let Problems { items, unchecked } = &problems;
+    let checks = if namespace.is_none() { failing_checks(context).await } else { Vec::new() };
     if args.output.is_some() {
         print_value(args, &json!(problems), context)?;
     } else {
         print_reports(items, namespace.is_none(), context);
         if items.is_empty() {
-            let place = namespace.map_or("the cluster".to_owned(), |namespace| format!("namespace {namespace}"));
+            let cluster = if checks.is_empty() { "the cluster" } else { "the cluster's objects" };
+            let place = namespace.map_or(cluster.to_owned(), |namespace| format!("namespace {namespace}"));
             let scope = if unchecked.is_empty() { "" } else { ", but not everything was checked" };
             context.console.line(&format!("No problems found in {place}{scope}."));
         } else if !unchecked.is_empty() {
@@ -101,8 +104,19 @@ async fn list_problems(args: &WhyArgs, context: &Context) -> Result<Health> {
         }
         unchecked_lines(unchecked).for_each(|line| context.console.line(&line));
     }
+    for Problem { id, object, finding, .. } in &checks {
+        context.console.error_line(&format!("Warning: {object}: {}; see: kubus problems {id}", finding.cause));
+    }
     let best = if unchecked.is_empty() { Health::Healthy } else { Health::Unknown };
     Ok(items.iter().map(|report| report.health).fold(best, Health::max))
+}
+
+/// The recorded problems that no object shows, such as those of hosts and backups.
+async fn failing_checks(context: &Context) -> Vec<Problem> {
+    // The diagnosis itself reports a lack of permission, and an older cluster records no problems.
+    let mut problems = super::problems::list("", "", context).await.unwrap_or_default().items;
+    problems.retain(|problem| !problem.object.is_object() && problem.ended.is_none());
+    problems
 }
 
 fn print_value(args: &WhyArgs, value: &Value, context: &Context) -> Result<()> {

@@ -214,6 +214,22 @@ async fn output_and_exit_code_follow_the_health() {
 }
 
 #[tokio::test]
+async fn a_failing_check_is_named_for_the_cluster_until_it_ends() {
+    let server = FakeServer::with(&[]);
+    let recorded = json!({"items": [
+        {"id": "a", "object": {"kind": "Check", "name": "backups"}, "finding": {"cause": "uploads fail"}},
+        {"id": "b", "object": {"kind": "Check", "name": "links"}, "ended": "2022-09-28T09:12:09Z"},
+        {"id": "c", "object": {"apiVersion": "v1", "kind": "Node", "name": "n1"}},
+    ]});
+    let path = kubus_problems_types::internal::PROBLEMS_PATH;
+    server.responses.lock().expect("responses").insert(("GET", path.into()), recorded);
+    let outcome = server.run("why -A").await;
+    assert!(outcome.out.starts_with("No problems found in the cluster's objects"), "{}", outcome.out);
+    assert_eq!(outcome.err, "Warning: check/backups: uploads fail; see: kubus problems a\n");
+    assert_eq!(server.run("why -n default").await.err, "");
+}
+
+#[tokio::test]
 async fn the_released_function_runs_the_same_engine() {
     let objects = broken_deployment();
     let context = FakeServer::with(&objects).context();

@@ -21,6 +21,12 @@
 /** @param {Reference} reference */
 export const labelOf = ({ kind, name }) => `${kind.toLowerCase()}/${name}`;
 
+/**
+ * Whether it is a current problem that no object shows, such as one of a host or of the backups.
+ * @param {Problem} problem
+ */
+export const isFailingCheck = ({ object, ended }) => !object.apiVersion && !ended;
+
 /** @param {Problem} problem */
 export function stateOf({ supersededBy, resolved, ended, silencedUntil }) {
   if (resolved) return "Resolved";

@@ -5,6 +5,7 @@ import { poll, request } from "../client/http.js";
 import { Live } from "../client/live.js";
 import { onUsage } from "../client/usage.js";
 import { compare, count } from "../model/format.js";
+import { isFailingCheck, labelOf } from "../model/problems.js";
 import { idOf } from "../model/relations.js";
 import { rowStatus, statusOf } from "../model/status.js";
 import { href, namespace, objectLink } from "../shell/router.js";
@@ -130,6 +131,14 @@ function drawNodes(element, { kind, objects, error, loaded }) {
     fill(charts, ...usageCharts(shown[index]));
 }
 
+/** @typedef {import("../model/problems.js").Problem} Problem */
+
+/** @param {Problem} problem */
+function checkNotice({ id, object, finding }) {
+  const link = h("a", { href: href(["problems", id]) }, labelOf(object));
+  return h("footer", {}, notice("bad", link, `: ${finding.cause}`));
+}
+
 /**
  * @param {HTMLElement} tile
  * @param {AbortSignal} signal
@@ -141,15 +150,17 @@ function problemsCard(tile, signal) {
   let limit = PROBLEM_PAGE;
   fill(tile, ...tileContent("Problems", "–", ""));
   /** @typedef {import("./problems.js").Unknown} Unknown */
-  const draw = (/** @type {{ items: Diagnosis[], unchecked: string[], unknown?: Unknown }} */ problems) => {
-    const { items, unchecked, unknown } = problems;
+  /** @param {{ items: Diagnosis[], unchecked: string[], unknown?: Unknown, checks: Problem[] }} problems */
+  const draw = (problems) => {
+    const { items, unchecked, unknown, checks } = problems;
+    const total = items.length + checks.length;
     const tally = (/** @type {string} */ health) => items.filter((report) => report.health === health).length;
-    const detail = items.length ? "to look at" : unchecked.length || unknown ? "in what was checked" : "all clear";
-    const calm = Number(items.length + unchecked.length === 0 && !unknown);
+    const detail = total ? "to look at" : unchecked.length || unknown ? "in what was checked" : "all clear";
+    const calm = Number(total + unchecked.length === 0 && !unknown);
     fill(
       tile,
-      ...tileContent("Problems", String(items.length), detail, [
-        ["bad", tally("unhealthy")],
+      ...tileContent("Problems", String(total), detail, [
+        ["bad", tally("unhealthy") + checks.length],
         ["busy", tally("progressing")],
         ["neutral", tally("unknown")],
         ["good", calm],
@@ -172,7 +183,8 @@ function problemsCard(tile, signal) {
     );
     update(list, [problems, limit], () => [
       ...items.slice(0, limit).map(entry),
-      items.length === 0 &&
+      ...checks.map(checkNotice),
+      total === 0 &&
         (calm
           ? state("check", "No problems", "Everything that Kubus checks is healthy.")
           : state(
@@ -198,7 +210,8 @@ function problemsCard(tile, signal) {
     // The diagnosis itself reports a lack of permission.
     const recorded = request("/kubus/v1/problems", options).catch(() => ({}));
     const found = await request("/dashboard/api/problems", options);
-    draw({ ...found, unknown: (await recorded).unknown });
+    const { items = [], unknown } = await recorded;
+    draw({ ...found, unknown, checks: items.filter(isFailingCheck) });
   };
   poll(REFRESH_MS, signal, load, (error) => error.code !== 0 && update(list, error.message, () => [failure(error)]));
   return card("Problems", h("a", { href: href(["problems"]) }, "Timeline"), list);
