@@ -65,6 +65,12 @@ fn await_registration(testbed: &Testbed, host: &Host) {
     testbed.wait("its keys", || Ok(testbed.kubus(&["get", "--raw=/kubus/credentials"])?.contains(&key))).unwrap();
 }
 
+/// Whether the configuration that `host` has written for its NATS server revokes `key`.
+fn has_revoked(host: &Host, key: &Credentials) -> bool {
+    let revoked = std::fs::read_to_string(host.home().join("pki/revoked-keys")).unwrap_or_default();
+    revoked.contains(&bus_token::public_key(&key.token).unwrap())
+}
+
 fn join_again(worker: &Host, through: &Host) {
     kubus(worker, kubus(through, "token create").trim_start_matches("kubus"));
 }
@@ -95,6 +101,7 @@ fn a_survivor_recovers_and_refuses_the_old_members() {
     survivor.set_link(&Link::default()).unwrap();
     kubus(survivor, "backup create without-quorum");
     kubus(survivor, "recover");
+    assert!(has_revoked(survivor, &admin_key(second)));
     kubus(survivor, "create configmap after");
     runs_a_pod(&testbed, survivor, worker, "recovered");
     await_refusal(&testbed, &admin_key(second), &[survivor]);
@@ -106,8 +113,13 @@ fn a_survivor_recovers_and_refuses_the_old_members() {
     assert!(!kubus(survivor, "get configmap before after --show-labels").contains("stale"));
     kubus(first, "leave --force");
     kubus(survivor, &format!("delete node {}", first.name));
+    // The old API server on `second` keeps looking for a NATS server at this address.
+    let join = kubus(survivor, "token create --control-plane");
+    kubus(first, &format!("{} --node-name {} --stage prepare", join.trim_start_matches("kubus"), first.name));
+    assert!(has_revoked(first, &admin_key(second)), "before any process starts");
     testbed.join(first, survivor, true).unwrap();
-    assert_eq!(kubus(first, "member list").matches("Healthy").count(), 2);
+    let members = kubus(first, "member list");
+    assert_eq!(members.matches("Healthy").count(), 2, "{members}");
     kubus(first, "get configmap after");
 }
 

@@ -99,12 +99,22 @@ pub fn keep(spec: &mut ClusterSpec, home: &Home, file: &Path, is_own_store: bool
     }
     // A host that was removed from the old cluster must not lock itself out of the new one.
     let own = pki::stored_identities(home)?.into_iter().filter_map(|identity| pki::public_key(home, &identity).ok());
-    own.chain(pki::admin_key_id(home).ok()).for_each(|key| _ = known.remove(&key));
+    let own: Vec<String> = own.chain(pki::admin_key_id(home).ok()).collect();
+    known.retain(|key| !own.contains(key));
     known.extend(spec.revoked.drain(..));
     drop(progress);
     eprint!("{}", report(&restored, later.as_ref(), &known, Timestamp::now()));
+    let registries = later.iter().chain([&restored]).map(|access| &access.keys);
+    known.extend(registries.flat_map(refused_from_start).filter(|key| !own.contains(key)).cloned());
     spec.revoked = known.into_iter().collect();
     Ok(())
+}
+
+/// The revoked keys, and the NATS keys of the old control planes. The restored cluster revokes the latter only once it
+/// runs, and until then an old API server could connect and respond to requests.
+fn refused_from_start(registry: &Registry) -> impl Iterator<Item = &String> {
+    let of_members = registry.0.iter().filter(|(_, grant)| matches!(grant.owner, Owner::Member(_)));
+    of_members.map(|(key, _)| key).filter(|key| !key.starts_with(KEY_ID_PREFIX)).chain(registry.revoked())
 }
 
 fn report(restored: &Access, later: Option<&Access>, revoked: &BTreeSet<String>, now: Timestamp) -> String {
@@ -164,6 +174,19 @@ mod tests {
             (objects.iter().map(object).collect(), json!({"K1": grant("gone"), "K2": grant("stays")}));
         let time = format!("2030-01-0{day}T00:00:00Z");
         serde_json::from_value(json!({"revision": day, "time": time, "keys": keys, "objects": objects})).expect("fits")
+    }
+
+    #[test]
+    fn old_members_are_refused_from_the_start_but_workers_and_admin_certificates_are_not() {
+        let grant = |owner: Value, revoked: bool| json!({"owner": owner, "uid": null, "revoked": revoked});
+        let keys = json!({
+            "server": grant(json!({"member": 2}), false),
+            format!("{KEY_ID_PREFIX}admin"): grant(json!({"member": 2}), false),
+            "worker": grant(json!({"node": "stays"}), false),
+            "removed": grant(json!({"node": "gone"}), true),
+        });
+        let registry: Registry = serde_json::from_value(keys).expect("fits");
+        assert_eq!(refused_from_start(&registry).collect::<Vec<_>>(), ["server", "removed"]);
     }
 
     #[test]

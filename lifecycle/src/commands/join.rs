@@ -14,7 +14,8 @@ use crate::membership::tokens::{JoinToken, content};
 use crate::membership::{api_address, members};
 use crate::processes::{control, nat, nats};
 use crate::progress::step;
-use crate::security::pki;
+use crate::refusal::unless;
+use crate::security::{credentials, pki};
 use crate::{Home, LeaveArgs, home};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, BusError, Credentials};
@@ -186,8 +187,16 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
         pki::save_credentials(home, &credentials)?;
     }
     let of_token = spec.settings.clone();
-    if is_control_plane && let Err(error) = take_current_settings(&mut spec, &start, home).await {
-        eprintln!("Warning: using the cluster settings from when the token was created; see `kubus status`: {error:#}");
+    if is_control_plane {
+        let unknown = "cannot read the cluster's revoked keys, so nothing was started; run this command again";
+        let admin = connect_as_admin(&spec, home).await.context(unknown)?;
+        // Until its NATS server has them, a removed API server could connect there and respond to requests.
+        spec.revoked = revoked_keys(&admin).await.context(unknown)?;
+        if let Err(error) = take_current_settings(&mut spec, &start, home, &admin).await {
+            eprintln!(
+                "Warning: using the cluster settings from when the token was created; see `kubus status`: {error:#}"
+            );
+        }
     }
     command::drop_repeated(&mut start, &spec, home);
     let inherited = spec.clone();
@@ -217,16 +226,30 @@ async fn is_still_node(name: &str, home: &Home) -> bool {
     read.await.is_ok()
 }
 
-/// Applies the cluster settings that have changed since the token was created. A controller manager with an old pool
-/// would renumber the Services, and an API server with an old retention would delete history.
-async fn take_current_settings(spec: &mut ClusterSpec, request: &Request, home: &Home) -> anyhow::Result<()> {
-    // The token's identity may only join, but a control plane now has the keys to issue itself the admin's.
+/// The token's identity may only join, but a control plane now has the keys to issue itself the admin's.
+async fn connect_as_admin(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Bus> {
     pki::ensure(spec, home)?;
     let mut credentials = Credentials::load(&home.credentials("admin"))?;
     // This host's own NATS server comes first, and does not run yet.
     credentials.servers.rotate_left(1);
-    let bus = Bus::connect(&credentials).await?.with_deadline(LIST_TIMEOUT);
-    let changed = command::inherit(spec, request, home, &bus).await?;
+    Ok(Bus::connect(&credentials).await?)
+}
+
+async fn revoked_keys(bus: &Bus) -> anyhow::Result<Vec<String>> {
+    // The first release has no registry.
+    let registry = unless(Reason::NotFound, credentials::registry(bus).await)?;
+    Ok(registry.unwrap_or_default().revoked().cloned().collect())
+}
+
+/// Applies the cluster settings that have changed since the token was created. A controller manager with an old pool
+/// would renumber the Services, and an API server with an old retention would delete history.
+async fn take_current_settings(
+    spec: &mut ClusterSpec,
+    request: &Request,
+    home: &Home,
+    bus: &Bus,
+) -> anyhow::Result<()> {
+    let changed = command::inherit(spec, request, home, &bus.with_deadline(LIST_TIMEOUT)).await?;
     // Only these: the ports must stay unchosen for the host's own settings.
     spec.settings = changed.settings;
     spec.network = changed.network;
