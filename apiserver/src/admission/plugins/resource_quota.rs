@@ -4,9 +4,11 @@
 use crate::admission::Request;
 use crate::admission::dynamic::Operation;
 use crate::admission::plugin::{ANY_RESOURCE, CREATE, Hook, Output, Plugin, Resource, Step, UPDATE};
+use crate::authorize::components::Role;
 use crate::crd::registry;
 use crate::objects::{encode_for_store, key_of, name_of, namespace_of};
 use crate::webhook::cache::Stop;
+use kubus_api::internal::recreate::is_root_ca;
 use kubus_proto::kinds::{persistent_volume_claim, pod, resource_quota, service};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiError, KIND_TABLE};
@@ -48,7 +50,10 @@ pub fn recount(stored: &Value, state: &State) -> Option<Value> {
 }
 
 fn charge_create(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
-    if !request.state.has_any(&resource_quota::ROW) || request.is_bookkeeping(object) {
+    if !request.state.has_any(&resource_quota::ROW)
+        || request.is_bookkeeping(object)
+        || publishes_root_ca(request, object)
+    {
         return Ok(());
     }
     // A duplicate must fail with AlreadyExists even if the quota is used up.
@@ -56,6 +61,12 @@ fn charge_create(request: &Request<'_>, object: &Value, output: &mut Output) -> 
         return Ok(());
     }
     charge(request, object, output)
+}
+
+/// No pod with a token starts without that ConfigMap. An undo, import or restore can create a quota that is already used
+/// up before the controller manager has published it.
+fn publishes_root_ca(request: &Request<'_>, object: &Value) -> bool {
+    request.caller.part == Some(Role::Controllers) && is_root_ca(object)
 }
 
 /// A pod that gets a deadline enters the `Terminating` scope. As in Kubernetes, its other updates are not charged.

@@ -48,7 +48,12 @@ pub fn is_derived(object: &Value) -> bool {
     let has_data = |owner: &Value| object["kind"] == "PersistentVolumeClaim" && owner["kind"] != "Pod";
     controller(object).is_some_and(|owner| !has_data(owner))
         || object["kind"] == "Endpoints" && metadata["labels"]["endpoints.kubernetes.io/managed-by"].is_string()
-        || object["kind"] == "ConfigMap" && metadata["name"] == "kube-root-ca.crt"
+        || is_root_ca(object)
+}
+
+/// Whether it is the ConfigMap with the cluster's CA, which the controller manager creates in every namespace.
+pub fn is_root_ca(object: &Value) -> bool {
+    object["kind"] == "ConfigMap" && object["metadata"]["name"] == "kube-root-ca.crt"
 }
 
 /// Whether the object is being deleted.
