@@ -39,13 +39,22 @@ impl CompletedWrites {
             return;
         }
         self.bytes += size(response);
+        self.trim(now);
+        self.responses.insert(id.clone(), response.clone());
+        self.order.push_back((now, id));
+    }
+
+    /// Drops the responses that have expired or exceed the limit.
+    pub fn trim(&mut self, now: Instant) {
         while let Some((_, oldest)) =
             self.order.pop_front_if(|(completed, _)| self.bytes > LIMIT_BYTES || now - *completed > RETENTION)
         {
             self.bytes -= self.responses.remove(&oldest).as_ref().map_or(0, size);
         }
-        self.responses.insert(id.clone(), response.clone());
-        self.order.push_back((now, id));
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.order.is_empty()
     }
 }
 
@@ -72,5 +81,9 @@ mod tests {
         assert_eq!(kept_after(3, 502, 0, Duration::ZERO), [1, 3]);
         assert_eq!(kept_after(4, 200, LIMIT_BYTES / 2, RETENTION), [3, 4]);
         assert_eq!(kept_after(5, 200, 0, 2 * RETENTION), [4, 5]);
+        writes.trim(start + 3 * RETENTION);
+        assert!(writes.get(&id(4)).is_none() && writes.get(&id(5)).is_some());
+        writes.trim(start + 4 * RETENTION);
+        assert!(writes.is_empty() && writes.bytes == 0);
     }
 }

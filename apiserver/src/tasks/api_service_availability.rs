@@ -60,7 +60,8 @@ pub async fn run(api: Api, leadership: watch::Receiver<bool>) {
     }
 }
 
-/// Checks every server. Returns the time until the next check, or `None` if there are no servers.
+/// Checks every server. Returns the time until the next check, or `None` if there are no servers and none of their
+/// responses is left to expire.
 async fn sync(api: &Api, state: &State, leads: bool) -> Option<Duration> {
     let remotes = remote::all(state);
     let (discovered, availabilities): (Vec<DiscoveredServer>, Vec<Availability>) =
@@ -79,9 +80,11 @@ async fn sync(api: &Api, state: &State, leads: bool) -> Option<Duration> {
     } else {
         UNAVAILABLE_INTERVAL_MS
     };
-    let interval = (!discovered.is_empty()).then(|| Duration::from_millis(interval));
+    let mut writes = api.aggregation().completed_writes();
+    writes.trim(tokio::time::Instant::now());
+    let has_work = !discovered.is_empty() || !writes.is_empty();
     api.aggregation().set_discovered(discovered);
-    interval
+    has_work.then(|| Duration::from_millis(interval))
 }
 
 async fn check(api: &Api, state: &State, remote: Remote) -> (DiscoveredServer, Availability) {
