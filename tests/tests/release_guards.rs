@@ -72,6 +72,24 @@ fn guard_outlasts_its_processes_has_its_authors_rights_and_undoes_once() {
 }
 
 #[test]
+fn repeated_command_reports_the_undo_by_the_first_guard() {
+    let cluster = Cluster::up(&["--runtime=sim"]);
+    let file = |settings: &str| cluster.manifest("web.yaml", &WEB.replace("SETTINGS", settings));
+    cluster.run("kubus create configmap present");
+    cluster.run(&format!("kubus apply --wait -f {}", file("present")));
+
+    let release = ["apply", "--undo-on-failure", "-f", &file("absent")];
+    let mut pipeline = cluster.command(&release).stdout(Stdio::null()).spawn().unwrap();
+    cluster.wait_for("kubus get releaseguards", TIMEOUT, |table| table.contains("Running"));
+    pipeline.kill().unwrap();
+    pipeline.wait().unwrap();
+    let repeated = cluster.kubus(&release);
+    let progress = text(&repeated.stderr);
+    assert!(repeated.status.code() == Some(2) && progress.contains("its first guard"), "{progress}");
+    assert!(cluster.run("kubus get deployment web -o jsonpath={.spec}").contains("present"));
+}
+
+#[test]
 fn guard_leaves_the_rollback_to_a_waiting_helm() {
     let cluster = Cluster::up(&["--runtime=sim"]);
     let chart = tempfile::tempdir().unwrap();

@@ -1,14 +1,14 @@
 //! The flags of `kubus apply --undo-on-failure`, and the ReleaseGuard that is committed with the release.
 
-use super::ApplyArgs;
-use crate::commands::history;
+use super::{ApplyArgs, Release};
 use crate::commands::top::routes::requests_since;
+use crate::commands::{history, operation};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::manifest::Manifest;
 use crate::watching::parse_duration;
 use clap::Args;
-use kubus_api::internal::release_guard::{Member, ReleaseGuard, ReleaseGuardSpec, percentage, whole_seconds};
+use kubus_api::internal::release_guard::{Member, ReleaseGuard, ReleaseGuardSpec, Step, percentage, whole_seconds};
 use kubus_proto::history::{HISTORY_PATH, History};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, kinds, names, rng};
@@ -104,6 +104,35 @@ pub(super) async fn prepare(spec: ReleaseGuardSpec, context: &Context) -> Result
     Ok(None)
 }
 
+/// For a release that changed nothing: the guard of an interrupted command, which can still take the same objects back.
+pub(super) async fn find_earlier(release: &Release, context: &Context) -> Result<Option<ReleaseGuard>> {
+    let is_repeated = release.commit.is_none() && release.pruned.is_empty();
+    let Some(repeated) = release.guard.as_ref().filter(|_| is_repeated) else { return Ok(None) };
+    let path = ReleaseGuard::collection_path(repeated.namespace());
+    match operation::list(&path, context).await {
+        Ok(guards) => Ok(newest_that_can_undo(guards, repeated)),
+        Err(error) if error.is(Reason::Forbidden) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn newest_that_can_undo(guards: Vec<ReleaseGuard>, repeated: &ReleaseGuard) -> Option<ReleaseGuard> {
+    let can_undo = |guard: &ReleaseGuard| {
+        let status = &guard.status;
+        // The commit is known once the guard has a revision.
+        let has_changes = status.revision.is_empty() || !status.commit.is_empty();
+        // What the first command pruned is gone, so the repeated one does not list it.
+        let applied = guard.spec.objects.iter().filter(|member| !member.pruned);
+        guard.name() != repeated.name()
+            && has_changes
+            && !status.phase.is_finished()
+            && status.step != Step::Recovering
+            && applied.eq(&repeated.spec.objects)
+    };
+    let created = |guard: &ReleaseGuard| guard.metadata.creation_timestamp.clone();
+    guards.into_iter().filter(can_undo).max_by_key(created)
+}
+
 pub(super) fn report_local(reason: &str, context: &Context) {
     context.console.error_line(&format!("This command guards the release, because the cluster cannot: {reason}"));
 }
@@ -119,4 +148,31 @@ async fn dry_run(guard: &ReleaseGuard, context: &Context) -> Result<Value> {
     request.content_type = codec::JSON.to_owned();
     request.body = codec::encode(&json!(guard)).map_err(|error| CliError::message(error.to_string()))?.into();
     context.send_and_decode(request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kubus_api::internal::Phase;
+
+    #[test]
+    fn repeated_release_finds_only_a_guard_that_can_take_its_objects_back() {
+        let member = |name| Member::new(&kinds::config_map::ROW, "default", name);
+        let spec = ReleaseGuardSpec { objects: vec![member("settings")], ..ReleaseGuardSpec::default() };
+        let repeated = ReleaseGuard::new("default", "second", spec.clone());
+        let is_found = |change: &dyn Fn(&mut ReleaseGuard)| {
+            let mut earlier = ReleaseGuard::new("default", "first", spec.clone());
+            earlier.status.commit = "7".to_owned();
+            earlier.status.revision = "8".to_owned();
+            change(&mut earlier);
+            newest_that_can_undo(vec![earlier, repeated.clone()], &repeated).is_some()
+        };
+        assert!(is_found(&|guard| guard.status.step = Step::Watching));
+        assert!(is_found(&|guard| guard.status = Default::default()), "no control plane has started it yet");
+        assert!(is_found(&|guard| guard.spec.objects.push(Member { pruned: true, ..member("old") })));
+        assert!(!is_found(&|guard| guard.spec.objects.push(member("other"))));
+        assert!(!is_found(&|guard| guard.status.commit.clear()), "it is a repetition itself");
+        assert!(!is_found(&|guard| guard.status.phase = Phase::Succeeded));
+        assert!(!is_found(&|guard| guard.status.step = Step::Recovering), "the manifests are the earlier release");
+    }
 }

@@ -29,7 +29,10 @@ pub(super) async fn run(args: &ApplyArgs, release: &Release, context: &Context) 
         return Ok(());
     }
     let finished = match &release.guard {
-        Some(guard) => follow(guard.clone(), context).await?,
+        Some(guard) => match await_earlier_undo(release, context).await? {
+            Some(earlier) => earlier,
+            None => follow(guard.clone(), context).await?,
+        },
         None => run_here(args, release, context).await?,
     };
     match finished.status.outcome {
@@ -46,6 +49,15 @@ pub(super) async fn run(args: &ApplyArgs, release: &Release, context: &Context) 
         wait_until_gone(context, (row, namespace, name), uid, args.removal.limit()).await?;
     }
     Ok(())
+}
+
+/// The guard of an earlier command, if it takes this release back. A repeated command's own guard has nothing to undo,
+/// and would report the release as kept or superseded.
+async fn await_earlier_undo(release: &Release, context: &Context) -> Result<Option<ReleaseGuard>> {
+    let Some(earlier) = guard::find_earlier(release, context).await? else { return Ok(None) };
+    context.console.error_line("This release is applied already, and its first guard is still running.");
+    let finished = follow(earlier, context).await?;
+    Ok(finished.status.has_undone().then_some(finished))
 }
 
 /// Follows a guard that the cluster runs.
