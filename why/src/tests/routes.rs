@@ -70,6 +70,20 @@ async fn failing_route_is_one_problem_with_its_service_and_workload() {
 }
 
 #[tokio::test]
+async fn site_without_an_index_is_no_guess_for_server_errors() {
+    for file in ["order", "order.html"] {
+        let mut fake = shop(PLAIN, &[(5, FAILING)]);
+        let server = "spec: {volumes: [{name: v, configMap: {name: m}}], containers: [{name: c,
+            command: [httpd, -f, -h, /site], volumeMounts: [{name: v, mountPath: /site/cgi-bin}]}]}";
+        fake.objects[2] = patched(fake.objects[2].clone(), server);
+        fake.objects.push(object("v1 ConfigMap m", &format!("data: {{{file}: text}}")));
+        let report = fake.explain().await;
+        assert_eq!(verdict(&report), "deployment/web RequestsFail");
+        assert!(!json!(report).to_string().contains("it serves"), "{report:#?}");
+    }
+}
+
+#[tokio::test]
 async fn canary_ingress_has_no_path_conflict() {
     for (annotation, expected) in [("canary: 'true'", "Healthy"), (PLAIN, "ingress/web PathConflict")] {
         let mut fake = shop(annotation, &[]);
