@@ -229,8 +229,10 @@ impl Tracker {
             finding.subject == root && severity >= problem.severity
                 || old.subject != root && !self.suspects.contains_key(&old.subject)
         };
-        // The old finding describes a failure that is over.
-        let is_outdated = is_back && (finding.reason != old.reason || finding.subject == old.subject);
+        // The failure that the old finding describes can be over although the problem has never ended.
+        let has_recovered = old.subject != *subject && !self.suspects.contains_key(&old.subject);
+        let is_over = is_back || problem.superseded_by.is_some() || has_recovered;
+        let is_outdated = is_over && finding.reason != old.reason || is_back && finding.subject == old.subject;
         if is_revised || is_outdated || Withdrawal::from_finding(old).is_some() || severity > problem.severity {
             // Later changes are attempts to fix it, unless the reason or the outage is new.
             if finding.reason == old.reason && update != Some(UpdateKind::Outage) {

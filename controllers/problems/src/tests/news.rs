@@ -54,6 +54,27 @@ fn problem_that_returns_for_another_reason_is_sent_with_that_reason() {
 }
 
 #[test]
+fn route_outage_is_not_described_by_a_crash_that_is_over() {
+    let web = deployment("shop", "web");
+    let ingress = Subject::new("networking.k8s.io/v1", "Ingress", "shop", "web");
+    let node = Subject::new("v1", "Node", "", "n1");
+    let failing = || symptom(&ingress, &web, "RequestsFail");
+    let blamed_on_node = [&web, &ingress].map(|subject| symptom(subject, &node, "NodeUnreachable"));
+    let with_crash = [crash("shop", "web"), failing()];
+    let with_workload = [failing(), symptom(&web, &web, "RequestsFail")];
+    for (meanwhile, finally) in
+        [(&blamed_on_node, &with_workload[..]), (&blamed_on_node, &[failing()]), (&with_crash, &[failing()])]
+    {
+        let mut world = chat();
+        world.run(60, &[web_down("CrashLoopBackOff")]);
+        world.run(30, meanwhile);
+        world.run(60, finally);
+        let problem = world.tracker.problems.iter().find(|problem| problem.object == web).expect("a problem");
+        assert_eq!(problem.finding.reason, "RequestsFail", "after {}", meanwhile[0].finding.reason);
+    }
+}
+
+#[test]
 fn flapping_and_alternating_reasons_cause_no_flood() {
     for (serving_s, expected) in [(10, 1), (45, 2)] {
         let mut world = chat();
