@@ -58,6 +58,18 @@ async fn mistakes_are_named_only_with_evidence() {
 }
 
 #[tokio::test]
+async fn site_without_an_index_is_a_guess_for_a_failing_probe_but_not_for_a_crash() {
+    for (state, is_guessed) in [("unready", true), ("crashed", false)] {
+        let case = json!({"state": state, "script": "httpd -f -h /site", "mount": "files /site/cgi-bin",
+            "container": {"readinessProbe": {"exec": {"command": ["check"]}}}});
+        let files = object("v1 ConfigMap m", "data: {order: text}");
+        let event = object("v1 Event e", "involvedObject: {kind: Pod, name: p}, message: 'Readiness probe failed: '");
+        let report = Fake::with([pod_for(&case), node(), files, event]).explain().await;
+        assert_eq!(report.evidence.concat().contains("it serves"), is_guessed, "{report:#?}");
+    }
+}
+
+#[tokio::test]
 async fn schedule_without_a_date_never_runs() {
     for (schedule, is_never) in
         [("0 0 30 2 *", true), ("0 0 31 4,6 *", true), ("0 0 29 2 *", false), ("0 0 30 2 1", false)]

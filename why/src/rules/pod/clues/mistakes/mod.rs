@@ -53,10 +53,6 @@ impl Mistake {
     fn confirmed_by<T: ToString>(self, signs: impl IntoIterator<Item = T>) -> Self {
         Self { signs: signs.into_iter().map(|sign| sign.to_string()).collect(), ..self }
     }
-
-    fn causes_not_found(&self) -> bool {
-        self.signs.iter().any(|sign| sign == volumes::NOT_SERVED)
-    }
 }
 
 fn find(view: &View, settings: &Settings) -> Vec<Mistake> {
@@ -81,9 +77,9 @@ pub fn add(view: &View, settings: &Settings, mut finding: Finding, clue: &str) -
     if !clue.is_empty() || confirmed.is_some() {
         mistakes.retain(|mistake| mistake.confidence != Confidence::Common);
     }
-    // These requests got a 5xx or no response, which a missing page does not explain.
-    if matches!(finding.cause_reason(), "RequestsFail" | "RequestsDegraded") {
-        mistakes.retain(|mistake| mistake.confidence == Confidence::Proven || !mistake.causes_not_found());
+    // A missing page can fail a probe. It explains neither a crash nor a 5xx response.
+    if !finding.cause_reason().contains("Probe") {
+        mistakes.retain(|mistake| mistake.confidence == Confidence::Proven || mistake.signs != [volumes::NOT_SERVED]);
     }
     if let Some(mistake) = confirmed {
         let summary = phrase!("{}; {}", finding.phrase(), mistake.text);
@@ -96,7 +92,7 @@ pub fn add(view: &View, settings: &Settings, mut finding: Finding, clue: &str) -
 pub fn unserved_pages(view: &View, pod: Pod) -> Option<Phrase> {
     let all = pod.spec.containers.iter().flat_map(|container| find(view, &Settings::read(view, pod, container)));
     let mut unusual = all.filter(|mistake| mistake.confidence != Confidence::Common);
-    Some(unusual.find(Mistake::causes_not_found)?.text)
+    Some(unusual.find(|mistake| mistake.signs.iter().any(|sign| sign == volumes::NOT_SERVED))?.text)
 }
 
 fn line(mistake: &Mistake) -> Phrase {
