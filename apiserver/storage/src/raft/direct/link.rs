@@ -8,13 +8,16 @@ use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt};
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The pause between two introductions.
+/// The pause between two introductions of the leader, which must soon lose its quorum if it has lost NATS.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The pause of another member after a successful one. With all copies of the next, it is within the listener's lifetime.
+const FOLLOWER_INTERVAL: Duration = Duration::from_millis(1_250);
 /// The copies of an introduction. NATS routes carry events too, and a busy one must not cost the leader its quorum.
 const INTRODUCTION: Hedge = Hedge { interval: INTERVAL, copies: 3 };
 /// After this long without any response, new calls go over NATS. Heartbeats must resume well within the leader's lease.
@@ -56,6 +59,16 @@ impl Link {
 
     pub fn is_nats_silent(&self) -> bool {
         lock(&self.state).is_nats_silent
+    }
+
+    /// The pause before the next introduction.
+    fn pause(&self, is_leader: bool) -> Duration {
+        let state = lock(&self.state);
+        match (state.is_nats_silent, state.is_introduced && !is_leader) {
+            (true, _) => Duration::ZERO,
+            (false, true) => FOLLOWER_INTERVAL,
+            (false, false) => INTERVAL,
+        }
     }
 
     /// Returns the response, or `None` if the connection closes first.
@@ -145,9 +158,7 @@ async fn serve(direct: &Direct, target: u64, endpoint: &Endpoint, nats: &dyn Tra
     let _registration = Registration(direct, target);
     let checking = async {
         loop {
-            if !link.is_nats_silent() {
-                sleep(INTERVAL).await;
-            }
+            sleep(link.pause(direct.is_leader.load(Ordering::Relaxed))).await;
             link.check(introduce(direct, target, nats).await.map(|named| named == *endpoint))?;
         }
     };

@@ -32,6 +32,7 @@ use listener::Listener;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
@@ -46,8 +47,6 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
 const NATS_ONLY: [&str; 3] = [rpc::VOTE, rpc::PRE_VOTE, early_election::RPC];
 /// Timeout for opening a connection, with its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The shortest time between two checks for new and removed members.
-const MEMBERS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A member's address and key id.
 type Endpoint = (SocketAddr, String);
@@ -57,6 +56,7 @@ pub struct Direct {
     pub(super) listener: Arc<Listener>,
     /// The outgoing connections, by member.
     links: Mutex<BTreeMap<u64, Arc<Link>>>,
+    is_leader: AtomicBool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -76,7 +76,7 @@ impl Direct {
         identity: PeerIdentity,
     ) -> std::io::Result<Arc<Self>> {
         let listener = Arc::new(Listener::bind(address, advertised, identity).await?);
-        Ok(Arc::new(Self { listener, links: Mutex::default() }))
+        Ok(Arc::new(Self { listener, links: Mutex::default(), is_leader: AtomicBool::new(false) }))
     }
 
     /// Sets the handler of the requests that other members forward.
@@ -116,7 +116,9 @@ impl Direct {
     pub(super) async fn connect(self: Arc<Self>, own: u64, raft: Raft, nats: Arc<dyn Transport>) {
         let (mut metrics, mut tasks) = (raft.server_metrics(), BTreeMap::new());
         loop {
-            let members = metrics.borrow_watched().membership_config.clone();
+            let seen = metrics.borrow_watched().clone();
+            let members = &seen.membership_config;
+            self.is_leader.store(seen.state.is_leader(), Ordering::Relaxed);
             tasks.retain(|id, _| members.membership().get_node(id).is_some());
             for (&id, _) in members.nodes().filter(|(id, _)| **id != own) {
                 let maintain = || panics::fatal(link::maintain(self.clone(), id, nats.clone()));
@@ -125,8 +127,8 @@ impl Direct {
                     .or_insert_with(|| AbortOnDropHandle::new(kubus_client::internal::task::spawn(maintain())));
             }
             // A follower's metrics change with every message of the leader.
-            tokio::time::sleep(MEMBERS_INTERVAL).await;
-            if metrics.changed().await.is_err() {
+            let changed = metrics.wait_until(|now| now.state != seen.state || now.membership_config != *members);
+            if changed.await.is_err() {
                 return;
             }
         }
