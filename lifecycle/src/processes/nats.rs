@@ -72,6 +72,8 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
             text,
             "cluster {{\n  name: \"{}\"\n  listen: \"{}\"\n{}  routes: [{}]\n  \
              ping_interval: \"1s\"\n  ping_max: {PING_MAX}\n  \
+             # An account uses only one connection of a pool, but each needs a handshake and pings.\n  \
+             pool_size: -1\n  \
              # Users have certificates too. Routes to discovered servers use these credentials as well.\n  \
              authorization {{ user: \"{ROUTE_USER}\", password: \"{password}\" }}\n  \
              tls {{\n  {tls}\n  verify: true\n  }}\n}}\n\n",
