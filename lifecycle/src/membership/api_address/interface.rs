@@ -1,14 +1,24 @@
 //! Adds a virtual IP to the host's interface, and tells the neighbours.
+//!
+//! The holder extends the address's lifetime every second, so it uses netlink instead of starting `ip` each time.
+//! <https://www.kernel.org/doc/html/latest/userspace-api/netlink/intro.html>
 
-use crate::pipe;
 use anyhow::Context;
 use kubus_host::internal::arp::{Interface, Packet};
-use kubus_host::internal::subprocess;
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
+use nix::libc;
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsRawFd;
 use std::time::Duration;
+use tokio::sync::Mutex;
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// The kernel handles a request under a lock that other programs can hold for seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const HEADER_BYTES: usize = size_of::<libc::nlmsghdr>();
+
+/// Held until the kernel has responded, so that a cancelled [`hold`] cannot add the address after its [`release`].
+static REQUEST_ORDER: Mutex<()> = Mutex::const_new(());
 
 /// The interface that has the host's address.
 pub fn of(address: IpAddr) -> anyhow::Result<Interface> {
@@ -18,17 +28,67 @@ pub fn of(address: IpAddr) -> anyhow::Result<Interface> {
 
 /// Adds the address or extends its lifetime. As a deprecated /32, it is never the source of the host's connections.
 pub async fn hold(interface: &Interface, address: Ipv4Addr, lifetime: Duration) -> anyhow::Result<()> {
-    ip(interface, "replace", address, &["valid_lft", &lifetime.as_secs().to_string(), "preferred_lft", "0"]).await
+    let request = hold_request(interface.index().try_into()?, address, lifetime.as_secs().try_into()?);
+    execute(request).await.with_context(|| format!("cannot add {address}"))
 }
 
 pub async fn release(interface: &Interface, address: Ipv4Addr) -> anyhow::Result<()> {
-    ip(interface, "delete", address, &[]).await
+    let request = message(libc::RTM_DELADDR, 0, &address_fields(interface.index().try_into()?, address));
+    execute(request).await.with_context(|| format!("cannot remove {address}"))
 }
 
-async fn ip(interface: &Interface, verb: &str, address: Ipv4Addr, more: &[&str]) -> anyhow::Result<()> {
-    let (mut command, _waiting) = (tokio::process::Command::new("ip"), pipe::WAITING.read().await);
-    command.args(["address", verb, &format!("{address}/32"), "dev", &interface.name]).args(more);
-    Ok(subprocess::run(&mut command, COMMAND_TIMEOUT).await.map(drop)?)
+fn hold_request(interface_index: u32, address: Ipv4Addr, valid_seconds: u32) -> Vec<u8> {
+    // An `ifa_cacheinfo`: the preferred and the valid lifetime, and two times that only the kernel sets.
+    let lifetimes = [0, valid_seconds, 0, 0].map(u32::to_ne_bytes).concat();
+    let content = [address_fields(interface_index, address), attribute(libc::IFA_CACHEINFO, &lifetimes)].concat();
+    message(libc::RTM_NEWADDR, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, &content)
+}
+
+/// An `ifaddrmsg` for a global /32, and the address.
+fn address_fields(interface_index: u32, address: Ipv4Addr) -> Vec<u8> {
+    let mut fields = vec![libc::AF_INET as u8, 32, 0, libc::RT_SCOPE_UNIVERSE];
+    fields.extend(interface_index.to_ne_bytes());
+    fields.extend(attribute(libc::IFA_LOCAL, &address.octets()));
+    fields.extend(attribute(libc::IFA_ADDRESS, &address.octets()));
+    fields
+}
+
+/// `value` needs no padding.
+fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = (size_of::<libc::nlattr>() + value.len()) as u16;
+    [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat()
+}
+
+fn message(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
+    let length = (HEADER_BYTES + content.len()) as u32;
+    let flags = (flags | libc::NLM_F_REQUEST | libc::NLM_F_ACK) as u16;
+    let sequence_and_port = [0; 8];
+    [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &sequence_and_port, content].concat()
+}
+
+async fn execute(request: Vec<u8>) -> anyhow::Result<()> {
+    let response = async {
+        let turn = REQUEST_ORDER.lock().await;
+        let exchange = move || {
+            let _turn = turn;
+            exchange(&request)
+        };
+        tokio::task::spawn_blocking(exchange).await
+    };
+    Ok(tokio::time::timeout(REQUEST_TIMEOUT, response).await.context("the kernel has not responded")???)
+}
+
+fn exchange(request: &[u8]) -> io::Result<()> {
+    let socket = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
+    send(socket.as_raw_fd(), request, MsgFlags::empty())?;
+    // The kernel has queued its response by now: a header, then zero or a negative error number.
+    let mut response = [0; HEADER_BYTES + size_of::<i32>()];
+    recv(socket.as_raw_fd(), &mut response, MsgFlags::MSG_DONTWAIT)?;
+    let [.., a, b, c, d] = response;
+    match i32::from_ne_bytes([a, b, c, d]) {
+        0 => Ok(()),
+        error => Err(io::Error::from_raw_os_error(-error)),
+    }
 }
 
 /// Broadcasts an ARP announcement, which updates the neighbours' caches.
@@ -36,4 +96,26 @@ pub fn announce(interface: &Interface, address: Ipv4Addr) -> anyhow::Result<()> 
     let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
     let packet = Packet { is_request: true, sender: (interface.mac, address), target: ([0; 6], address) };
     Ok(interface.send(&socket, &packet.frame())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_matches_that_of_iproute2() {
+        // `ip address replace 10.1.1.1/32 dev d0 valid_lft 3 preferred_lft 0`, with the sequence number 0.
+        let header = [60, 0, 0, 0, 0x14, 0, 5, 5, 0, 0, 0, 0, 0, 0, 0, 0];
+        let address = [2, 32, 0, 0, 3, 0, 0, 0, 8, 0, 2, 0, 10, 1, 1, 1, 8, 0, 1, 0, 10, 1, 1, 1];
+        let lifetimes = [20, 0, 6, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        assert_eq!(hold_request(3, Ipv4Addr::new(10, 1, 1, 1), 3), [&header[..], &address, &lifetimes].concat());
+    }
+
+    #[tokio::test]
+    async fn refusal_of_the_kernel_is_an_error() {
+        let missing_interface = i32::MAX.cast_unsigned();
+        let error = execute(hold_request(missing_interface, Ipv4Addr::new(192, 0, 2, 1), 3)).await.expect_err("fails");
+        let number = error.downcast_ref::<io::Error>().and_then(io::Error::raw_os_error);
+        assert!(matches!(number, Some(libc::ENODEV | libc::EPERM)), "{error}");
+    }
 }
