@@ -170,11 +170,14 @@ async fn unreachable_member(spec: &ClusterSpec, id: u64, has_leader: bool) -> St
 
 pub(super) async fn member_problem(spec: &ClusterSpec, member: &Member, has_leader: bool) -> Option<String> {
     let id = member.id;
+    // A notification has no table of the members.
+    let known = spec.control_planes.iter().find(|known| known.id == id);
+    let host = known.map_or("its host".to_owned(), |known| format!("the host {}", known.address));
     match member.health {
         Health::Healthy | Health::Unknown => None,
         Health::Unreachable => Some(unreachable_member(spec, id, has_leader).await),
-        Health::DiskFull => Some(format!("member {id} has a full disk; free some space")),
-        Health::Diverged => Some(format!("member {id} has diverged; on its host run: kubus member repair {id}")),
+        Health::DiskFull => Some(format!("member {id} has a full disk; free some space on {host}")),
+        Health::Diverged => Some(format!("member {id} has diverged; on {host} run: kubus member repair {id}")),
     }
 }
 
