@@ -134,7 +134,7 @@ fn check_shape(object: &Value) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `kubectl get all,deployments` lists each Deployment twice.
+/// `kubectl get all,deployments` lists each Deployment twice, and a source may serve it in `extensions` too.
 pub fn without_duplicates(objects: Vec<Value>) -> anyhow::Result<Vec<Value>> {
     let mut unique = BTreeMap::new();
     for object in objects {
@@ -143,5 +143,11 @@ pub fn without_duplicates(objects: Vec<Value>) -> anyhow::Result<Vec<Value>> {
         ensure!(!conflicts, "the export has two versions of {}; remove one", key.0);
         unique.entry(key).or_insert(object);
     }
+    let is_alias = |object: &Value| {
+        let row = kinds::by_kind(text(&object["apiVersion"]), text(&object["kind"]));
+        row.is_some_and(|row| row.group != group(object) && unique.contains_key(&(title(object), row.group.to_owned())))
+    };
+    let aliases: Vec<_> = unique.iter().filter(|(_, object)| is_alias(object)).map(|(key, _)| key.clone()).collect();
+    aliases.iter().for_each(|key| _ = unique.remove(key));
     Ok(unique.into_values().collect())
 }

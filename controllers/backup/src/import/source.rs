@@ -9,10 +9,10 @@ use crate::offsite::restore::namespace::Author;
 use crate::offsite::restore::namespace::target::pods_path;
 use anyhow::{Context, ensure};
 use kubus_lifecycle::internal::{step, summary};
-use kubus_proto::ApiRequest;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, kinds};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -68,6 +68,17 @@ pub fn discover(api: &Author) -> anyhow::Result<Vec<ServedKind>> {
     Ok(served)
 }
 
+/// Removes the kinds that another group serves too, such as the Deployments of `extensions`.
+pub(super) fn without_aliases(mut served: Vec<ServedKind>) -> Vec<ServedKind> {
+    let group = |kind: &ServedKind| kind.api_version.split_once('/').unwrap_or_default().0.to_owned();
+    let known: BTreeSet<_> = served.iter().map(|kind| (group(kind), kind.kind.clone())).collect();
+    served.retain(|kind| {
+        let moved = kinds::by_kind(&kind.api_version, &kind.kind).filter(|row| row.group != group(kind));
+        moved.is_none_or(|row| !known.contains(&(row.group.to_owned(), row.kind.to_owned())))
+    });
+    served
+}
+
 impl SourceCluster {
     pub(super) fn list(&self, collection: &str) -> anyhow::Result<Vec<Value>> {
         let mut objects = Vec::new();
@@ -94,7 +105,7 @@ impl SourceCluster {
         let definitions = self.list(DEFINITIONS)?;
         let mut seen = BTreeSet::from(["customresourcedefinitions.apiextensions.k8s.io".to_owned()]);
         let mut objects = Vec::new();
-        for ServedKind { api_version, kind, plural, is_namespaced } in discover(&self.api)? {
+        for ServedKind { api_version, kind, plural, is_namespaced } in without_aliases(discover(&self.api)?) {
             let (group, version) = api_version.split_once('/').unwrap_or_default();
             let resource = format!("{plural}.{group}");
             let definition = definitions.iter().find(|definition| name(definition) == resource);
