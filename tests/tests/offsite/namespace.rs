@@ -23,6 +23,7 @@ fn site_with_backup(flag: &str) -> Site {
     site.kubus(r#"patch sts db -n app1 -p {"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Delete"}}}"#)
         .unwrap();
     site.wait("the claim's owner", || Ok(site.kubus("get pvc -n app1 -o yaml")?.contains("ownerReferences"))).unwrap();
+    site.kubus("create quota secrets -n app1 --hard=secrets=20").unwrap();
     site.write(1, 1).unwrap();
     site.kubus("backup upload").unwrap();
     site.write(1, 2).unwrap();
@@ -95,7 +96,10 @@ fn deleted_namespace_returns_in_place_and_in_another_cluster() {
     assert_eq!(site.read(site.control(), 1).unwrap(), Some(3));
     site.kubus("scale sts db -n app1 --replicas=0").unwrap();
     site.kubus("wait pod/db-0 -n app1 --for=delete").unwrap();
+    site.kubus("delete secret settings -n app1").unwrap();
+    site.kubus(r#"patch quota secrets -n app1 -p {"spec":{"hard":{"secrets":"0"}}}"#).unwrap();
     restore("--overwrite").unwrap();
+    site.kubus("get secret settings -n app1").unwrap();
     site.wait("the pod", || site.is_ready(1)).unwrap();
     assert_eq!(site.read(site.control(), 1).unwrap(), Some(1));
 

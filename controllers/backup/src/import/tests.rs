@@ -4,7 +4,9 @@ use super::*;
 use crate::offsite::restore::namespace::marks::{RESTORED_FROM, RESTORING, STARTED};
 use crate::offsite::restore::namespace::target::{NODES, Target, claims_path};
 use clap::{Args, FromArgMatches};
+use kubus_proto::internal::json::text;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 const EXPORT: &str = include_str!("export.yaml");
 const OFFLINE: &str = "-f export --allow-unsupported";
@@ -55,6 +57,41 @@ fn quota_precedes_workloads_unless_it_counts_them() {
         let workload = exported().into_iter().find(|object| object["kind"] == "StatefulSet").expect("a workload");
         assert_eq!(plan::phase(&quota) < plan::phase(&workload), is_first, "{resource}");
     }
+}
+
+#[test]
+fn limit_range_follows_the_pods_that_it_would_change_and_precedes_workloads() {
+    let phase = |api_version, kind| plan::phase(&json!({"apiVersion": api_version, "kind": kind}));
+    assert!(phase("v1", "Pod") < phase("v1", "LimitRange"));
+    let workload = exported().into_iter().find(|object| object["kind"] == "StatefulSet").expect("a workload");
+    assert!(phase("v1", "LimitRange") < plan::phase(&workload));
+}
+
+#[test]
+fn kind_of_two_groups_is_read_from_its_current_one() {
+    let listed = [
+        ("extensions/v1beta1", "Deployment"),
+        ("extensions/v1beta1", "Ingress"),
+        ("apps/v1", "Deployment"),
+        ("example.com/v1", "Deployment"),
+    ];
+    let expected = BTreeSet::from_iter(listed[1..].iter().copied());
+
+    let served = listed.map(|(api_version, kind)| source::ServedKind {
+        api_version: api_version.to_owned(),
+        kind: kind.to_owned(),
+        plural: String::new(),
+        is_namespaced: true,
+    });
+    let served = source::without_aliases(served.into());
+    assert_eq!(BTreeSet::from_iter(served.iter().map(|kind| (&*kind.api_version, &*kind.kind))), expected);
+
+    let objects = listed.map(|(api_version, kind)| {
+        json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "web", "namespace": "shop"}})
+    });
+    let objects = export::without_duplicates(objects.into()).expect("no conflict");
+    let kinds = objects.iter().map(|object| (text(&object["apiVersion"]), text(&object["kind"])));
+    assert_eq!(BTreeSet::from_iter(kinds), expected);
 }
 
 #[test]

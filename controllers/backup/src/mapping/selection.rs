@@ -46,9 +46,9 @@ pub enum Stage {
     /// Tokens and bindings refer to these.
     Identities,
     Configuration,
-    /// Those without a controller, which a quota could refuse although they existed before it.
+    /// Those without a controller, which a quota or a LimitRange could refuse or change although they existed before it.
     Pods,
-    /// Later, they would let the workloads' controllers create too many pods.
+    /// Quotas and LimitRanges. Later, they would let the workloads' controllers create too many or too large pods.
     Quotas,
     Workloads,
     /// Operators must find the objects that they had created.
@@ -62,7 +62,7 @@ pub fn stage(object: &Value) -> Stage {
         "ServiceAccount" | "Role" => Stage::Identities,
         "Pod" => Stage::Pods,
         "ResourceQuota" if counts_later_objects(object) => Stage::ObjectQuotas,
-        "ResourceQuota" => Stage::Quotas,
+        "ResourceQuota" | "LimitRange" => Stage::Quotas,
         "" => Stage::CustomResources,
         "HorizontalPodAutoscaler" | "Ingress" => Stage::Workloads,
         _ if pod_spec(object).is_object() => Stage::Workloads,

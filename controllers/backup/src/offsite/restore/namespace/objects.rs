@@ -5,7 +5,7 @@ use super::marks::{DATA_REPLACED, RESTORING};
 use super::plan::{Action, Plan, Step, is_initial_account};
 use super::target::{Author, MANAGER, NAMESPACES, Target, claims_path};
 use crate::mapping::owners::{self, Uids};
-use crate::mapping::selection::{Stage, stage};
+use crate::mapping::selection::Stage;
 use crate::mapping::{as_update, differs, group, hold, label, name};
 use anyhow::{bail, ensure};
 use kubus_lifecycle::internal::{Admin, step, unless};
@@ -35,11 +35,15 @@ pub fn check(author: &Author, plan: &Plan<'_>, target: &Target, args: &Namespace
         record(&plan.namespace, author.dry_run(Method::Post, NAMESPACES, &plan.namespace));
     }
     rights.extend((!plan.namespace.is_null()).then_some(("patch", "", "namespaces")));
+    let raises_quota = plan.steps.iter().any(|step| step.raised_limits().is_some());
     for claim in &plan.claims {
         let verbs = ["create", "patch"].into_iter().chain(args.overwrite.then_some("delete"));
         rights.extend(verbs.map(|verb| (verb, "", "persistentvolumeclaims")));
         if claim.existing.is_none() && !target.namespace.is_null() {
-            record(&claim.mapped, author.dry_run(Method::Post, &claims_path(namespace), &claim.mapped));
+            match author.dry_run(Method::Post, &claims_path(namespace), &claim.mapped) {
+                Err(error) if raises_quota && format!("{error:#}").contains("exceeded quota") => {}
+                result => record(&claim.mapped, result),
+            }
         }
     }
     for step in plan.steps.iter().filter(|step| step.action != Action::Keep) {
@@ -62,7 +66,7 @@ pub fn check(author: &Author, plan: &Plan<'_>, target: &Target, args: &Namespace
     Ok(refusals)
 }
 
-/// Creates or updates the namespace, and marks it.
+/// Creates or updates the namespace, marks it, and raises the quotas that will be replaced.
 pub fn begin(
     author: &Author,
     controller: &Admin,
@@ -79,6 +83,11 @@ pub fn begin(
     }
     if !plan.marks.is_null() {
         controller.api(Method::Patch, &path, &json!({"metadata": {"annotations": plan.marks}}))?;
+    }
+    for step in &plan.steps {
+        if let Some(patch) = step.raised_limits() {
+            author.write(Method::Patch, &step.item.path(args.target()), &patch)?;
+        }
     }
     Ok(())
 }
@@ -111,11 +120,13 @@ pub fn restore(author: &Author, controller: &Admin, plan: &Plan<'_>, args: &Name
     }
     let progress = step("Restoring the objects");
     let mut failures = Vec::new();
-    let (configuration, workloads) =
-        plan.steps.split_at(plan.steps.partition_point(|step| stage(&step.mapped) < Stage::Pods));
-    for steps in [configuration, workloads] {
-        // No workload starts without its Secrets and NetworkPolicies.
-        fail_with(&failures)?;
+    let mut lacks_protection = false;
+    for steps in plan.steps.chunk_by(|first, second| first.stage() == second.stage()) {
+        let stage = steps[0].stage();
+        // No workload starts without its Secrets, NetworkPolicies and limits.
+        if lacks_protection && stage >= Stage::Pods {
+            break;
+        }
         for step in steps {
             progress.update(&label(&step.mapped));
             let path = step.item.path(namespace);
@@ -126,7 +137,10 @@ pub fn restore(author: &Author, controller: &Admin, plan: &Plan<'_>, args: &Name
                     current,
                     is_written: step.action != Action::Keep,
                 }),
-                Err(error) => failures.push(format!("{}: {error:#}", label(&step.mapped))),
+                Err(error) => {
+                    failures.push(format!("{}: {error:#}", label(&step.mapped)));
+                    lacks_protection |= stage < Stage::Pods || stage == Stage::Quotas;
+                }
             }
         }
     }

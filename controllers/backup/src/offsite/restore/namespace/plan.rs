@@ -5,12 +5,13 @@ use super::claim_plan::{ClaimAction, ClaimPlanner, ClaimStep};
 use super::contents::{Contents, Item};
 use super::marks::{self, DATA_REPLACED, RESTORED_FROM, RESTORING, STARTED};
 use super::target::Target;
-use crate::mapping::selection::{Omission, omission, requirements, stage};
+use crate::mapping::selection::{Omission, Stage, omission, requirements, stage};
 use crate::mapping::{Mapped, Mapping, builtin_kind, differs, hold, label, name};
 use anyhow::ensure;
 use kubus_api::internal::recreate::{is_terminating, remove};
 use kubus_lifecycle::internal::summary;
 use kubus_proto::internal::json::{entries, items, text};
+use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};
 
 pub const CLUSTER_BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
@@ -29,6 +30,29 @@ pub struct Step<'a> {
     pub mapped: Value,
     pub existing: Option<&'a Value>,
     pub action: Action,
+}
+
+impl Step<'_> {
+    pub fn stage(&self) -> Stage {
+        // The one that it replaces must not apply to the backup's pods.
+        let replaces_range = self.action == Action::Replace && builtin_kind(&self.mapped) == "LimitRange";
+        if replaces_range { Stage::Configuration } else { stage(&self.mapped) }
+    }
+
+    /// A merge patch that raises the limits of a replaced quota to the backup's. Lower limits wait for the quota's stage.
+    pub fn raised_limits(&self) -> Option<Value> {
+        let is_replaced_quota = self.action == Action::Replace && builtin_kind(&self.mapped) == "ResourceQuota";
+        let existing = self.existing.filter(|_| is_replaced_quota)?;
+        let amount = |limit: &Value| Quantity::parse(text(limit)).ok();
+        let mut raised = serde_json::Map::new();
+        for (resource, limit) in entries(&existing["spec"]["hard"]) {
+            let wanted = &self.mapped["spec"]["hard"][resource];
+            if wanted.is_null() || amount(wanted) > amount(limit) {
+                raised.insert(resource.to_owned(), wanted.clone());
+            }
+        }
+        (!raised.is_empty()).then(|| json!({"spec": {"hard": raised}}))
+    }
 }
 
 #[derive(Default)]
@@ -101,6 +125,7 @@ impl<'a> Plan<'a> {
             let result = plan.add_object(item, &mapping, target, args);
             plan.refuse(&item.object, result);
         }
+        plan.steps.sort_by_key(Step::stage);
         plan.report_bindings(contents, target, args);
         plan.check_flags(contents, &mapping, args);
         if args.claim.is_none() {

@@ -96,3 +96,27 @@ fn empty_or_older_data_needs_a_flag() {
         assert!(outcome(facts).contains(expected), "{facts}: {}", outcome(facts));
     }
 }
+
+#[test]
+fn replaced_quota_is_only_raised_before_the_objects() {
+    let quota = |hard| json!({"apiVersion": "v1", "kind": "ResourceQuota", "spec": {"hard": hard}});
+    let item = Item { plural: String::new(), object: quota(json!({"secrets": "10", "pods": "1", "memory": "1Gi"})) };
+    let raised = |hard, action| {
+        let existing = quota(hard);
+        plan::Step { item: &item, mapped: item.object.clone(), existing: Some(&existing), action }.raised_limits()
+    };
+    let mixed = json!({"secrets": "9", "pods": "5", "memory": "1024Mi", "services": "0"});
+    let expected = json!({"spec": {"hard": {"secrets": "10", "services": null}}});
+    assert_eq!(raised(mixed.clone(), plan::Action::Replace), Some(expected));
+    assert_eq!(raised(mixed, plan::Action::Keep), None);
+    assert_eq!(raised(json!({"pods": "5"}), plan::Action::Replace), None);
+}
+
+#[test]
+fn limit_range_precedes_pods_only_if_it_replaces_another() {
+    let item = Item { plural: String::new(), object: json!({"apiVersion": "v1", "kind": "LimitRange"}) };
+    for (action, is_before_pods) in [(plan::Action::Create, false), (plan::Action::Replace, true)] {
+        let step = plan::Step { item: &item, mapped: item.object.clone(), existing: None, action };
+        assert_eq!(step.stage() < crate::mapping::selection::Stage::Pods, is_before_pods, "{action:?}");
+    }
+}
