@@ -56,6 +56,20 @@ async fn only_the_controller_managers_root_ca_may_exceed_a_quota() {
     assert_eq!(used(&cluster).await, json!({"configmaps": "1", "count/configmaps": "1"}));
 }
 
+#[tokio::test]
+async fn only_the_controller_managers_default_account_may_exceed_a_quota() {
+    let cluster = Cluster::new().await;
+    quota(&cluster, json!({"count/serviceaccounts": "0"})).await;
+    for (identity, name, code) in
+        [("admin", "default", 403), ("controllers-1", "other", 403), ("controllers-1", "default", 201)]
+    {
+        let create = cluster.ask(Method::Post, "/api/v1/namespaces/default/serviceaccounts").identity(identity);
+        let response = create.body(&json!({"metadata": {"name": name}})).send().await;
+        assert_eq!(response.code, code, "{name} by {identity}: {}", response.body);
+    }
+    assert_eq!(used(&cluster).await, json!({"count/serviceaccounts": "1"}));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn updates_are_held_against_quotas_too() {
     const SERVICES: &str = "/api/v1/namespaces/default/services";

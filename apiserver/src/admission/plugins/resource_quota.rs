@@ -13,6 +13,7 @@ use kubus_proto::kinds::{persistent_volume_claim, pod, resource_quota, service};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiError, KIND_TABLE};
 use kubus_storage::state::{Action, Key, Op, Require, State};
+use kubus_validation::admission::service_account::DEFAULT_ACCOUNT;
 use kubus_validation::admission::{Amounts, quota};
 use kubus_validation::internal::quota::{Item, Quota};
 use serde_json::Value;
@@ -52,7 +53,7 @@ pub fn recount(stored: &Value, state: &State) -> Option<Value> {
 fn charge_create(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
     if !request.state.has_any(&resource_quota::ROW)
         || request.is_bookkeeping(object)
-        || publishes_root_ca(request, object)
+        || is_needed_by_pods(request, object)
     {
         return Ok(());
     }
@@ -63,10 +64,11 @@ fn charge_create(request: &Request<'_>, object: &Value, output: &mut Output) -> 
     charge(request, object, output)
 }
 
-/// No pod with a token starts without that ConfigMap. An undo, import or restore can create a quota that is already used
-/// up before the controller manager has published it.
-fn publishes_root_ca(request: &Request<'_>, object: &Value) -> bool {
-    request.caller.part == Some(Role::Controllers) && is_root_ca(object)
+/// The root CA and the default ServiceAccount. An atomic apply, undo, import or restore can create a quota that is already
+/// used up before the controller manager has created them.
+fn is_needed_by_pods(request: &Request<'_>, object: &Value) -> bool {
+    let is_default_account = object["kind"] == "ServiceAccount" && name_of(object) == DEFAULT_ACCOUNT;
+    request.caller.part == Some(Role::Controllers) && (is_root_ca(object) || is_default_account)
 }
 
 /// A pod that gets a deadline enters the `Terminating` scope. As in Kubernetes, its other updates are not charged.
