@@ -1,8 +1,9 @@
 //! Sets up and tears down all volumes of a pod. Those that are mounted elsewhere are linked from the pod's directory.
 
 use super::error::{Cause, SetupError, blocking};
-use super::{Backing, Claimed, Layout, has_files, volume_directory};
+use super::{Backing, Claimed, Layout, VolumeError, has_files, volume_directory};
 use super::{access, claim, helper, host_path, presence, sized, write};
+use crate::api::ApiFailure;
 use crate::csi;
 use crate::managers::HostManagers;
 use crate::mounts::{self, Kind};
@@ -85,6 +86,21 @@ pub async fn set_up_late(context: &AgentContext<'_>, pod: &Pod, container: &Cont
     if late.is_empty() { Ok(()) } else { set_up_volumes(context, pod, &[container], &late).await }
 }
 
+/// Other missing sources are no failure of the request, so only a token's can end in `Gone`.
+fn sources_error(pod: &Pod, volumes: &[&Volume], failure: ApiFailure) -> SetupError {
+    let token = volumes
+        .iter()
+        .find_map(|volume| Some((volume, super::needs_of(pod, std::iter::once(*volume)).tokens.into_iter().next()?)));
+    match token {
+        Some((volume, token)) if failure == ApiFailure::Gone => {
+            let (_, account, _) = token.request(pod);
+            let reason = format!("failed to fetch token: serviceaccounts {account:?} not found");
+            VolumeError::SetUp { volume: volume.name.clone(), reason }.into()
+        }
+        _ => SetupError::Sources(failure),
+    }
+}
+
 async fn set_up_volumes(
     context: &AgentContext<'_>,
     pod: &Pod,
@@ -93,7 +109,8 @@ async fn set_up_volumes(
 ) -> Result<(), SetupError> {
     let layout = &create_directories(context, pod).map_err(SetupError::Directory)?;
     let needs = super::needs_of(pod, volumes.iter().copied());
-    let sources = perform::sources(context, pod, needs).await.map_err(SetupError::Sources)?;
+    let sources =
+        perform::sources(context, pod, needs).await.map_err(|failure| sources_error(pod, volumes, failure))?;
     let (directory, host) = (pod_directory(context, pod), context.managers.host.as_ref());
     let mut all = Vec::new();
     for volume in volumes {
