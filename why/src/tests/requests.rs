@@ -29,6 +29,31 @@ async fn ten_thousand_broken_pods_take_a_few_lists_and_are_one_problem() {
 }
 
 #[tokio::test]
+async fn object_that_appeared_after_the_nodes_message_is_not_called_missing() {
+    let recent = "metadata: {creationTimestamp: AGO:2}";
+    for (message, mended, expected) in [
+        ("secret \"db\" not found", object("v1 Secret db", recent), "secret/db SecretNotFound"),
+        ("configmap \"db\" not found", object("v1 ConfigMap db", recent), "configmap/db ConfigMapNotFound"),
+        (
+            "failed to fetch token: serviceaccounts \"db\" not found",
+            object("v1 ServiceAccount db", recent),
+            "serviceaccount/db ServiceAccountNotFound",
+        ),
+        (
+            "couldn't find key url in ConfigMap a/db",
+            object("v1 ConfigMap db", "data: {url: x}"),
+            "configmap/db KeyNotFound",
+        ),
+    ] {
+        let stuck = pod("p", &waiting("CreateContainerConfigError", message));
+        assert_eq!(verdict(&Fake::with([stuck.clone(), node()]).explain().await), expected);
+        let report = Fake::with([stuck, node(), mended]).explain().await;
+        assert_eq!(verdict(&report), "Progressing", "{report:#?}");
+        assert!(report.summary.contains("waits for n1 to try again"), "{report:#?}");
+    }
+}
+
+#[tokio::test]
 async fn endless_list_ends_at_the_byte_limit() {
     struct Endless(ApiResponse);
     impl Source for Endless {

@@ -6,24 +6,38 @@ use crate::report::ObjectRef;
 use crate::rules::follow;
 use crate::text::{quoted, word_after};
 use crate::typed::{OrEmpty, Pod};
-use crate::view::{CLAIM, CONFIG_MAP, Kind, SECRET, View};
+use crate::view::{CLAIM, CONFIG_MAP, Kind, SECRET, SERVICE_ACCOUNT, View};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, KeyToPath, Volume, VolumeMount};
 use kubus_api::internal::references;
 
-/// The cause that a message names. The message is used instead of reading the object, since few users may read Secrets.
+/// The cause that a message names. Few users may read Secrets, so the message counts unless the object disproves it.
 pub fn blame(view: &View, pod: Pod, message: &str, summary: &str) -> Option<Finding> {
     let object = |kind: Kind, name: &str| ObjectRef::new(kind, pod.namespace(), name);
-    for (kind, marker, create) in [(CONFIG_MAP, "configmap \"", "configmap"), (SECRET, "secret \"", "secret generic")] {
+    let read =
+        |object: &ObjectRef| view.optional(|| view.get(("v1", &object.kind), &object.namespace, &object.name).found());
+    for (kind, marker, create, flags) in [
+        (CONFIG_MAP, "configmap \"", "configmap", " --from-literal=KEY=VALUE"),
+        (SECRET, "secret \"", "secret generic", " --from-literal=KEY=VALUE"),
+        (SERVICE_ACCOUNT, "serviceaccounts \"", "serviceaccount", ""),
+    ] {
         if let Some(name) = word_after(message, marker).filter(|_| message.contains("\" not found")) {
             let missing = object(kind, name);
+            if let Some(found) = read(&missing) {
+                return Some(awaits_retry(view, pod, found.created(), phrase!("{} exists now", missing)));
+            }
             let next = missing.command_in_namespace(&format!("create {create} {}", quoted(name)));
-            return Some(Finding::missing(summary, missing).next(format!("{next} --from-literal=KEY=VALUE")));
+            return Some(Finding::missing(summary, missing).next(format!("{next}{flags}")));
         }
     }
     let lacks_key = |object: ObjectRef, key: &str| {
-        let found = view.optional(|| view.get(("v1", &object.kind), &object.namespace, &object.name).found());
+        let found = read(&object);
         let keys: Vec<&String> =
             found.iter().flat_map(|own| own.json["data"].as_object()).flat_map(|all| all.keys()).collect();
+        if keys.iter().any(|known| *known == key) {
+            let change = phrase!("{} has the key {} now", object, Name(key));
+            return Some(awaits_retry(view, pod, Some(view.now()), change));
+        }
         let keys =
             (!keys.is_empty()).then(|| phrase!("{} has the keys {}", object, Name(crate::text::enumerate(&keys))));
         let (next, predicate) = (object.command("edit"), phrase!("has no key {}", Name(key)));
@@ -43,6 +57,12 @@ pub fn blame(view: &View, pod: Pod, message: &str, summary: &str) -> Option<Find
         }
     }
     claims(pod).iter().find_map(|claim| follow(view, view.get(CLAIM, pod.namespace(), claim), summary))
+}
+
+/// The node's last message is outdated until it tries again.
+fn awaits_retry(view: &View, pod: Pod, mended: Option<Timestamp>, change: Phrase) -> Finding {
+    let summary = phrase!("waits for {} to try again; {}", Name(pod.node()), change);
+    Finding::new(view.overdue(mended, super::START_TIMEOUT_S), "Starting", summary)
 }
 
 /// The names of the claims that a pod mounts.
