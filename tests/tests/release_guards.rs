@@ -87,6 +87,9 @@ fn repeated_command_reports_the_undo_by_the_first_guard() {
     let progress = text(&repeated.stderr);
     assert!(repeated.status.code() == Some(2) && progress.contains("its first guard"), "{progress}");
     assert!(cluster.run("kubus get deployment web -o jsonpath={.spec}").contains("present"));
+    cluster.wait_for("kubus get releaseguards -o jsonpath={.items[*].status.outcome}", TIMEOUT, |all| {
+        all.trim() == "Undone"
+    });
 }
 
 #[test]

@@ -11,7 +11,9 @@ use jiff::Timestamp;
 use kubus_api::internal::Phase;
 use kubus_api::internal::release_guard::{Member, Outcome, ReleaseGuard, Step};
 use kubus_guard::internal::{Guard, POLL_INTERVAL, WARNING, read_member};
+use kubus_proto::ApiRequest;
 use kubus_proto::history::{HISTORY_PATH, History};
+use kubus_proto::request::Method;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -52,12 +54,19 @@ pub(super) async fn run(args: &ApplyArgs, release: &Release, context: &Context) 
 }
 
 /// The guard of an earlier command, if it takes this release back. A repeated command's own guard has nothing to undo,
-/// and would report the release as kept or superseded.
+/// and would report the release as kept or superseded, so it is then deleted.
 async fn await_earlier_undo(release: &Release, context: &Context) -> Result<Option<ReleaseGuard>> {
     let Some(earlier) = guard::find_earlier(release, context).await? else { return Ok(None) };
     context.console.error_line("This release is applied already, and its first guard is still running.");
     let finished = follow(earlier, context).await?;
-    Ok(finished.status.has_undone().then_some(finished))
+    if !finished.status.has_undone() {
+        return Ok(None);
+    }
+    if let Some(own) = &release.guard {
+        // A user who may not delete it only has one more record.
+        _ = context.send(ApiRequest::new(Method::Delete, own.path())).await;
+    }
+    Ok(Some(finished))
 }
 
 /// Follows a guard that the cluster runs.
