@@ -98,17 +98,22 @@ fn list(missing: &[&Tool]) -> String {
     [system, local].concat()
 }
 
-/// Installs what [`missing`] returned.
+/// Installs what [`missing`] returned. Another xtask may be installing the same tools.
 pub fn install_all(missing: &[&Tool]) -> anyhow::Result<()> {
     // These come first, because other installers need Python.
     let packages: Vec<&str> = missing.iter().filter_map(|tool| tool.system_packages()).collect();
     if !packages.is_empty() {
+        let _lock = super::build::lock("apt")?;
         apt(&packages.join(" ")).context("cannot install the system's packages")?;
     }
     for tool in missing {
-        if tool.system_packages().is_none() && !tool.is_present() {
-            eprintln!("Installing {}", tool.name);
-            tool.install().with_context(|| format!("cannot install {}", tool.name))?;
+        // An installer may call this function for a system package, so those must not need this lock.
+        if tool.system_packages().is_none() {
+            let _lock = super::build::lock("tools")?;
+            if !tool.is_present() {
+                eprintln!("Installing {}", tool.name);
+                tool.install().with_context(|| format!("cannot install {}", tool.name))?;
+            }
         }
         ensure!(tool.is_present(), "{} is still missing after its installation", tool.name);
     }
