@@ -8,12 +8,11 @@ use crate::authorize::components::Role;
 use crate::crd::registry;
 use crate::objects::{encode_for_store, key_of, name_of, namespace_of};
 use crate::webhook::cache::Stop;
-use kubus_api::internal::recreate::is_root_ca;
+use kubus_api::internal::recreate::is_automatic;
 use kubus_proto::kinds::{persistent_volume_claim, pod, resource_quota, service};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiError, KIND_TABLE};
 use kubus_storage::state::{Action, Key, Op, Require, State};
-use kubus_validation::admission::service_account::DEFAULT_ACCOUNT;
 use kubus_validation::admission::{Amounts, quota};
 use kubus_validation::internal::quota::{Item, Quota};
 use serde_json::Value;
@@ -67,8 +66,7 @@ fn charge_create(request: &Request<'_>, object: &Value, output: &mut Output) -> 
 /// The root CA and the default ServiceAccount. An atomic apply, undo, import or restore can create a quota that is already
 /// used up before the controller manager has created them.
 fn is_needed_by_pods(request: &Request<'_>, object: &Value) -> bool {
-    let is_default_account = object["kind"] == "ServiceAccount" && name_of(object) == DEFAULT_ACCOUNT;
-    request.caller.part == Some(Role::Controllers) && (is_root_ca(object) || is_default_account)
+    request.caller.part == Some(Role::Controllers) && is_automatic(request.row().kind, name_of(object))
 }
 
 /// A pod that gets a deadline enters the `Terminating` scope. As in Kubernetes, its other updates are not charged.

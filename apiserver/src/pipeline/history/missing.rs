@@ -3,6 +3,7 @@
 use super::read_of;
 use crate::objects::namespace_of;
 use crate::pipeline::call::PathCall;
+use kubus_api::internal::recreate::is_automatic;
 use kubus_api::internal::references::{self, Reference};
 use kubus_proto::internal::json::text;
 use kubus_storage::state::{Key, State};
@@ -11,8 +12,6 @@ use std::collections::BTreeSet;
 
 /// The kinds that only their users bring back. Claims and volumes have warnings of their own.
 const KINDS: [&str; 4] = ["ConfigMap", "Secret", "ServiceAccount", "PriorityClass"];
-/// The names of the objects that a controller creates in each namespace.
-const AUTOMATIC: [&str; 2] = ["default", "kube-root-ca.crt"];
 
 /// What `after` needs, and `before` did not.
 pub(super) fn new_references(before: &Value, after: &Value) -> Vec<Reference> {
@@ -22,7 +21,7 @@ pub(super) fn new_references(before: &Value, after: &Value) -> Vec<Reference> {
     added.retain(|reference| {
         KINDS.contains(&reference.kind)
             && !reference.is_optional
-            && !AUTOMATIC.contains(&reference.name.as_str())
+            && !is_automatic(reference.kind, &reference.name)
             && !earlier.contains(reference)
     });
     added
@@ -38,4 +37,21 @@ pub(super) fn warnings(path: &PathCall, references: &[Reference], state: &State)
         is_missing.then(|| format!("it refers to {kind} {name:?}, which does not exist; restore that too"))
     };
     references.iter().filter_map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn secret_with_the_name_of_the_automatic_account_is_needed() {
+        let container = json!({"name": "main", "envFrom": [{"secretRef": {"name": "default"}}]});
+        let volume = json!({"name": "ca", "configMap": {"name": "kube-root-ca.crt"}});
+        let spec = json!({"serviceAccountName": "default", "containers": [container], "volumes": [volume]});
+        let pod = json!({"kind": "Pod", "metadata": {"namespace": "shop"}, "spec": spec});
+        let needed = new_references(&Value::Null, &pod);
+        let needed: Vec<_> = needed.iter().map(|reference| (reference.kind, reference.name.as_str())).collect();
+        assert_eq!(needed, [("Secret", "default")]);
+    }
 }

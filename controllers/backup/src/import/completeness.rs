@@ -5,7 +5,7 @@ use super::selection::{RELEASE_NAME, RELEASE_NAMESPACE, Selection};
 use super::{ImportArgs, namespace, title};
 use crate::mapping::{CLAIM, builtin_kind, helm, name, pod_spec};
 use crate::offsite::restore::namespace::target::Target;
-use kubus_api::internal::recreate::{controller, is_terminating};
+use kubus_api::internal::recreate::{controller, is_automatic, is_terminating};
 use kubus_api::internal::references;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::ResourcePath;
@@ -35,8 +35,7 @@ impl Missing {
 pub fn missing(selection: &Selection, args: &ImportArgs) -> BTreeMap<Missing, String> {
     let mut missing = BTreeMap::new();
     let mut require = |object: &Value, kind: &str, scope: &str, name: &str| {
-        let is_automatic = matches!((kind, name), ("ServiceAccount", "default") | ("ConfigMap", "kube-root-ca.crt"));
-        if !is_automatic && [scope, ""].iter().all(|scope| selection.find(kind, scope, name).is_none()) {
+        if !is_automatic(kind, name) && [scope, ""].iter().all(|scope| selection.find(kind, scope, name).is_none()) {
             let key = Missing { namespace: scope.to_owned(), kind: kind.to_owned(), name: name.to_owned() };
             missing.entry(key).or_insert_with(|| title(object));
         }

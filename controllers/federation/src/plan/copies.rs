@@ -7,6 +7,7 @@ use crate::body::{Body, Drift, digest};
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use crate::reviews::{Check, Review, Verdict};
+use kubus_api::internal::recreate::is_automatic;
 use kubus_proto::internal::json::items;
 use serde::Deserialize;
 use serde_json::Value;
@@ -57,8 +58,7 @@ pub fn has_other_source(copy: &Object, source: &Object) -> bool {
 /// Whether every cluster has its own object with this name.
 pub fn is_cluster_specific(key: &Key, object: &Object) -> bool {
     match key.kind {
-        Kind::ConfigMap => key.name == "kube-root-ca.crt",
-        Kind::ServiceAccount => key.name == "default",
+        Kind::ConfigMap | Kind::ServiceAccount => is_automatic(key.kind.name(), &key.name),
         Kind::Service => key.namespace == "default" && key.name == "kubernetes",
         Kind::Secret => object.json["type"] == "kubernetes.io/service-account-token",
         Kind::CustomResourceDefinition => {

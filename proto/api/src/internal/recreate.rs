@@ -18,6 +18,8 @@ pub const SERVER_METADATA: [&str; 7] = [
 /// The finalizers that a delete request adds.
 const DELETE_FINALIZERS: [&str; 2] = ["orphan", "foregroundDeletion"];
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+/// The ConfigMap with the cluster's CA.
+const ROOT_CA: &str = "kube-root-ca.crt";
 /// The labels that tie a Job's pods to its uid.
 pub const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
 
@@ -48,12 +50,12 @@ pub fn is_derived(object: &Value) -> bool {
     let has_data = |owner: &Value| object["kind"] == "PersistentVolumeClaim" && owner["kind"] != "Pod";
     controller(object).is_some_and(|owner| !has_data(owner))
         || object["kind"] == "Endpoints" && metadata["labels"]["endpoints.kubernetes.io/managed-by"].is_string()
-        || is_root_ca(object)
+        || object["kind"] == "ConfigMap" && metadata["name"] == ROOT_CA
 }
 
-/// Whether it is the ConfigMap with the cluster's CA, which the controller manager creates in every namespace.
-pub fn is_root_ca(object: &Value) -> bool {
-    object["kind"] == "ConfigMap" && object["metadata"]["name"] == "kube-root-ca.crt"
+/// Whether the controller manager creates an object of this kind and name in every namespace.
+pub fn is_automatic(kind: &str, name: &str) -> bool {
+    matches!((kind, name), ("ConfigMap", ROOT_CA) | ("ServiceAccount", "default"))
 }
 
 /// Whether the object is being deleted.

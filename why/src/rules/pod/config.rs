@@ -9,6 +9,7 @@ use crate::typed::{OrEmpty, Pod};
 use crate::view::{CLAIM, CONFIG_MAP, Kind, SECRET, SERVICE_ACCOUNT, View};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, KeyToPath, Volume, VolumeMount};
+use kubus_api::internal::recreate::is_automatic;
 use kubus_api::internal::references;
 
 /// The cause that a message names. Few users may read Secrets, so the message counts unless the object disproves it.
@@ -89,7 +90,7 @@ pub fn uses<'a>(pod: Pod<'a>, container: &'a Container) -> Vec<Use<'a>> {
     let mut all = Vec::new();
     let mut add = |kind: Kind, name: &str, key: Option<&'a str>, optional: Option<bool>, is_read_once: bool| {
         // Every pod mounts the cluster's CA.
-        if !matches!(name, "" | "kube-root-ca.crt") {
+        if !name.is_empty() && !is_automatic(kind.1, name) {
             let object = ObjectRef::new(kind, pod.namespace(), name);
             all.push(Use { object, key, is_optional: optional == Some(true), is_read_once });
         }
@@ -116,7 +117,7 @@ pub fn uses<'a>(pod: Pod<'a>, container: &'a Container) -> Vec<Use<'a>> {
 /// The ConfigMaps and Secrets that a pod refers to.
 pub fn references(pod: Pod) -> Vec<ObjectRef> {
     let all = references::find("Pod", pod.namespace(), &pod.json).into_iter();
-    let objects = all.filter(|reference| reference.name != "kube-root-ca.crt").filter_map(|reference| {
+    let objects = all.filter(|reference| !is_automatic(reference.kind, &reference.name)).filter_map(|reference| {
         let kind = [CONFIG_MAP, SECRET].into_iter().find(|kind| kind.1 == reference.kind)?;
         Some(ObjectRef::new(kind, pod.namespace(), &reference.name))
     });
