@@ -3,6 +3,7 @@
 mod arp;
 mod docker_context;
 mod facts;
+mod netlink;
 mod subprocess;
 
 /// For Kubus' other crates; not API.
@@ -18,6 +19,10 @@ pub mod internal {
 
     pub mod facts {
         pub use crate::facts::{BRIDGE_NETFILTER, can_manage_network, docker_socket, find_tool, has_capability};
+    }
+
+    pub mod netlink {
+        pub use crate::netlink::{HEADER_BYTES, attribute, attributes, next_message, request};
     }
 
     pub mod subprocess {

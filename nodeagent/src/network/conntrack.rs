@@ -1,7 +1,8 @@
 //! Deletes stale UDP conntrack entries. A client that keeps sending from one port would otherwise keep reaching a
 //! removed backend. Connections of other protocols close by themselves.
 
-use super::netlink::{self, HEADER, REQUEST, attributes, message, next_message};
+use super::netfilter;
+use kubus_host::internal::netlink::{attribute, attributes, next_message};
 use kubus_proto::internal::collect::CollectByInsert;
 use socket2::Socket;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ mod number {
     pub const DUMP: u16 = 0x300;
     pub const ERROR: u16 = 2;
     pub const DONE: u16 = 3;
+    pub const NESTED: u16 = 0x8000;
     pub const ORIGINAL: u16 = 1;
     pub const REPLY: u16 = 2;
     pub const UDP: u8 = 17;
@@ -47,12 +49,12 @@ pub fn delete_stale(wanted: &Backends, own_address: Option<Ipv4Addr>) -> io::Res
     let interfaces =
         nix::ifaddrs::getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
     let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect_by_insert();
-    let mut socket = netlink::open()?;
+    let mut socket = netfilter::open()?;
     let family = if wanted.keys().any(SocketAddr::is_ipv6) { number::IPV6 } else { number::IPV4 };
     let stale: Vec<Flow> =
         list(&mut socket, family)?.into_iter().filter(|flow| is_stale(flow, wanted, &local)).collect();
     for flow in &stale {
-        socket.write_all(&message(number::DELETE, REQUEST | number::ACKNOWLEDGE, family, &flow.name))?;
+        socket.write_all(&netfilter::request(number::DELETE, number::ACKNOWLEDGE, family, &flow.name))?;
         // Ignore the result: the entry may have expired.
         let _ = socket.read(&mut [0; 1_024])?;
     }
@@ -67,7 +69,7 @@ fn is_stale(flow: &Flow, wanted: &Backends, local: &BTreeSet<IpAddr>) -> bool {
 }
 
 fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
-    socket.write_all(&message(number::LIST, REQUEST | number::DUMP, family, &[]))?;
+    socket.write_all(&netfilter::request(number::LIST, number::DUMP, family, &[]))?;
     let (mut buffer, mut flows) = (vec![0; BUFFER], Vec::new());
     loop {
         let length = socket.read(&mut buffer)?;
@@ -76,7 +78,7 @@ fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
             match kind {
                 number::DONE => return Ok(flows),
                 number::ERROR => return Err(io::Error::other("the kernel rejected the conntrack dump request")),
-                _ => flows.extend(content.get(HEADER.1..).and_then(flow)),
+                _ => flows.extend(content.get(netfilter::HEADER_BYTES..).and_then(flow)),
             }
             rest = after;
         }
@@ -89,12 +91,7 @@ fn flow(bytes: &[u8]) -> Option<Flow> {
     let (original, reply) = (all.get(&number::ORIGINAL)?, all.get(&number::REPLY)?);
     let [_, to] = ends(original)?;
     let [reply_from, _] = ends(reply)?;
-    let length = u16::try_from(original.len() + 4).ok()?;
-    let mut name = length.to_ne_bytes().to_vec();
-    // NLA_F_NESTED
-    name.extend((number::ORIGINAL | 0x8000).to_ne_bytes());
-    name.extend(*original);
-    Some(Flow { name, to, reply_from })
+    Some(Flow { name: attribute(number::ORIGINAL | number::NESTED, original), to, reply_from })
 }
 
 /// Source and destination of a UDP tuple; `None` for other protocols.
@@ -119,14 +116,6 @@ fn ends(tuple: &[u8]) -> Option<[SocketAddr; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn attribute(number: u16, value: &[u8]) -> Vec<u8> {
-        let mut all = u16::try_from(value.len() + 4).expect("short").to_ne_bytes().to_vec();
-        all.extend(number.to_ne_bytes());
-        all.extend(value);
-        all.resize(netlink::aligned(all.len()), 0);
-        all
-    }
 
     fn tuple(number: u16, protocol: u8, from: &str, to: &str) -> Vec<u8> {
         let [from, to]: [SocketAddr; 2] = [from, to].map(|end| end.parse().expect("an address"));

@@ -28,7 +28,7 @@ mod load_balancing;
 mod local_ports;
 mod marks;
 mod mtu;
-mod netlink;
+mod netfilter;
 mod options;
 mod own_address;
 pub mod policy;

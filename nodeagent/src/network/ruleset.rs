@@ -1,6 +1,7 @@
 //! Detects changes of the host's packet filter, so that an idle node need not run `nft` and `iptables` to check its rules.
 
-use super::netlink::{self, HEADER, REQUEST};
+use super::netfilter;
+use kubus_host::internal::netlink;
 use std::io::{Read, Write};
 
 /// `NFT_MSG_GETGEN`, `NFT_MSG_NEWGEN` and `NFTA_GEN_ID` of `linux/netfilter/nf_tables.h`.
@@ -29,9 +30,10 @@ pub fn has_legacy_tables() -> bool {
 
 /// The kernel responds within the write, so this does not block.
 fn generation() -> Option<u32> {
-    let (mut socket, mut buffer) = (netlink::open().ok()?, [0; 256]);
-    socket.write_all(&netlink::message(GET_GENERATION, REQUEST, 0, &[])).ok()?;
+    let mut socket = netfilter::open().ok()?;
+    socket.write_all(&netfilter::request(GET_GENERATION, 0, 0, &[])).ok()?;
+    let mut buffer = [0; 256];
     let length = socket.read(&mut buffer).ok()?;
     let (_, content, _) = netlink::next_message(&buffer[..length]).filter(|(kind, ..)| *kind == GENERATION)?;
-    Some(u32::from_be_bytes(netlink::attributes(content.get(HEADER.1..)?).remove(&ID)?.try_into().ok()?))
+    Some(u32::from_be_bytes(netlink::attributes(content.get(netfilter::HEADER_BYTES..)?).remove(&ID)?.try_into().ok()?))
 }

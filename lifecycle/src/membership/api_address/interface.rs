@@ -1,10 +1,10 @@
 //! Adds a virtual IP to the host's interface, and tells the neighbours.
 //!
 //! The holder extends the address's lifetime every second, so it uses netlink instead of starting `ip` each time.
-//! <https://www.kernel.org/doc/html/latest/userspace-api/netlink/intro.html>
 
 use anyhow::Context;
 use kubus_host::internal::arp::{Interface, Packet};
+use kubus_host::internal::netlink::{self, HEADER_BYTES, attribute};
 use nix::libc;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
 use std::io;
@@ -15,7 +15,6 @@ use tokio::sync::Mutex;
 
 /// The kernel handles a request under a lock that other programs can hold for seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const HEADER_BYTES: usize = size_of::<libc::nlmsghdr>();
 
 /// Held until the kernel has responded, so that a cancelled [`hold`] cannot add the address after its [`release`].
 static REQUEST_ORDER: Mutex<()> = Mutex::const_new(());
@@ -33,7 +32,7 @@ pub async fn hold(interface: &Interface, address: Ipv4Addr, lifetime: Duration) 
 }
 
 pub async fn release(interface: &Interface, address: Ipv4Addr) -> anyhow::Result<()> {
-    let request = message(libc::RTM_DELADDR, 0, &address_fields(interface.index().try_into()?, address));
+    let request = acknowledged_request(libc::RTM_DELADDR, 0, &address_fields(interface.index().try_into()?, address));
     execute(request).await.with_context(|| format!("cannot remove {address}"))
 }
 
@@ -41,7 +40,7 @@ fn hold_request(interface_index: u32, address: Ipv4Addr, valid_seconds: u32) -> 
     // An `ifa_cacheinfo`: the preferred and the valid lifetime, and two times that only the kernel sets.
     let lifetimes = [0, valid_seconds, 0, 0].map(u32::to_ne_bytes).concat();
     let content = [address_fields(interface_index, address), attribute(libc::IFA_CACHEINFO, &lifetimes)].concat();
-    message(libc::RTM_NEWADDR, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, &content)
+    acknowledged_request(libc::RTM_NEWADDR, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, &content)
 }
 
 /// An `ifaddrmsg` for a global /32, and the address.
@@ -53,17 +52,8 @@ fn address_fields(interface_index: u32, address: Ipv4Addr) -> Vec<u8> {
     fields
 }
 
-/// `value` needs no padding.
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = (size_of::<libc::nlattr>() + value.len()) as u16;
-    [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat()
-}
-
-fn message(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
-    let length = (HEADER_BYTES + content.len()) as u32;
-    let flags = (flags | libc::NLM_F_REQUEST | libc::NLM_F_ACK) as u16;
-    let sequence_and_port = [0; 8];
-    [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &sequence_and_port, content].concat()
+fn acknowledged_request(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
+    netlink::request(kind, (flags | libc::NLM_F_ACK) as u16, content)
 }
 
 async fn execute(request: Vec<u8>) -> anyhow::Result<()> {
