@@ -5,10 +5,8 @@ use crate::object::Object;
 use crate::phrase::{Name, phrase};
 use crate::typed::{CronJob, time};
 use crate::view::View;
-use jiff::civil::Date;
-use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, ToSpan};
-use kubus_proto::internal::cron::{self, Schedule, Values};
+use jiff::{SignedDuration, Timestamp};
+use kubus_api::internal::schedule::Schedule;
 
 /// How late a run may start, in seconds.
 const START_TIMEOUT_S: i64 = 300;
@@ -17,8 +15,6 @@ const RUNS_LIMIT: usize = 3;
 const SUCCESS_TIMEOUT_S: i64 = 900;
 /// A Job that starts this many seconds late makes up for a time in which the cluster or the CronJob was stopped.
 const CATCH_UP_S: i64 = 30;
-/// The most days of the calendar that are searched.
-const DAYS_LIMIT: usize = 1_500;
 
 /// `newest` is the CronJob's newest Job.
 pub fn overdue(view: &View, cron_job: CronJob, newest: Option<&Object>) -> Option<Finding> {
@@ -81,37 +77,13 @@ fn judge(view: &View, cron_job: CronJob, newest: Option<&Object>, valid_from: Ti
         .then(|| Finding::progressing("AwaitingSuccess", phrase!("is running a Job, and {}", history)).evidence(hint))
 }
 
-/// The first scheduled times after `since`, up to `until`. Those in a change of daylight saving time are left out.
+/// The first scheduled times after `since`, up to `until`.
 fn due(cron_job: CronJob, since: Timestamp, until: Timestamp) -> Option<Vec<Timestamp>> {
-    let fields = match cron::parse(&cron_job.spec.schedule).ok()? {
-        Schedule::Fields(fields) => fields,
-        Schedule::Every(nanoseconds) => {
-            // A Job is named after its minute, so there is at most one in each.
-            let interval = SignedDuration::from_nanos(nanoseconds).max(SignedDuration::from_mins(1));
-            let times = std::iter::successors(Some(since), |at| at.checked_add(interval).ok());
-            return Some(times.skip(1).take(RUNS_LIMIT).filter(|at| *at <= until).collect());
-        }
+    let schedule = match Schedule::parse(&cron_job.spec.schedule, cron_job.spec.time_zone.as_deref()).ok()? {
+        // A Job is named after its minute, so there is at most one in each.
+        Schedule::Every(interval) => Schedule::Every(interval.max(SignedDuration::from_mins(1))),
+        crontab => crontab,
     };
-    let [minutes, hours, days, months, weekdays] = &fields[..] else { return None };
-    let zone = cron_job.spec.time_zone.as_deref().map_or(Ok(TimeZone::UTC), TimeZone::get).ok()?;
-    let has = |values: &Values, value: i8| values.all.contains(&u32::from(value.unsigned_abs()));
-    let is_due = |date: &Date| {
-        let has_day = has(days, date.day());
-        let has_weekday = has(weekdays, date.weekday().to_sunday_zero_offset());
-        let needs_both = days.is_wildcard || weekdays.is_wildcard;
-        has(months, date.month()) && if needs_both { has_day && has_weekday } else { has_day || has_weekday }
-    };
-    let start = zone.to_datetime(since);
-    let last_date = zone.to_datetime(until).date();
-    let dates = start.date().series(1.day()).take(DAYS_LIMIT).take_while(|date| *date <= last_date).filter(is_due);
-    let local_times = dates.flat_map(|date| {
-        hours
-            .all
-            .iter()
-            .flat_map(move |hour| minutes.all.iter().map(move |minute| date.at(*hour as i8, *minute as i8, 0, 0)))
-    });
-    let times = local_times
-        .filter(|local| *local > start)
-        .filter_map(|local| zone.to_ambiguous_timestamp(local).unambiguous().ok());
+    let times = std::iter::successors(schedule.next(since), |at| schedule.next(*at));
     Some(times.take(RUNS_LIMIT).filter(|at| *at <= until).collect())
 }

@@ -27,6 +27,7 @@ pub mod host;
 pub mod image;
 pub mod recreate;
 pub mod release_guard;
+pub mod schedule;
 pub mod settings;
 pub mod snapshot_api;
 pub mod volume_operation;
