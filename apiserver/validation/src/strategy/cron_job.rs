@@ -105,7 +105,8 @@ fn validate_zone(zone: &Option<String>, path: &FieldPath<'_>, causes: &mut Vec<C
         Some(_) if name.eq_ignore_ascii_case("local") => {
             "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones".to_owned()
         }
-        Some(_) if TimeZone::get(name).is_ok() => return,
+        // The lookup ignores case, unlike Go's.
+        Some(_) if TimeZone::get(name).is_ok_and(|found| found.iana_name() == Some(name)) => return,
         Some(_) => format!("unknown time zone {name}"),
     };
     causes.push(invalid(path, name, detail));
@@ -129,6 +130,12 @@ mod tests {
                 json!({"schedule": "TZ=UTC * * * * *"}),
                 "spec.schedule: Invalid value: \"TZ=UTC * * * * *\": cannot use TZ or CRON_TZ in schedule, use timeZone \
                  field instead",
+            ),
+            (json!({"timeZone": "Asia/Kolkata"}), ""),
+            (json!({"timeZone": "utc"}), "spec.timeZone: Invalid value: \"utc\": unknown time zone utc"),
+            (
+                json!({"timeZone": "asia/aden"}),
+                "spec.timeZone: Invalid value: \"asia/aden\": unknown time zone asia/aden",
             ),
             (json!({"timeZone": "Mars/One"}), "spec.timeZone: Invalid value: \"Mars/One\": unknown time zone Mars/One"),
             (
