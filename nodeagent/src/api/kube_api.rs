@@ -70,12 +70,23 @@ impl KubeApi {
         content_type: &str,
         body: &Value,
     ) -> BoxFuture<'_, Result<Bytes, ApiFailure>> {
+        self.request(method, path, content_type, body).map_err(failure).boxed()
+    }
+
+    /// Like [`Self::send`], with the API server's own error.
+    fn request(
+        &self,
+        method: Method,
+        path: String,
+        content_type: &str,
+        body: &Value,
+    ) -> BoxFuture<'_, Result<Bytes, BusError>> {
         let mut request = ApiRequest { content_type: content_type.to_owned(), ..ApiRequest::new(method, path) };
         if method == Method::Patch {
             request.query = format!("fieldManager={FIELD_MANAGER}");
         }
         let body = if body.is_null() { Ok(Vec::new()) } else { codec::encode(body) };
-        async move { self.bus.request_ok(ApiRequest { body: body?.into(), ..request }).await }.map_err(failure).boxed()
+        async move { self.bus.request_ok(ApiRequest { body: body?.into(), ..request }).await }.boxed()
     }
 
     fn get<K: Kind>(&self, namespace: &str, name: &str) -> BoxFuture<'_, Result<Option<K>, ApiFailure>> {
@@ -112,6 +123,14 @@ fn path<K: Kind>(namespace: &str, name: &str) -> String {
 
 fn decode<T: DeserializeOwned>(response: Result<Bytes, ApiFailure>) -> Result<T, ApiFailure> {
     stored::decode(&response?).map_err(|error| failure(error.into()))
+}
+
+/// Keeps the message, which tells a missing ServiceAccount from a replaced pod.
+fn token_failure(error: BusError) -> ApiFailure {
+    match error {
+        BusError::Api(error) if matches!(error.reason.code(), 404 | 409) => ApiFailure::Refused(error.message),
+        other => failure(other),
+    }
 }
 
 fn failure(error: BusError) -> ApiFailure {
@@ -284,7 +303,8 @@ impl NodeApi for KubeApi {
         Box::pin(async move {
             let (namespace, account, request) = need.request(pod);
             let path = path::<ServiceAccount>(&namespace, &account) + "/token";
-            let response: Value = decode(self.send(Method::Post, path, "", &json!(request)).await)?;
+            let response = self.request(Method::Post, path, "", &json!(request)).await;
+            let response: Value = decode(response.map_err(token_failure))?;
             Ok(response["status"]["token"].as_str().unwrap_or_default().to_owned())
         })
     }

@@ -38,7 +38,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a static pod waits for its network rules, which are unknown without the API server.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Looks up what `needs` names in the namespace of `pod`.
+/// Looks up the objects that `needs` names in the namespace of `pod`. It requests no tokens.
 pub(super) async fn sources(context: &Context, pod: &Pod, needs: Needs) -> Result<Sources, ApiFailure> {
     let namespace = pod.metadata.namespace.clone().unwrap_or_default();
     let key = |secret, name: &str| Key { secret, namespace: namespace.clone(), name: name.to_owned() };
@@ -52,10 +52,6 @@ pub(super) async fn sources(context: &Context, pod: &Pod, needs: Needs) -> Resul
         if let Some(Config::Secret(secret)) = context.configs.read(&key(true, &name)).await?.as_deref() {
             sources.secrets.insert(name, Some(secret.clone()));
         }
-    }
-    for need in needs.tokens {
-        let token = context.api.service_account_token(pod, &need).await?;
-        sources.tokens.insert(need, token);
     }
     for name in needs.claims {
         let claimed = match context.api.claim(&namespace, &name).await? {

@@ -86,18 +86,29 @@ pub async fn set_up_late(context: &AgentContext<'_>, pod: &Pod, container: &Cont
     if late.is_empty() { Ok(()) } else { set_up_volumes(context, pod, &[container], &late).await }
 }
 
-/// Other missing sources are no failure of the request, so only a token's can end in `Gone`.
-fn sources_error(pod: &Pod, volumes: &[&Volume], failure: ApiFailure) -> SetupError {
-    let token = volumes
-        .iter()
-        .find_map(|volume| Some((volume, super::needs_of(pod, std::iter::once(*volume)).tokens.into_iter().next()?)));
-    match token {
-        Some((volume, token)) if failure == ApiFailure::Gone => {
-            let (_, account, _) = token.request(pod);
-            let reason = format!("failed to fetch token: serviceaccounts {account:?} not found");
+/// The objects and tokens that `volumes` need.
+async fn sources(context: &Context, pod: &Pod, volumes: &[&Volume]) -> Result<Sources, SetupError> {
+    let needs = super::needs_of(pod, volumes.iter().copied());
+    let mut sources = perform::sources(context, pod, needs).await.map_err(SetupError::Sources)?;
+    for volume in volumes {
+        for need in super::needs_of(pod, std::iter::once(*volume)).tokens {
+            if sources.tokens.contains_key(&need) {
+                continue;
+            }
+            let token = context.api.service_account_token(pod, &need).await;
+            sources.tokens.insert(need, token.map_err(|failure| token_error(volume, failure))?);
+        }
+    }
+    Ok(sources)
+}
+
+fn token_error(volume: &Volume, failure: ApiFailure) -> SetupError {
+    match failure {
+        ApiFailure::Refused(message) => {
+            let reason = format!("failed to fetch token: {message}");
             VolumeError::SetUp { volume: volume.name.clone(), reason }.into()
         }
-        _ => SetupError::Sources(failure),
+        other => SetupError::Sources(other),
     }
 }
 
@@ -108,9 +119,7 @@ async fn set_up_volumes(
     volumes: &[&Volume],
 ) -> Result<(), SetupError> {
     let layout = &create_directories(context, pod).map_err(SetupError::Directory)?;
-    let needs = super::needs_of(pod, volumes.iter().copied());
-    let sources =
-        perform::sources(context, pod, needs).await.map_err(|failure| sources_error(pod, volumes, failure))?;
+    let sources = sources(context, pod, volumes).await?;
     let (directory, host) = (pod_directory(context, pod), context.managers.host.as_ref());
     let mut all = Vec::new();
     for volume in volumes {
