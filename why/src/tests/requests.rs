@@ -54,6 +54,18 @@ async fn object_that_appeared_after_the_nodes_message_is_not_called_missing() {
 }
 
 #[tokio::test]
+async fn node_that_ignores_a_new_key_becomes_overdue() {
+    for (seconds, expected) in [(2, Health::Progressing), (1_000, Health::Unhealthy)] {
+        let stuck = pod("p", &waiting("CreateContainerConfigError", "couldn't find key url in ConfigMap a/db"));
+        let items = vec![evidence::edit(seconds, "configmaps", "db", "data.url", ["", "x"])];
+        let objects = [stuck, node(), object("v1 ConfigMap db", "data: {url: x}")];
+        let report =
+            Fake { history: Some(History { items, ..History::default() }), ..Fake::with(objects) }.explain().await;
+        assert_eq!(report.health, expected, "{report:#?}");
+    }
+}
+
+#[tokio::test]
 async fn endless_list_ends_at_the_byte_limit() {
     struct Endless(ApiResponse);
     impl Source for Endless {

@@ -36,8 +36,10 @@ pub fn blame(view: &View, pod: Pod, message: &str, summary: &str) -> Option<Find
         let keys: Vec<&String> =
             found.iter().flat_map(|own| own.json["data"].as_object()).flat_map(|all| all.keys()).collect();
         if keys.iter().any(|known| *known == key) {
+            let changes = view.optional(|| view.changes(&object));
+            let edited = changes.iter().filter_map(|change| change.time.parse().ok()).max();
             let change = phrase!("{} has the key {} now", object, Name(key));
-            return Some(awaits_retry(view, pod, Some(view.now()), change));
+            return Some(awaits_retry(view, pod, edited.or(Some(view.now())), change));
         }
         let keys =
             (!keys.is_empty()).then(|| phrase!("{} has the keys {}", object, Name(crate::text::enumerate(&keys))));
