@@ -2,7 +2,7 @@
 
 use super::{namespace, title};
 use crate::mapping::selection::omission;
-use crate::mapping::{differs, group, name};
+use crate::mapping::{current_group, differs, group, name};
 use anyhow::{Context, bail, ensure};
 use kubus_manifest::Warning;
 use kubus_proto::internal::json::{items, text};
@@ -144,8 +144,8 @@ pub fn without_duplicates(objects: Vec<Value>) -> anyhow::Result<Vec<Value>> {
         unique.entry(key).or_insert(object);
     }
     let is_alias = |object: &Value| {
-        let row = kinds::by_kind(text(&object["apiVersion"]), text(&object["kind"]));
-        row.is_some_and(|row| row.group != group(object) && unique.contains_key(&(title(object), row.group.to_owned())))
+        let current = current_group(text(&object["apiVersion"]), text(&object["kind"]));
+        current.is_some_and(|group| unique.contains_key(&(title(object), group.to_owned())))
     };
     let aliases: Vec<_> = unique.iter().filter(|(_, object)| is_alias(object)).map(|(key, _)| key.clone()).collect();
     aliases.iter().for_each(|key| _ = unique.remove(key));

@@ -4,15 +4,15 @@ use super::claims::{Data, is_active_user};
 use super::plan::Plan;
 use super::selection::{DEFINITIONS, pattern_matches};
 use super::{IMPORTER, ImportArgs, namespace, reader, stop, title};
-use crate::mapping::{builtin_kind, name};
+use crate::mapping::{builtin_kind, current_group, name};
 use crate::offsite::restore::namespace::Author;
 use crate::offsite::restore::namespace::target::pods_path;
 use anyhow::{Context, ensure};
 use kubus_lifecycle::internal::{step, summary};
+use kubus_proto::ApiRequest;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, kinds};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -73,8 +73,8 @@ pub(super) fn without_aliases(mut served: Vec<ServedKind>) -> Vec<ServedKind> {
     let group = |kind: &ServedKind| kind.api_version.split_once('/').unwrap_or_default().0.to_owned();
     let known: BTreeSet<_> = served.iter().map(|kind| (group(kind), kind.kind.clone())).collect();
     served.retain(|kind| {
-        let moved = kinds::by_kind(&kind.api_version, &kind.kind).filter(|row| row.group != group(kind));
-        moved.is_none_or(|row| !known.contains(&(row.group.to_owned(), row.kind.to_owned())))
+        let current = current_group(&kind.api_version, &kind.kind);
+        current.is_none_or(|group| !known.contains(&(group.to_owned(), kind.kind.clone())))
     });
     served
 }

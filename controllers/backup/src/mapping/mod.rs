@@ -64,6 +64,12 @@ pub fn group(object: &Value) -> &str {
     text(&object["apiVersion"]).split_once('/').map_or("", |(group, _)| group)
 }
 
+/// The group that a kind has moved to, if `api_version` is in another: `apps` for the Deployments of `extensions`.
+pub fn current_group(api_version: &str, kind: &str) -> Option<&'static str> {
+    let (group, _) = api_version.split_once('/').unwrap_or_default();
+    kinds::by_kind(api_version, kind).map(|row| row.group).filter(|current| *current != group)
+}
+
 /// Empty for a custom resource, which may have the kind `Service` or `Job` too.
 pub fn builtin_kind(object: &Value) -> &'static str {
     kinds::by_kind(text(&object["apiVersion"]), text(&object["kind"])).map_or("", |row| row.kind)
