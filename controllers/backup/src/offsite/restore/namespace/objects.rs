@@ -35,13 +35,12 @@ pub fn check(author: &Author, plan: &Plan<'_>, target: &Target, args: &Namespace
         record(&plan.namespace, author.dry_run(Method::Post, NAMESPACES, &plan.namespace));
     }
     rights.extend((!plan.namespace.is_null()).then_some(("patch", "", "namespaces")));
-    let raises_quota = plan.steps.iter().any(|step| step.raised_limits().is_some());
     for claim in &plan.claims {
         let verbs = ["create", "patch"].into_iter().chain(args.overwrite.then_some("delete"));
         rights.extend(verbs.map(|verb| (verb, "", "persistentvolumeclaims")));
         if claim.existing.is_none() && !target.namespace.is_null() {
             match author.dry_run(Method::Post, &claims_path(namespace), &claim.mapped) {
-                Err(error) if raises_quota && format!("{error:#}").contains("exceeded quota") => {}
+                Err(error) if plan.steps.iter().any(|step| step.lifts(&format!("{error:#}"))) => {}
                 result => record(&claim.mapped, result),
             }
         }

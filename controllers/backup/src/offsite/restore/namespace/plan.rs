@@ -53,6 +53,15 @@ impl Step<'_> {
         }
         (!raised.is_empty()).then(|| json!({"spec": {"hard": raised}}))
     }
+
+    /// Whether it raises the quota that an API server's `refusal` names, in every resource that is exceeded.
+    pub fn lifts(&self, refusal: &str) -> bool {
+        let exceeded = refusal.split_once(&format!("exceeded quota: {}, ", name(&self.mapped)));
+        let limits = exceeded.and_then(|(_, amounts)| amounts.split_once("limited: "));
+        let (Some((_, limits)), Some(patch)) = (limits, self.raised_limits()) else { return false };
+        let mut resources = limits.split(',').filter_map(|limit| limit.split_once('='));
+        resources.all(|(resource, _)| patch["spec"]["hard"].get(resource).is_some())
+    }
 }
 
 #[derive(Default)]

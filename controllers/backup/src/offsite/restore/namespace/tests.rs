@@ -113,6 +113,25 @@ fn replaced_quota_is_only_raised_before_the_objects() {
 }
 
 #[test]
+fn raised_quota_lifts_only_its_own_refusals_for_the_raised_resources() {
+    let quota =
+        |hard| json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"}, "spec": {"hard": hard}});
+    let item =
+        Item { plural: String::new(), object: quota(json!({"persistentvolumeclaims": "2", "requests.storage": "1"})) };
+    let existing = quota(json!({"persistentvolumeclaims": "0", "requests.storage": "1"}));
+    let step = plan::Step {
+        item: &item,
+        mapped: item.object.clone(),
+        existing: Some(&existing),
+        action: plan::Action::Replace,
+    };
+    let lifts = |name, limits| step.lifts(&format!("exceeded quota: {name}, requested: …, used: …, limited: {limits}"));
+    assert!(lifts("q", "persistentvolumeclaims=0"));
+    assert!(!lifts("other", "persistentvolumeclaims=0"));
+    assert!(!lifts("q", "persistentvolumeclaims=0,requests.storage=1"));
+}
+
+#[test]
 fn limit_range_precedes_pods_only_if_it_replaces_another() {
     let item = Item { plural: String::new(), object: json!({"apiVersion": "v1", "kind": "LimitRange"}) };
     for (action, is_before_pods) in [(plan::Action::Create, false), (plan::Action::Replace, true)] {
