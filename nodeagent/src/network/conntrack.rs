@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn damaged_messages_are_nothing() {
-        let whole = message(number::LIST, 0, number::IPV4, &tuple(1, 17, "1.1.1.1:1", "2.2.2.2:2"));
+        let whole = netfilter::request(number::LIST, 0, number::IPV4, &tuple(1, 17, "1.1.1.1:1", "2.2.2.2:2"));
         assert!(next_message(&whole).is_some_and(|(kind, _, rest)| kind == number::LIST && rest.is_empty()));
         for length in 0..whole.len() {
             assert!(next_message(&whole[..length]).is_none());
