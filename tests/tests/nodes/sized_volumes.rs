@@ -354,6 +354,22 @@ fn cancelled_backup_unlocks_although_its_controller_dies(cluster: &Cluster) {
     cluster.wait_for("kubus get clusterbackup b", timeout, |row| row.contains("Cancelled"));
 }
 
+fn overfull_claim_is_restored_only_after_its_expansion(cluster: &Cluster, key: &str) {
+    create(cluster, &sized_claim("overfull", "standard", "1Mi", json!({})));
+    let script = "busybox dd if=/dev/urandom of=/v/file bs=1M count=17";
+    output_of(cluster, &pod_with_volume("fill", script, claimed("overfull"), json!({})));
+    cluster.run("kubus backup upload");
+    cluster.run("kubus create namespace other");
+    let restore = format!(
+        "kubus backup restore-namespace default --key {key} --claim overfull --into other --storage-class standard=ext4"
+    );
+    let error = cluster.fails(&restore);
+    assert!(error.contains("expand the claim"), "{error}");
+    expand(cluster, "overfull -n other", "48Mi");
+    shows(cluster, "pvc/overfull -n other", ".status.capacity.storage", "48Mi");
+    cluster.run(&restore);
+}
+
 #[test]
 fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_move() {
     let (cluster, _disks) = cluster_with_disks(&["first", SECOND]);
@@ -418,5 +434,6 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
 
     cluster.run(&format!("kubus volume restore data --key {key} --at {before_incremental} --overwrite"));
     check_database(&cluster, "data", backed_up);
+    overfull_claim_is_restored_only_after_its_expansion(&cluster, &key);
     has_no_loop_device(&cluster);
 }

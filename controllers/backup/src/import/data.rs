@@ -9,8 +9,8 @@ use super::{directory, namespace, title};
 use crate::offsite::restore::namespace::Author;
 use crate::offsite::restore::namespace::contents::is_bound;
 use crate::offsite::restore::namespace::data::create_volume;
-use crate::offsite::restore::namespace::marks;
 use crate::offsite::restore::namespace::target::{claims_path, pods_path};
+use crate::offsite::restore::namespace::{marks, unpack};
 use crate::offsite::restore::{earlier_contents, facts, reservation};
 use crate::offsite::survey::{LocalVolume, Presence, Survey, VOLUMES_PATH};
 use anyhow::{Context, ensure};
@@ -124,7 +124,8 @@ impl Copier<'_> {
             }
             let survey = facts::refresh(admin, self.survey, &volume.node)?;
             let volume = find(&survey)?;
-            self.copy(admin, &volume, survey.presence(&volume) == Presence::Present, shell)
+            self.copy(admin, &volume, survey.presence(&volume) == Presence::Present, shell)?;
+            unpack::run(admin, self.controller, &survey, &volume)
         })
     }
 

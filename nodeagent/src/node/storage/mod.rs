@@ -3,6 +3,7 @@
 
 mod capacity;
 mod expansion;
+mod restored;
 mod snapshot_set;
 mod snapshots;
 mod upkeep;
@@ -63,6 +64,7 @@ pub(crate) async fn run(api: Arc<dyn NodeApi>, data_dir: PathBuf) {
         follow_volumes,
         capacity::report(storage.clone()),
         expansion::serve(storage.clone()),
+        restored::serve(storage.clone()),
         upkeep::serve(storage.clone()),
         snapshots::serve(storage)
     );

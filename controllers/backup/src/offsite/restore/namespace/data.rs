@@ -7,6 +7,7 @@ use super::marks::{RESTORED_FROM, RESTORING, STARTED};
 use super::objects::fail_with;
 use super::placement::Place;
 use super::target::{Author, claims_path};
+use super::unpack;
 use crate::mapping::{label, name};
 use crate::offsite::restic::{self, Restore};
 use crate::offsite::restore::choice::Candidate;
@@ -107,10 +108,10 @@ impl Restorer<'_> {
                 "it was moved or deleted meanwhile"
             );
             let has_data = survey.presence(&volume) != Presence::Lost;
-            if has_data && !matches!(step.action, ClaimAction::Replace) {
-                return Ok(());
+            if !has_data || matches!(step.action, ClaimAction::Replace) {
+                self.download(admin, original, holder, &volume, has_data)?;
             }
-            self.download(admin, original, holder, &volume, has_data)
+            unpack::run(admin, self.controller, &survey, &volume)
         })?;
         let annotations =
             json!({RESTORING: null, RESTORED_FROM: step.mapped["metadata"]["annotations"][RESTORED_FROM]});

@@ -12,6 +12,7 @@ pub mod target;
 #[cfg(test)]
 mod tests;
 mod unfinished;
+pub mod unpack;
 
 pub use marks::is_unfinished as is_being_restored;
 pub use target::Author;
