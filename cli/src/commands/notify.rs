@@ -336,6 +336,11 @@ async fn test(name: &str, context: &Context) -> Result<String> {
 }
 
 async fn silence(args: SilenceArgs, context: &Context) -> Result<String> {
+    if args.all_namespaces
+        && let Some(namespace) = &context.explicit_namespace
+    {
+        fail!("-A silences all namespaces, and -n only {namespace}; pass one of them");
+    }
     let (namespace, object) = match args.object.as_deref().map(|object| object.split_once('/')) {
         None if context.explicit_namespace.is_none() && !args.all_namespaces => {
             fail!("name what to silence: TYPE/NAME, -n NAMESPACE, or -A for the whole cluster")
@@ -369,4 +374,18 @@ async fn silence(args: SilenceArgs, context: &Context) -> Result<String> {
     };
     edit(context, &add).await?;
     Ok(format!("Added silence {id} until {}; it covers {covered} of the open problems", local(until, context)))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fake::FakeServer;
+
+    #[tokio::test]
+    async fn silence_refuses_one_namespace_together_with_all() {
+        for line in ["notify silence -A -n shop --for 1h", "-n shop notify silence deploy/web -A --for 1h"] {
+            let server = FakeServer::with(&[]);
+            assert!(server.run(line).await.err.contains("pass one of them"), "{line}");
+            assert!(server.requests().is_empty());
+        }
+    }
 }

@@ -114,6 +114,9 @@ pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context
             if claims.iter().any(String::is_empty) || claims.is_empty() && !all {
                 fail!("name the claims to purge, or pass --all");
             }
+            if all_namespaces && let Some(namespace) = &context.explicit_namespace {
+                fail!("-A purges all namespaces, and -n only {namespace}; pass one of them");
+            }
             purge::run(&Selection { namespace: namespace(all_namespaces), claims: &claims }, &dry_run, context).await
         }
         Command::StartEmpty { claim, dry_run } => start_empty(&claim, &dry_run, context).await,
@@ -165,4 +168,16 @@ async fn start_empty(name: &str, dry_run: &DryRunArgs, context: &Context) -> Res
     let result = format!("persistentvolumeclaim/{name} gets an empty directory on {host}, unless it still has its own");
     context.console.line(&dry_run.message(&result));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fake::FakeServer;
+
+    #[tokio::test]
+    async fn purge_refuses_one_namespace_together_with_all() {
+        let server = FakeServer::with(&[]);
+        assert!(server.run("volume purge --all -A -n shop").await.err.contains("pass one of them"));
+        assert!(server.requests().is_empty());
+    }
 }
