@@ -20,6 +20,9 @@ use kubus_proto::storage::HOSTNAME;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
+/// The flags that only `kubus backup restore-namespace` has, and that its errors about one claim can suggest.
+const NAMESPACE_FLAGS: [&str; 2] = ["--storage-class", "--from-cluster"];
+
 #[derive(clap::Args, Debug)]
 pub(crate) struct RestoreArgs {
     /// Name of the claim
@@ -30,6 +33,9 @@ pub(crate) struct RestoreArgs {
     /// Take the newest backup up to this time, or up to this long ago, such as 2h [default: the newest]
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
+    /// Take this backup, from `kubus backup list`
+    #[arg(long, value_name = "NAME", conflicts_with = "at")]
+    backup: Option<String>,
     /// Create a claim with this name for the data, and leave the original as it is
     #[arg(long, value_name = "NAME")]
     into: Option<String>,
@@ -48,6 +54,7 @@ pub async fn run(args: RestoreArgs, global: &GlobalArgs, context: &Context) -> R
         at: restore_time(args.at.as_deref(), context)?,
         claim: vec![format!("{}/{}", context.namespace(), args.claim)],
         key: args.key,
+        backup: args.backup,
         new_claim: args.into,
         to_node: args.to_node,
         overwrite: args.overwrite,
@@ -103,7 +110,9 @@ async fn restore_claims(mut request: Request, global: &GlobalArgs, context: &Con
     }
     let mut results = Vec::new();
     for (claim, recreation) in deleted {
-        results.push((claim, restore_namespace::execute(recreation, global, context).await));
+        let result = restore_namespace::execute(recreation, global, context).await;
+        let result = result.map_err(|error| with_namespace_command(error, &claim));
+        results.push((claim, result));
     }
     for (created, claim) in started {
         results.push((claim, async { operation::finish(&created?, context).await }.await));
@@ -122,6 +131,16 @@ async fn restore_claims(mut request: Request, global: &GlobalArgs, context: &Con
         fail!("not restored:\n  {}", remainder.failures.join("\n  "));
     }
     Ok(())
+}
+
+/// Names the command that has the flag which an error about a deleted claim suggests.
+fn with_namespace_command(error: CliError, claim: &str) -> CliError {
+    let CliError::Message(message) = &error else { return error };
+    let Some(flag) = NAMESPACE_FLAGS.into_iter().find(|flag| message.contains(flag)) else { return error };
+    let (namespace, name) = claim.split_once('/').unwrap_or_default();
+    CliError::message(format!(
+        "{message}\n  For {flag}, run: kubus backup restore-namespace {namespace} --key FILE --claim {name}"
+    ))
 }
 
 /// The request that creates a claim from the backup's objects, unless the claim exists.
@@ -186,4 +205,18 @@ async fn selected_claims(request: &Request, context: &Context) -> Result<Vec<Str
     }
     let claim = |volume: &Value| ["namespace", "name"].map(|field| text(&volume["spec"]["claimRef"][field])).join("/");
     Ok(volumes.iter().map(claim).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake::FakeServer;
+
+    #[tokio::test]
+    async fn flags_that_errors_suggest_can_be_used() {
+        let outcome = FakeServer::with(&[]).run("volume restore data --backup b").await;
+        assert!(outcome.err.contains("there is no claim"), "{outcome:?}");
+        let error = with_namespace_command(CliError::message("pass --storage-class fast=NAME"), "shop/data");
+        assert!(error.to_string().ends_with("restore-namespace shop --key FILE --claim data"), "{error}");
+    }
 }

@@ -40,7 +40,7 @@ pub fn unusable(node: &str, from: &Candidate, error: &anyhow::Error) -> anyhow::
     }
     anyhow::anyhow!(
         "cannot restore the volumes of {node} from {}: {error:#}. If this repeats, the archive is damaged; take an earlier \
-         one with --volumes-of {node} --backup NAME",
+         one with: kubus backup restore --key FILE --volumes-of {node} --backup NAME",
         from.backup.name()
     )
 }
