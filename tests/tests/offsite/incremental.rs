@@ -120,6 +120,7 @@ fn only_changes_are_uploaded_an_earlier_state_is_restored_and_damage_is_found() 
         |flags: &str| site.kubus(&format!("volume restore {CLAIM} -n app1 --key={} {flags}", site.file("key")));
     assert_fails(restore(""), "--overwrite");
     assert_fails(restore("--into=old --at=1d"), "its oldest backup is from");
+    assert_fails(restore("--into=old --at=1d"), "If the claim was deleted and created again");
     // A namespace's admin needs no key, and gets no further than the namespace.
     site.kubus("create rolebinding jane -n app1 --clusterrole=admin --user=jane").unwrap();
     let as_tenant = |flags: &str| site.kubus(&format!("volume restore {CLAIM} --as=jane --into=old {flags}"));

@@ -184,7 +184,7 @@ pub fn for_volume<'a>(
     let is_early = |candidate: &Candidate| at.is_none_or(|at| candidate.time_of(volume).as_second() <= at.as_second());
     let newest = trusted().filter(|(candidate, _)| is_early(candidate)).max_by_key(|(candidate, _)| candidate.rank());
     if let Some(oldest) = trusted().map(|(candidate, _)| candidate.time_of(volume)).min().filter(|_| newest.is_none()) {
-        bail!("--at: its oldest backup is from {oldest:.0}");
+        bail!("--at: its oldest backup is from {oldest:.0}{IF_RECREATED}");
     }
     let unsigned =
         all.iter().filter(|candidate| matches!(candidate.proof, Proof::Unsigned)).filter_map(with_holder).next_back();
