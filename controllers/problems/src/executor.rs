@@ -186,10 +186,10 @@ impl Term<'_> {
         self.checks = store::failed_checks(bus).await?.iter().map(Symptom::from_check).collect();
         let settings = match of_settings {
             Some(_) => store::claim_settings(bus, &self.config.cluster_id).await?,
-            None => Ok(Settings::default()),
+            None => Ok((Settings::default(), Vec::new())),
         };
         match settings {
-            Ok(settings) => self.notifier.configure(settings),
+            Ok((settings, claimed)) => self.notifier.configure(settings, &claimed),
             Err(error) => {
                 let root = Subject::new("", "Check", "", "notifications");
                 self.checks.push(Symptom::plain(root, "SettingsDamaged", &error.to_string(), "kubus notify list"));

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use kubus_client::internal::retry::Backoff;
 use kubus_problems_types::internal::{Delivery, Format, Problem, Receiver, ReceiverStatus, Settings, Subject};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The shortest time between two messages that people read. What happens meanwhile goes into one.
@@ -51,15 +51,31 @@ pub struct Notifier {
     /// Has the keys of `statuses` once it is configured.
     settings: Option<Settings>,
     paces: BTreeMap<String, Pace>,
+    /// The receivers that have got another URL since the problems were last routed.
+    moved: BTreeSet<String>,
     pub statuses: BTreeMap<String, ReceiverStatus>,
 }
 
 impl Notifier {
     pub fn new(cluster_id: &str, statuses: BTreeMap<String, ReceiverStatus>) -> Self {
-        Self { cluster_id: cluster_id.to_owned(), settings: None, paces: BTreeMap::new(), statuses }
+        Self {
+            cluster_id: cluster_id.to_owned(),
+            settings: None,
+            paces: BTreeMap::new(),
+            moved: BTreeSet::new(),
+            statuses,
+        }
     }
 
-    pub fn configure(&mut self, settings: Settings) {
+    /// `claimed` names the receivers that had no owner, because a user has just set their URLs.
+    pub fn configure(&mut self, settings: Settings, claimed: &[String]) {
+        let has_moved = |name: &String, new: &Receiver| match &self.settings {
+            Some(old) => old.receivers.get(name).is_some_and(|old| !is_same_destination(old, new)),
+            // A new leader does not know the earlier URL, and a repeat is better than a loss.
+            None => claimed.contains(name),
+        };
+        let moved = settings.receivers.iter().filter(|(name, receiver)| has_moved(name, receiver));
+        self.moved.extend(moved.map(|(name, _)| name.clone()));
         self.statuses.retain(|name, _| settings.receivers.contains_key(name));
         self.paces.retain(|name, pace| {
             // A corrected receiver need not wait for its backoff.
@@ -96,8 +112,9 @@ impl Notifier {
     }
 
     /// Records in each problem which receivers must learn of it.
-    pub fn route(&self, problems: &mut [Problem], now: Timestamp) {
+    pub fn route(&mut self, problems: &mut [Problem], now: Timestamp) {
         let Some(settings) = &self.settings else { return };
+        let moved = std::mem::take(&mut self.moved);
         for problem in problems {
             let mut deliveries = std::mem::take(&mut problem.deliveries);
             let takes = |receiver: &Receiver, problem: &Problem| {
@@ -107,7 +124,15 @@ impl Notifier {
                     && problem.concerns(&receiver.namespaces)
             };
             deliveries.retain(|name, _| settings.receivers.get(name).is_some_and(|receiver| takes(receiver, problem)));
+            // Alertmanager gets every alert again anyway.
+            let lacks_history = |name: &&String| {
+                settings.receivers.get(*name).is_some_and(|receiver| receiver.format != Format::Alertmanager)
+            };
             if problem.is_open() {
+                for name in moved.iter().filter(lacks_history) {
+                    deliveries.entry(name.clone()).and_modify(|delivery| *delivery = Delivery::Pending);
+                    problem.receipts.remove(name);
+                }
                 let silences =
                     settings.silences.values().filter(|silence| silence.until > now && silence.applies_to(problem));
                 problem.silenced_until = silences.map(|silence| silence.until).max();
@@ -175,6 +200,12 @@ impl Notifier {
     pub fn finish(&mut self, message: &Message, result: Result<(), Failure>, problems: &mut [Problem], now: Timestamp) {
         let Some(pace) = self.paces.get_mut(&message.name) else { return };
         pace.is_sending = false;
+        let current = self.settings.as_ref().and_then(|settings| settings.receivers.get(&message.name));
+        if current.is_some_and(|current| !is_same_destination(current, &message.receiver)) {
+            // The response of the earlier URL says nothing about the new one.
+            *pace = Pace::default();
+            return;
+        }
         let Some(status) = self.statuses.get_mut(&message.name) else { return };
         let error = result.as_ref().err().map(|failure| failure.cause.clone());
         if message.is_test {
@@ -208,6 +239,10 @@ impl Notifier {
             }
         }
     }
+}
+
+fn is_same_destination(one: &Receiver, other: &Receiver) -> bool {
+    one.url == other.url && one.format == other.format
 }
 
 /// What a receiver is owed, the most urgent first.

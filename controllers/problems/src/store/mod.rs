@@ -83,19 +83,25 @@ pub async fn failed_checks(api: &dyn Api) -> Result<Vec<FailedCheck>, BusError> 
     Ok(BTreeMap::from_iter(checks.map(|check| (check.name.clone(), check))).into_values().collect())
 }
 
-/// Reads the settings, and makes this cluster the owner of the new receivers.
-pub async fn claim_settings(bus: &Bus, cluster_id: &str) -> Result<Result<Settings, SettingsError>, BusError> {
+/// Reads the settings, and makes this cluster the owner of the new receivers. Also returns their names.
+pub async fn claim_settings(
+    bus: &Bus,
+    cluster_id: &str,
+) -> Result<Result<(Settings, Vec<String>), SettingsError>, BusError> {
     let path = format!("/api/v1/namespaces/{NAMESPACE}/secrets/{SETTINGS_NAME}");
     let secret = get(bus, &path).await?;
-    let mut result = Settings::from_secret(&secret);
-    if let Ok(settings) = &mut result
-        && settings.receivers.values().any(|receiver| receiver.owner.is_none())
-    {
-        for receiver in settings.receivers.values_mut() {
-            receiver.owner.get_or_insert_with(|| cluster_id.to_owned());
-        }
+    let mut settings = match Settings::from_secret(&secret) {
+        Ok(settings) => settings,
+        Err(error) => return Ok(Err(error)),
+    };
+    let mut claimed = Vec::new();
+    for (name, receiver) in settings.receivers.iter_mut().filter(|(_, receiver)| receiver.owner.is_none()) {
+        receiver.owner = Some(cluster_id.to_owned());
+        claimed.push(name.clone());
+    }
+    if !claimed.is_empty() {
         let body = codec::encode(&settings.to_secret(&secret))?.into();
         bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Put, path) }).await?;
     }
-    Ok(result)
+    Ok(Ok((settings, claimed)))
 }

@@ -6,6 +6,7 @@ mod model;
 mod news;
 mod progress;
 mod ratings;
+mod receivers;
 mod rollouts;
 mod scenarios;
 mod store;
@@ -108,7 +109,7 @@ impl World {
 
     fn step(&mut self) {
         self.now += Duration::from_secs(STEP_S);
-        self.notifier.configure(self.settings.clone());
+        self.notifier.configure(self.settings.clone(), &[]);
         self.tracker.observe_checks(self.notifier.symptoms().collect(), self.now);
         self.notifier.route(&mut self.tracker.problems, self.now);
         self.tracker.step(self.now);
