@@ -26,13 +26,18 @@ pub enum Occasion {
     Repetition,
 }
 
+/// Whether a problem passes the receiver's filters.
+pub fn is_selected(problem: &Problem, receiver: &Receiver) -> bool {
+    problem.severity >= receiver.severity && problem.concerns(&receiver.namespaces)
+}
+
 /// `None` if the receiver is owed nothing now.
 pub fn occasion(problem: &Problem, name: &str, receiver: &Receiver, now: Timestamp) -> Option<Occasion> {
     let news = match *problem.deliveries.get(name)? {
         Delivery::Resolved => None,
         _ if !problem.is_open() => Some(Occasion::Resolved),
         Delivery::Pending => Some(Occasion::New),
-        Delivery::Open(_) if problem.silenced_until.is_some() => None,
+        Delivery::Open(_) if problem.silenced_until.is_some() || !is_selected(problem, receiver) => None,
         Delivery::Open(severity) if severity < problem.severity => Some(Occasion::Update),
         Delivery::Open(_) if problem.ended.is_some() => None,
         Delivery::Open(_) => {

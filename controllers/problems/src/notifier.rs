@@ -6,7 +6,7 @@
 use crate::batch::{Batch, Refusal};
 use crate::elapsed;
 use crate::message::Message;
-use crate::notice::{Occasion, occasion};
+use crate::notice::{Occasion, is_selected, occasion};
 use crate::symptom::{RETRY_DELAY, Symptom};
 use jiff::Timestamp;
 use kubus_client::internal::retry::Backoff;
@@ -117,13 +117,16 @@ impl Notifier {
         let moved = std::mem::take(&mut self.moved);
         for problem in problems {
             let mut deliveries = std::mem::take(&mut problem.deliveries);
-            let takes = |receiver: &Receiver, problem: &Problem| {
-                receiver.owner.as_ref() == Some(&self.cluster_id)
-                    && receiver.format != Format::Heartbeat
-                    && problem.severity >= receiver.severity
-                    && problem.concerns(&receiver.namespaces)
+            let is_active = |receiver: &Receiver| {
+                receiver.owner.as_ref() == Some(&self.cluster_id) && receiver.format != Format::Heartbeat
             };
-            deliveries.retain(|name, _| settings.receivers.get(name).is_some_and(|receiver| takes(receiver, problem)));
+            let takes = |receiver: &Receiver, problem: &Problem| is_active(receiver) && is_selected(problem, receiver);
+            deliveries.retain(|name, delivery| {
+                // A receiver that has the problem is owed its resolution, even if its filters have changed since.
+                let has_it = *delivery != Delivery::Pending && !moved.contains(name);
+                let receiver = settings.receivers.get(name);
+                receiver.is_some_and(|receiver| takes(receiver, problem) || has_it && is_active(receiver))
+            });
             // Alertmanager gets every alert again anyway.
             let lacks_history = |name: &&String| {
                 settings.receivers.get(*name).is_some_and(|receiver| receiver.format != Format::Alertmanager)

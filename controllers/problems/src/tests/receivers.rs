@@ -46,3 +46,23 @@ fn same_url_or_a_new_token_repeats_nothing() {
     world.run(60, &[crash("shop", "web")]);
     assert_eq!(world.log("hook"), "web warning");
 }
+
+#[test]
+fn narrowed_receiver_gets_only_the_resolution_of_what_it_has() {
+    let wide = Receiver { remind_seconds: Some(120), ..receiver(Format::Webhook) };
+    let team = Receiver { namespaces: vec!["bank".into()], ..wide.clone() };
+    for (narrow, expected) in [
+        (team.clone(), "web warning, web resolved"),
+        (Receiver { severity: Severity::Critical, ..wide.clone() }, "web warning, web resolved"),
+        // Other people read this one.
+        (Receiver { url: OTHER_URL.into(), ..team }, "web warning"),
+    ] {
+        let mut world = World::new([("hook", wide.clone())]);
+        world.run(60, &[crash("shop", "web")]);
+        *hook(&mut world) = narrow;
+        world.run(300, &[crash("shop", "web"), crash("shop", "db")]);
+        world.fail_over(CLUSTER);
+        world.run(120, &[]);
+        assert_eq!(world.log("hook"), expected);
+    }
+}
