@@ -149,7 +149,7 @@ impl Evaluator<'_> {
         };
         let mut tracker = lock(&self.tracker);
         tracker.observe(subject, verdict, clock::now());
-        if tracker.is_confirmed(subject) { Urgency::Watched } else { urgency }
+        if urgency == Urgency::Suspect && !tracker.awaits_confirmation(subject) { Urgency::Watched } else { urgency }
     }
 }
 

@@ -208,6 +208,17 @@ impl Symptom {
         Some(Self { delay: Duration::ZERO, ..symptom })
     }
 
+    /// What this intended state means for an earlier failure of the object.
+    pub fn verdict_on_failure(&self) -> Verdict {
+        match self.finding.reason.as_str() {
+            "Suspended" => Verdict::Withdrawn(Withdrawal::Suspended),
+            "ScaledToZero" => Verdict::Withdrawn(Withdrawal::ScaledToZero),
+            // Its pods may be between two failures.
+            "RolloutPaused" => Verdict::Progressing,
+            _ => Verdict::Healthy,
+        }
+    }
+
     /// A warning about something that is its own cause.
     pub fn plain(root: Subject, reason: &str, message: &str, next: &str) -> Self {
         let finding = Finding {

@@ -70,9 +70,12 @@ impl Tracker {
         self.suspects.keys()
     }
 
-    /// Whether an object's symptom has lasted for its delay.
-    pub fn is_confirmed(&self, subject: &Subject) -> bool {
-        self.suspects.get(subject).and_then(|suspect| suspect.streak.as_ref()).is_some_and(|streak| streak.is_confirmed)
+    /// Whether an object has a symptom that has yet to last for its delay.
+    pub fn awaits_confirmation(&self, subject: &Subject) -> bool {
+        self.suspects
+            .get(subject)
+            .and_then(|suspect| suspect.streak.as_ref())
+            .is_some_and(|streak| !streak.is_confirmed)
     }
 
     pub fn observe(&mut self, subject: &Subject, verdict: Verdict, now: Timestamp) {
@@ -82,8 +85,19 @@ impl Tracker {
             Verdict::Progressing => {
                 self.suspects.get_mut(subject).into_iter().for_each(|suspect| suspect.streak = None)
             }
+            Verdict::Failing(symptom) if self.follows_failure(subject, &symptom) => {
+                self.observe(subject, symptom.verdict_on_failure(), now)
+            }
             Verdict::Failing(symptom) => self.observe_failure(subject, *symptom, now),
         }
+    }
+
+    /// Whether an intended state would become the cause of a real problem, whose severity cannot fall. It gets a problem of
+    /// its own once that one is resolved.
+    fn follows_failure(&self, subject: &Subject, symptom: &Symptom) -> bool {
+        let mut failures = self.open().filter(|problem| problem.severity > Severity::Info);
+        symptom.severity == Severity::Info
+            && failures.any(|problem| problem.object == symptom.root || problem.finding.subject == *subject)
     }
 
     fn observe_end(&mut self, subject: &Subject, withdrawal: Option<Withdrawal>, now: Timestamp) {
@@ -116,6 +130,8 @@ impl Tracker {
         }
         let streak =
             suspect.streak.take().filter(|streak| streak.root == symptom.root && streak.instance == symptom.instance);
+        // An intended state does not confirm a failure.
+        let streak = streak.filter(|streak| symptom.severity > Severity::Info || streak.severity == Severity::Info);
         let since = streak.as_ref().map_or(now, |streak| streak.since);
         let severity = streak.map_or(symptom.severity, |streak| streak.severity.max(symptom.severity));
         let is_confirmed = elapsed(since, now) >= symptom.delay;

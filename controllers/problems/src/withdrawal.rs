@@ -11,6 +11,7 @@ use serde::Serialize;
 pub enum Withdrawal {
     Deleted,
     ScaledToZero,
+    Suspended,
 }
 
 impl Withdrawal {
@@ -18,6 +19,7 @@ impl Withdrawal {
         match self {
             Self::Deleted => "was deleted",
             Self::ScaledToZero => "was scaled to zero",
+            Self::Suspended => "was suspended",
         }
     }
 
@@ -26,7 +28,9 @@ impl Withdrawal {
     }
 
     pub fn from_finding(finding: &Finding) -> Option<Self> {
-        [Self::Deleted, Self::ScaledToZero].into_iter().find(|kind| finding.summary.ends_with(&kind.suffix()))
+        [Self::Deleted, Self::ScaledToZero, Self::Suspended]
+            .into_iter()
+            .find(|kind| finding.summary.ends_with(&kind.suffix()))
     }
 
     /// Replaces or removes the mark.

@@ -255,6 +255,38 @@ fn deleted_workload_is_closed_unless_it_recovers() {
 }
 
 #[test]
+fn suspension_closes_a_problem_and_keeps_its_cause() {
+    let job = Subject::new("batch/v1", "CronJob", "shop", "report");
+    let secret = Subject::new("v1", "Secret", "shop", "login");
+    for (root, reason) in [(&job, "JobFailed"), (&secret, "SecretNotFound")] {
+        let mut world = chat();
+        world.run(60, &[symptom(&job, root, reason)]);
+        world.run(900, &[symptom(&job, &job, "Suspended")]);
+        assert_eq!(world.log("chat"), format!("{0} warning, {0} resolved", root.name));
+        let text = last_body(&world);
+        assert!(text.starts_with("CLOSED") && text.contains(reason) && text.contains("was suspended"), "{text}");
+        assert!(world.tracker.problems[1].is_open() && world.tracker.problems[1].severity == Severity::Info);
+    }
+}
+
+#[test]
+fn intended_state_is_never_sent_as_a_failure() {
+    let node = Subject::new("v1", "Node", "", "n1");
+    let web = deployment("shop", "web");
+    for (subject, failure, failing_s, state, expected) in [
+        (&node, "NodeUnreachable", 60, "Cordoned", "n1 critical, n1 resolved"),
+        (&node, "NodeUnreachable", 10, "Cordoned", ""),
+        (&web, "CrashLoopBackOff", 60, "RolloutPaused", "web warning"),
+    ] {
+        let mut world = chat();
+        world.run(failing_s, &[symptom(subject, subject, failure)]);
+        world.run(900, &[symptom(subject, subject, state)]);
+        assert_eq!(world.log("chat"), expected);
+        assert!(world.received("chat").all(|problem| problem.finding.reason == failure));
+    }
+}
+
+#[test]
 fn deleted_node_stays_one_problem_until_its_claims_recover() {
     let mut world = chat();
     let node = Subject::new("v1", "Node", "", "n1");
