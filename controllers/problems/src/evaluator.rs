@@ -87,10 +87,10 @@ impl Evaluator<'_> {
         }
     }
 
-    /// A problem ends only by a verdict, also when its object is gone.
+    /// Only a verdict ends a problem, or an object's time of serving, also when the object is gone.
     fn schedule_deleted_suspects(&self) {
         let mut agenda = lock(self.agenda);
-        for subject in lock(&self.tracker).suspects() {
+        for subject in lock(&self.tracker).followed() {
             if subject.is_object() && !agenda.contains(subject) {
                 agenda.schedule(subject.clone(), Urgency::Suspect, Instant::now());
             }

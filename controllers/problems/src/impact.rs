@@ -4,6 +4,7 @@
 //! with other rules sends anything.
 
 use crate::symptom::{Symptom, is_route};
+use crate::withdrawal::Withdrawal;
 use crate::{elapsed, retention};
 use jiff::Timestamp;
 use kubus_problems_types::internal::{Finding, Problem, Severity, Subject, Update, UpdateKind};
@@ -48,6 +49,8 @@ struct Affected {
     serving: Option<(Timestamp, Timestamp)>,
     /// Whether the last diagnosis found nothing. That holds until the next one.
     is_healthy: bool,
+    /// When it was found deleted or stopped, until its next diagnosis.
+    withdrawn: Option<Timestamp>,
     /// Whether any has found nothing since its failure was last confirmed.
     has_recovered: bool,
     /// The start of an outage that is not yet confirmed, and for how long it had served before.
@@ -66,10 +69,11 @@ impl Impact {
     pub fn new(problems: &[Problem], now: Timestamp) -> Self {
         let mut objects = BTreeMap::new();
         for problem in problems.iter().filter(|problem| problem.is_open() && problem.severity > Severity::Info) {
+            let recovered = problem.ended.filter(|_| Withdrawal::from_finding(&problem.finding).is_none());
             for subject in &problem.affected {
                 let affected = Affected {
                     problem_id: problem.id.clone(),
-                    serving: problem.ended.map(|ended| (ended, now)),
+                    serving: recovered.map(|ended| (ended, now)),
                     ..Affected::default()
                 };
                 objects.insert(subject.clone(), affected);
@@ -92,6 +96,22 @@ impl Impact {
         }
         affected.is_healthy = severity.is_none();
         affected.has_recovered |= affected.is_healthy;
+        affected.withdrawn = None;
+    }
+
+    /// Takes an object that was deleted or stopped. It does not serve, so its next start is no outage.
+    pub fn withdraw(&mut self, subject: &Subject, now: Timestamp) {
+        let Some(affected) = self.objects.get_mut(subject) else { return };
+        affected.serving = None;
+        affected.outage = None;
+        affected.is_healthy = false;
+        affected.has_recovered = true;
+        affected.withdrawn.get_or_insert(now);
+    }
+
+    /// The objects that count as serving until their next diagnosis.
+    pub fn serving(&self) -> impl Iterator<Item = &Subject> {
+        self.objects.iter().filter(|(_, affected)| affected.serving.is_some()).map(|(subject, _)| subject)
     }
 
     /// Takes a confirmed symptom of `problem`. `is_added` if `subject` has only now been listed as affected.
@@ -146,7 +166,8 @@ impl Impact {
     pub fn forget_recovered(&mut self, now: Timestamp) {
         let memory = if self.objects.len() > OBJECTS_LIMIT { Duration::ZERO } else { OUTAGE_MEMORY };
         self.objects.retain(|_, affected| {
-            !affected.is_healthy || affected.serving.is_some_and(|(_, last)| elapsed(last, now) < memory)
+            let recovered = affected.serving.filter(|_| affected.is_healthy).map(|(_, last)| last);
+            recovered.or(affected.withdrawn).is_none_or(|time| elapsed(time, now) < memory)
         });
     }
 }

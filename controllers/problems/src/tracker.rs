@@ -70,6 +70,11 @@ impl Tracker {
         self.suspects.keys()
     }
 
+    /// The objects whose deletion must be observed.
+    pub fn followed(&self) -> impl Iterator<Item = &Subject> {
+        self.suspects().chain(self.impact.serving())
+    }
+
     /// Whether an object has a symptom that has yet to last for its delay.
     pub fn awaits_confirmation(&self, subject: &Subject) -> bool {
         self.suspects
@@ -101,7 +106,10 @@ impl Tracker {
     }
 
     fn observe_end(&mut self, subject: &Subject, withdrawal: Option<Withdrawal>, now: Timestamp) {
-        self.impact.observe(subject, None, now);
+        match withdrawal {
+            Some(_) => self.impact.withdraw(subject, now),
+            None => self.impact.observe(subject, None, now),
+        }
         let was_failing = self.suspects.remove(subject).is_some();
         // An object that is deleted after its recovery has still recovered, and so has one that is created again.
         if was_failing || withdrawal.is_none() {

@@ -255,6 +255,27 @@ fn deleted_workload_is_closed_unless_it_recovers() {
 }
 
 #[test]
+fn workload_that_starts_after_its_deletion_is_no_outage() {
+    let web = deployment("shop", "web");
+    for withdrawal in [Withdrawal::Deleted, Withdrawal::ScaledToZero] {
+        for (healthy_s, fails_over) in [(0, false), (0, true), (10, false)] {
+            let mut world = chat();
+            world.run(60, &[web_down("CrashLoopBackOff")]);
+            world.run(healthy_s, &[]);
+            assert!(world.tracker.followed().any(|subject| *subject == web));
+            world.tracker.observe(&web, Verdict::Withdrawn(withdrawal), world.now);
+            assert_eq!(world.tracker.followed().count(), 0);
+            world.run(40, &[]);
+            if fails_over {
+                world.fail_over(CLUSTER);
+            }
+            world.run(300, &[web_down("PodsNotReady")]);
+            assert_eq!(world.log("chat"), "web critical", "{healthy_s} {fails_over}");
+        }
+    }
+}
+
+#[test]
 fn suspension_closes_a_problem_and_keeps_its_cause() {
     let job = Subject::new("batch/v1", "CronJob", "shop", "report");
     let secret = Subject::new("v1", "Secret", "shop", "login");
