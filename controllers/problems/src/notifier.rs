@@ -24,6 +24,8 @@ const TEST_RESULT_LIFETIME: Duration = Duration::from_secs(5);
 const FIRST_BACKOFF: Duration = Duration::from_secs(2);
 const BACKOFF_LIMIT: Duration = Duration::from_secs(60);
 const RETRY_AFTER_LIMIT: Duration = Duration::from_mins(15);
+/// Precedes a time at the end of a receiver's error. The error is stored, so the next leader waits too.
+const RETRY_MARK: &str = "; it asked for no message before ";
 const INHERITED: &str =
     "it belongs to the cluster that this one was restored from; to use it here, set its --url again";
 
@@ -44,6 +46,15 @@ struct Pace {
     pause: Duration,
     failures: u32,
     batch: Batch,
+}
+
+impl Pace {
+    /// Continues the wait that a receiver has asked an earlier leader for.
+    fn from_status(status: &ReceiverStatus) -> Option<Self> {
+        let until: Timestamp = status.error.as_ref()?.rsplit_once(RETRY_MARK)?.1.parse().ok()?;
+        let attempted = until.checked_sub(RETRY_AFTER_LIMIT).ok()?;
+        Some(Self { attempted, pause: RETRY_AFTER_LIMIT, failures: 1, ..Self::default() })
+    }
 }
 
 pub struct Notifier {
@@ -84,6 +95,9 @@ impl Notifier {
         });
         for (name, receiver) in &settings.receivers {
             let status = self.statuses.entry(name.clone()).or_default();
+            if self.settings.is_none() && !claimed.contains(name) {
+                self.paces.extend(Pace::from_status(status).map(|pace| (name.clone(), pace)));
+            }
             if status.is_inherited {
                 status.test_error = None;
             }
@@ -223,6 +237,12 @@ impl Notifier {
             // Even a refusal is retried: the administrator may correct the receiver, and nothing is lost then.
             let backoff = Backoff::new(FIRST_BACKOFF, BACKOFF_LIMIT).delay(pace.failures);
             pace.pause = backoff.max(failure.retry_after.min(RETRY_AFTER_LIMIT));
+            // Only then, since each new time is a write.
+            if pace.pause > backoff
+                && let Ok(until) = now.checked_add(pace.pause)
+            {
+                status.error = Some(format!("{}{RETRY_MARK}{until:.3}", failure.cause));
+            }
             pace.failures += 1;
             pace.batch.refused(message, failure.refusal);
             return;

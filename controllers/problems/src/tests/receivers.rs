@@ -66,3 +66,21 @@ fn narrowed_receiver_gets_only_the_resolution_of_what_it_has() {
         assert_eq!(world.log("hook"), expected);
     }
 }
+
+#[test]
+fn new_leader_keeps_to_retry_after() {
+    let symptoms = [crash("shop", "web")];
+    let mut world = World::new([("hook", receiver(Format::Webhook))]);
+    world.down.push("hook");
+    world.run(30, &symptoms);
+    world.down.clear();
+    world.now += Duration::from_mins(1);
+    let failure = Failure { retry_after: Duration::from_secs(200), ..Failure::default() };
+    let message = world.plan().pop().expect("a retry");
+    world.notifier.finish(&message, Err(failure), &mut world.tracker.problems, world.now);
+    world.fail_over(CLUSTER);
+    world.run(200 - STEP_S, &symptoms);
+    assert_eq!(world.log("hook"), "");
+    world.run(STEP_S, &symptoms);
+    assert_eq!(world.log("hook"), "web warning");
+}
