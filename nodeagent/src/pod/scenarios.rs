@@ -290,6 +290,18 @@ fn previous_log_stays_available_while_a_container_restarts() {
 }
 
 #[test]
+fn restart_is_counted_when_the_next_container_exists() {
+    let mut story = Story::running(one("Always"));
+    story.ended("c", 0, 1);
+    story.at(60, Event::Tick);
+    story.fetched(0);
+    assert!(story.container()["state"]["terminated"].is_object());
+    assert_eq!(story.container()["restartCount"], 0);
+    story.started(0, 1);
+    assert_eq!(story.container()["restartCount"], 1);
+}
+
+#[test]
 fn a_pod_that_is_done_keeps_its_dead_containers_and_loses_its_sandbox() {
     for (policy, code, phase, reason) in [
         ("Never", 0, "Succeeded", "Completed"),

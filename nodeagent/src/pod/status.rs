@@ -192,11 +192,14 @@ fn container_status(c: &ContainerState, image: &str, state: &PodState, initializ
         Role::Sidecar | Role::App => running.is_some_and(Running::ready),
         Role::Ephemeral => false,
     };
+    // The count belongs to the container that the status names. Between two runs, `attempt` is already the next one's.
+    let is_between_runs = c.last.is_some() && matches!(c.run, Run::Idle | Run::Starting);
+    let restarts = c.attempt.saturating_sub(is_between_runs.into());
     ContainerStatus {
         name: c.name.clone(),
         ready,
         started: (c.role != Role::Ephemeral).then(|| running.is_some_and(Running::started)),
-        restart_count: i32::try_from(c.attempt).unwrap_or(i32::MAX),
+        restart_count: i32::try_from(restarts).unwrap_or(i32::MAX),
         image: if info.reference.is_empty() { image.to_owned() } else { info.reference.clone() },
         image_id: if info.id.is_empty() { String::new() } else { info.image_id() },
         container_id: id,
