@@ -1,4 +1,5 @@
 //! Finds the claims, volumes and snapshots whose data an undo deletes: by its own writes, or by what controllers do next.
+//! On a federation's hub, a placed StatefulSet stands for its claims in the members.
 
 use super::decode;
 use super::references::owner_key;
@@ -6,6 +7,7 @@ use super::restore::is_terminating;
 use super::set::{CRDS, NAMESPACES, Step};
 use super::snapshots::{CONTENTS as SNAPSHOT_CONTENTS, SNAPSHOTS};
 use kubus_proto::ApiError;
+use kubus_proto::internal::PLACEMENT;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
 use kubus_storage::state::{Key, State};
@@ -15,7 +17,9 @@ use std::ops::Range;
 
 const CLAIMS: &str = "/persistentvolumeclaims";
 const VOLUMES: &str = "/persistentvolumes";
-const STATEFUL_SETS: &str = "apps/statefulsets";
+pub const STATEFUL_SETS: &str = "apps/statefulsets";
+const WHEN_DELETED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted";
+const WHEN_SCALED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
 /// The resources whose deletion can delete stored data.
 const DATA: [&str; 4] = [CLAIMS, VOLUMES, SNAPSHOTS, SNAPSHOT_CONTENTS];
 /// The longest chain of owners that is followed.
@@ -103,7 +107,7 @@ fn candidates(changes: &BTreeMap<Key, Change>, state: &State) -> BTreeSet<Key> {
         changes.iter().filter(reaches_others).map(|(key, _)| &*key.namespace).collect_by_insert();
     let mut keys: BTreeSet<Key> = changes.keys().filter(|key| holds_data(&key.resource)).cloned().collect_by_insert();
     for namespace in namespaces {
-        for resource in DATA {
+        for resource in DATA.into_iter().chain([STATEFUL_SETS]) {
             let names = state.scan(resource, Some(namespace).filter(|name| !name.is_empty()), None);
             keys.extend(names.map(|(name, _)| Key::new(resource, &*name.namespace, &*name.name)));
         }
@@ -132,6 +136,9 @@ impl Outcome<'_> {
     }
 
     fn loss(&mut self, key: &Key) -> Result<Option<Cause>, ApiError> {
+        if key.resource == STATEFUL_SETS {
+            return self.loss_in_members(key);
+        }
         if let Some(cause) = self.deletion(key.clone()).or(self.collection(key, 0)?) {
             return Ok(Some(cause));
         }
@@ -191,8 +198,6 @@ impl Outcome<'_> {
 
     /// A StatefulSet's policy applies to the claims with its names, whether it owns them yet or not.
     fn loss_by_stateful_set(&self, claim: &Key) -> Option<Cause> {
-        const WHEN_DELETED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted";
-        const WHEN_SCALED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
         let applies =
             |key: &Key| claim.resource == CLAIMS && key.resource == STATEFUL_SETS && key.namespace == claim.namespace;
         self.changes.iter().filter(|(key, _)| applies(key)).find_map(|(key, change)| {
@@ -201,15 +206,45 @@ impl Outcome<'_> {
                 claim.name.strip_prefix(&prefix)?.parse::<i64>().ok()
             })?;
             let is_removed = ordinals(&change.before).contains(&ordinal) && !ordinals(&change.after).contains(&ordinal);
-            if change.is_deletion() && deletes(&change.before, WHEN_DELETED) {
-                Some(Cause::Deleted(key.clone()))
-            } else if is_removed && deletes(&change.after, WHEN_SCALED) {
-                Some(Cause::ScaledDown(key.clone()))
-            } else {
-                (change.arms(WHEN_DELETED) || change.arms(WHEN_SCALED)).then(|| Cause::Policy(key.clone()))
-            }
+            loss_by_retention(key, change, is_removed)
         })
     }
+
+    /// The hub passes a placed StatefulSet's changes on to its copies, whose claims it does not see.
+    fn loss_in_members(&mut self, key: &Key) -> Result<Option<Cause>, ApiError> {
+        let set = self.state.get(key).map_or(Ok(Value::Null), |object| decode(&object.bytes))?;
+        if !is_placed(&set) || is_terminating(&set) || items(&set["spec"]["volumeClaimTemplates"]).next().is_none() {
+            return Ok(None);
+        }
+        let by_own_change = self.changes.get(key).and_then(|change| {
+            let before = ordinals(&change.before);
+            let after = ordinals(&change.after);
+            let is_shrunk = !before.is_empty() && (after.start > before.start || after.end < before.end);
+            loss_by_retention(key, change, is_shrunk)
+        });
+        Ok(by_own_change.or(self.collection(key, 0)?.filter(|_| deletes_claims(&set))))
+    }
+}
+
+/// What a change of a StatefulSet does to a claim. `is_removed` means that the set no longer has the claim's ordinal.
+fn loss_by_retention(set: &Key, change: &Change, is_removed: bool) -> Option<Cause> {
+    if change.is_deletion() && deletes_claims(&change.before) {
+        Some(Cause::Deleted(set.clone()))
+    } else if is_removed && deletes(&change.after, WHEN_SCALED) {
+        Some(Cause::ScaledDown(set.clone()))
+    } else {
+        (change.arms(WHEN_DELETED) || change.arms(WHEN_SCALED)).then(|| Cause::Policy(set.clone()))
+    }
+}
+
+/// Whether a federation runs the workload in its members.
+pub fn is_placed(workload: &Value) -> bool {
+    workload["metadata"]["annotations"][PLACEMENT].is_string()
+}
+
+/// Whether a StatefulSet's claims are deleted with it.
+pub fn deletes_claims(set: &Value) -> bool {
+    deletes(set, WHEN_DELETED)
 }
 
 fn deletes(object: &Value, policy: &str) -> bool {

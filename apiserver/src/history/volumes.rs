@@ -4,7 +4,7 @@
 //! the deleted claim had, which only the server sets and history records. Nothing that a user can write decides it.
 
 use super::snapshots::{self, Content};
-use super::{UNREADABLE, decode};
+use super::{UNREADABLE, data_loss, decode};
 use crate::error::internal;
 use crate::objects::{encode_for_store, name_of, namespace_of};
 use kubus_api::internal::backups::{VOLUMES_LEDGER, newest_backup};
@@ -185,6 +185,14 @@ pub fn stateful_set_warning(set: &Value, state: &State) -> Option<String> {
         state.get(&Key::new(persistent_volume_claim::ROW.resource_key(), namespace_of(set), name.as_str())).is_none()
     };
     items(&set["spec"]["volumeClaimTemplates"]).next()?;
+    if data_loss::is_placed(set) {
+        let example = claims(first).next().filter(|_| data_loss::deletes_claims(set))?;
+        return Some(format!(
+            "its claims in the federation's members were deleted with it, and are created empty. To get the data back, \
+             first undo their deletion in each member: kubus undo pvc/{example} -n {}",
+            namespace_of(set)
+        ));
+    }
     let missing = ordinals.flat_map(claims).find(is_missing)?;
     Some(format!(
         "its claim {missing} does not exist, and is created empty. To get the data back, undo the deletion of its claims \

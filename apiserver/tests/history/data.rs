@@ -228,3 +228,28 @@ async fn dependents_come_back_with_the_new_uid_of_their_owner() {
     assert_eq!(owner["uid"], get(SETS, "db").await["metadata"]["uid"]);
     assert!(effects(&cluster.undo_set(&since).await.ok(200)).is_empty());
 }
+
+#[tokio::test]
+async fn placed_stateful_set_stands_for_its_claims_in_the_members() {
+    let cluster = Cluster::new().await;
+    let path = format!("{SETS}/db");
+    let mut set = stateful_set(json!({"whenDeleted": "Delete", "whenScaled": "Delete"}));
+    set["metadata"]["annotations"] = json!({"federation.kubus.io/placement": "db"});
+    let before_creation = cluster.since_now().await;
+    cluster.post(SETS, set).await.ok(201);
+    let claims = r#"the members' claims of statefulsets.apps "db" in default"#;
+    assert_eq!(cluster.losses(&before_creation).await, json!([claims]));
+    cluster.undo_set(&format!("{before_creation}&keepData=true")).await.ok(200);
+    cluster.get(&path).await.ok(200);
+
+    let before_scaling = cluster.since_now().await;
+    cluster.merge(&path, json!({"spec": {"replicas": 3}})).await.ok(200);
+    let scaled_down = format!(r#"{claims} (statefulsets.apps "db" is scaled down)"#);
+    assert_eq!(cluster.losses(&before_scaling).await, json!([scaled_down]));
+
+    let before_retaining = cluster.since_now().await;
+    let policy = json!({"whenDeleted": "Retain", "whenScaled": "Retain"});
+    cluster.merge(&path, json!({"spec": {"persistentVolumeClaimRetentionPolicy": policy}})).await.ok(200);
+    assert_eq!(cluster.losses(&before_retaining).await, json!([format!("{claims} (its policy no longer retains it)")]));
+    assert_eq!(effects(&cluster.undo_set(&before_creation).await.ok(200)), ["delete db"]);
+}

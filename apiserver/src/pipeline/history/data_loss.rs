@@ -53,7 +53,8 @@ fn line((key, cause): (&Key, &Cause)) -> String {
         Cause::Policy(holder) if holder == key => " (its policy no longer retains it)".to_owned(),
         Cause::Policy(set) => format!(" (the policy of {} no longer retains it)", subject(set)),
     };
-    format!("{}{place}{why}", subject(key))
+    let claims = if key.resource == data_loss::STATEFUL_SETS { "the members' claims of " } else { "" };
+    format!("{claims}{}{place}{why}", subject(key))
 }
 
 fn list(losses: &[String]) -> String {
