@@ -150,6 +150,8 @@ pub mod internal {
     pub const SHUTDOWN_GRACE_PERIOD: &str = "30s";
     /// The annotation of an object that runs in a federation's members instead of here. It names the placement policy.
     pub const PLACEMENT: &str = "federation.kubus.io/placement";
+    /// The user agent of a hub's controller. It has the administrator's identity, but its changes are no user's.
+    pub const FEDERATION_CONTROLLER: &str = "kubus-federation/controller";
     /// The ending of the name of the Service that serves a ServiceImport, and so `clusterset.local`.
     pub const IMPORTED_SUFFIX: &str = "-clusterset";
     /// The condition of a Service whose address is from Kubus' own pool. Nodes announce no other address.

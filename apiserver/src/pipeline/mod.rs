@@ -282,7 +282,7 @@ impl Api {
             Parsed::Path(path) => {
                 trail.set_path(path.target());
                 let _seat = self.admit_path(&path, &state).await?;
-                return self.acting_for(&path.caller, "").path(*path).boxed().await;
+                return self.acting_for(&path.caller, &path.user_agent, "").path(*path).boxed().await;
             }
         };
         trail.set_resource(&call.path, call.verb, &call.attributes());
@@ -303,7 +303,7 @@ impl Api {
         }
         let is_read = matches!(call.verb, Verb::Get | Verb::List | Verb::Watch);
         let part = if bookkeeping::is_progress(&call.caller, &call.path) { "status" } else { &call.path.subresource };
-        let writer = (!is_read).then(|| self.acting_for(&call.caller, part));
+        let writer = (!is_read).then(|| self.acting_for(&call.caller, &call.user_agent, part));
         let result = writer.as_ref().unwrap_or(self).serve_call(&call).await;
         let mut response = result.inspect_err(|error| self.note_denial(&call, error))?;
         response.warnings.extend(call.duplicate_warnings());

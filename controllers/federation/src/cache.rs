@@ -97,7 +97,7 @@ impl Cache {
     async fn watch_until_refused(&self, client: &Client, kind: Kind, selector: &str) -> Unlisted {
         let Resource { group, version, plural, kind: name, .. } = kind.to_resource();
         let resource = ApiResource { group, version, api_version: kind.api_version(), kind: name, plural };
-        let api = Api::<Watched>::all_with(client.0.clone(), &resource);
+        let api = Api::<Watched>::all_with(client.kube.clone(), &resource);
         let mut events = watcher::watcher(api, watcher::Config::default().labels(selector)).boxed();
         let decode = |object: Watched| Object::new(kind, object.json);
         let mut listed = Vec::new();

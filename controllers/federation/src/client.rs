@@ -5,7 +5,9 @@ use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use http::Method;
 use kube::client::{Body, ConfigExt};
+use kubus_client::Bus;
 use kubus_client::internal::http::{ClientBuilder, Idle};
+use kubus_proto::internal::FEDERATION_CONTROLLER;
 use kubus_proto::internal::json::text;
 use kubus_proto::server_status::IDENTITY_PATH;
 use serde_json::{Value, json};
@@ -68,9 +70,22 @@ pub fn path_of(object: &Value) -> String {
 }
 
 #[derive(Clone)]
-pub struct Client(pub kube::Client);
+pub struct Client {
+    pub kube: kube::Client,
+    user_agent: &'static str,
+}
 
 impl Client {
+    /// The controller's client for its own cluster.
+    pub fn for_controller(bus: &Bus) -> Self {
+        Self { kube: bus.kube(), user_agent: FEDERATION_CONTROLLER }
+    }
+
+    /// A command's client for the hub. History lists its changes as the user's.
+    pub fn for_command(bus: &Bus) -> Self {
+        Self { kube: bus.kube(), user_agent: MANAGER }
+    }
+
     /// A client for a member. It takes its proxy from the environment, not from `config`, and does not retry.
     pub fn for_member(config: &kube::Config) -> anyhow::Result<Self> {
         let mut builder =
@@ -85,7 +100,7 @@ impl Client {
             .layer(config.extra_headers_layer()?)
             .map_err(BoxError::from)
             .service_fn(move |request| client.request(request));
-        Ok(Self(kube::Client::new(service, config.default_namespace.clone())))
+        Ok(Self { kube: kube::Client::new(service, config.default_namespace.clone()), user_agent: MANAGER })
     }
 
     pub async fn get(&self, path: &str) -> Result<Value, Error> {
@@ -155,9 +170,9 @@ impl Client {
     async fn request(&self, method: Method, path: &str, content_type: &str, body: &Value) -> Result<Value, Error> {
         let request = http::Request::builder().method(method).uri(path).header("content-type", content_type);
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-        let request = request.header("user-agent", MANAGER).body(body);
+        let request = request.header("user-agent", self.user_agent).body(body);
         let request = request.map_err(|error| Error::Refused { code: 400, message: error.to_string() })?;
-        match tokio::time::timeout(TIMEOUT, self.0.request(request)).await {
+        match tokio::time::timeout(TIMEOUT, self.kube.request(request)).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(kube::Error::Api(status))) => Err(Error::Refused { code: status.code, message: status.message }),
             Ok(Err(error)) => Err(Error::Unreachable(anyhow::Error::from(error).root_cause().to_string())),

@@ -45,7 +45,7 @@ pub async fn run(bus: Bus) -> anyhow::Result<()> {
 }
 
 async fn lead(bus: &Bus) -> anyhow::Result<std::convert::Infallible> {
-    let client = Client(bus.kube());
+    let client = Client::for_controller(bus);
     install::upgrade_hub(&client).await?;
     let changed = Arc::new(Notify::new());
     let mut controller = Controller {
@@ -168,7 +168,7 @@ impl Controller {
                 let cache = Cache::new(self.changed.clone());
                 let mut task = JoinSet::new();
                 let name = key.name.clone();
-                let hub = Client(self.bus.kube());
+                let hub = Client::for_controller(&self.bus);
                 task.spawn_boxed(
                     Task { name, access: access.clone(), cache: cache.clone(), hub, hub_id: self.id.clone() }.run(),
                 );

@@ -107,7 +107,7 @@ impl Reviews {
 
 /// `None` if the API server could not tell.
 pub async fn run(bus: &Bus, review: &Review, object: Value) -> Option<Verdict> {
-    let client = Client(bus.kube());
+    let client = Client::for_controller(bus);
     let result = match &review.check {
         Check::Verbs(verbs) => authorize(&client, review, verbs).await,
         Check::Admission(_) => match admit(bus, &client, review, object).await {

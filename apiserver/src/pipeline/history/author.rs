@@ -5,6 +5,7 @@ use crate::authorize::components::Role;
 use crate::history::diff;
 use crate::pipeline::Api;
 use kubus_proto::codec;
+use kubus_proto::internal::FEDERATION_CONTROLLER;
 use kubus_storage::history::{Author, Class, StatusUpdates};
 use kubus_storage::state::{Action, Key, Op, State, Transaction};
 
@@ -12,6 +13,8 @@ use kubus_storage::state::{Action, Key, Op, State, Transaction};
 const API_SERVER: &str = "system:apiserver";
 /// The user in the admin's certificate. The same kubeconfig's NATS identity is `admin`, which RBAC and audit keep.
 const ADMIN: &str = "kubernetes-admin";
+/// The user name of a federation hub's controller.
+const FEDERATION: &str = "system:federation";
 /// The resources whose status changes along with a write to another object: by a charge, and by an eviction.
 const SIDE_EFFECTS: [&str; 2] = ["/resourcequotas", "policy/poddisruptionbudgets"];
 
@@ -33,11 +36,16 @@ impl Api {
     }
 
     /// A pipeline whose commits are those of `caller`. A request that serves another keeps the author of that one.
-    pub(in crate::pipeline) fn acting_for(&self, caller: &Caller, subresource: &str) -> Self {
+    pub(in crate::pipeline) fn acting_for(&self, caller: &Caller, user_agent: &str, subresource: &str) -> Self {
         let mut api = self.clone();
         if api.author.user.is_empty() {
-            let user = if caller.part == Some(Role::Admin) { ADMIN } else { &caller.user.name };
-            (api.author.user, api.author.class) = (user.into(), class_of(caller));
+            let (user, class) = match caller.part {
+                Some(Role::Admin) if user_agent == FEDERATION_CONTROLLER => (FEDERATION, Class::Component),
+                Some(Role::Admin) => (ADMIN, class_of(caller)),
+                _ => (caller.user.name.as_str(), class_of(caller)),
+            };
+            api.author.user = user.into();
+            api.author.class = class;
         }
         api.author.status_updates = if subresource == "status" { StatusUpdates::All } else { StatusUpdates::default() };
         api

@@ -58,7 +58,7 @@ impl Api {
         if route == UNDO_SET_PATH {
             trail.set_path(path.target());
             let _seat = self.admit_path(path, &state).await?;
-            return Box::pin(self.acting_for(&path.caller, "").undo_set(path, &query)).await;
+            return Box::pin(self.acting_for(&path.caller, &path.user_agent, "").undo_set(path, &query)).await;
         }
         let read = read_call(path, &query, &state)?;
         match (route, read) {
@@ -84,7 +84,7 @@ impl Api {
             (_, Some(read)) => {
                 let write = undo::write_call(path, &read, &query, &state)?;
                 let _seat = self.admit_history(&read, &write, &state, trail).await?;
-                self.acting_for(&path.caller, "").undo(path, &read, &write, &query).await
+                self.acting_for(&path.caller, &path.user_agent, "").undo(path, &read, &write, &query).await
             }
         }
     }

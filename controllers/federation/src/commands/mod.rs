@@ -71,7 +71,7 @@ impl Command {
         let file = home.credentials("admin");
         ensure!(file.exists(), "{} has no control plane; run this on one of the hub's", home.root().display());
         let credentials = Credentials::load(&file)?;
-        let hub = async || anyhow::Ok(Client(Bus::connect(&credentials).await?.kube()));
+        let hub = async || anyhow::Ok(Client::for_command(&Bus::connect(&credentials).await?));
         match self {
             Self::Run => controller::run(Bus::connect_renewing(&credentials, &file).await).await,
             Self::Join(args) => join::join(&hub().await?, &home, &args, print).await,
