@@ -364,3 +364,39 @@ async fn a_new_namespace_does_not_inherit_the_history_of_a_deleted_one() {
     cluster.by("tenant", UNDO_PATH, &format!("{secret}&to={}", version(&old))).await.fails(404);
     assert_eq!(cluster.at(secret, version(&old)).await.ok(200), old);
 }
+
+#[tokio::test]
+async fn undo_skips_the_changes_of_a_hubs_controller_but_not_those_of_a_user_with_its_user_agent() {
+    let cluster = Cluster::new().await;
+    cluster.grant("default", "jane", "configmaps", &["patch"]).await;
+    cluster.post(CONFIG_MAPS, json!({"metadata": {"name": "c"}, "data": {"k": "old"}})).await.ok(201);
+    let path = format!("{CONFIG_MAPS}/c");
+    let patch = || cluster.ask(Method::Patch, &path).content_type(MERGE).user_agent("kubus-federation/controller");
+    patch().user("jane", &[]).body(&json!({"data": {"k": "new"}})).send().await.ok(200);
+    patch().body(&json!({"data": {"mark": "placed"}})).send().await.ok(200);
+    assert_eq!(
+        lines(&cluster.history(MAP).await)[..2],
+        ["system:federation update c data.mark", "jane update c data.k"]
+    );
+    assert_eq!(cluster.undo(MAP).await.ok(200)["data"], json!({"k": "old", "mark": "placed"}));
+}
+
+#[tokio::test]
+async fn registry_of_credentials_never_goes_back_but_returns_after_its_deletion() {
+    let cluster = Cluster::new().await;
+    cluster.post("/api/v1/namespaces", json!({"metadata": {"name": "kube-system"}})).await;
+    let maps = "/api/v1/namespaces/kube-system/configmaps";
+    let path = format!("{maps}/kubus-credentials");
+    let query = "namespace=kube-system&resource=configmaps&name=kubus-credentials";
+    let first = cluster.post(maps, json!({"metadata": {"name": "kubus-credentials"}})).await.ok(201);
+    let to_first = format!("{query}&to={}", version(&first));
+    let issued = cluster.merge(&path, json!({"data": {"key": "issued"}})).await.ok(200);
+    for refused in [query, &to_first] {
+        assert!(cluster.undo(refused).await.fails(400).contains("Kubus maintains"));
+    }
+    cluster.undo_set(&format!("namespace=kube-system&since={}", version(&first))).await;
+    assert_eq!(cluster.get(&path).await.ok(200), issued);
+    cluster.delete(&path, Value::Null).await.ok(200);
+    cluster.undo(&to_first).await.fails(400);
+    assert_eq!(cluster.undo(query).await.ok(201)["data"], issued["data"]);
+}

@@ -16,6 +16,12 @@ const PREFIX: &str = "kubus-";
 const ADMIN_CONFIG_MAPS: [&str; 5] =
     [CONTROL_PLANES, REGISTRY, "kubus-host-settings", "kubus-offsite-backups", "kubus-upgrade-routes"];
 
+/// Whether a ConfigMap records what the cluster has issued or who belongs to it. With an earlier version, a key that was
+/// issued since could not be revoked, and a revoked one would work again.
+pub(crate) fn is_record_of_cluster(namespace: &str, name: &str) -> bool {
+    namespace == "kube-system" && ADMIN_CONFIG_MAPS.contains(&name)
+}
+
 /// `object` is the new object, or the old one of a delete.
 pub(crate) fn is_bookkeeping(caller: &Caller, path: &ResourcePath, object: &Value) -> bool {
     // Only NATS proves a role. A user who has or impersonates a component's name has none.

@@ -14,6 +14,7 @@ pub(crate) use install::is_gate_open;
 
 use kubus_api::internal::{API_VERSION, GROUP};
 use kubus_proto::KindRow;
+use kubus_proto::internal::json::text;
 use serde_json::Value;
 
 /// What a kind is for, which decides who writes it.
@@ -39,5 +40,8 @@ impl Purpose {
 
 /// Whether an undo must leave the object alone. It would run an operation again, or bring back an outdated record.
 pub(crate) fn is_beyond_undo(object: &Value) -> bool {
-    object["apiVersion"] == API_VERSION && object["kind"] != "ClusterSettings"
+    let metadata = &object["metadata"];
+    let is_record = object["kind"] == "ConfigMap"
+        && bookkeeping::is_record_of_cluster(text(&metadata["namespace"]), text(&metadata["name"]));
+    is_record || object["apiVersion"] == API_VERSION && object["kind"] != "ClusterSettings"
 }

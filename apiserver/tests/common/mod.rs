@@ -173,6 +173,11 @@ impl Ask<'_> {
         self
     }
 
+    pub fn user_agent(mut self, user_agent: &str) -> Self {
+        self.request.user_agent = user_agent.to_owned();
+        self
+    }
+
     pub fn accept(mut self, accept: &str) -> Self {
         self.request.accept = accept.to_owned();
         self

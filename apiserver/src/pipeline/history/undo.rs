@@ -10,6 +10,7 @@ use crate::history::set::NAMESPACES;
 use crate::history::volumes::Rebinding;
 use crate::history::{decode, diff, references, restore, time};
 use crate::own_kinds::Purpose;
+use crate::own_kinds::bookkeeping::is_record_of_cluster;
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::{Call, PathCall};
 use crate::pipeline::field_manager::New;
@@ -82,6 +83,14 @@ impl Api {
             }
             Some(Purpose::Record) => return Err(bad(format!("Kubus maintains {} itself", subject(read)))),
             Some(Purpose::Settings) | None => {}
+        }
+        let is_record = read.row().kind == "ConfigMap" && is_record_of_cluster(&read.path.namespace, &read.path.name);
+        // Its last version is still right after a deletion.
+        if is_record && (to.is_some() || write.verb == Verb::Update) {
+            return Err(bad(format!(
+                "Kubus maintains {} itself, and an earlier version would be wrong",
+                subject(read)
+            )));
         }
         let mut first_seen = None;
         for _ in 0..ATTEMPTS {
