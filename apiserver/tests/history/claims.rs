@@ -143,3 +143,16 @@ async fn set_warns_that_a_replaced_claim_keeps_its_new_volume() {
     let warnings = undone.warnings.concat();
     assert!(warnings.ends_with(&format!("--to {}", version(&first))), "{warnings} {}", undone.body);
 }
+
+#[tokio::test]
+async fn undo_of_an_empty_replacement_names_the_command_that_returns_the_data() {
+    let (cluster, first) = Cluster::with_volume("Retain").await;
+    cluster.remove(CLAIM).await;
+    let spec = json!({"accessModes": first["spec"]["accessModes"], "resources": first["spec"]["resources"]});
+    cluster.post(CLAIMS, json!({"metadata": {"name": "data"}, "spec": spec})).await.ok(201);
+    let message = cluster.undo(UNDO).await.fails(400);
+    let (_, revision) = message.split_once("kubus undo pvc/data -n default --to ").expect(&message);
+    cluster.remove(CLAIM).await;
+    cluster.undo(&format!("{UNDO}&to={revision}")).await.ok(201);
+    cluster.bound_volume().await;
+}

@@ -6,7 +6,7 @@ use crate::history::data_loss::Change;
 use crate::history::managers::{self, Tool, UNDO_MANAGER};
 use crate::history::past::Point;
 use crate::history::restore::{Source, is_terminating};
-use crate::history::set::NAMESPACES;
+use crate::history::set::{CRDS, NAMESPACES};
 use crate::history::volumes::Rebinding;
 use crate::history::{decode, diff, references, restore, time};
 use crate::own_kinds::Purpose;
@@ -23,7 +23,7 @@ use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, Verb};
 use kubus_storage::history::{Class, Filter, Reader};
-use kubus_storage::state::State;
+use kubus_storage::state::{Key, State};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -113,9 +113,7 @@ impl Api {
                 response.warnings.extend(missing::warnings(path, &needed, &self.current()));
                 let tool = Tool::of(&wanted.current).or_else(|| Tool::of(&wanted.object));
                 response.warnings.extend(tool.map(|tool| tool.warning(&subject(read))));
-                if !is_update && read.key().resource == NAMESPACES {
-                    response.warnings.push("the namespace is restored empty; undo its objects one by one".to_owned());
-                }
+                response.warnings.extend(empty_warning(&read.key()).filter(|_| !is_update));
                 return self.convert_response(write, response).await;
             }
         }
@@ -227,6 +225,7 @@ fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u6
             }
             _ => {
                 let next = "delete it to undo that, or name a version from its history with --to";
+                let next = replaced_claim(read, &visible, record.revision, reader)?.unwrap_or_else(|| next.to_owned());
                 return Err(bad(format!("no user has changed {} since it was created; {next}", subject(read))));
             }
         }
@@ -246,6 +245,41 @@ fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u6
             let message = format!("no user has changed {} since {since}; older history is not retained", subject(read));
             Err(ApiError::new(Reason::Gone, message))
         }
+    }
+}
+
+/// How to get back the data of an earlier claim with the name of one that was created at `created`.
+fn replaced_claim(read: &Call, visible: &Visible, created: u64, reader: &Reader) -> Result<Option<String>, ApiError> {
+    let key = read.key();
+    let Some(current) = reader.state().get(&key).filter(|_| read.row().kind == "PersistentVolumeClaim") else {
+        return Ok(None);
+    };
+    let current = decode(&current.bytes)?;
+    let filter = Filter::from(&key);
+    for found in reader.scan(&filter, created, i64::MIN) {
+        let (_, record) = found.map_err(unreadable)?;
+        let Some((_, before)) = record.before.as_ref().filter(|_| visible.includes(&record)) else { break };
+        let earlier = decode(before)?;
+        if !is_terminating(&earlier) {
+            let volume = &earlier["spec"]["volumeName"];
+            let has_other_data = volume.is_string() && *volume != current["spec"]["volumeName"];
+            let undo = format!("kubus undo pvc/{} -n {} --to {}", key.name, key.namespace, record.revision - 1);
+            let next = "to get that one's data back, stop its pods, delete this claim with its data, and run";
+            return Ok(has_other_data.then(|| format!("it replaced a deleted claim; {next}: {undo}")));
+        }
+    }
+    Ok(None)
+}
+
+/// The warning for restoring only an object that others were deleted with.
+fn empty_warning(key: &Key) -> Option<String> {
+    match key.resource.as_str() {
+        NAMESPACES => Some("the namespace is restored empty; undo its objects one by one".to_owned()),
+        CRDS => Some(format!(
+            "the CRD is restored without its objects; undo those that this lists: kubus history {} -A",
+            key.name
+        )),
+        _ => None,
     }
 }
 
