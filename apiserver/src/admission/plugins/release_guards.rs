@@ -17,7 +17,7 @@ use kubus_api::internal::release_guard::{
 use kubus_api::internal::{GROUP, Kind, VERSION};
 use kubus_proto::internal::time::timestamp;
 use kubus_proto::internal::time_span;
-use kubus_proto::kinds::{daemon_set, deployment, stateful_set};
+use kubus_proto::kinds::{cron_job, daemon_set, deployment, job, stateful_set};
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, clock, names, rng, typed};
 use kubus_schema::causes;
@@ -25,6 +25,7 @@ use kubus_storage::state::{Action, Op, Require};
 use serde_json::{Value, json};
 
 const WORKLOADS: &[Resource] = &[(&deployment::ROW, ""), (&stateful_set::ROW, ""), (&daemon_set::ROW, "")];
+const JOBS: &[Resource] = &[(&cron_job::ROW, ""), (&job::ROW, "")];
 /// How often one pod spec is taken back under different annotations. Some charts put the time of each run there.
 const UNDOS_PER_POD_SPEC: usize = 2;
 
@@ -32,6 +33,7 @@ pub static RELEASE_GUARDS: Plugin = Plugin::new(
     "ReleaseGuards",
     &[
         Hook::on(CREATE_OR_UPDATE, WORKLOADS, Step::Validate(validate)),
+        Hook::on(CREATE_OR_UPDATE, JOBS, Step::Validate(warn_of_no_effect)),
         Hook::on(UPDATE, WORKLOADS, Step::Commit(add_guard)),
     ],
 );
@@ -75,6 +77,16 @@ fn validate(request: &Request<'_>, workload: &Value, output: &mut Output) -> Res
         }
         _ => Ok(()),
     }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "the signature of a hook")]
+fn warn_of_no_effect(request: &Request<'_>, job: &Value, output: &mut Output) -> Result<(), Stop> {
+    if job["metadata"]["annotations"][UNDO_ON_FAILURE].as_str().is_some_and(|value| value != "false") {
+        let kind = request.row().kind;
+        let guarded = "it guards Deployments, StatefulSets and DaemonSets";
+        output.outcome.warnings.push(format!("{UNDO_ON_FAILURE} has no effect on a {kind}; {guarded}"));
+    }
+    Ok(())
 }
 
 fn has_new_template(request: &Request<'_>, workload: &Value) -> bool {
