@@ -5,6 +5,7 @@ use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use crate::views::Service;
 use kubus_api::internal::references;
+use kubus_api::internal::release_guard::{MAX_ERROR_RATE, UNDO_ON_FAILURE};
 use kubus_proto::internal::PLACEMENT;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -12,7 +13,7 @@ use sha2::{Digest, Sha256};
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Annotations that describe one cluster's object only.
-const LOCAL_ANNOTATIONS: [&str; 12] = [
+const LOCAL_ANNOTATIONS: [&str; 14] = [
     PLACEMENT,
     POLICY,
     REMOVE_WITH_POLICY,
@@ -25,6 +26,9 @@ const LOCAL_ANNOTATIONS: [&str; 12] = [
     REVISION,
     "deprecated.daemonset.template.generation",
     LAST_APPLIED,
+    // The hub guards the release. It would overwrite the undo of a member's guard.
+    UNDO_ON_FAILURE,
+    MAX_ERROR_RATE,
 ];
 /// The beginnings of the annotations that bind a claim to one cluster's volume.
 const BINDING_ANNOTATIONS: [&str; 3] =
