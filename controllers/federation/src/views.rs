@@ -63,6 +63,7 @@ views! {
     }
     Retention {
         when_deleted: String,
+        when_scaled: String,
     }
     Template {
         metadata: Meta,

@@ -1,10 +1,12 @@
 //! Rules for workloads whose data or identity cannot follow them to another cluster.
 
+use super::copies::Copy;
 use super::policies::Policy;
 use super::{Cluster, Plan, status};
 use crate::api::{HUB, Replicas, Stateful};
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, with_prefix};
+use serde_json::json;
 
 pub const ALLOW_MOVE: &str = "to start it without its data, add Move to the policy's allowStateful";
 
@@ -27,6 +29,22 @@ pub fn is_recorded(plan: &Plan<'_>, source: &Object, cluster: &Cluster<'_>, is_c
 pub fn deletes_claims(copy: &Object) -> bool {
     copy.workload.spec.persistent_volume_claim_retention_policy.when_deleted == "Delete"
         && !copy.workload.spec.volume_claim_templates.is_empty()
+}
+
+/// Whether scaling a workload down would delete data.
+pub fn scaling_deletes_claims(workload: &Object) -> bool {
+    workload.workload.spec.persistent_volume_claim_retention_policy.when_scaled == "Delete"
+        && !workload.workload.spec.volume_claim_templates.is_empty()
+}
+
+/// A copy with a part of divided replicas. A weight or a failover scales it down, and must not delete its claims.
+pub fn retaining_claims<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, key: &Key, copy: Copy) -> Copy {
+    if copy.body.json["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] != "Delete" {
+        return copy;
+    }
+    let note = format!("{key} is divided, so its copies have whenScaled: Retain; delete unused claims in the members");
+    plan.report(policy).notes.insert(note);
+    copy.patched(&json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Retain"}}}))
 }
 
 /// Whether it is a CronJob whose claims have no volumes in the cluster yet, so that it has no state there.

@@ -110,6 +110,9 @@ impl<'a> Placement<'_, 'a> {
         let old = plan.copy_in(cluster, key);
         let first = self.before_pause.as_ref().filter(|_| !old.is_some_and(Object::has_replica_set));
         let mut copy = copies::copy(plan, policy, cluster.name, key, first.unwrap_or(source));
+        if count.is_some() {
+            copy = copy.map(|copy| stateful::retaining_claims(plan, policy, key, copy));
+        }
         let whole = copy.as_ref().ok().and_then(|copy| copy.replicas).unwrap_or(source.workload.replicas());
         let Count { wanted: assigned, parked } = count.unwrap_or(Count { wanted: whole, parked: 0 });
         let mut share = Share { assigned, replicas: assigned, parked, ..Share::new(cluster, old) };
@@ -160,7 +163,13 @@ impl<'a> Placement<'_, 'a> {
                 if has_turn && may_write && is_configured {
                     return plan.put(cluster, &copy);
                 }
-                old.map_or(Ok(()), |old| plan.scale(cluster, old, copy.replicas))
+                // Until the whole copy is written, it has its earlier retention policy.
+                let loses_claims = |old: &Object| {
+                    count.is_some()
+                        && stateful::scaling_deletes_claims(old)
+                        && copy.replicas < old.workload.spec.replicas
+                };
+                old.filter(|old| !loses_claims(old)).map_or(Ok(()), |old| plan.scale(cluster, old, copy.replicas))
             });
             share.is_settled =
                 progress.is_ok() && !plan.view.queue.is_in_flight(cluster.name, &copies::key_in(cluster.name, key));
