@@ -16,6 +16,7 @@ mod logs;
 mod object;
 mod phrase;
 mod plan;
+mod pod_failure;
 mod problems;
 mod redaction;
 mod report;
@@ -45,6 +46,7 @@ pub mod internal {
 
     /// For the release guard and `kubus apply --wait`.
     pub mod rollout {
+        pub use crate::pod_failure::{FailureKind, PODS_FAILING, PodFailure};
         pub use crate::rollout::{BlockingPod, Damage, Monitor, Stage, Standing, Verdict, assess, assess_earlier};
     }
 }

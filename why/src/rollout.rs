@@ -19,7 +19,7 @@ const STUCK_TIMEOUT: Duration = Duration::from_secs(20);
 /// A container that cannot start looks as if it were starting during each of the node's attempts, for up to this long.
 const ATTEMPT_TIME: Duration = Duration::from_secs(10);
 /// With the node's backoff, this crash comes about 30 s after the first.
-const CRASHES_LIMIT: usize = 4;
+pub const CRASHES_LIMIT: usize = 4;
 
 /// How far one object has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +88,8 @@ pub struct Standing {
     pub damage: Damage,
     /// A pod of the current template that was ready, and has failed its readiness probe for some time since.
     pub lost_pod: Option<ObjectRef>,
+    /// Whether a federation runs it in its members.
+    pub is_placed: bool,
 }
 
 /// A pod that holds up the rollout of a StatefulSet.
@@ -112,7 +114,11 @@ pub fn assess<'a>(source: &'a dyn Source, objects: &'a [&'a Value]) -> BoxFuture
         let mut fetcher = Fetcher::new(source);
         // Any client can cause a 404, which must not fail a release.
         fetcher.cache.is_routine = true;
-        let findings = fetcher.diagnose_present(&Vec::from_iter(&objects)).await;
+        let diagnoses = fetcher.diagnose_present(&Vec::from_iter(&objects)).await;
+        let refusals =
+            fetcher.settle(objects.len(), &|view, index| rules::refusal_by_member(view, &objects[index])).await;
+        let findings: Vec<_> =
+            refusals.into_iter().zip(diagnoses).map(|((refusal, _), diagnosis)| refusal.unwrap_or(diagnosis)).collect();
         let standings = fetcher
             .settle(objects.len(), &|view, index| rules::rollout::assess(view, &objects[index], &findings[index]))
             .await;

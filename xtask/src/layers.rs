@@ -78,7 +78,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("backup", &["proto", "api", "host", "manifest", "client", "formats", "lifecycle"]),
     ("guard", &["proto", "api", "client", "telemetry", "why", "lifecycle", "backup"]),
-    ("federation", &["proto", "api", "manifest", "client", "formats", "lifecycle"]),
+    ("federation", &["proto", "api", "manifest", "client", "formats", "lifecycle", "why"]),
     // `kubus proxy` runs the gateway's own code.
     (
         "cli",

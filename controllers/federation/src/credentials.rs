@@ -93,6 +93,8 @@ pub fn account(namespace: &Object) -> Vec<Value> {
             "resources": ["persistentvolumes", "ingressclasses", "runtimeclasses", "priorityclasses", "storageclasses"]}),
         rule(Kind::Node, &["get", "list", "watch"]),
         rule(Kind::Pod, &["get", "list", "watch"]),
+        // To tell the pods of a Deployment's current template from its others.
+        rule(Kind::ReplicaSet, &["list"]),
         json!({"apiGroups": ["metrics.k8s.io"], "resources": ["pods"], "verbs": ["list"]}),
         json!({"apiGroups": [Kind::ServiceExport.group()], "verbs": ["patch"],
             "resources": ["serviceexports/status", "serviceimports/status"]}),

@@ -10,6 +10,7 @@ mod client;
 mod commands;
 mod controller;
 mod credentials;
+mod failures;
 mod health;
 mod install;
 mod kinds;

@@ -21,6 +21,10 @@ const POLL: Duration = Duration::from_secs(1);
 const SCHEDULING_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
 pub async fn measure(cache: &Cache, client: &Client) {
+    tokio::join!(follow_needs(cache, client), crate::failures::follow(cache, client));
+}
+
+async fn follow_needs(cache: &Cache, client: &Client) {
     let mut last = (Needs::default(), Instant::now());
     loop {
         tokio::time::sleep(POLL).await;

@@ -4,6 +4,7 @@ use crate::api::Labels;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, Objects};
 use kubus_proto::pod_resources::Amounts;
+use kubus_why::internal::rollout::PodFailure;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +54,14 @@ pub struct ContainerUsage {
     pub usage: Amounts,
 }
 
+/// Why a copy's pods fail.
+#[derive(Debug, PartialEq)]
+pub struct Failing {
+    /// The digest of their template.
+    pub template: String,
+    pub failure: PodFailure,
+}
+
 /// Why a kind cannot be listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unlisted {
@@ -68,6 +77,7 @@ pub struct Mirror {
     pub unlisted: BTreeMap<Kind, Unlisted>,
     pub needs: Needs,
     pub measured: Measured,
+    pub failures: BTreeMap<Key, Failing>,
     /// The newest resource version that any watch has delivered.
     pub revision: u64,
 }

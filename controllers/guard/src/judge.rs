@@ -206,7 +206,9 @@ fn begin_watch(guard: &mut ReleaseGuard, seen: &Observation) {
     let message = format!("Watching for restarts and route errors for {} s.", guard.spec.watch_seconds);
     guard.status.report(&message);
     guard.status.enter(Step::Watching, &message, seen.now);
-    if seen.standings.iter().all(|standing| standing.crashes.is_empty() && standing.services.is_empty()) {
+    if seen.standings.iter().any(|standing| standing.is_placed) {
+        guard.status.warn("crashes in the federation's members are watched, but their requests are not counted");
+    } else if seen.standings.iter().all(|standing| standing.crashes.is_empty() && standing.services.is_empty()) {
         guard
             .status
             .warn("the release has no running workload, so no restart is seen; apply the workloads that use it too");

@@ -33,6 +33,7 @@ mod tls;
 mod unused;
 mod workload;
 
+pub use placement::refusal_by_member;
 pub use pod::event_without_values;
 
 use crate::finding::Finding;

@@ -1,16 +1,19 @@
 //! How far an applied object has come. Unlike a diagnosis, it looks only at the pods of the current template, and accepts
 //! the states that the manifests ask for.
 
+use super::placement::REFUSED_BY_MEMBER;
 use super::pod::{Status, is_planned_stop, read_at_start};
 use super::{conditions, pods};
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
+use crate::pod_failure::{FailureKind, PodFailure};
 use crate::rollout::{BlockingPod, Crashes, Damage, Stage, Standing};
 use crate::text::counted;
 use crate::typed::{Job, OrEmpty, Pod, Service, time};
 use crate::view::{REPLICA_SET, View};
 use crate::workload::Workload;
+use kubus_proto::internal::PLACEMENT;
 
 const DEPLOYMENT_REVISION: &str = "deployment.kubernetes.io/revision";
 /// Reasons of findings that describe what the manifests ask for.
@@ -19,13 +22,15 @@ const INTENDED: [&str; 6] = ["NoMatchingNode", "NoSelector", "RolloutPaused", "S
 const NOT_AWAITED: [&str; 6] =
     ["CronJob", "HorizontalPodAutoscaler", "NetworkPolicy", "PodDisruptionBudget", "ResourceQuota", "ServiceAccount"];
 /// Reasons that no retry cures, beside those of missing objects.
-const MISCONFIGURED: [&str; 11] = [
+const MISCONFIGURED: [&str; 13] = [
     "CreateContainerConfigError",
     "ErrImageNeverPull",
     "FailedCreate",
     "InvalidImageName",
     "ListensOnLoopback",
+    "Misconfigured",
     "PathConflict",
+    REFUSED_BY_MEMBER,
     "RequestsFail",
     "RolloutDeadlock",
     "RouteBlocked",
@@ -47,7 +52,9 @@ const INTERMITTENT_PERCENT: usize = 25;
 pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
     let reason = finding.cause.as_ref().map_or("", |cause| cause.reason.as_str());
     let mut is_done = !finding.is_problem() || is_only_warning(finding, reason) || NOT_AWAITED.contains(&object.kind());
+    is_done &= reason != REFUSED_BY_MEMBER;
     let mut has_failed = false;
+    let mut in_member = None;
     let mut standing = Standing::default();
     let mut current = Vec::new();
     let mut outdated = Vec::new();
@@ -60,7 +67,9 @@ pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
             status.restarts > 0 && status.restarted_recently(view) && view.age(status.running_since()) < PROOF_LIMIT_S
         };
         let mut running = current.iter().flat_map(|pod| pod.statuses()).filter(|status| status.running.is_some());
-        is_done &= is_observed(&workload) && !running.any(is_unproven);
+        in_member = PodFailure::from_condition(object).filter(|_| is_observed(&workload));
+        is_done &= is_observed(&workload) && !running.any(is_unproven) && in_member.is_none();
+        standing.is_placed = object.annotation(PLACEMENT).is_some();
         if workload.kind() == "StatefulSet" && !workload.is_manual && is_observed(&workload) {
             let blocking = outdated.iter().filter(|pod| !pod.is_ready() && !pod.is_deleting());
             standing.blocking_pods = blocking
@@ -99,6 +108,7 @@ pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
     };
     standing.is_provider = !is_in_front_of_pods(object);
     standing.crashes = current.iter().flat_map(|pod| pod.statuses().map(|status| crashes(*pod, status))).collect();
+    standing.crashes.extend(in_member.and_then(|failure| failure.to_crashes()));
     let is_failing = |pod: &&Pod| !pod.is_ready() || pod.statuses().any(|status| status.restarted_recently(view));
     standing.failing_pods =
         current.iter().chain(&outdated).filter(is_failing).map(|pod| pod.uid().to_owned()).collect();
@@ -159,7 +169,10 @@ pub fn earlier_damage(view: &View, object: &Object, pods: &[Object]) -> Damage {
         workload.wanted = workload.wanted.min(workload.existing);
     }
     let is_stalled = workload.has_condition("ReplicaFailure") || workload.condition("Progressing", "False").is_some();
-    if pods.is_empty() && !is_stalled { Damage::default() } else { damage(view, &workload, &pods) }
+    // The hub does not know how many of a member's pods fail, so only a certain failure excuses a release.
+    let fails_in_member = PodFailure::from_condition(object)
+        .is_some_and(|failure| matches!(failure.kind, FailureKind::CrashLoop | FailureKind::Misconfigured));
+    if pods.is_empty() && !is_stalled && !fails_in_member { Damage::default() } else { damage(view, &workload, &pods) }
 }
 
 fn is_just_starting(view: &View, pod: Pod) -> bool {

@@ -1,8 +1,9 @@
 //! When `kubus apply --wait` ends.
 
 use super::{Fake, deployment, node, object, patched, pod, waiting};
+use crate::pod_failure::{PODS_FAILING, PodFailure};
 use crate::rollout::{Crashes, Monitor, Stage, Standing, Verdict, assess};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The stage of the first object.
@@ -141,4 +142,55 @@ fn attempt_to_start_does_not_restart_the_stuck_timeout() {
     assert_eq!(verdicts(&[Stage::Stuck, Stage::Waiting, Stage::Stuck].map(|stage| [database(stage)])), "wwf");
     let mended = [Stage::Stuck, Stage::Waiting, Stage::Waiting, Stage::Stuck];
     assert_eq!(verdicts(&mended.map(|stage| [database(stage)])), "wwww");
+}
+
+/// The hub's side of a Deployment whose copies are complete, with what the hub found about a member's pods.
+fn placed(failure: Option<&PodFailure>) -> Value {
+    let mut conditions = vec![json!({"type": "Placed", "status": "True", "reason": "Complete"})];
+    conditions.extend(failure.map(|failure| {
+        json!({"type": PODS_FAILING, "status": "True", "reason": failure.kind.reason(), "message": failure.message})
+    }));
+    let mut workload = patched(deployment(1, 1), "metadata: {annotations: {federation.kubus.io/placement: web}}");
+    workload["status"]["conditions"] = conditions.into();
+    workload
+}
+
+async fn standing(objects: impl IntoIterator<Item = Value>) -> Standing {
+    let fake = Fake::with(objects);
+    assess(&fake, &[&fake.objects[0]]).await.remove(0)
+}
+
+async fn on_hub(in_member: &Standing) -> [Standing; 1] {
+    [standing([placed(PodFailure::from_standing(in_member, jiff::Timestamp::now()).as_ref())]).await]
+}
+
+#[tokio::test]
+async fn crashes_in_a_member_fail_a_release_as_they_do_on_the_hub() {
+    let healthy = on_hub(&workload(Stage::Done, 0)).await;
+    let crashed = on_hub(&workload(Stage::Waiting, 1)).await;
+    let looping = on_hub(&workload(Stage::Waiting, 4)).await;
+    assert_eq!(verdicts(&[healthy.clone(), healthy.clone(), crashed.clone()]), "whf");
+    assert_eq!(verdicts(&[healthy.clone(), crashed.clone(), healthy.clone(), healthy.clone()]), "wwwh");
+    assert_eq!(verdicts(&[healthy, crashed, looping]), "wwf");
+}
+
+#[tokio::test]
+async fn missing_image_in_a_member_is_stuck_on_the_hub() {
+    let in_member = standing([deployment(0, 1), pod("p", &waiting("ErrImagePull", "web:2 not found")), node()]).await;
+    let [on_hub] = on_hub(&in_member).await;
+    assert_eq!(on_hub.stage, Stage::Stuck);
+    assert!(on_hub.report.summary.contains("pod/p"), "{}", on_hub.report.summary);
+}
+
+#[tokio::test]
+async fn object_that_a_member_refuses_is_stuck() {
+    for (problem, expected) in [
+        ("ConfigMap flags in east: denied", Stage::Stuck),
+        ("ConfigMap flags in east: it stays until its replacement is applied", Stage::Done),
+        ("ConfigMap flags-2 in east: denied", Stage::Done),
+    ] {
+        let policy =
+            object("federation.kubus.io/v1alpha1 PlacementPolicy p", &format!("status: {{problems: ['{problem}']}}"));
+        assert_eq!(stage([object("v1 ConfigMap flags", ""), policy]).await, expected, "{problem}");
+    }
 }

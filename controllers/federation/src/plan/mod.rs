@@ -29,6 +29,7 @@ mod tests;
 mod workloads;
 
 pub use adoption::{ADOPTER, adopted};
+pub use copies::named;
 pub use policies::selects_hub;
 pub use put::{FOREIGN, has_generated_spec};
 pub use restore::HELD;

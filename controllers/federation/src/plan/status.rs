@@ -2,12 +2,14 @@
 
 use super::summary::Summary;
 use super::{Cluster, copies, history, policies};
+use crate::failures;
 use crate::kinds::Kind;
 use crate::objects::Object;
 use crate::views::{Condition, WorkloadStatus};
 use jiff::Timestamp;
 use kubus_proto::internal::json::number;
 use kubus_proto::internal::time::timestamp;
+use kubus_why::internal::rollout::{PODS_FAILING, PodFailure};
 use serde_json::{Value, json};
 
 /// The condition that lists each cluster's part. `kubus why` and the dashboard read it.
@@ -138,6 +140,13 @@ impl<'a> Share<'a> {
         progress.is_some_and(|progress| progress.reason == DEADLINE_EXCEEDED) && !self.is_complete(kind)
     }
 
+    /// Why its pods fail. Those that cannot start there, and run elsewhere instead, are no failure.
+    fn pod_failure(&self, kind: Kind) -> Option<&'a PodFailure> {
+        let copy = self.copy.filter(|_| self.is_current && self.cluster.is_ready())?;
+        let is_missed = self.parked == 0 && !self.is_complete(kind);
+        failures::of_copy(self.cluster.mirror, copy).filter(|failure| failure.is_of_started_pod() || is_missed)
+    }
+
     fn describe(&self, kind: Kind) -> String {
         let Cluster { name, state, fault, .. } = self.cluster;
         let [_, updated, _, available] = self.counts();
@@ -247,6 +256,11 @@ pub fn summarize(source: &Object, shares: &[Share<'_>], is_divided: bool, now: T
         };
         conditions.push(condition(source, "Available", is_available, available, "", now));
         conditions.push(condition(source, "Progressing", !has_stalled, progress, "", now));
+    }
+    let failures = counted.iter().filter_map(|share| Some((share.pod_failure(kind)?, share.cluster.name)));
+    if let Some((failure, cluster)) = failures.min_by_key(|(failure, _)| failure.kind) {
+        let message = policies::shortened(&format!("in {cluster}, {}", failure.message));
+        conditions.push(condition(source, PODS_FAILING, true, failure.kind.reason(), &message, now));
     }
     status.conditions = Some(conditions);
     status

@@ -1,13 +1,15 @@
 //! A copy means what its source means.
 
-use super::world::{IMAGE, World, key, marked, policy_key, web};
+use super::world::{IMAGE, World, image, key, marked, policy_key, web, workload};
 use crate::api::HUB;
 use crate::body::Body;
+use crate::failures::template_digest;
 use crate::health::State;
 use crate::kinds::Kind;
-use crate::mirror::Presence;
+use crate::mirror::{Failing, Presence};
 use crate::objects::{Key, Object};
 use kubus_proto::internal::json::number;
+use kubus_why::internal::rollout::{FailureKind, PODS_FAILING, PodFailure};
 use serde_json::{Value, json};
 
 fn divided(kind: &str) -> World {
@@ -181,4 +183,47 @@ fn budget_holds_for_all_members_while_its_eviction_follows_a_drain() {
         world.site("west").state = State::Failed;
         assert_eq!(minimums(world.settle())[0], 5);
     }
+}
+
+#[test]
+fn guard_annotations_stay_on_the_hub() {
+    let annotations = json!({"kubus.io/undo-on-failure": "2m", "kubus.io/max-error-rate": "10", "team": "shop"});
+    let mut world = World::new(&json!({}));
+    world.patch(HUB, &web(), &json!({"metadata": {"annotations": annotations}})).settle();
+    let copied = &world.get("east", &web())["metadata"]["annotations"];
+    assert_eq!(copied["team"], "shop");
+    assert!(!copied.to_string().contains("\"kubus.io/"), "{copied}");
+}
+
+#[test]
+fn only_a_divided_stateful_set_retains_the_claims_of_removed_replicas() {
+    for (replicas, expected) in [("ByWeight", "Retain"), ("Duplicate", "Delete")] {
+        let policy = json!({"resources": [{"kind": "StatefulSet"}], "replicas": replicas, "allowStateful": ["Divide"]});
+        let mut world = World::new(&policy);
+        let db = key(Kind::StatefulSet, "db");
+        let mut set = marked(workload("db", 4, &json!({})));
+        set["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
+        set["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": "Delete"});
+        world.add(HUB, &db, set);
+        world.settle();
+        for member in ["east", "west"] {
+            assert_eq!(world.get(member, &db)["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"], expected);
+        }
+        assert_eq!(world.report().contains("whenScaled: Retain"), expected == "Retain");
+    }
+}
+
+#[test]
+fn hub_reports_a_crash_only_for_the_current_template() {
+    let mut world = World::new(&json!({}));
+    world.settle();
+    let mirror = &mut world.site("west").mirror;
+    let template = template_digest(mirror.get(&web()).expect("a copy"));
+    let failure = PodFailure { kind: FailureKind::Crashed, message: "a container exited".to_owned() };
+    mirror.failures.insert(web(), Failing { template, failure });
+    let source = world.settle().source(&web());
+    let condition = source.condition(PODS_FAILING).expect("a condition");
+    assert_eq!([&condition.reason, &condition.message], ["Crashed", "in west, a container exited"]);
+    let source = world.patch(HUB, &web(), &image("v2")).settle().source(&web());
+    assert!(source.condition(PODS_FAILING).is_none());
 }
