@@ -5,6 +5,7 @@ use crate::progress::progress;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use kubus_api::internal::release_guard::Member;
+use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, History};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::stream::StreamTicket;
@@ -123,10 +124,46 @@ async fn of_deleted(source: &dyn Source, Followed { member, applied, was_done, .
             return Ok(with_summary(member, Stage::Failed, &summary));
         }
         if !items(&events["items"]).any(|event| event["reason"] == "Completed") {
-            return Ok(with_summary(member, Stage::Stuck, "was deleted without having completed"));
+            // A Job that ran in a federation's members has no events here.
+            let last = last_version(source, member).await?;
+            return Ok(by_last_version(
+                member,
+                last.filter(|last| last["metadata"]["uid"] == applied["metadata"]["uid"]),
+            ));
         }
     }
     Ok(with_summary(member, Stage::Done, "has completed"))
+}
+
+/// An object as it was before its latest change; `None` without history.
+async fn last_version(source: &dyn Source, member: &Member) -> Result<Option<Value>> {
+    let object = [
+        ("group", member.group()),
+        ("resource", &member.resource),
+        ("namespace", &member.namespace),
+        ("name", &member.name),
+    ];
+    let latest = [&object[..], &[("limit", "1")]].concat();
+    let history: History = api::optional(api::get(source, HISTORY_PATH, &latest).await)?.unwrap_or_default();
+    let Some(revision) = history.items.first().and_then(|change| change.resource_version.parse::<u64>().ok()) else {
+        return Ok(None);
+    };
+    let before = revision.saturating_sub(1).to_string();
+    api::optional(api::get(source, HISTORY_OBJECT_PATH, &[&object[..], &[("at", &before)]].concat()).await)
+}
+
+fn by_last_version(member: &Member, job: Option<Value>) -> Standing {
+    let job = job.unwrap_or_default();
+    let is_final =
+        |condition: &&Value| matches!(text(&condition["type"]), "Complete" | "Failed") && condition["status"] == "True";
+    match items(&job["status"]["conditions"]).find(is_final) {
+        Some(end) if end["type"] == "Complete" => with_summary(member, Stage::Done, "has completed"),
+        Some(end) => {
+            let summary = format!("has failed, and was deleted: {}", text(&end["reason"]));
+            with_summary(member, Stage::Failed, &summary)
+        }
+        None => with_summary(member, Stage::Stuck, "was deleted without having completed"),
+    }
 }
 
 fn with_summary(member: &Member, stage: Stage, summary: &str) -> Standing {
