@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::internal::release_guard::{Outcome, ReleaseGuard, Step};
+use kubus_proto::Reason;
 use kubus_why::Source;
 use serde_json::Value;
 use std::time::Duration;
@@ -79,7 +80,12 @@ impl Guard {
                 }
                 _ => (Outcome::Unknown, "the release stays, because it cannot be checked"),
             };
-            guard.status.finish(outcome, &format!("{what}: {}", error.message), now);
+            let mut message = format!("{what}: {}", error.message);
+            // The API server names a flag, but not the command that it belongs to.
+            if outcome == Outcome::Kept && error.reason == Reason::Conflict {
+                message = format!("{message}; the undo is: kubus undo --commit {} --keep-data", guard.status.commit);
+            }
+            guard.status.finish(outcome, &message, now);
         })
     }
 

@@ -3,7 +3,7 @@
 use crate::api::{self, Result};
 use crate::status::Status;
 use jiff::Timestamp;
-use kubus_api::internal::release_guard::{ReleaseGuard, Step};
+use kubus_api::internal::release_guard::{Outcome, ReleaseGuard, Step};
 use kubus_proto::history::{Change, Operation};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -34,6 +34,13 @@ pub async fn undo(source: &dyn Source, guard: &mut ReleaseGuard, now: Timestamp)
     // A command prints them by itself.
     if source.is_unattended() {
         response.warnings.iter().for_each(|warning| guard.status.warn(warning));
+    }
+    // Waiting for a recovery would only take until the timeout.
+    let kept = response.warnings.iter().find(|warning| warning.ends_with("because data would go with it"));
+    if let Some(kept) = kept.filter(|_| undone.items.is_empty()) {
+        let message = format!("{}; nothing was taken back: {kept}", guard.status.failure);
+        guard.status.finish(Outcome::Kept, &message, now);
+        return Ok(());
     }
     guard.status.revision = undone.resource_version;
     record(guard, &undone.items, now);
