@@ -29,6 +29,9 @@ pub fn all(arguments: &Arguments, options: &NodeOptions) -> anyhow::Result<()> {
     for (key, value) in &arguments.labels {
         ensure!(is_qualified_name(key), "--labels: {key:?} is not a label key, such as example.com/rack");
         ensure!(is_label_value(value), "--labels: {value:?} is not a label value, such as rack-1");
+        if let Some(refusal) = crate::node::labels::refusal(key, value) {
+            anyhow::bail!(refusal);
+        }
     }
     for pattern in &options.allowed_unsafe_sysctls {
         let name = pattern.strip_suffix('*').unwrap_or(pattern);
@@ -102,6 +105,7 @@ mod tests {
             ("--static-pods-dir /dev/null/pods", "/dev/null is not a directory"),
             ("--labels a/b/c=d", "--labels"),
             ("--labels a=b/c", "--labels"),
+            ("--labels node-role.kubernetes.io/x=y", "kubus label node NAME node-role.kubernetes.io/x=y"),
             ("--allowed-unsafe-sysctls net.core.somaxconn=1", "--allowed-unsafe-sysctls"),
             ("--manifest-url example.com", "--manifest-url"),
             ("--node-ip host", "--node-ip"),

@@ -3,6 +3,7 @@
 pub mod allocatable;
 pub mod heartbeat;
 pub mod images;
+pub(crate) mod labels;
 pub mod local_volumes;
 pub mod object;
 pub mod register;
