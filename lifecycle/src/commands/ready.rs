@@ -296,13 +296,11 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus, since: Optio
         // Back off, because under the supervisor this is retried forever.
         pause = (pause * 11 / 10).min(SLOWEST_POLL);
     }
-    let name = missing.first().copied().unwrap_or_default();
-    bail!(
-        "not Ready after {} s: {}; see {}",
-        timeout.as_secs(),
-        missing.join(", "),
-        home.log(&format!("nodeagent-{name}")).display()
-    )
+    let agent = match spec.runtime {
+        Runtime::Docker => format!("nodeagent-{}", missing.first().copied().unwrap_or_default()),
+        Runtime::Sim => components::SIM_PROCESS.to_owned(),
+    };
+    bail!("not Ready after {} s: {}; see {}", timeout.as_secs(), missing.join(", "), home.log(&agent).display())
 }
 
 /// Sets the control-plane role label on the first node; a node may not set it itself.
