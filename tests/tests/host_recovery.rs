@@ -179,6 +179,9 @@ fn credentials_renew_while_running_and_after_expiry() {
     let before = processes();
     await_refusal(&testbed, &node_key(worker), &[control]);
     runs_a_pod(&testbed, control, worker, "renewed");
+    kubus(control, &format!("delete node {}", control.name));
+    let has_role = || Ok(control.kubus(&["get", "node", &control.name])?.contains("control-plane"));
+    testbed.wait("the role of a node that registers again", has_role).unwrap();
     kubectl(copy_kubeconfig(control), control).unwrap();
     assert_eq!(processes(), before);
 

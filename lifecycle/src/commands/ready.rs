@@ -15,14 +15,15 @@ use crate::progress::step;
 use crate::remote::Admin;
 use crate::security::credentials;
 use crate::security::identity::own_node;
+use crate::supervisor::role;
 use crate::{Home, Runtime, home};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
 use kubus_client::{Bus, Credentials};
 use kubus_proto::request::Method;
 use kubus_proto::server_status::BOOTSTRAP_ROLES_PATH;
-use kubus_proto::{ApiRequest, codec, typed};
-use serde_json::{Value, json};
+use kubus_proto::{ApiRequest, typed};
+use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -303,14 +304,10 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus, since: Optio
     bail!("not Ready after {} s: {}; see {}", timeout.as_secs(), missing.join(", "), home.log(&agent).display())
 }
 
-/// Sets the control-plane role label on the first node; a node may not set it itself.
+/// Sets the control-plane role label before the command returns; the supervisor does so only later.
 async fn mark_control_plane(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
-    let Some(first) = spec.nodes.first().filter(|node| !node.stopped) else { return Ok(()) };
-    let mut request = ApiRequest::new(Method::Patch, format!("/api/v1/nodes/{}", first.name));
-    request.content_type = "application/merge-patch+json".to_owned();
-    let patch = json!({"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}});
-    request.body = codec::encode(&patch)?.into();
-    bus.request(request).await.with_context(|| format!("cannot label node {}", first.name)).map(drop)
+    let Some(node) = role::node(spec) else { return Ok(()) };
+    bus.request(role::request(node)?).await.with_context(|| format!("cannot label node {node}")).map(drop)
 }
 
 /// Like [`ready_nodes_since`] for a worker, which may read only its own Node.

@@ -7,7 +7,7 @@ use crate::health::network;
 use crate::membership::{api_address, hosts};
 use crate::processes::{configuration, logs, manifests, nat, process};
 use crate::security::credentials;
-use crate::supervisor::{delegate, hub};
+use crate::supervisor::{delegate, hub, role};
 use crate::{Home, cluster_settings, home, installation, remote};
 use jiff::Timestamp;
 use kubus_client::internal::panics;
@@ -50,6 +50,9 @@ struct Tasks {
     remote: JoinSet<()>,
     checks: JoinSet<()>,
     settings: JoinSet<()>,
+    role: JoinSet<()>,
+    /// The node that the task `role` was started with.
+    role_node: Option<String>,
     /// The virtual and the own address that the task was started with, and the CA that it trusts.
     addresses: Option<(SocketAddrV4, IpAddr, Vec<u8>)>,
 }
@@ -80,6 +83,14 @@ impl Tasks {
             self.settings.spawn_boxed(cluster_settings::worker::follow(home.clone()));
         } else if self.settings.is_empty() && !spec.awaits_vote && spec.restore.is_none() {
             self.settings.spawn_boxed(cluster_settings::follow(home.clone()));
+        }
+        let role_node = role::node(spec).filter(|_| !spec.awaits_vote && spec.restore.is_none());
+        if self.role.try_join_next().is_some() || role_node != self.role_node.as_deref() {
+            self.role = JoinSet::new();
+            self.role_node = role_node.map(str::to_owned);
+            if let Some(node) = role_node {
+                self.role.spawn_boxed(role::follow(home.clone(), node.to_owned()));
+            }
         }
         self.remote.try_join_next();
         if !spec.is_on_one_machine() && self.remote.is_empty() {

@@ -3,3 +3,4 @@
 pub mod delegate;
 pub mod hub;
 pub mod maintenance;
+pub mod role;

@@ -1,0 +1,62 @@
+//! Keeps the role label on a control plane's node, which registers again without it after its Node is deleted.
+
+use crate::config::spec::ClusterSpec;
+use crate::{Home, connection};
+use anyhow::Context;
+use futures::StreamExt;
+use kubus_client::watch::{EventType, watch};
+use kubus_client::{Bus, Credentials};
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, codec};
+use serde_json::json;
+use std::time::Duration;
+
+const LABEL: &str = "node-role.kubernetes.io/control-plane";
+/// Delay before a failed watch or write is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The node of this host that has the label, if any.
+pub fn node(spec: &ClusterSpec) -> Option<&str> {
+    spec.nodes.first().filter(|node| spec.is_control_plane() && !node.stopped).map(|node| node.name.as_str())
+}
+
+/// The request that sets the label. A node may not set it itself.
+pub fn request(node: &str) -> anyhow::Result<ApiRequest> {
+    Ok(ApiRequest {
+        content_type: "application/merge-patch+json".to_owned(),
+        body: codec::encode(&json!({"metadata": {"labels": {LABEL: ""}}}))?.into(),
+        ..ApiRequest::new(Method::Patch, format!("/api/v1/nodes/{node}"))
+    })
+}
+
+/// Runs until it is dropped.
+pub async fn follow(home: Home, node: String) {
+    let mut printed = String::new();
+    loop {
+        if let Err(error) = label_new_nodes(&home, &node).await {
+            let text = format!("{error:#}");
+            if text != printed {
+                eprintln!("Cannot keep the role label on node {node}, retrying: {text}");
+                printed = text;
+            }
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Returns when the connection is lost, since the CA or the address may have changed.
+async fn label_new_nodes(home: &Home, node: &str) -> anyhow::Result<()> {
+    let bus = connection::shared(home).await?;
+    let mut events = watch(&bus, "/api/v1/nodes", &format!("fieldSelector=metadata.name%3D{node}"), None);
+    while bus.is_connected() {
+        let Ok(event) = tokio::time::timeout(RETRY_DELAY, events.next()).await else { continue };
+        let event = event.context("the watch has ended")??;
+        if event.r#type == EventType::Added && event.object["metadata"]["labels"][LABEL].is_null() {
+            let replica = ClusterSpec::existing(home)?.replica().context("this host is not a control plane")?;
+            // As a component, so that `kubus undo` does not take the write for a user's.
+            let credentials = Credentials::load(&home.credentials(&format!("controllers-{replica}")))?;
+            Bus::connect(&credentials).await?.request_ok(request(node)?).await?;
+        }
+    }
+    Ok(())
+}
