@@ -152,6 +152,11 @@ fn removed_and_rotated_credentials_stop_working_everywhere() {
         assert!(kubectl(config, first).unwrap_err().to_string().contains("Unauthorized"), "{line}");
     }
 
+    // Its own NATS server accepts it until it learns of the revocation.
+    kubus(third, "down");
+    let refusal = third.kubus(&["leave"]).unwrap_err().to_string();
+    assert!(refusal.contains("once member 3 is removed"), "{refusal}");
+
     let old = admin_key(first);
     kubus(first, "rotate ca");
     kubus(second, &format!("rotate ca --from {}/pki", first.home().display()));

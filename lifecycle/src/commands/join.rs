@@ -11,7 +11,7 @@ use crate::extension::Extension;
 use crate::health::{network, preflight};
 use crate::membership::hosts::{LIST_TIMEOUT, host_name};
 use crate::membership::tokens::{JoinToken, content};
-use crate::membership::{api_address, members};
+use crate::membership::{api_address, members, survey};
 use crate::processes::{control, nat, nats};
 use crate::progress::step;
 use crate::refusal::unless;
@@ -266,6 +266,12 @@ pub async fn leave(args: &LeaveArgs, home: &Home) -> anyhow::Result<()> {
     if !args.force {
         for id in ids {
             let progress = step(format!("Removing apiserver-{id} from the Raft cluster"));
+            if survey::is_excluded(home).await {
+                bail!(
+                    "the cluster rejects this host's credentials, as it does once member {id} is removed; this host was \
+                     not changed. If `kubus member list` on another control plane lacks member {id}, run: kubus leave --force"
+                );
+            }
             members::change(home, Method::Delete, id)
                 .await
                 .context("this host was not changed; use --force to leave anyway")?;

@@ -141,16 +141,17 @@ impl Survey {
         lines
     }
 
+    /// Whether a member with a quorum rejects this host's credentials.
+    fn is_excluded(&self) -> bool {
+        self.0.iter().any(|response| !response.is_local && response.rejects_host && response.has_quorum == Some(true))
+    }
+
     /// What to do on a host that reaches no leader.
     pub fn advice(&self) -> String {
-        let is_excluded = self
-            .0
-            .iter()
-            .any(|response| !response.is_local && response.rejects_host && response.has_quorum == Some(true));
         let is_silent =
             |response: &Response| !response.is_local && !response.ports.responds() && !response.ports.refuses;
         let advice = match self.quorum() {
-            Quorum::Working if is_excluded => {
+            Quorum::Working if self.is_excluded() => {
                 "the cluster has a quorum, but rejects this host's credentials. Run `kubus member list` there; if a recovery \
                  or a removal has dropped this host, run `kubus leave --force` here and join again"
             }
@@ -182,6 +183,12 @@ pub async fn advice(home: &Home) -> String {
         Ok(survey) => survey.advice(),
         Err(error) => format!("cannot ask the other members: {error:#}"),
     }
+}
+
+/// Whether the cluster works, but rejects this control plane's credentials, as it does after a removal or a recovery.
+pub async fn is_excluded(home: &Home) -> bool {
+    // A survey waits for every silent member, so a host that works skips it.
+    members::connect_to_quorum(home).await.is_err() && Survey::take(home).await.is_ok_and(|survey| survey.is_excluded())
 }
 
 /// The saved members, and those that joined or moved so recently that only an API server has their address.
