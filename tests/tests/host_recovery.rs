@@ -128,6 +128,8 @@ fn removed_and_rotated_credentials_stop_working_everywhere() {
     let testbed = testbed(3, &[]);
     let [first, second, third, worker] = &testbed.hosts[..] else { panic!("four hosts") };
     [second, third].iter().for_each(|host| await_registration(&testbed, host));
+    let repeated = messages(third, kubus(first, "token create --control-plane").trim().trim_start_matches("kubus "));
+    assert!(repeated.contains("already joined"), "{repeated}");
     runs_a_pod(&testbed, first, worker, "joined");
     let (runtime, old) = (tokio::runtime::Runtime::new().unwrap(), node_key(worker));
     let connected = runtime.block_on(Bus::connect(&old)).unwrap();

@@ -52,18 +52,19 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
     // A worker may join again for new credentials or addresses, and keeps its pods and volumes.
     let existing = ClusterSpec::load(home)?;
     if let Some(spec) = &existing {
-        if start.is_preparation
-            && spec.joined
-            && spec.is_control_plane()
-            && is_control_plane
-            && spec.id == token.cluster.0
-        {
-            // `host.sh join` is repeated, perhaps after it was interrupted.
-            return up::reconfigure(start, home.clone(), extension).await;
+        let name = spec.nodes.first().map(|node| node.name.clone());
+        let is_same_node = start.config.node_name.is_none() || start.config.node_name == name;
+        if spec.joined && spec.is_control_plane() && is_control_plane && spec.id == token.cluster.0 {
+            let is_same_request = is_same_node && !(no_node && name.is_some());
+            // The command is repeated, perhaps after it was interrupted.
+            if start.is_preparation || (is_same_request && is_still_member(spec, &token, home).await) {
+                if !spec.awaits_vote && !start.is_preview {
+                    eprintln!("This host has already joined as a control plane");
+                }
+                return up::reconfigure(start, home.clone(), extension).await;
+            }
         }
         let config = &mut start.config;
-        let name = spec.nodes.first().map(|node| node.name.clone());
-        let is_same_node = config.node_name.is_none() || config.node_name == name;
         if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
             bail!(
                 "this host already belongs to cluster {:?}. Only a worker can join again, under its name and with a worker's \
@@ -214,6 +215,13 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
         response.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
     ));
     up::start(start, home.clone(), extension).await
+}
+
+/// Whether no recovery, rotation or removal has dropped this control plane from the token's cluster.
+async fn is_still_member(spec: &ClusterSpec, token: &JoinToken, home: &Home) -> bool {
+    let has_same_ca =
+        std::fs::read_to_string(home.pki("ca.crt")).is_ok_and(|ca| ca == token.credentials.certificate_authority);
+    spec.epoch == token.epoch && has_same_ca && !survey::is_excluded(home).await
 }
 
 /// Whether this host's credentials still work, which they do not once another host has joined under its name.

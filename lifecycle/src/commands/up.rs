@@ -63,6 +63,9 @@ pub async fn reconfigure(mut request: Request, home: Home, extension: Option<Ext
         plan.needed_server = command::needed_server(&plan.old, &plan.spec, &home).await;
         let paused = supervise::pause(&home)?;
         if plan.is_current(&home)? {
+            if plan.old.awaits_vote {
+                eprintln!("This control plane has not finished joining the cluster; continuing the join");
+            }
             return execute(plan, request, home, held, paused, extension).await;
         }
     }

@@ -36,6 +36,7 @@ pub async fn run(home: &Home, version: &str, extension: Extension) -> anyhow::Re
     let (spec, mut problems) = (ClusterSpec::existing(home)?, Vec::new());
     print_line!("kubus {version}\n");
     super::exposure::print_notes(&spec);
+    problems.extend(unfinished_membership(&spec));
     problems.extend(process_problem(&stopped_processes(&spec, home)?, home));
     let links = task::spawn(network::check(spec.clone(), home.clone()));
     if spec.is_control_plane() {
@@ -92,6 +93,16 @@ pub async fn run(home: &Home, version: &str, extension: Extension) -> anyhow::Re
     }
     anyhow::ensure!(problems.is_empty(), "the cluster is not healthy:\n  {}", problems.join("\n  "));
     Ok(())
+}
+
+/// Such a host can look healthy: its processes run, and the other members respond.
+fn unfinished_membership(spec: &ClusterSpec) -> Option<String> {
+    let problem = match spec.learners.first() {
+        _ if spec.awaits_vote => "this control plane has not finished joining the cluster".to_owned(),
+        Some(id) => format!("member {id} has not finished joining the Raft cluster"),
+        None => return None,
+    };
+    Some(format!("{problem}; unless that is still under way, run: kubus up"))
 }
 
 pub(super) fn stopped_processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<String>> {
@@ -253,4 +264,18 @@ pub(super) fn expiries(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<St
         }
     }
     Ok(problems)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unfinished_join_or_repair_is_a_problem() {
+        let spec = ClusterSpec::new("c".to_owned());
+        assert_eq!(unfinished_membership(&spec), None);
+        for spec in [ClusterSpec { awaits_vote: true, ..spec.clone() }, ClusterSpec { learners: vec![2], ..spec }] {
+            assert!(unfinished_membership(&spec).is_some_and(|problem| problem.ends_with("kubus up")));
+        }
+    }
 }
