@@ -23,6 +23,12 @@ use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_PATH, JoinRequest, JoinResponse
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, subject, typed};
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::{Duration, Instant};
+
+/// How much longer than the grace period a silent node may stay Ready, as after a restart of the controller manager.
+const NOT_READY_SLACK: Duration = Duration::from_secs(30);
+/// Polling interval while a worker waits for that.
+const NOT_READY_POLL: Duration = Duration::from_secs(1);
 
 /// This host's source address on the route to the cluster.
 fn own_address(token: &JoinToken) -> anyhow::Result<IpAddr> {
@@ -151,18 +157,29 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
     if is_control_plane {
         network::check_routes(&spec, &token.credentials).await?;
     }
-    let body = codec::encode(&request)?.into();
-    let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await;
-    if let (Err(BusError::Api(error)), Some(_), Some(name)) = (&response, &existing, &node)
-        && error.reason == Reason::Conflict
-        && is_still_node(name, home).await
-    {
-        // The command is repeated, and the Ready node of that name is this host.
-        progress.done("Already joined as a worker node");
-        start.config.address = Some(address);
-        start.config.public_address = Some(Clearable(public_address));
-        return up::reconfigure(start, home.clone(), extension).await;
-    }
+    let deadline = Instant::now() + Duration::from_millis(token.node_grace_ms) + NOT_READY_SLACK;
+    let response = loop {
+        let body = codec::encode(&request)?.into();
+        let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await;
+        let is_taken = matches!(&response, Err(BusError::Api(error)) if error.reason == Reason::Conflict);
+        let Some(name) = node.as_ref().filter(|_| is_taken && existing.is_some()) else { break response };
+        if is_still_node(name, home).await {
+            // The command is repeated, and the Ready node of that name is this host.
+            progress.done("Already joined as a worker node");
+            start.config.address = Some(address);
+            start.config.public_address = Some(Clearable(public_address));
+            return up::reconfigure(start, home.clone(), extension).await;
+        }
+        // After a change of address or CA, this host's own Node stays Ready for the grace period.
+        if Instant::now() >= deadline {
+            bail!(
+                "node {name} stays Ready although this host is not connected, so another host may have joined under that \
+                 name; see `kubus get nodes -o wide` on a control plane. To take the name, run there: kubus delete node {name}"
+            );
+        }
+        progress.update(&format!("waiting for node {name} to turn NotReady"));
+        tokio::time::sleep(NOT_READY_POLL).await;
+    };
     let response: JoinResponse = match response {
         Ok(body) => typed::decode(&body)?,
         Err(error @ BusError::Api(_)) => return Err(error.into()),
