@@ -160,6 +160,7 @@ fn removed_and_rotated_credentials_stop_working_everywhere() {
     assert!(refusal.contains("once member 3 is removed"), "{refusal}");
 
     let old = admin_key(first);
+    kubus(first, "token create");
     kubus(first, "rotate ca");
     kubus(second, &format!("rotate ca --from {}/pki", first.home().display()));
     let authority = admin_key(first).certificate_authority;
@@ -167,6 +168,7 @@ fn removed_and_rotated_credentials_stop_working_everywhere() {
     let published = || first.kubus(&["get", "configmap", "kube-root-ca.crt", r"-o=jsonpath={.data.ca\.crt}"]);
     testbed.wait("the new CA for pods", || Ok(published()? == authority)).unwrap();
     kubectl(copy_kubeconfig(second), first).unwrap();
+    assert_eq!(kubus(second, "token list").lines().count(), 1, "only the heading");
     join_again(worker, second);
     runs_a_pod(&testbed, first, worker, "rotated");
 }

@@ -3,6 +3,7 @@
 use crate::commands::up;
 use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
+use crate::membership::tokens;
 use crate::processes::{components, configuration, control, supervise};
 use crate::security::pki;
 use crate::{Home, home};
@@ -50,9 +51,15 @@ impl RotateArgs {
                 configuration::write_configuration(&spec, &home)?;
             }
             Target::Ca { from } => {
+                let has_all_members = spec.local().count() == spec.control_planes.len();
+                // The API may be down from here on. By the turn of the other hosts, new tokens may exist.
+                if !has_all_members && from.is_none() {
+                    revoke_tokens(&spec, &home).await;
+                }
                 replace_authorities(&spec, &home, from.as_deref())?;
-                if spec.local().count() == spec.control_planes.len() {
+                if has_all_members {
                     up::launch(Request::default(), home.clone(), held).await?;
+                    revoke_tokens(&spec, &home).await;
                 } else {
                     // There may be no quorum to wait for until the others follow.
                     control::start_all(&home, &components::all(&spec, &home)?)?;
@@ -70,6 +77,18 @@ impl RotateArgs {
         }
         eprintln!("Earlier copies of {} no longer work.", home.kubeconfig().display());
         Ok(())
+    }
+}
+
+/// Takes the join tokens of the old keys off the list. A failure must not hold up the replacement of leaked keys.
+async fn revoke_tokens(spec: &ClusterSpec, home: &Home) {
+    if !spec.is_on_one_machine()
+        && let Err(error) = tokens::revoke_all(home).await
+    {
+        eprintln!(
+            "Warning: earlier join tokens stop working, but stay listed until they expire or you run \
+             `kubus token delete NAME`: {error:#}"
+        );
     }
 }
 

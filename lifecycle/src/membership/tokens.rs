@@ -3,7 +3,7 @@
 use crate::config::network::NetworkSpec;
 use crate::config::settings::Settings;
 use crate::config::spec::ClusterSpec;
-use crate::membership::hosts;
+use crate::membership::{hosts, members};
 use crate::progress::print_line;
 use crate::security::{credentials, pki};
 use crate::{Home, TokenArgs, TokenCommand, connection};
@@ -114,13 +114,22 @@ pub async fn run(args: &TokenArgs, home: &Home) -> anyhow::Result<()> {
                 .await?
                 .remove(&name)
                 .with_context(|| format!("no token {name:?}; see: kubus token list"))?;
-            credentials::register(
-                &bus,
-                &Registration { owner: Owner::Token { name: name.clone(), expires }, keys: [].into() },
-            )
-            .await?;
+            revoke(&bus, name.clone(), expires).await?;
             eprintln!("Token {name} is revoked. Hosts that joined with it stay.");
         }
+    }
+    Ok(())
+}
+
+async fn revoke(bus: &Bus, name: String, expires: Timestamp) -> anyhow::Result<()> {
+    credentials::register(bus, &Registration { owner: Owner::Token { name, expires }, keys: [].into() }).await
+}
+
+/// Revokes every token that is listed as usable.
+pub async fn revoke_all(home: &Home) -> anyhow::Result<()> {
+    let bus = members::connect_to_quorum(home).await?;
+    for (name, expires) in valid(&bus).await? {
+        revoke(&bus, name, expires).await?;
     }
     Ok(())
 }
