@@ -18,6 +18,11 @@ pub const SIZED_SUFFIX: &str = ".sized";
 pub const FORMAT: &str = "kubus.io/format";
 /// The annotation of a sized volume with the bytes that its node is to expand it to. The controller manager sets it.
 pub const EXPAND_TO: &str = "kubus.io/expand-to";
+/// The annotation of a sized volume whose restored files lie beside its image. A restore sets it to [`UNPACK_PENDING`].
+/// The node removes it once the files are in the image, or replaces its value by the error.
+pub const UNPACK: &str = "kubus.io/unpack";
+/// See [`UNPACK`].
+pub const UNPACK_PENDING: &str = "pending";
 /// The annotation of a sized volume with its node's [`Expansion`], as JSON.
 pub const EXPANSION: &str = "kubus.io/expansion";
 /// The annotation of a Node with its [`Capacity`], as JSON. A node without it has no sized volumes and no snapshots.

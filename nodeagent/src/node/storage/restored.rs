@@ -5,20 +5,16 @@ use super::{RETRY_INTERVAL, Storage, outcome};
 use crate::api::ApiFailure;
 use crate::node::local_volumes::annotation;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::internal::sized_volumes::{Format, reserved_bytes};
+use kubus_proto::internal::sized_volumes::{Format, UNPACK, UNPACK_PENDING, reserved_bytes};
 use kubus_proto::storage::directory_of;
 use kubus_volumes::internal::{Size, Volume};
 use serde_json::json;
 use std::io;
 use std::path::Path;
 
-/// The restore sets this annotation to [`UNPACKING`]. The node removes it, or replaces its value by the error.
-const RESTORING: &str = "kubus.io/restoring";
-const UNPACKING: &str = "unpacking";
-
 pub(super) async fn serve(mut storage: Storage) {
     loop {
-        let is_due = |volume: &&PersistentVolume| annotation(&volume.metadata, RESTORING) == Some(UNPACKING);
+        let is_due = |volume: &&PersistentVolume| annotation(&volume.metadata, UNPACK) == Some(UNPACK_PENDING);
         let due: Vec<_> = storage.volumes.borrow_and_update().iter().flatten().filter(is_due).cloned().collect();
         let mut is_done = true;
         for volume in due {
@@ -38,7 +34,7 @@ async fn unpack(storage: &Storage, volume: PersistentVolume) -> bool {
     let error = outcome(move || prepare(&volume)).await.err();
     // With the version, the result for an earlier size cannot pass for that of a later one.
     let patch = json!({"metadata": {"uid": metadata.uid, "resourceVersion": metadata.resource_version,
-        "annotations": {RESTORING: error}}});
+        "annotations": {UNPACK: error}}});
     let reported = storage.api.patch_volume(metadata.name.as_deref().unwrap_or_default(), patch).await;
     !matches!(reported, Err(ApiFailure::Unavailable(_)))
 }

@@ -1,19 +1,16 @@
 //! Waits until a node has put a sized volume's files into its image. They arrive beside the image, and only the copy
 //! shows whether they fit: a plain claim can hold more than its size, and each file system has its own overhead.
 
-use super::marks::{self, RESTORING};
 use crate::offsite::survey::{LocalVolume, Survey, VOLUMES_PATH};
 use anyhow::{bail, ensure};
 use kubus_lifecycle::internal::{Admin, step};
 use kubus_proto::internal::json::text;
-use kubus_proto::internal::sized_volumes::SIZED_SUFFIX;
+use kubus_proto::internal::sized_volumes::{SIZED_SUFFIX, UNPACK, UNPACK_PENDING};
 use kubus_proto::kinds::node::is_ready;
 use kubus_proto::request::Method;
 use serde_json::Value;
 use std::time::Duration;
 
-/// The value of [`RESTORING`] on a volume, until the node agent removes it or replaces it by an error.
-const UNPACKING: &str = "unpacking";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// It can be repeated, as after the claim was expanded.
@@ -31,16 +28,18 @@ pub fn run(admin: &Admin, controller: &Admin, survey: &Survey, volume: &LocalVol
         return Ok(());
     }
     let progress = step(format!("Putting the files of {claim} into its volume"));
-    volume.annotate(controller, RESTORING, Some(UNPACKING))?;
+    volume.annotate(controller, UNPACK, Some(UNPACK_PENDING))?;
     let get = |path: String| admin.api(Method::Get, &path, &Value::Null);
     loop {
         std::thread::sleep(POLL_INTERVAL);
         admin.check_stop()?;
         let current = get(format!("{VOLUMES_PATH}/{}", volume.name()))?;
-        match marks::stage(&current) {
+        match text(&current["metadata"]["annotations"][UNPACK]) {
             "" => break,
             // The copy takes any time, so only the node's failure ends the wait.
-            UNPACKING => ensure!(is_ready(&get(format!("/api/v1/nodes/{node}"))?) == Some(true), "{node} is not ready"),
+            UNPACK_PENDING => {
+                ensure!(is_ready(&get(format!("/api/v1/nodes/{node}"))?) == Some(true), "{node} is not ready")
+            }
             error => bail!(
                 "{node} cannot put its files into a volume of {}: {}",
                 text(&current["spec"]["capacity"]["storage"]),
