@@ -39,6 +39,7 @@ pub mod names;
 pub mod network;
 pub mod network_policy;
 pub mod node_affinity;
+mod node_labels;
 mod parts;
 pub mod path;
 mod path_segments;
@@ -126,6 +127,9 @@ pub mod internal {
     pub mod node_features {
         /// In a Node's `status.declaredFeatures`: its agent resizes pod-level resources.
         pub const POD_LEVEL_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
+    }
+    pub mod node_labels {
+        pub use crate::node_labels::is_reserved;
     }
     pub mod parts {
         pub use crate::parts::*;
