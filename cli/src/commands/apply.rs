@@ -48,7 +48,8 @@ pub struct ApplyArgs {
     /// Delete previously applied objects that are missing from the manifests; needs -l or --all
     #[arg(long)]
     prune: bool,
-    /// Kinds that --prune may delete, as GROUP/VERSION/KIND
+    /// Kinds that --prune may delete, as GROUP/VERSION/KIND. By default those of kubectl: workloads, Services,
+    /// Endpoints, Ingresses, ConfigMaps, Secrets, claims, PersistentVolumes and Namespaces
     #[arg(long, value_name = "KIND")]
     prune_allowlist: Vec<String>,
     /// Use server-side apply: the API server merges the changes and tracks field ownership

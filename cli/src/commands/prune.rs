@@ -32,6 +32,13 @@ const KINDS: [(&str, &str); 16] = [
 /// The kinds of `--prune-allowlist` (`core/v1/ConfigMap`), or the usual ones.
 pub async fn rows(allowlist: &[String], context: &Context) -> Result<Vec<&'static KindRow>> {
     if allowlist.is_empty() {
+        // As in kubectl, which warns too.
+        if context.explicit_namespace.is_some() {
+            context.console.error_line(
+                "Warning: despite --namespace, --prune also deletes applied Namespaces and PersistentVolumes; \
+                 to prevent that, list the kinds with --prune-allowlist",
+            );
+        }
         return Ok(KINDS.iter().filter_map(|(api_version, kind)| kinds::by_kind(api_version, kind)).collect());
     }
     let mut rows = Vec::new();

@@ -80,6 +80,8 @@ async fn what_is_in_no_file_any_more_is_pruned() {
         let outcome = server.run_with_input(&words, &text).await;
         assert_eq!(outcome.out, expected, "{words:?}: {}", outcome.err);
     }
+    let outcome = server.run_with_input(&["apply", "-f", "-", "--prune", "--all", "-n", "default"], &text).await;
+    assert!(outcome.err.contains("also deletes applied Namespaces"), "{outcome:?}");
     let outcome = server.run_with_input(&["apply", "-f", "-", "--prune"], &text).await;
     assert!(outcome.err.contains("without explicitly passing --all"), "{outcome:?}");
 }
