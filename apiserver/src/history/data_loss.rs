@@ -18,6 +18,8 @@ use std::ops::Range;
 const CLAIMS: &str = "/persistentvolumeclaims";
 const VOLUMES: &str = "/persistentvolumes";
 pub const STATEFUL_SETS: &str = "apps/statefulsets";
+const POLICIES: &str = "federation.kubus.io/placementpolicies";
+const RETENTION: &str = "persistentVolumeClaimRetentionPolicy";
 const WHEN_DELETED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted";
 const WHEN_SCALED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
 /// The resources whose deletion can delete stored data.
@@ -216,13 +218,25 @@ impl Outcome<'_> {
         if !is_placed(&set) || is_terminating(&set) || items(&set["spec"]["volumeClaimTemplates"]).next().is_none() {
             return Ok(None);
         }
-        let by_own_change = self.changes.get(key).and_then(|change| {
+        let policy_key = Key::new(POLICIES, key.namespace.as_str(), text(&set["metadata"]["annotations"][PLACEMENT]));
+        let policy_now = self.state.get(&policy_key).map_or(Ok(Value::Null), |policy| decode(&policy.bytes))?;
+        let policies = [policy_now, self.object(&policy_key)?];
+        // Only the hub's controller applies overrides, so one that mentions the retention counts as deleting.
+        let is_overridden = policies.iter().any(|policy| policy["spec"]["overrides"].to_string().contains(RETENTION));
+        // The copies of a divided set retain their claims.
+        let is_divided = |policy: &Value| policy["spec"]["replicas"].as_str().is_some_and(|mode| mode != "Duplicate");
+        let deletion = self.deletion(key.clone()).or(self.collection(key, 0)?);
+        if deletion.is_some() {
+            return Ok(deletion.filter(|_| is_overridden || deletes_claims(&set)));
+        }
+        Ok(self.changes.get(key).and_then(|change| {
             let before = ordinals(&change.before);
             let after = ordinals(&change.after);
             let is_shrunk = !before.is_empty() && (after.start > before.start || after.end < before.end);
-            loss_by_retention(key, change, is_shrunk)
-        });
-        Ok(by_own_change.or(self.collection(key, 0)?.filter(|_| deletes_claims(&set))))
+            let removes_claims = is_shrunk && !policies.iter().all(is_divided);
+            let by_override = (removes_claims && is_overridden).then(|| Cause::ScaledDown(key.clone()));
+            by_override.or_else(|| loss_by_retention(key, change, removes_claims))
+        }))
     }
 }
 

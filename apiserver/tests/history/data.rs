@@ -253,3 +253,29 @@ async fn placed_stateful_set_stands_for_its_claims_in_the_members() {
     assert_eq!(cluster.losses(&before_retaining).await, json!([format!("{claims} (its policy no longer retains it)")]));
     assert_eq!(effects(&cluster.undo_set(&before_creation).await.ok(200)), ["delete db"]);
 }
+
+#[tokio::test]
+async fn policy_of_a_placed_stateful_set_decides_whether_scaling_deletes_claims() {
+    let cluster = Cluster::new().await;
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let crd = json!({"metadata": {"name": "placementpolicies.federation.kubus.io"}, "spec": {
+        "group": "federation.kubus.io", "scope": "Namespaced", "names": {"kind": "PlacementPolicy", "plural": "placementpolicies"},
+        "versions": [{"name": "v1alpha1", "served": true, "storage": true, "schema": schema}]}});
+    cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd).await.ok(201);
+    let patch =
+        json!([{"op": "add", "path": "/spec/persistentVolumeClaimRetentionPolicy/whenScaled", "value": "Delete"}]);
+    for (name, spec, when_scaled, expected) in [
+        ("overridden", json!({"overrides": [{"patch": patch}]}), "Retain", 409),
+        ("divided", json!({"replicas": "ByWeight"}), "Delete", 200),
+    ] {
+        let policy = json!({"apiVersion": "federation.kubus.io/v1alpha1", "kind": "PlacementPolicy",
+            "metadata": {"name": name}, "spec": spec});
+        cluster.post("/apis/federation.kubus.io/v1alpha1/namespaces/default/placementpolicies", policy).await.ok(201);
+        let mut set = stateful_set(json!({"whenScaled": when_scaled}));
+        set["metadata"] = json!({"name": name, "annotations": {"federation.kubus.io/placement": name}});
+        cluster.post(SETS, set).await.ok(201);
+        let since = cluster.since_now().await;
+        cluster.merge(&format!("{SETS}/{name}"), json!({"spec": {"replicas": 3}})).await.ok(200);
+        assert_eq!(cluster.undo_set(&since).await.code, expected, "{name}");
+    }
+}
