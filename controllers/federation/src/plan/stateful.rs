@@ -37,12 +37,26 @@ pub fn scaling_deletes_claims(workload: &Object) -> bool {
         && !workload.workload.spec.volume_claim_templates.is_empty()
 }
 
-/// A copy with a part of divided replicas. A weight or a failover scales it down, and must not delete its claims.
+/// Whether a policy, and no change of the source's replicas, takes pods from a copy that is to have `wanted`.
+pub fn is_shrunk_by_policy(source: &Object, old: &Object, wanted: i64) -> bool {
+    let current = old.workload.replicas();
+    if wanted < current {
+        return old.stamp.replicas.is_none_or(|earlier| source.workload.replicas() >= earlier);
+    }
+    // The member decides about a claim for as long as its pod exists.
+    let has_surplus = !old.is_observed() || old.workload.status.replicas > current;
+    wanted == current
+        && has_surplus
+        && old.workload.spec.persistent_volume_claim_retention_policy.when_scaled == "Retain"
+}
+
+/// The copy with `whenScaled: Retain`. A weight, a failover or an override scales it down, and must not delete claims.
 pub fn retaining_claims<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, key: &Key, copy: Copy) -> Copy {
     if copy.body.json["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] != "Delete" {
         return copy;
     }
-    let note = format!("{key} is divided, so its copies have whenScaled: Retain; delete unused claims in the members");
+    let note =
+        format!("{key} is scaled by this policy, so with whenScaled: Retain; delete unused claims in the members");
     plan.report(policy).notes.insert(note);
     copy.patched(&json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Retain"}}}))
 }

@@ -110,9 +110,6 @@ impl<'a> Placement<'_, 'a> {
         let old = plan.copy_in(cluster, key);
         let first = self.before_pause.as_ref().filter(|_| !old.is_some_and(Object::has_replica_set));
         let mut copy = copies::copy(plan, policy, cluster.name, key, first.unwrap_or(source));
-        if count.is_some() {
-            copy = copy.map(|copy| stateful::retaining_claims(plan, policy, key, copy));
-        }
         let whole = copy.as_ref().ok().and_then(|copy| copy.replicas).unwrap_or(source.workload.replicas());
         let Count { wanted: assigned, parked } = count.unwrap_or(Count { wanted: whole, parked: 0 });
         let mut share = Share { assigned, replicas: assigned, parked, ..Share::new(cluster, old) };
@@ -121,6 +118,11 @@ impl<'a> Placement<'_, 'a> {
             share.parked = 0;
             share.remark =
                 (share.replicas < assigned).then(|| format!("its autoscaler runs fewer than its {assigned} replicas"));
+        }
+        let retains_claims =
+            count.is_some() || old.is_some_and(|old| stateful::is_shrunk_by_policy(source, old, share.replicas));
+        if retains_claims {
+            copy = copy.map(|copy| stateful::retaining_claims(plan, policy, key, copy));
         }
         share.is_undecided = matches!(copy, Err(Blocked::Pending));
         if let Ok(copy) = &mut copy {
@@ -165,7 +167,7 @@ impl<'a> Placement<'_, 'a> {
                 }
                 // Until the whole copy is written, it has its earlier retention policy.
                 let loses_claims = |old: &Object| {
-                    count.is_some()
+                    retains_claims
                         && stateful::scaling_deletes_claims(old)
                         && copy.replicas < old.workload.spec.replicas
                 };
