@@ -50,6 +50,10 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     if !o.in_flight.is_empty() || object::is_deleting(metadata) || object::is_placed(metadata) {
         return plan;
     }
+    if let Some(left) = placement_wait(o, key, &autoscaler) {
+        plan.again_after(left);
+        return plan;
+    }
     let reference = &autoscaler.spec.scale_target_ref;
     if o.failure.is_some_and(|failure| failure.reason.is_some() && failure.name == reference.name) {
         o.looks.take_back(key, object::uid(metadata));
@@ -86,6 +90,21 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         plan.steps.extend(retry);
     }
     plan
+}
+
+/// How long a new autoscaler of a placed workload still waits. A policy may be about to place it too, and its limits would
+/// then be those of each member, not of the hub.
+fn placement_wait(o: &Observation<'_>, key: &Key, autoscaler: &HorizontalPodAutoscaler) -> Option<Duration> {
+    let reference = &autoscaler.spec.scale_target_ref;
+    let target = Key::new(&key.namespace, &reference.name);
+    let is_placed = match reference.kind.as_str() {
+        "Deployment" => object::is_placed(&o.caches.deployments.get(&target)?.metadata),
+        "StatefulSet" => object::is_placed(&o.caches.stateful_sets.get(&target)?.metadata),
+        _ => false,
+    };
+    let created = autoscaler.metadata.creation_timestamp.as_ref().filter(|_| is_placed)?;
+    let age = Duration::try_from(o.now.wall.duration_since(created.0)).unwrap_or_default();
+    PERIOD.checked_sub(age).filter(|left| !left.is_zero())
 }
 
 /// What an autoscaler sees of the cluster.
