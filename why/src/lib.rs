@@ -46,7 +46,7 @@ pub mod internal {
 
     /// For the release guard and `kubus apply --wait`.
     pub mod rollout {
-        pub use crate::pod_failure::{FailureKind, PODS_FAILING, PodFailure};
+        pub use crate::pod_failure::{FailureKind, MEMBER_FAILED, MEMBER_UNREACHABLE, PODS_FAILING, PodFailure};
         pub use crate::rollout::{BlockingPod, Damage, Monitor, Stage, Standing, Verdict, assess, assess_earlier};
     }
 }

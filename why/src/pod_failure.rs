@@ -7,6 +7,10 @@ use jiff::{SignedDuration, Timestamp};
 
 /// The type of that condition.
 pub const PODS_FAILING: &str = "PodsFailing";
+/// The reason of the condition `Placed` while a member does not respond.
+pub const MEMBER_UNREACHABLE: &str = "MemberUnreachable";
+/// The same if all that is missing are a failed member's replicas.
+pub const MEMBER_FAILED: &str = "MemberFailed";
 /// An older crash of a container that runs again is not what keeps a workload from being done.
 const CRASH_AGE_LIMIT: SignedDuration = SignedDuration::from_secs(120);
 
@@ -15,6 +19,8 @@ const CRASH_AGE_LIMIT: SignedDuration = SignedDuration::from_secs(120);
 pub enum FailureKind {
     /// A container has crashed so often that its release has failed.
     CrashLoop,
+    /// A StatefulSet does not replace an unready pod of an earlier template.
+    Blocked,
     /// No retry cures it.
     Misconfigured,
     /// A container has crashed, and has not yet shown that it stays up.
@@ -26,12 +32,14 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
-    const ALL: [Self; 5] = [Self::CrashLoop, Self::Misconfigured, Self::Crashed, Self::ReadinessLost, Self::NotStarted];
+    const ALL: [Self; 6] =
+        [Self::CrashLoop, Self::Blocked, Self::Misconfigured, Self::Crashed, Self::ReadinessLost, Self::NotStarted];
 
     /// The reason of the condition.
     pub fn reason(self) -> &'static str {
         match self {
             Self::CrashLoop => "CrashLoop",
+            Self::Blocked => "Blocked",
             Self::Misconfigured => "Misconfigured",
             Self::Crashed => "Crashed",
             Self::ReadinessLost => "ReadinessLost",
@@ -54,6 +62,10 @@ impl PodFailure {
     pub fn from_standing(standing: &Standing, now: Timestamp) -> Option<Self> {
         if standing.stage == Stage::Done {
             return None;
+        }
+        if let Some(pod) = standing.blocking_pods.first().filter(|_| standing.stage == Stage::Stuck) {
+            let message = format!("run: kubus delete pod {} -n {}", pod.name, standing.report.object.namespace);
+            return Some(Self { kind: FailureKind::Blocked, message });
         }
         let is_current = |crashes: &&Crashes| {
             crashes.count > 0 && (crashes.is_down || crashes.at.is_some_and(|at| at + CRASH_AGE_LIMIT > now))
@@ -85,7 +97,7 @@ impl PodFailure {
 
     /// Whether it is about a pod that has run, and may therefore count as available.
     pub fn is_of_started_pod(&self) -> bool {
-        !matches!(self.kind, FailureKind::Misconfigured | FailureKind::NotStarted)
+        matches!(self.kind, FailureKind::CrashLoop | FailureKind::Crashed | FailureKind::ReadinessLost)
     }
 
     /// What stands for it in the standing of the hub's workload.

@@ -92,7 +92,8 @@ pub fn account(namespace: &Object) -> Vec<Value> {
         json!({"apiGroups": ["", "networking.k8s.io", "node.k8s.io", "scheduling.k8s.io", "storage.k8s.io"], "verbs": ["get"],
             "resources": ["persistentvolumes", "ingressclasses", "runtimeclasses", "priorityclasses", "storageclasses"]}),
         rule(Kind::Node, &["get", "list", "watch"]),
-        rule(Kind::Pod, &["get", "list", "watch"]),
+        // A pod of a failed template can hold up the rollback of a StatefulSet.
+        rule(Kind::Pod, &["get", "list", "watch", "delete"]),
         // To tell the pods of a Deployment's current template from its others.
         rule(Kind::ReplicaSet, &["list"]),
         json!({"apiGroups": ["metrics.k8s.io"], "resources": ["pods"], "verbs": ["list"]}),

@@ -3,14 +3,15 @@
 use crate::api::HASH;
 use crate::body::digest;
 use crate::cache::Cache;
-use crate::client::{Client, Error};
+use crate::client::{Client, Error, Propagation};
+use crate::kinds::Kind;
 use crate::mirror::{Failing, Mirror};
 use crate::objects::{Key, Object};
 use crate::plan::named;
 use futures::future::BoxFuture;
 use kubus_proto::{ApiRequest, ApiResponse, Reason, codec};
 use kubus_why::Source;
-use kubus_why::internal::rollout::{PodFailure, Stage, assess};
+use kubus_why::internal::rollout::{PodFailure, Stage, Standing, assess};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -30,6 +31,25 @@ struct Examined {
     since: Instant,
     at: Instant,
     is_done: bool,
+    templates: Templates,
+}
+
+/// The digests of the last three templates that a copy was seen with, the current one first.
+#[derive(Clone, Default)]
+struct Templates([String; 3]);
+
+impl Templates {
+    fn with_current(mut self, digest: &str) -> Self {
+        if self.0[0] != digest {
+            self.0.rotate_right(1);
+            digest.clone_into(&mut self.0[0]);
+        }
+        self
+    }
+
+    fn is_reverted(&self) -> bool {
+        self.0[0] == self.0[2]
+    }
 }
 
 /// Keeps the mirror's failures current, until it is dropped.
@@ -47,20 +67,39 @@ pub async fn follow(cache: &Cache, client: &Client) {
         let standings = assess(&Pods(client), &Vec::from_iter(&documents)).await;
         for (copy, standing) in copies.iter().zip(standings) {
             let key = copy.key();
+            let template = template_digest(copy);
+            let templates = examined.get(&key).map(|last: &Examined| last.templates.clone()).unwrap_or_default();
+            let templates = templates.with_current(&template);
+            // A failed template that was ready for a moment has become the current revision.
+            let status = &copy.workload.status;
+            if templates.is_reverted() || status.current_revision == status.update_revision {
+                delete_blocking_pods(client, copy, &standing).await;
+            }
             let at = Instant::now();
             let resource_version = copy.meta.resource_version.clone();
-            let earlier = examined.get(&key).filter(|earlier: &&Examined| earlier.resource_version == resource_version);
+            let earlier = examined.get(&key).filter(|earlier| earlier.resource_version == resource_version);
             let since = earlier.map_or(at, |earlier| earlier.since);
             let is_done = standing.stage == Stage::Done;
-            examined.insert(key.clone(), Examined { resource_version, since, at, is_done });
+            examined.insert(key.clone(), Examined { resource_version, since, at, is_done, templates });
             let failure = PodFailure::from_standing(&standing, kubus_proto::clock::now());
-            let failing = failure.map(|failure| Failing { template: template_digest(copy), failure });
+            let failing = failure.map(|failure| Failing { template, failure });
             if cache.lock().mirror.failures.get(&key) != failing.as_ref() {
                 cache.update(|state| {
                     state.mirror.failures.remove(&key);
                     state.mirror.failures.extend(failing.map(|failing| (key, failing)));
                 });
             }
+        }
+    }
+}
+
+/// A StatefulSet that was reverted waits forever for an unready pod of the failed template. A guard would delete that pod,
+/// but acts only on the hub.
+async fn delete_blocking_pods(client: &Client, copy: &Object, standing: &Standing) {
+    for pod in &standing.blocking_pods {
+        let key = Key::new(Kind::Pod, &copy.meta.namespace, &pod.name);
+        if let Err(error) = client.delete(&key, &pod.uid, Propagation::Background).await {
+            tracing::debug!(%error, "cannot delete {key}, which has a failed template");
         }
     }
 }
@@ -135,7 +174,6 @@ impl Source for Pods<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::Kind;
 
     fn mirror(count: usize) -> Mirror {
         let copy = |index: usize| {
@@ -149,7 +187,8 @@ mod tests {
     }
 
     fn examined(version: &str, is_done: bool, since: Instant, at: Instant) -> BTreeMap<Key, Examined> {
-        let last = Examined { resource_version: version.to_owned(), since, at, is_done };
+        let last =
+            Examined { resource_version: version.to_owned(), since, at, is_done, templates: Templates::default() };
         [(Key::new(Kind::Deployment, "shop", "web0"), last)].into()
     }
 
@@ -165,6 +204,16 @@ mod tests {
             (examined("0", false, start, late), late + SLOW_INTERVAL, 1),
         ] {
             assert_eq!(due(&mirror(1), &last, now).len(), expected, "{:?}", now - start);
+        }
+    }
+
+    #[test]
+    fn only_a_return_to_the_previous_template_is_a_revert() {
+        for (seen, expected) in
+            [("a", false), ("a a a", false), ("a b c", false), ("a b b a a", true), ("a b a c", false)]
+        {
+            let templates = seen.split(' ').fold(Templates::default(), Templates::with_current);
+            assert_eq!(templates.is_reverted(), expected, "{seen}");
         }
     }
 

@@ -3,10 +3,10 @@
 use crate::compare::{Comparison, percent};
 use crate::routes::{leads_to, sentence};
 use crate::status::Status;
-use crate::take_back::{blocked_by_earlier_failure, with_undone_values};
+use crate::take_back::{blocked_by_earlier_failure, left_in_members, with_undone_values};
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::internal::release_guard::{Outcome, ReleaseGuard, RouteResult, Step};
-use kubus_why::internal::rollout::{Monitor, Stage, Standing, Verdict};
+use kubus_why::internal::rollout::{MEMBER_FAILED, MEMBER_UNREACHABLE, Monitor, Stage, Standing, Verdict};
 use kubus_why::{Health, Report};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -108,6 +108,11 @@ impl Judge {
         } else if seen.standings[index].is_superseded {
             let consequence = if guard.status.commit.is_empty() { "" } else { ", so nothing was taken back" };
             guard.status.finish(Outcome::Superseded, &format!("{failure}{consequence}"), seen.now);
+        } else if waits_for_member(&seen.standings[index]) {
+            let message =
+                format!("{failure}, because a member is down; the release stays; see: kubus federation status");
+            guard.status.failed_objects = vec![index];
+            guard.status.finish(Outcome::Kept, &message, seen.now);
         } else if comparison.is_no_worse(index) {
             guard.status.report_progress(&format!("No worse than before the release: {failure}"));
             self.tolerated.insert(index, failure);
@@ -173,6 +178,14 @@ impl Judge {
             }
         }
     }
+}
+
+/// Whether only an outage of a federation's member keeps a workload from being done. An undo would not end that.
+fn waits_for_member(standing: &Standing) -> bool {
+    let reason = standing.report.cause.as_ref().map_or("", |cause| cause.reason.as_str());
+    standing.stage == Stage::Waiting
+        && standing.crashes.is_empty()
+        && [MEMBER_FAILED, MEMBER_UNREACHABLE].contains(&reason)
 }
 
 pub fn is_awaited(guard: &ReleaseGuard, index: usize) -> bool {
@@ -249,6 +262,9 @@ fn left_after_undo(guard: &ReleaseGuard, seen: &Observation) -> Option<String> {
     if let Some((workload, source)) = with_undone_values(guard, &seen.standings) {
         let restart = format!("kubus rollout restart {workload} -n {}", workload.namespace);
         return Some(format!("{workload} still runs with its values from {source}; run: {restart}"));
+    }
+    if let Some(left) = left_in_members(guard, &seen.standings) {
+        return Some(left);
     }
     let is_healthy =
         |now: &RouteResult| now.requests >= RECOVERY_REQUESTS && percent(now) <= guard.spec.max_error_percent;

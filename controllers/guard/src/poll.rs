@@ -102,7 +102,8 @@ fn refine(mut standing: Standing, Followed { member, applied, .. }: &Followed, l
     }
     // It knows about minReadySeconds and partitions.
     let is_rolling = live["spec"]["paused"] != true && matches!(progress(&member.kind, live), Ok((_, false)));
-    if standing.stage == Stage::Done && is_rolling {
+    // On a hub, the condition `Placed` does. There, the sums miss partitions and the members' autoscalers.
+    if standing.stage == Stage::Done && is_rolling && !standing.is_placed {
         standing.stage = Stage::Waiting;
     }
     standing

@@ -3,7 +3,7 @@
 use crate::api::{self, Result};
 use crate::status::Status;
 use jiff::Timestamp;
-use kubus_api::internal::release_guard::{Outcome, ReleaseGuard, Step};
+use kubus_api::internal::release_guard::{Member, Outcome, ReleaseGuard, Step};
 use kubus_proto::history::{Change, Operation};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -56,8 +56,10 @@ fn record(ReleaseGuard { spec, status, .. }: &mut ReleaseGuard, changes: &[Chang
         };
         status.report(&format!("{}/{} {done}", qualified(&change.kind.to_lowercase(), &change.group), change.name));
     }
+    // A workload that is only scaled back keeps pods that started during the release.
+    let is_contents = |path: &str| !path.starts_with("metadata") && path != "spec.replicas";
     let changes_contents = |change: &Change| {
-        change.operation != Operation::Update || change.diff.iter().any(|field| !field.path.starts_with("metadata"))
+        change.operation != Operation::Update || change.diff.iter().any(|field| is_contents(&field.path))
     };
     for (index, member) in spec.objects.iter().enumerate() {
         let last_change = changes.iter().rfind(|change| api::is_change_of(change, member));
@@ -104,6 +106,31 @@ pub fn with_undone_values<'a>(
     })
 }
 
+/// What of the release may still be in effect in a federation's members, whose pods the hub does not see.
+pub fn left_in_members(guard: &ReleaseGuard, standings: &[Standing]) -> Option<String> {
+    let status = &guard.status;
+    let reverted = || status.reverted_objects.iter().filter_map(|index| Some((index, guard.spec.objects.get(*index)?)));
+    let is_deleted = |index: &usize| !status.awaited_objects.contains(index);
+    let has_reverted_workload = reverted().any(|(index, member)| member.group() == "apps" && !is_deleted(index));
+    let policy = reverted().find(|(index, member)| member.kind == "PlacementPolicy" && is_deleted(index));
+    if let Some((_, policy)) = policy.filter(|_| has_reverted_workload) {
+        return Some(format!(
+            "members may keep the failed copies of the deleted policy {}; see: kubus federation status",
+            policy.name
+        ));
+    }
+    let is_configuration = |member: &Member| matches!(&*member.kind, "ConfigMap" | "Secret");
+    let (_, source) = reverted().find(|(index, member)| is_configuration(member) && !is_deleted(index))?;
+    // A workload whose own template was reverted has new pods.
+    let mut unchanged = standings.iter().enumerate().filter(|(index, _)| !status.reverted_objects.contains(index));
+    let workload = &unchanged.find(|(_, standing)| standing.is_placed)?.1.report.object;
+    Some(format!(
+        "{workload} may still run with its values from {} in the members; run: kubus rollout restart {workload} -n {}",
+        api::reference(source),
+        workload.namespace
+    ))
+}
+
 /// A StatefulSet waits for a pod of the failed template to become ready, even once that template is gone.
 pub async fn delete_blocking_pods(source: &dyn Source, guard: &mut ReleaseGuard, standings: &[Standing]) {
     for standing in standings {
@@ -138,6 +165,33 @@ mod tests {
             let standings = [Standing { blocking_pods: vec![pod], ..workload.clone() }, service, workload];
             let found = blocked_by_earlier_failure(&standings, failed, &["old".to_owned()].into());
             assert_eq!(found.map(|(_, pod)| pod), expected, "{uid} {failed}");
+        }
+    }
+
+    #[test]
+    fn undo_on_a_hub_names_what_may_stay_in_the_members() {
+        let workload = json!({"apiVersion": "apps/v1", "group": "apps", "kind": "Deployment", "resource": "deployments", "name": "web"});
+        for (kind, operation, is_workload_changed, expected) in [
+            ("ConfigMap", Operation::Update, false, Some("rollout restart")),
+            ("ConfigMap", Operation::Update, true, None),
+            ("PlacementPolicy", Operation::Delete, true, Some("failed copies")),
+            ("PlacementPolicy", Operation::Update, true, None),
+        ] {
+            let other = json!({"kind": kind, "name": "other"});
+            let change = |object: &serde_json::Value, operation| Change {
+                operation,
+                diff: from_value(json!([{"path": "spec"}])).expect("a diff"),
+                ..from_value(object.clone()).expect("a change")
+            };
+            let mut changes = vec![change(&other, operation)];
+            changes.extend(is_workload_changed.then(|| change(&workload, Operation::Update)));
+            let mut guard = ReleaseGuard::default();
+            guard.spec.objects = from_value(json!([workload, other])).expect("members");
+            record(&mut guard, &changes, at(20));
+            let left =
+                left_in_members(&guard, &[Standing { is_placed: true, ..Standing::default() }, Standing::default()]);
+            assert_eq!(left.is_some(), expected.is_some(), "{kind} {left:?}");
+            assert!(left.unwrap_or_default().contains(expected.unwrap_or_default()));
         }
     }
 

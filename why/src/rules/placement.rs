@@ -79,6 +79,11 @@ pub fn diagnose(object: &Object) -> Finding {
             let summary = phrase!("cannot start in a member of the federation{}", Quote(message));
             return Finding::unhealthy(kind.reason(), summary).next(next).evidence(members);
         }
+        (_, Some(PodFailure { kind: kind @ FailureKind::Blocked, message })) => {
+            let summary =
+                phrase!("waits until an unready pod of an earlier template is deleted in a member{}", Quote(message));
+            return Finding::unhealthy(kind.reason(), summary).next(next).evidence(members);
+        }
         (_, Some(PodFailure { kind: kind @ FailureKind::CrashLoop, .. })) => {
             Finding::unhealthy(kind.reason(), phrase!("keeps crashing in a member of the federation")).next(next)
         }

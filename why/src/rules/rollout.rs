@@ -22,7 +22,8 @@ const INTENDED: [&str; 6] = ["NoMatchingNode", "NoSelector", "RolloutPaused", "S
 const NOT_AWAITED: [&str; 6] =
     ["CronJob", "HorizontalPodAutoscaler", "NetworkPolicy", "PodDisruptionBudget", "ResourceQuota", "ServiceAccount"];
 /// Reasons that no retry cures, beside those of missing objects.
-const MISCONFIGURED: [&str; 13] = [
+const MISCONFIGURED: [&str; 14] = [
+    "Blocked",
     "CreateContainerConfigError",
     "ErrImageNeverPull",
     "FailedCreate",
@@ -170,8 +171,9 @@ pub fn earlier_damage(view: &View, object: &Object, pods: &[Object]) -> Damage {
     }
     let is_stalled = workload.has_condition("ReplicaFailure") || workload.condition("Progressing", "False").is_some();
     // The hub does not know how many of a member's pods fail, so only a certain failure excuses a release.
-    let fails_in_member = PodFailure::from_condition(object)
-        .is_some_and(|failure| matches!(failure.kind, FailureKind::CrashLoop | FailureKind::Misconfigured));
+    let fails_in_member = PodFailure::from_condition(object).is_some_and(|failure| {
+        matches!(failure.kind, FailureKind::CrashLoop | FailureKind::Blocked | FailureKind::Misconfigured)
+    });
     if pods.is_empty() && !is_stalled && !fails_in_member { Damage::default() } else { damage(view, &workload, &pods) }
 }
 

@@ -9,7 +9,7 @@ use crate::views::{Condition, WorkloadStatus};
 use jiff::Timestamp;
 use kubus_proto::internal::json::number;
 use kubus_proto::internal::time::timestamp;
-use kubus_why::internal::rollout::{PODS_FAILING, PodFailure};
+use kubus_why::internal::rollout::{MEMBER_FAILED, MEMBER_UNREACHABLE, PODS_FAILING, PodFailure};
 use serde_json::{Value, json};
 
 /// The condition that lists each cluster's part. `kubus why` and the dashboard read it.
@@ -205,6 +205,12 @@ pub fn is_complete(source: &Object, shares: &[Share<'_>], is_divided: bool) -> b
         && shares.iter().filter(|share| share.is_counted()).all(|share| share.is_complete(source.kind))
 }
 
+/// Whether the other clusters run their parts, and a failed one has replicas that cannot move.
+fn waits_only_for_failed_member(kind: Kind, shares: &[Share<'_>]) -> bool {
+    shares.iter().any(|share| share.cluster.has_failed() && !share.is_leaving && share.assigned > 0)
+        && shares.iter().filter(|share| share.is_counted()).all(|share| share.is_complete(kind))
+}
+
 /// The status of a workload that the hub's own controllers have not seen yet.
 pub fn empty(kind: Kind) -> Value {
     let mut status = json!({"conditions": []});
@@ -228,8 +234,9 @@ pub fn summarize(source: &Object, shares: &[Share<'_>], is_divided: bool, now: T
     let reason = match () {
         () if shares.iter().any(|share| share.problem.is_some()) => REFUSED,
         () if has_stalled => DEADLINE_EXCEEDED,
-        () if counted.iter().any(|share| !share.cluster.is_ready()) => "MemberUnreachable",
+        () if counted.iter().any(|share| !share.cluster.is_ready()) => MEMBER_UNREACHABLE,
         () if counted.is_empty() => "NoCluster",
+        () if !is_complete && waits_only_for_failed_member(kind, shares) => MEMBER_FAILED,
         () if counted.iter().any(|share| share.is_short) => "ReplicasMissing",
         () if is_complete && !shares.iter().any(|share| share.is_leaving && share.copy.is_some()) => "Complete",
         () => "Progressing",

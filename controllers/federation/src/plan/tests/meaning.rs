@@ -227,3 +227,41 @@ fn hub_reports_a_crash_only_for_the_current_template() {
     let source = world.patch(HUB, &web(), &image("v2")).settle().source(&web());
     assert!(source.condition(PODS_FAILING).is_none());
 }
+
+#[test]
+fn only_a_lower_count_on_the_hub_deletes_the_claims_of_a_duplicated_stateful_set() {
+    let patch = json!([{"op": "replace", "path": "/spec/replicas", "value": 3}]);
+    let mut world = World::new(&json!({"resources": [{"kind": "StatefulSet"}],
+        "overrides": [{"clusters": ["west"], "kind": "StatefulSet", "name": "db", "patch": patch}]}));
+    let db = key(Kind::StatefulSet, "db");
+    let mut set = marked(workload("db", 2, &json!({})));
+    set["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
+    set["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": "Delete"});
+    world.add(HUB, &db, set);
+    // The retention policy that the copy has when it gets this count.
+    let retention_at = |world: &mut World, replicas: i64| {
+        for _ in 0..10 {
+            world.deliver_events(HUB);
+            world.plan().0.iter().for_each(|write| world.execute(write));
+            let spec = &world.get("west", &db)["spec"];
+            if spec["replicas"] == replicas {
+                return spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"].clone();
+            }
+        }
+        panic!("the copy was not scaled to {replicas}");
+    };
+    world.settle().set_policy(&json!({"overrides": null}));
+    assert_eq!(retention_at(&mut world, 2), "Retain");
+    world.settle().patch(HUB, &db, &json!({"spec": {"replicas": 1}}));
+    assert_eq!(retention_at(&mut world, 1), "Delete");
+}
+
+#[test]
+fn divided_stateful_set_names_a_failed_member_as_all_that_it_lacks() {
+    let policy = json!({"resources": [{"kind": "StatefulSet"}], "replicas": "ByWeight", "allowStateful": ["Divide"]});
+    let mut world = World::new(&policy);
+    let db = key(Kind::StatefulSet, "db");
+    world.add(HUB, &db, marked(workload("db", 4, &json!({}))));
+    world.settle().site("west").state = State::Failed;
+    assert_eq!(world.settle().placed(&db), "MemberFailed");
+}
