@@ -66,11 +66,12 @@ async fn lead(bus: &Bus) -> anyhow::Result<std::convert::Infallible> {
     let mut background = JoinSet::new();
     background.spawn_boxed(install::restore_deleted(client.clone())?);
     let hub = controller.hub.clone();
+    let id = controller.id.clone();
     background.spawn_boxed(async move {
         use Kind::{ControllerRevision, MemberCluster, Namespace, Node, PlacementPolicy, ReplicaSet};
         let kinds = [Namespace, Node, ReplicaSet, ControllerRevision, MemberCluster, PlacementPolicy];
         let follow = hub.follow(&client, Kind::placeable().chain(kinds).collect(), |_| String::new());
-        tokio::join!(follow, measure::measure(&hub, &client));
+        tokio::join!(follow, measure::measure(&hub, &client, &id));
     });
     let mut is_due = true;
     let mut last_pass = Instant::now();

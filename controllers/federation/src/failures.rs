@@ -53,7 +53,7 @@ impl Templates {
 }
 
 /// Keeps the mirror's failures current, until it is dropped.
-pub async fn follow(cache: &Cache, client: &Client) {
+pub async fn follow(cache: &Cache, client: &Client, hub_id: &str) {
     let mut examined = BTreeMap::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -61,7 +61,7 @@ pub async fn follow(cache: &Cache, client: &Client) {
             let mirror = &mut cache.lock().mirror;
             examined.retain(|key, _| mirror.objects.contains_key(key));
             mirror.failures.retain(|key, _| examined.contains_key(key));
-            due(mirror, &examined, Instant::now()).into_iter().cloned().collect()
+            due(mirror, hub_id, &examined, Instant::now()).into_iter().cloned().collect()
         };
         let documents: Vec<Value> = copies.iter().map(document).collect();
         let standings = assess(&Pods(client), &Vec::from_iter(&documents)).await;
@@ -115,14 +115,15 @@ pub fn template_digest(copy: &Object) -> String {
 }
 
 /// The copies to examine now. A crash changes a copy's status, so one that is done needs no look until that changes.
-fn due<'a>(mirror: &'a Mirror, examined: &BTreeMap<Key, Examined>, now: Instant) -> Vec<&'a Object> {
+fn due<'a>(mirror: &'a Mirror, hub_id: &str, examined: &BTreeMap<Key, Examined>, now: Instant) -> Vec<&'a Object> {
     let mut due = Vec::new();
     for (key, copy) in mirror.objects.iter().filter(|(key, _)| key.kind.has_rollouts()) {
         let last = examined.get(key);
         let is_due = last
             .filter(|last| last.resource_version == copy.meta.resource_version)
             .is_none_or(|last| !last.is_done && (now < last.since + RECENT || now >= last.at + SLOW_INTERVAL));
-        if is_due && copy.annotation(HASH).is_some() && copy.is_observed() && !copy.is_deleting() {
+        let is_managed = copy.is_of_hub(hub_id) && copy.annotation(HASH).is_some();
+        if is_due && is_managed && copy.is_observed() && !copy.is_deleting() {
             due.push((last.map(|last| last.at), &**copy));
         }
     }
@@ -174,11 +175,12 @@ impl Source for Pods<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::HUB_LABEL;
 
     fn mirror(count: usize) -> Mirror {
         let copy = |index: usize| {
             let metadata = json!({"namespace": "shop", "name": format!("web{index}"), "generation": 1,
-                "resourceVersion": index.to_string(), "annotations": {HASH: "1"}});
+                "resourceVersion": index.to_string(), "labels": {HUB_LABEL: "hub"}, "annotations": {HASH: "1"}});
             Object::new(Kind::Deployment, json!({"metadata": metadata, "status": {"observedGeneration": 1}}))
         };
         let mut mirror = Mirror::default();
@@ -203,7 +205,8 @@ mod tests {
             (examined("0", false, start, late), late + INTERVAL, 0),
             (examined("0", false, start, late), late + SLOW_INTERVAL, 1),
         ] {
-            assert_eq!(due(&mirror(1), &last, now).len(), expected, "{:?}", now - start);
+            assert_eq!(due(&mirror(1), "hub", &last, now).len(), expected, "{:?}", now - start);
+            assert!(due(&mirror(1), "another hub", &last, now).is_empty());
         }
     }
 
@@ -221,7 +224,7 @@ mod tests {
     fn new_leader_examines_the_newest_copies_first_and_still_follows_a_rollout() {
         let now = Instant::now();
         let mirror = mirror(100);
-        let due = due(&mirror, &examined("0", false, now, now), now);
+        let due = due(&mirror, "hub", &examined("0", false, now, now), now);
         assert_eq!(due.len(), COPIES_LIMIT);
         assert_eq!([&due[0].meta.name, &due[COPIES_LIMIT - 1].meta.name], ["web99", "web0"]);
     }

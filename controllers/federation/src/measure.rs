@@ -20,8 +20,8 @@ const POLL: Duration = Duration::from_secs(1);
 /// How long a pod may wait for preemption or a new node before another cluster gets its replica.
 const SCHEDULING_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
-pub async fn measure(cache: &Cache, client: &Client) {
-    tokio::join!(follow_needs(cache, client), crate::failures::follow(cache, client));
+pub async fn measure(cache: &Cache, client: &Client, hub_id: &str) {
+    tokio::join!(follow_needs(cache, client), crate::failures::follow(cache, client, hub_id));
 }
 
 async fn follow_needs(cache: &Cache, client: &Client) {

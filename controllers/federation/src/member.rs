@@ -59,7 +59,9 @@ impl Task {
                 }
             }
         };
-        let work = async { tokio::join!(self.mirror(&client), measure(&self.cache, &client), self.renew(&client)) };
+        let work = async {
+            tokio::join!(self.mirror(&client), measure(&self.cache, &client, &self.hub_id), self.renew(&client))
+        };
         let error = tokio::select! {
             error = probes => error,
             _ = work => anyhow::anyhow!("the watches ended"),
