@@ -82,7 +82,7 @@ impl Guard {
             };
             let mut message = format!("{what}: {}", error.message);
             // The API server names a flag, but not the command that it belongs to.
-            if outcome == Outcome::Kept && error.reason == Reason::Conflict {
+            if outcome == Outcome::Kept && error.reason == Reason::Conflict && error.message.contains("--force") {
                 message = format!("{message}; the undo is: kubus undo --commit {} --keep-data", guard.status.commit);
             }
             guard.status.finish(outcome, &message, now);
