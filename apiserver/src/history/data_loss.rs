@@ -18,7 +18,7 @@ use std::ops::Range;
 const CLAIMS: &str = "/persistentvolumeclaims";
 const VOLUMES: &str = "/persistentvolumes";
 pub const STATEFUL_SETS: &str = "apps/statefulsets";
-const POLICIES: &str = "federation.kubus.io/placementpolicies";
+const FEDERATION_GROUP: &str = "federation.kubus.io";
 const RETENTION: &str = "persistentVolumeClaimRetentionPolicy";
 const WHEN_DELETED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted";
 const WHEN_SCALED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
@@ -218,7 +218,8 @@ impl Outcome<'_> {
         if !is_placed(&set) || is_terminating(&set) || items(&set["spec"]["volumeClaimTemplates"]).next().is_none() {
             return Ok(None);
         }
-        let policy_key = Key::new(POLICIES, key.namespace.as_str(), text(&set["metadata"]["annotations"][PLACEMENT]));
+        let policy_name = text(&set["metadata"]["annotations"][PLACEMENT]);
+        let policy_key = Key::new(format!("{FEDERATION_GROUP}/placementpolicies"), key.namespace.as_str(), policy_name);
         let policy_now = self.state.get(&policy_key).map_or(Ok(Value::Null), |policy| decode(&policy.bytes))?;
         let policies = [policy_now, self.object(&policy_key)?];
         // Only the hub's controller applies overrides, so one that mentions the retention counts as deleting.
