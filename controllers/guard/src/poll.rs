@@ -5,7 +5,7 @@ use crate::progress::progress;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use kubus_api::internal::release_guard::Member;
-use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, History};
+use kubus_proto::history::{HISTORY_PATH, History};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::stream::StreamTicket;
@@ -138,19 +138,19 @@ async fn of_deleted(source: &dyn Source, Followed { member, applied, was_done, .
 
 /// An object as it was before its latest change; `None` without history.
 async fn last_version(source: &dyn Source, member: &Member) -> Result<Option<Value>> {
-    let object = [
+    let latest = [
         ("group", member.group()),
         ("resource", &member.resource),
         ("namespace", &member.namespace),
         ("name", &member.name),
+        ("limit", "1"),
     ];
-    let latest = [&object[..], &[("limit", "1")]].concat();
     let history: History = api::optional(api::get(source, HISTORY_PATH, &latest).await)?.unwrap_or_default();
     let Some(revision) = history.items.first().and_then(|change| change.resource_version.parse::<u64>().ok()) else {
         return Ok(None);
     };
     let before = revision.saturating_sub(1).to_string();
-    api::optional(api::get(source, HISTORY_OBJECT_PATH, &[&object[..], &[("at", &before)]].concat()).await)
+    api::optional(api::read_member_at(source, member, &before).await)
 }
 
 fn by_last_version(member: &Member, job: Option<Value>) -> Standing {
