@@ -211,6 +211,12 @@ fn waits_only_for_failed_member(kind: Kind, shares: &[Share<'_>]) -> bool {
         && shares.iter().filter(|share| share.is_counted()).all(|share| share.is_complete(kind))
 }
 
+/// Whether a cluster is unreachable, and no other has a rollout of its own to finish. A guard keeps such a release.
+fn waits_only_for_unreachable_member(kind: Kind, counted: &[&Share<'_>]) -> bool {
+    let is_rolling_out = |share: &&Share<'_>| share.cluster.is_ready() && share.is_current && !share.is_complete(kind);
+    counted.iter().any(|share| !share.cluster.is_ready()) && !counted.iter().any(is_rolling_out)
+}
+
 /// The status of a workload that the hub's own controllers have not seen yet.
 pub fn empty(kind: Kind) -> Value {
     let mut status = json!({"conditions": []});
@@ -234,7 +240,7 @@ pub fn summarize(source: &Object, shares: &[Share<'_>], is_divided: bool, now: T
     let reason = match () {
         () if shares.iter().any(|share| share.problem.is_some()) => REFUSED,
         () if has_stalled => DEADLINE_EXCEEDED,
-        () if counted.iter().any(|share| !share.cluster.is_ready()) => MEMBER_UNREACHABLE,
+        () if waits_only_for_unreachable_member(kind, &counted) => MEMBER_UNREACHABLE,
         () if counted.is_empty() => "NoCluster",
         () if !is_complete && waits_only_for_failed_member(kind, shares) => MEMBER_FAILED,
         () if counted.iter().any(|share| share.is_short) => "ReplicasMissing",

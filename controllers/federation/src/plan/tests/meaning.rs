@@ -265,3 +265,15 @@ fn divided_stateful_set_names_a_failed_member_as_all_that_it_lacks() {
     world.settle().site("west").state = State::Failed;
     assert_eq!(world.settle().placed(&db), "MemberFailed");
 }
+
+#[test]
+fn unreachable_member_is_not_blamed_for_pods_that_do_not_start_in_another() {
+    let mut world = World::new(&json!({}));
+    world.settle().site("west").state = State::Unreachable;
+    assert_eq!(world.settle().placed(&web()), "MemberUnreachable");
+    world.site("east").is_full = true;
+    world.patch(HUB, &web(), &json!({"spec": {"replicas": 9}}));
+    assert_ne!(world.settle().placed(&web()), "MemberUnreachable");
+    world.site("east").is_full = false;
+    assert_eq!(world.settle().placed(&web()), "MemberUnreachable");
+}
