@@ -29,6 +29,7 @@ pub fn main() -> i32 {
             return 1;
         }
     };
+    runtime.spawn(kubus_client::internal::starvation::monitor());
     let code = runtime.block_on(async {
         let console = Arc::new(Console::standard());
         let words: Vec<OsString> = std::env::args_os().collect();

@@ -4,6 +4,7 @@ mod decision;
 pub(crate) mod role;
 
 use crate::Bus;
+use crate::starvation::stretch;
 use crate::watch::Progress;
 use decision::{Action, MAX_LEASE, Observed, Record, next_lease, valid_until};
 use futures::future::join_all;
@@ -226,9 +227,8 @@ impl Candidate {
                 }
                 None => self.step().await,
             };
-            if self.config.lease_ms == LEASE_MS && before.or(self.valid_until).is_some() {
-                let shortest = if self.valid_until == before { self.lease } else { self.shortest };
-                self.lease = next_lease(shortest, self.lease, self.now() - began);
+            if self.config.lease_ms == LEASE_MS {
+                self.adapt_lease(before, self.now() - began);
             }
             self.publish_state();
             let wake = match self.valid_until {
@@ -246,6 +246,17 @@ impl Candidate {
         self.release().await;
     }
 
+    /// Sets the duration of the next lease after a step that `took` so long. `before` is the earlier `valid_until`.
+    fn adapt_lease(&mut self, before: Option<Duration>, took: Duration) {
+        let shortest = stretch(self.shortest).min(MAX_LEASE);
+        if before.or(self.valid_until).is_none() {
+            self.lease = self.lease.max(shortest);
+            return;
+        }
+        let is_renewed = self.valid_until != before;
+        self.lease = next_lease(if is_renewed { shortest } else { self.lease }, self.lease, took);
+    }
+
     /// Publishes whether this replica currently leads.
     fn publish_state(&mut self) {
         let leads = self.valid_until.is_some_and(|until| self.now() < until);
@@ -260,7 +271,7 @@ impl Candidate {
 
     /// Acquires or renews the Lease if possible, and returns the delay until the next step.
     async fn step(&mut self) -> Duration {
-        let retry = Duration::from_millis(self.config.renew_ms);
+        let retry = self.interval(Duration::from_millis(self.config.renew_ms));
         let began = self.now();
         let is_stored = self.written.is_some_and(|written| began < written + QUIET_RENEWAL);
         let only_reads = self.is_quiet && is_stored && self.valid_until.is_some();
@@ -310,7 +321,12 @@ impl Candidate {
     /// Extends the lead after a request that was `sent` has succeeded, and returns the delay until the next step.
     fn hold(&mut self, sent: Duration) -> Duration {
         self.valid_until = Some(valid_until(sent, self.lease));
-        (sent + self.renew).saturating_sub(self.now())
+        (sent + self.interval(self.renew)).saturating_sub(self.now())
+    }
+
+    /// A starved replica reads and renews less often, as far as its lease has grown.
+    fn interval(&self, normal: Duration) -> Duration {
+        stretch(normal).min(self.lease / 4).max(normal)
     }
 
     /// How long the current holder's lease lasts.
@@ -324,7 +340,9 @@ impl Candidate {
         let stated = Duration::from_secs(stated.into());
         // After a restore or a change of roles, that holder is gone. If it is not, its writes are fenced.
         let lease = if stated == QUIET_LEASE { SOLE_LEASE } else { stated.min(MAX_LEASE) };
-        lease.max(Duration::from_millis(self.config.lease_ms))
+        let own = Duration::from_millis(self.config.lease_ms);
+        // A starved replica would do no better than the holder, and would first have to list the cluster.
+        lease.max(own).max(stretch(own).min(MAX_LEASE))
     }
 
     fn remember(&mut self, object: Option<Lease>) {

@@ -93,6 +93,7 @@ mod rereads;
 mod retry;
 mod retry_after;
 pub mod secondary_connection;
+mod starvation;
 pub mod stored;
 pub mod stream;
 mod task;
@@ -159,6 +160,10 @@ pub mod internal {
     pub mod retry {
         pub use crate::retry::Backoff;
         pub use backon::{BlockingRetryable, Retryable};
+    }
+
+    pub mod starvation {
+        pub use crate::starvation::{has_time_to_spare, is_starved, monitor, stretch};
     }
 
     pub mod task {

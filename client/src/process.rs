@@ -37,6 +37,7 @@ fn run_with(
     init_logging(default_filter);
     let runtime = tokio::runtime::Runtime::new()?;
     panics::arm(are_panics_fatal);
+    runtime.spawn(crate::starvation::monitor());
     let result = runtime.block_on(panics::fatal(main));
     panics::disarm();
     if result.is_err() {

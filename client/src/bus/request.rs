@@ -7,6 +7,7 @@ use super::replies::{Reply, Slot};
 use super::shortcut::Destination;
 use super::transfer::{Path, StepError, Upload};
 use super::{BusError, api_error, retry};
+use crate::starvation::stretch;
 use crate::{metrics, pieces};
 use async_nats::Subject;
 use bytes::Bytes;
@@ -177,7 +178,7 @@ impl Attempts<'_> {
         let outage = jittered(retry::outage_pause(is_node, has_path, started.elapsed()), rng::fraction());
         tokio::select! {
             biased;
-            () = tokio::time::sleep(pause.max(outage.min(limit))) => return false,
+            () = tokio::time::sleep(pause.max(stretch(outage).min(limit))) => return false,
             () = self.leader_change.next(), if may_wake => {}
             () = connection.manager.path_found(), if may_wake && !has_path => {}
         }
@@ -195,7 +196,7 @@ impl Attempts<'_> {
         let takes_shortcut = self.may_take_shortcut || is_local;
         // Either way to the leader may be the broken one, so the attempts at a write alternate.
         self.may_take_shortcut = is_write && !takes_shortcut;
-        let timeout = attempt_duration(true, self.timeouts + 1, connection.heartbeat);
+        let timeout = stretch(attempt_duration(true, self.timeouts + 1, connection.heartbeat));
         let mut path = Path { connection, is_forwarded: takes_shortcut, timeout };
         if let Some(Abandoned { response, is_forwarded }) = self.abandoned.take()
             && let Some(response) = response.now_or_never().flatten()
@@ -347,7 +348,7 @@ fn take_shortcut(
 async fn attempt_timeout(connection: &Connection, earlier_timeouts: u32, transit: Duration, deadline: Instant) {
     let is_node = kubus_proto::subject::node_of(&connection.identity).is_some();
     loop {
-        let duration = attempt_duration(is_node, earlier_timeouts, connection.heartbeat);
+        let duration = stretch(attempt_duration(is_node, earlier_timeouts, connection.heartbeat));
         tokio::time::sleep_until(deadline.min(Instant::now() + transit + duration)).await;
         if Instant::now() >= deadline || !(is_node && connection.replies.progress.is_within(CHUNK_GAP)) {
             return;

@@ -2,6 +2,7 @@
 
 use super::{Election, ElectionConfig};
 use crate::Bus;
+use crate::starvation::stretch;
 use std::time::Duration;
 
 /// How long a replica that does not lead keeps its caches. A leader often regains a Lease that it has lost.
@@ -37,7 +38,7 @@ pub async fn elected(election: &Election) -> bool {
 /// Waits until this replica has not led for so long that it should drop its caches.
 pub async fn standing_by(election: &Election) {
     while election.leads().wait_for(|leads| !*leads).await.is_ok() {
-        if tokio::time::timeout(STANDBY_DELAY, elected(election)).await != Ok(true) {
+        if tokio::time::timeout(stretch(STANDBY_DELAY), elected(election)).await != Ok(true) {
             return;
         }
     }

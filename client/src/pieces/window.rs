@@ -1,6 +1,7 @@
 //! How many bytes one transfer may have in flight: what its path delivers in little more than a round trip. Transfers
 //! that share a link see each other's delay, so they need no common state.
 
+use crate::starvation::stretch;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ impl Window {
     /// A window that starts with `smallest` bytes, and has half of that only while its queue drains.
     pub fn at_least(smallest: usize) -> Self {
         let now = Instant::now();
-        Self { smallest, bytes: smallest, round_trip: ROUND_TRIP_LIMIT, started: now, acknowledged: now }
+        Self { smallest, bytes: smallest, round_trip: stretch(ROUND_TRIP_LIMIT), started: now, acknowledged: now }
     }
 
     /// Another piece may be sent while fewer bytes than this are in flight.
@@ -58,7 +59,7 @@ impl Window {
     pub fn record(&mut self, in_flight: usize, took: Duration) {
         if self.is_stale() {
             // Behind another piece, the round trip would look longer after each restart, and the queue would grow.
-            let is_busy = self.acknowledged.elapsed() <= IDLE && in_flight > self.smallest / 2;
+            let is_busy = self.acknowledged.elapsed() <= stretch(IDLE) && in_flight > self.smallest / 2;
             *self = Self::at_least(self.smallest);
             if is_busy {
                 self.bytes = self.smallest / 2;
@@ -82,6 +83,6 @@ impl Window {
     }
 
     fn is_stale(&self) -> bool {
-        self.acknowledged.elapsed() > IDLE || self.started.elapsed() > LIFETIME
+        self.acknowledged.elapsed() > stretch(IDLE) || self.started.elapsed() > LIFETIME
     }
 }

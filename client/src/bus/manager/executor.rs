@@ -9,6 +9,7 @@ use crate::bus::Link;
 use crate::bus::dial::Connection;
 use crate::bus::selector::HANDSHAKE_TIMEOUT;
 use crate::bus::transport::Transport;
+use crate::starvation::{self, Clock};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -51,6 +52,8 @@ pub(super) struct Executor {
     dialer: Arc<dyn Dialer>,
     policy: Policy,
     started: Instant,
+    /// The time of the state machine.
+    clock: Clock,
     tests: FuturesUnordered<BoxFuture<'static, TestResult>>,
     idle: BTreeMap<String, TestConnection>,
 }
@@ -66,6 +69,7 @@ impl Executor {
             dialer,
             policy,
             started: Instant::now(),
+            clock: Clock::start(),
             tests: FuturesUnordered::new(),
             idle: BTreeMap::new(),
         }
@@ -99,12 +103,12 @@ impl Executor {
                 message = missing_routes.next() => Event::Avoid(codec::decode(&message?.payload).unwrap_or_default()),
                 () = self.signals.suspicion.notified() => Event::Suspicion,
                 () = self.signals.subscribed.notified() => Event::Timer,
-                () = tokio::time::sleep_until(self.started + machine.wake_at()) => Event::Timer,
+                () = tokio::time::sleep_until(self.clock.instant_of(machine.wake_at())) => Event::Timer,
             };
             if bookmarks.is_none() {
                 bookmarks = self.connection.upgrade()?.subscribed_bookmarks().map(|bookmarks| bookmarks.receiver());
             }
-            let now = self.started.elapsed();
+            let now = self.clock.now();
             match event {
                 Event::LinkChanged => needs_epoch = true,
                 Event::Response { from: Reach::Leader, .. } => needs_epoch = false,
@@ -117,6 +121,7 @@ impl Executor {
                 current: &self.dialer.current(),
                 is_connected: !self.transport.is_down(),
                 has_bookmarks: bookmarks.is_some(),
+                is_starved: starvation::is_starved(),
                 traffic: self.dialer.traffic(),
                 random: rng::fraction(),
             };

@@ -216,7 +216,9 @@ impl Machine {
         self.lost_at.get_or_insert(now + PATH_TIMEOUT);
         self.check.get_or_insert_with(|| {
             self.flow.begin_check();
-            let mut search_at = now + if facts.is_connected { PROBE_TIMEOUT } else { RECONNECT_TIMEOUT };
+            // Another server would not help a starved process, and the handshake may go to a host that is starved too.
+            let is_patient = facts.is_starved || !facts.is_connected;
+            let mut search_at = now + if is_patient { RECONNECT_TIMEOUT } else { PROBE_TIMEOUT };
             if self.policy.is_node {
                 search_at += self.policy.interval.mul_f64(facts.random);
                 // One is normal for an election.

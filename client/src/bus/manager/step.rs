@@ -12,6 +12,8 @@ pub(super) struct Facts<'a> {
     pub current: &'a str,
     pub is_connected: bool,
     pub has_bookmarks: bool,
+    /// Whether this process is starved of CPU time. The times are stretched already.
+    pub is_starved: bool,
     pub traffic: Traffic,
     /// Between 0 and 1.
     pub random: f64,

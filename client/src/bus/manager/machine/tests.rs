@@ -14,6 +14,7 @@ struct World {
     traffic: Traffic,
     /// Bookmarks arrive even if requests do not reach the leader.
     is_one_way: bool,
+    is_starved: bool,
     /// Bytes of other data that arrive in each step.
     download: u64,
     events: VecDeque<Event>,
@@ -31,6 +32,7 @@ impl World {
             current: 0,
             traffic: Traffic::default(),
             is_one_way: false,
+            is_starved: false,
             download: 0,
             events: VecDeque::new(),
             probes: 0,
@@ -62,6 +64,7 @@ impl World {
                     current: &self.current.to_string(),
                     is_connected: true,
                     has_bookmarks: true,
+                    is_starved: self.is_starved,
                     traffic: self.traffic,
                     random: 1.0,
                 };
@@ -222,4 +225,14 @@ fn moves_that_do_not_help_become_rare() {
         world.run(1, reach);
     }
     assert!(world.moves.len() < 25, "{:?}", world.moves);
+}
+
+#[test]
+fn starved_process_tests_other_servers_late_but_still_moves() {
+    let mut world = World::new("gateway-1");
+    world.is_starved = true;
+    world.run(3, [Server, Leader, Leader]);
+    assert_eq!(world.tests, 0);
+    world.run(3, [Server, Leader, Leader]);
+    assert_eq!(world.moves, [1]);
 }
