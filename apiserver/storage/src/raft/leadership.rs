@@ -15,6 +15,7 @@ use tokio::sync::watch;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The oldest quorum acknowledgement with which a leader keeps its subscriptions and tasks. Its age reaches two round
 /// trips, since it dates from the request. Reads and writes do not rely on this: openraft checks the lease for each.
+/// A starved leader does not stretch it, or it would take requests from its successor.
 const QUORUM_AGE: Duration = Duration::from_millis(2 * LEASE_MS);
 
 /// The outputs of the leadership task.
@@ -27,13 +28,19 @@ pub struct Leadership {
     pub term: Arc<AtomicU64>,
 }
 
+/// The time since the last request of this leader that a quorum has acknowledged.
+pub(super) fn quorum_age(metrics: &RaftMetrics<TypeConfig>) -> Duration {
+    if metrics.membership_config.membership().voter_ids().count() == 1 {
+        return Duration::ZERO;
+    }
+    metrics.last_quorum_acked.as_ref().map_or(Duration::MAX, |acked| acked.elapsed())
+}
+
 fn leads(metrics: &RaftMetrics<TypeConfig>, position: Position) -> bool {
-    let alone = metrics.membership_config.membership().voter_ids().count() == 1;
-    let quorum = alone || metrics.last_quorum_acked.as_ref().is_some_and(|acked| acked.elapsed() < QUORUM_AGE);
     metrics.running_state.is_ok()
         && metrics.state == ServerState::Leader
         && position.term == metrics.current_term
-        && quorum
+        && quorum_age(metrics) < QUORUM_AGE
 }
 
 impl Leadership {
@@ -41,6 +48,7 @@ impl Leadership {
     pub async fn run(self, raft: Raft, mut position: watch::Receiver<Position>) {
         let mut servers = raft.server_metrics();
         let metrics = raft.metrics();
+        let mut had_timers = None;
         loop {
             let (applying, needs_timers) = {
                 let metrics = metrics.borrow_watched();
@@ -56,8 +64,10 @@ impl Leadership {
                 let has_peers = servers.borrow_watched().membership_config.nodes().any(|(id, _)| *id != metrics.id);
                 (metrics.state == ServerState::Leader && !leads, has_peers || !leads)
             };
-            // openraft ticks 40 times a second, only to send heartbeats.
-            raft.runtime_config().tick(needs_timers);
+            // An only member needs no heartbeats. Each call wakes openraft.
+            if had_timers.replace(needs_timers) != Some(needs_timers) {
+                raft.runtime_config().tick(needs_timers);
+            }
             tokio::select! {
                 biased;
                 changed = servers.changed() => if changed.is_err() { return },

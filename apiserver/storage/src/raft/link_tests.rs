@@ -147,6 +147,17 @@ async fn leader_keeps_its_lease_at_a_round_trip_of_300_ms() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn write_waits_for_the_heartbeat_that_renews_a_lapsed_lease() {
+    let network = Network::start(3).await;
+    network.links().latency = Duration::from_millis(300);
+    for i in 0..10 {
+        // The lease is valid for a third of the time. These writes come at different points of that cycle.
+        sleep(Duration::from_millis(3_000 + 60 * i)).await;
+        network.replica(1).propose(vec![put(i, &format!("n{i}"))]).await.expect("commits");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_without_a_link_to_the_leader_replicates_and_reads_through_a_third() {
     let network = Network::start(3).await;
     for (i, cut) in (0..).zip([&[(1, 2)][..], &[(2, 1)], &[(1, 3), (3, 1)], &[]]) {

@@ -2,20 +2,26 @@
 
 use super::bulk::Transfers;
 use super::clock::StoreClock;
+use super::config::LEASE_MS;
+use super::leadership::quorum_age;
 use super::network::Peers;
 use super::notices::{self, Notices};
 use super::state_machine::SharedState;
-use super::types::{Proposal, Raft};
+use super::types::{Proposal, Raft, TypeConfig};
 use crate::encryption::Keyring;
 use crate::history::{Author, Origin, Retention};
 use crate::quota::{Budget, Reservation};
 use crate::state::{Command, Outcome, Transaction};
 use crate::store::StoreError;
 use arc_swap::ArcSwap;
-use openraft::errors::{ClientWriteError, RaftError};
+use kubus_client::internal::starvation::stretch;
+use openraft::RaftMetrics;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
 
 /// Maximum number of log entries in flight. Further transactions are batched into the next entry. An entry costs
 /// as much CPU time as several transactions, and two are enough to overlap a sync with the next batch.
@@ -34,6 +40,9 @@ const QUEUE_BYTES: u64 = 32 << 20;
 /// Timeout of a proposal, after which its outcome is unknown. It does not run while entries are in transfer, since the
 /// retry would send them again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(5_000);
+/// How long an entry waits while the leader's lease has lapsed. The next heartbeat usually renews it, and waiting for that
+/// costs less than the retries of all clients.
+const LAPSE_TIMEOUT: Duration = Duration::from_millis(LEASE_MS);
 
 struct Waiting {
     author: Author,
@@ -112,7 +121,7 @@ impl Proposer {
         tokio::select! {
             biased;
             result = propose => result,
-            () = self.transfers.stalled(PROPOSE_TIMEOUT) => Err(StoreError::Timeout),
+            () = self.transfers.stalled(stretch(PROPOSE_TIMEOUT)) => Err(StoreError::Timeout),
         }
     }
 
@@ -199,18 +208,33 @@ async fn commit(
 ) -> Result<Vec<Outcome>, StoreError> {
     let proposal = Proposal::with_origin(command, Some(origin), keyring)
         .map_err(|error| StoreError::Unavailable(error.to_string()))?;
-    match raft.client_write(proposal).await {
-        Ok(response) => {
-            if notices::is_urgent(&command.transactions) {
-                notices.release(response.log_id.index);
+    let deadline = Instant::now() + stretch(LAPSE_TIMEOUT);
+    loop {
+        match raft.client_write(proposal.clone()).await {
+            Ok(response) => {
+                if notices::is_urgent(&command.transactions) {
+                    notices.release(response.log_id.index);
+                }
+                return Ok(response.data);
             }
-            Ok(response.data)
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
+                // openraft gives this reason only before it appends, so the entry cannot be applied twice.
+                if forward.reason != ForwardReason::LeaseExpired || !regains_lease(raft, deadline).await {
+                    return Err(StoreError::NotLeader { leader: forward.leader_id });
+                }
+            }
+            Err(error) => return Err(StoreError::Unavailable(error.to_string())),
         }
-        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-            Err(StoreError::NotLeader { leader: forward.leader_id })
-        }
-        Err(error) => Err(StoreError::Unavailable(error.to_string())),
     }
+}
+
+/// Waits until a quorum has renewed this leader's lapsed lease. Returns `false` if it no longer leads, or at `deadline`.
+async fn regains_lease(raft: &Raft, deadline: Instant) -> bool {
+    let has_lease = |metrics: &RaftMetrics<TypeConfig>| quorum_age(metrics) < Duration::from_millis(LEASE_MS);
+    let mut metrics = raft.metrics();
+    let decided = metrics.wait_until(|metrics| has_lease(metrics) || !metrics.state.is_leader());
+    let result = tokio::time::timeout_at(deadline, decided).await;
+    Instant::now() < deadline && matches!(result, Ok(Ok(metrics)) if metrics.state.is_leader())
 }
 
 #[cfg(test)]
