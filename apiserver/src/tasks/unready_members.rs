@@ -2,6 +2,7 @@
 //! the controller manager maintains the endpoints of the `kubernetes` Service.
 
 use crate::pipeline::Api;
+use kubus_client::internal::starvation::stretch;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::join::{CONTROL_PLANES, UNREADY_ANNOTATION};
 use kubus_proto::kinds::config_map;
@@ -82,7 +83,7 @@ pub(crate) async fn run(api: Api, replica: Arc<Replica>, unready: watch::Sender<
     let (mut polls, key) = (Polls::default(), Key::new(config_map::ROW.resource_key(), NAMESPACE, CONTROL_PLANES));
     let mut polled = Instant::now();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(stretch(INTERVAL)).await;
         // A cluster on one machine has no list.
         let has_list = api.current().get(&key).is_some();
         if !has_list && polls.is_alone_and_ready(&member_ids(&replica)) && polled.elapsed() < ALONE_INTERVAL {

@@ -7,6 +7,7 @@ use super::state_machine::Position;
 use super::types::{Raft, TypeConfig};
 use super::wire::rpc;
 use crate::store::StoreError;
+use kubus_client::internal::starvation::stretch;
 use openraft::LinearizerOption;
 use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 use std::time::Duration;
@@ -22,7 +23,7 @@ const QUEUE_COUNT: usize = 65_536;
 
 /// Returns the log index that a read must wait for. Only the leader knows it.
 pub(super) async fn read_index(raft: &Raft) -> Result<u64, RaftError<TypeConfig, LinearizableReadError<TypeConfig>>> {
-    let option = LinearizerOption::new(Some(LEASE_AGE), true).with_wait_timeout(BARRIER_TIMEOUT);
+    let option = LinearizerOption::new(Some(LEASE_AGE), true).with_wait_timeout(stretch(BARRIER_TIMEOUT));
     Ok(raft.get_read_linearizer(option).await?.read_log_id().index())
 }
 
@@ -61,7 +62,7 @@ impl ReadIndexTask {
     async fn run(mut self, mut queue: mpsc::Receiver<Waiting>) {
         let mut waiting = Vec::new();
         while queue.recv_many(&mut waiting, QUEUE_COUNT).await > 0 {
-            let response = match tokio::time::timeout(BARRIER_TIMEOUT, self.read_barrier()).await {
+            let response = match tokio::time::timeout(stretch(BARRIER_TIMEOUT), self.read_barrier()).await {
                 Ok(response) => response,
                 Err(_) => Err(StoreError::Timeout),
             };
@@ -76,10 +77,12 @@ impl ReadIndexTask {
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader {
                 leader_id: Some(leader),
                 ..
-            }))) => self.peers.call(leader, rpc::READ, &(), BARRIER_TIMEOUT).await.map_err(|error| match error {
-                CallError::Timeout(_) => StoreError::Timeout,
-                error => StoreError::Unavailable(error.to_string()),
-            })?,
+            }))) => self.peers.call(leader, rpc::READ, &(), stretch(BARRIER_TIMEOUT)).await.map_err(
+                |error| match error {
+                    CallError::Timeout(_) => StoreError::Timeout,
+                    error => StoreError::Unavailable(error.to_string()),
+                },
+            )?,
             Err(RaftError::APIError(error)) => return Err(StoreError::Unavailable(error.to_string())),
             Err(RaftError::Fatal(error)) => return Err(StoreError::Unavailable(error.to_string())),
         };

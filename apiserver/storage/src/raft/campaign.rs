@@ -13,6 +13,7 @@ use super::types::{Raft, TypeConfig, Vote};
 use super::wire::rpc;
 use futures::stream::{FuturesUnordered, StreamExt};
 use kubus_client::internal::retry::Backoff;
+use kubus_client::internal::starvation::stretch;
 use kubus_proto::rng::random;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
@@ -48,7 +49,7 @@ pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: 
     let mut refusals: u32 = 0;
     loop {
         let jitter = Duration::from_millis(random() % JITTER_MS);
-        let due = *leader_contact.borrow_and_update() + lease + jitter;
+        let due = *leader_contact.borrow_and_update() + stretch(lease + jitter);
         tokio::time::sleep_until(due).await;
         tokio::select! {
             biased;
@@ -73,7 +74,7 @@ pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: 
         }
         // The next leader's heartbeat ends the backoff. A member that refused may agree soon: after a restart it waits
         // before it votes.
-        let retry = BACKOFF.delay(refusals) + Duration::from_millis(random() % JITTER_MS);
+        let retry = stretch(BACKOFF.delay(refusals) + Duration::from_millis(random() % JITTER_MS));
         refusals = match timeout(retry, leader_contact.changed()).await {
             Ok(Ok(())) => 0,
             Ok(Err(_)) => return,
@@ -106,7 +107,7 @@ async fn collect_votes(raft: &Raft, log: &Log, peers: &Peers) -> bool {
         VoteRequest::<TypeConfig>::new(Vote::new(term + 1, id), log.last()),
     );
     let needed = others.len().div_ceil(2);
-    for (rpc, limit) in [(rpc::PRE_VOTE, ELECTION_GRACE), (rpc::VOTE, SLOWEST_COMMIT)] {
+    for (rpc, limit) in [(rpc::PRE_VOTE, stretch(ELECTION_GRACE)), (rpc::VOTE, SLOWEST_COMMIT)] {
         let mut calls = FuturesUnordered::new();
         for other in &others {
             calls.push(peers.request_vote(*other, rpc, &request, limit));
@@ -145,7 +146,10 @@ async fn wait_out_election(vote_write: &mut watch::Receiver<VoteWrite>) {
                 let writes = took.min(SLOWEST_COMMIT) * ELECTION_WRITES;
                 // Two simultaneous candidates learn of each other only after their own votes are written.
                 let jitter = writes.mul_f64((random() % 1_000) as f64 / 1_000.0);
-                !matches!(timeout_at(at + ELECTION_GRACE + writes + jitter, vote_write.changed()).await, Ok(Ok(())))
+                !matches!(
+                    timeout_at(at + stretch(ELECTION_GRACE) + writes + jitter, vote_write.changed()).await,
+                    Ok(Ok(()))
+                )
             }
         };
         if is_over {

@@ -4,10 +4,12 @@
 use super::CallError;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
+use kubus_client::internal::starvation::stretch;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often an idempotent request is sent. It times out one interval after its last copy.
+/// How often an idempotent request is sent. It times out one interval after its last copy. A starved process
+/// stretches the interval.
 #[derive(Clone, Copy)]
 pub(super) struct Hedge {
     pub interval: Duration,
@@ -26,10 +28,11 @@ impl Hedge {
     ) -> Result<T, CallError> {
         let mut pending = FuturesUnordered::new();
         let mut left = self.copies;
+        let interval = stretch(self.interval);
         loop {
-            pending.push(send(self.interval * left));
+            pending.push(send(interval * left));
             left -= 1;
-            let due = Instant::now() + self.interval;
+            let due = Instant::now() + interval;
             while !pending.is_empty() {
                 tokio::select! {
                     biased;

@@ -8,6 +8,7 @@ use super::wire::rpc;
 use crate::quota::Budget;
 use crate::store::Pressure;
 use futures::future::join_all;
+use kubus_client::internal::starvation::stretch;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ impl Round {
     /// Whether a member with `own` pressure can do without a new round.
     fn is_sufficient(&self, own: Pressure, is_leader: bool, members: &[u64]) -> bool {
         let has_space = own.max(self.quorum) == Pressure::None;
-        !is_leader && has_space && self.members == members && self.ended.elapsed() < FOLLOWER_INTERVAL
+        !is_leader && has_space && self.members == members && self.ended.elapsed() < stretch(FOLLOWER_INTERVAL)
     }
 }
 
@@ -57,7 +58,7 @@ pub(super) async fn run(
         if !round.is_sufficient(measured, *leadership.borrow(), &members) {
             let ask = async |id: &u64| match *id {
                 id if id == own => Ok(measured),
-                id => peers.call(id, rpc::PRESSURE, &(), INTERVAL).await,
+                id => peers.call(id, rpc::PRESSURE, &(), stretch(INTERVAL)).await,
             };
             let mut voters = Vec::new();
             for (id, response) in members.iter().zip(join_all(members.iter().map(ask)).await) {
@@ -74,7 +75,7 @@ pub(super) async fn run(
         }
         let can_shorten = !round.members.is_empty() && round.members.iter().all(|id| upgraded.contains(id));
         budget.report(round.quorum, can_shorten, *leadership.borrow(), &shared.state.load());
-        let due = Instant::now() + INTERVAL;
+        let due = Instant::now() + stretch(INTERVAL);
         if round.members == [own] && round.quorum == Pressure::None {
             _ = tokio::time::timeout(IDLE_INTERVAL, position.changed()).await;
         }

@@ -10,6 +10,7 @@ use super::state_machine::Position;
 use super::types::Raft;
 use crate::store::disk::Disk;
 use futures::future::join_all;
+use kubus_client::internal::starvation::stretch;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -56,7 +57,7 @@ impl Readiness {
     /// clients must be able to read and clean up.
     pub fn leader_if_ready(&self) -> Option<u64> {
         let last_read = *self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
-        last_read.filter(|(at, _)| at.elapsed() < READ_GRACE && !self.is_hung()).map(|(_, leader)| leader)
+        last_read.filter(|(at, _)| at.elapsed() < stretch(READ_GRACE) && !self.is_hung()).map(|(_, leader)| leader)
     }
 
     /// Keeps trying linearizable reads. One needs a quorum, a round trip to the leader and an up-to-date state.
@@ -68,7 +69,7 @@ impl Readiness {
             let leader = raft.metrics().borrow_watched().current_leader;
             if let Some(leader) = leader.filter(|_| has_read) {
                 *self.last_read.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), leader));
-                let due = Instant::now() + INTERVAL;
+                let due = Instant::now() + stretch(INTERVAL);
                 // An only member cannot lose its quorum.
                 _ = tokio::time::timeout(READ_GRACE / 2, campaign::wait_for_peers(&raft)).await;
                 tokio::time::sleep_until(due).await;
@@ -112,7 +113,7 @@ pub fn member_ids(replica: &Replica) -> Vec<u64> {
 /// Asks every member whether it can serve. `None` is the response of a release that does not check.
 pub async fn poll_readiness(replica: &Replica) -> Vec<(u64, Option<bool>)> {
     let ask = |id: u64| async move {
-        match replica.peers.call::<(), bool>(id, RPC, &(), RPC_TIMEOUT).await {
+        match replica.peers.call::<(), bool>(id, RPC, &(), stretch(RPC_TIMEOUT)).await {
             Err(CallError::Refused(_, reason)) if reason.starts_with("unknown request") => (id, None),
             response => (id, Some(response.unwrap_or(false))),
         }

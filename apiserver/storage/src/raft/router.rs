@@ -9,6 +9,7 @@ use super::{CallError, Transport};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
+use kubus_client::internal::starvation::stretch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -102,7 +103,7 @@ impl Router {
         self.start_probe(target);
         let mut changes = route.subscribe();
         let responds = changes.wait_for(|route| !route.is_silent).map(drop);
-        tokio::time::timeout(SUSPICION, responds).await.map_err(|_| CallError::Timeout(target))
+        tokio::time::timeout(stretch(SUSPICION), responds).await.map_err(|_| CallError::Timeout(target))
     }
 
     /// Like [`Transport::ask`]. If the route changes meanwhile, the frame is sent on the new one too.
@@ -117,8 +118,8 @@ impl Router {
             let route = self.route(target);
             let via = route.borrow().via;
             let rerouted = async {
-                sleep(SUSPICION).await;
-                if route.borrow().responded.is_none_or(|at| at.elapsed() >= SUSPICION) {
+                sleep(stretch(SUSPICION)).await;
+                if route.borrow().responded.is_none_or(|at| at.elapsed() >= stretch(SUSPICION)) {
                     self.start_probe(target);
                 }
                 let new = route.subscribe().wait_for(|route| route.via != via).await.ok()?.via;
@@ -204,7 +205,7 @@ impl Router {
                 Some(via) => tracing::warn!(member = target, via, "no link to a member; relaying through another"),
                 None => tracing::info!(member = target, "no longer relaying to a member"),
             }
-            tokio::time::sleep_until(started + PROBE_INTERVAL).await;
+            tokio::time::sleep_until(started + stretch(PROBE_INTERVAL)).await;
             route.send_modify(|route| route.is_probed = false);
         });
     }
@@ -221,7 +222,7 @@ impl Router {
             let via = Some(other).filter(|other| *other != target);
             let rank = if via.is_none() { 0 } else { 1 + u32::from(current.is_some() && via != current) };
             pings.push(async move {
-                sleep(HEAD_START * rank).await;
+                sleep(stretch(HEAD_START) * rank).await;
                 (via, PINGS.run(|timeout| self.send(via, target, rpc::PING, frame.clone(), timeout).boxed()).await)
             });
         }

@@ -6,6 +6,7 @@ use crate::raft::network::response_of;
 use crate::raft::{CallError, Transport, wire};
 use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt};
+use kubus_client::internal::starvation::stretch;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
@@ -54,7 +55,7 @@ impl State {
 impl Link {
     pub fn is_usable(&self) -> bool {
         let state = lock(&self.state);
-        state.is_introduced && state.stall() < STALL
+        state.is_introduced && state.stall() < stretch(STALL)
     }
 
     pub fn is_nats_silent(&self) -> bool {
@@ -67,7 +68,7 @@ impl Link {
         match (state.is_nats_silent, state.is_introduced && !is_leader) {
             (true, _) => Duration::ZERO,
             (false, true) => FOLLOWER_INTERVAL,
-            (false, false) => INTERVAL,
+            (false, false) => stretch(INTERVAL).min(FOLLOWER_INTERVAL),
         }
     }
 
@@ -103,11 +104,11 @@ impl Link {
             state.pending.retain(|_, caller| !caller.is_closed());
             state.stall()
         };
-        if stall >= STALL {
+        if stall >= stretch(STALL) {
             // The only call may be a slow one, such as a write that waits for a webhook.
             self.call(wire::rpc::PING, &[]).now_or_never();
         }
-        if stall < STALL_LIMIT { Ok(()) } else { Err(ErrorKind::TimedOut.into()) }
+        if stall < stretch(STALL_LIMIT) { Ok(()) } else { Err(ErrorKind::TimedOut.into()) }
     }
 }
 
@@ -148,7 +149,7 @@ async fn introduce(direct: &Direct, target: u64, nats: &dyn Transport) -> Result
 }
 
 async fn serve(direct: &Direct, target: u64, endpoint: &Endpoint, nats: &dyn Transport) -> io::Result<()> {
-    let (stream, key_id) = timeout(HANDSHAKE_TIMEOUT, direct.listener.identity.connect(endpoint.0)).await??;
+    let (stream, key_id) = timeout(stretch(HANDSHAKE_TIMEOUT), direct.listener.identity.connect(endpoint.0)).await??;
     if key_id != endpoint.1 {
         return Err(io::Error::other("its certificate is not the one that the member named over NATS"));
     }

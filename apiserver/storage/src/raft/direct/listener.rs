@@ -5,6 +5,7 @@ use super::{Endpoint, FORWARD, HANDSHAKE_TIMEOUT, PeerIdentity, lock};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
+use kubus_client::internal::starvation::stretch;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -50,7 +51,7 @@ impl Listener {
     pub fn introduce(&self, key_id: &[u8]) -> Endpoint {
         let (mut introduced, now) = (lock(&self.introduced), Instant::now());
         introduced.retain(|_, expiry| *expiry > now);
-        introduced.insert(String::from_utf8_lossy(key_id).into_owned(), now + INTRODUCTION_LIFETIME);
+        introduced.insert(String::from_utf8_lossy(key_id).into_owned(), now + stretch(INTRODUCTION_LIFETIME));
         (self.address, self.identity.key_id.clone())
     }
 
@@ -74,7 +75,7 @@ impl Listener {
     }
 
     async fn serve(&self, stream: TcpStream, rpcs: RpcHandler) -> io::Result<()> {
-        let (stream, key_id) = timeout(HANDSHAKE_TIMEOUT, self.identity.accept(stream)).await??;
+        let (stream, key_id) = timeout(stretch(HANDSHAKE_TIMEOUT), self.identity.accept(stream)).await??;
         let ((sender, writing, mut requests), budget) = (frames::split(stream), Budget::new());
         let reading = async {
             while let Some(Frame { id, name, payload }) = timeout(IDLE_TIMEOUT, requests.try_next()).await?? {
