@@ -33,6 +33,7 @@ mod runtime;
 mod server;
 pub mod simulation;
 pub(crate) mod start;
+mod starved_leader;
 mod state_machine;
 pub(crate) mod transfer;
 mod transport;

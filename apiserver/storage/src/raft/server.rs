@@ -8,6 +8,7 @@ use super::health::Reporter;
 use super::messages::{self, AppendResponse};
 use super::network::Peers;
 use super::readiness;
+use super::starved_leader;
 use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::{Raft, Vote};
 use super::wire::{Message, Reassembler, rpc};
@@ -158,6 +159,7 @@ impl Server {
             rpc::FORWARD => encode(self.forwarded(message).await),
             rpc::FREE_SPACE => encode(self.reporter.readiness.store_problem().map_or(Ok(()), Err)),
             readiness::RPC => encode(Ok(self.reporter.readiness.leader_if_ready().is_some())),
+            starved_leader::RPC => encode(Ok(starved_leader::can_take_over(&self.reporter.readiness).await)),
             rpc::PRESSURE => encode(Ok(self.budget.measure())),
             rpc::HISTORY => encode(Ok(())),
             rpc::CLOCK => encode(Ok(kubus_proto::clock::now().as_millisecond())),

@@ -6,6 +6,7 @@ use super::epoch::InEpoch;
 use super::log::Log;
 use super::network::Peers;
 use super::open::{self, Damage, Opened};
+use super::starved_leader;
 use super::state_machine::{StateMachine, decode_applied};
 use super::{BackupError, Replica, Transport, config, health, history_start, server, spawn};
 use crate::encryption::{Keyring, UnsealError};
@@ -207,6 +208,8 @@ async fn open_and_assemble(
     replica.proposer.delay_history(!others.is_empty() && replica.state().revision() > 0);
     let (raft, peers, shared) = (replica.raft.clone(), replica.peers.clone(), replica.shared.clone());
     replica.tasks.push(spawn(history_start::run(id, raft, peers, shared, replica.proposer.clone())));
+    let leadership = replica.leadership.clone();
+    replica.tasks.push(spawn(starved_leader::run(id, replica.raft.clone(), replica.peers.clone(), leadership)));
     (replica.stop, replica.thread) = (stop, Mutex::new(Some(thread)));
     warn_if_members_differ(&replica, &options);
     replica.bootstrap(&options.members).await.map_err(StartError::Raft)?;
