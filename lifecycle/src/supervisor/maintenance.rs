@@ -11,6 +11,7 @@ use crate::supervisor::{delegate, hub, role};
 use crate::{Home, cluster_settings, home, installation, remote};
 use jiff::Timestamp;
 use kubus_client::internal::panics;
+use kubus_client::internal::starvation::stretch;
 use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::{Bus, Credentials};
 use std::net::{IpAddr, SocketAddrV4};
@@ -23,6 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// How long the cluster may take to respond in one round.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Every so many rounds, a control plane checks whether the cluster has become a hub.
 const HUB_CHECK_ROUNDS: u64 = 5;
@@ -114,7 +116,7 @@ async fn repeat(home: &Home, extension: Option<Extension>) {
     let mut tasks = Tasks { extension, ..Tasks::default() };
     ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home));
     for round in 0_u64.. {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(stretch(INTERVAL)).await;
         let Ok(spec) = ClusterSpec::existing(home) else { continue };
         tasks.update(&spec, home);
         // One log that fails must not keep the others from being rotated.
@@ -122,7 +124,7 @@ async fn repeat(home: &Home, extension: Option<Extension>) {
         let rotated: std::io::Result<()> = rotated.into_iter().collect();
         let addressed = follow_address(&spec, home).await;
         let renewed = renew(&spec, home, &mut renew_at).await;
-        let followed = tokio::time::timeout(TIMEOUT, follow_cluster(&spec, home, &mut bus, round)).await;
+        let followed = tokio::time::timeout(stretch(TIMEOUT), follow_cluster(&spec, home, &mut bus, round)).await;
         let results = [
             ("rotate logs", rotated.map_err(Into::into)),
             ("follow the host's address", addressed),
@@ -171,7 +173,7 @@ struct Connection {
 
 impl Connection {
     async fn open(home: &Home) -> anyhow::Result<Self> {
-        let bus = Bus::connect(&Credentials::load(&home.credentials("admin"))?).await?.with_deadline(TIMEOUT / 4);
+        let bus = Bus::connect(&Credentials::load(&home.credentials("admin"))?).await?.with_deadline(REQUEST_TIMEOUT);
         let mut overviews = JoinSet::new();
         let home = home.clone();
         let served = bus.clone();
@@ -200,7 +202,7 @@ async fn follow_cluster(
         Some(connection) => connection,
         None => Connection::open(home).await?,
     };
-    let bus = connection.bus.clone();
+    let bus = connection.bus.with_deadline(stretch(REQUEST_TIMEOUT));
     let mut next = spec.clone();
     let registry = credentials::registry(&bus).await?;
     next.revoked.extend(registry.revoked().cloned());

@@ -3,6 +3,7 @@
 
 use super::decision::ACCEPT_TIMEOUT;
 use crate::membership::link::{self, LARGE_BYTES, Outcome};
+use kubus_client::internal::starvation::{is_starved, stretch};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -92,7 +93,7 @@ async fn probe_repeatedly(address: SocketAddr, gateway: SocketAddr, verdict: &wa
         let outcome = probe(address).await;
         if outcome == Outcome::Open {
             failures = 0;
-        } else if timeout(LOCAL_TIMEOUT, link::exchange(gateway)).await == Ok(Outcome::Open) {
+        } else if !is_starved() && timeout(LOCAL_TIMEOUT, link::exchange(gateway)).await == Ok(Outcome::Open) {
             failures = failures.saturating_add(1);
         }
         let limit = if outcome == Outcome::Hung { SLOW_FAILURES_LIMIT } else { FAILURES_LIMIT };
@@ -102,13 +103,14 @@ async fn probe_repeatedly(address: SocketAddr, gateway: SocketAddr, verdict: &wa
             _ if failures > 0 || outcome == Outcome::TimedOut => Verdict::Doubtful,
             _ => Verdict::Unknown,
         });
-        sleep_until(began + if outcome == Outcome::Open { PROBE_INTERVAL } else { ACCEPT_TIMEOUT }).await;
+        let interval = if outcome == Outcome::Open { PROBE_INTERVAL } else { ACCEPT_TIMEOUT };
+        sleep_until(began + stretch(interval)).await;
     }
 }
 
 /// It sends full-size packets, so a gateway behind an MTU black hole counts as hung too.
 async fn probe(address: SocketAddr) -> Outcome {
-    let Ok(Ok(mut stream)) = timeout(ACCEPT_TIMEOUT, TcpStream::connect(address)).await else {
+    let Ok(Ok(mut stream)) = timeout(stretch(ACCEPT_TIMEOUT), TcpStream::connect(address)).await else {
         return Outcome::TimedOut;
     };
     let exchange = async {

@@ -16,6 +16,8 @@ pub const QUIET_RENEWAL: Duration = Duration::from_secs(2);
 pub const HOLD_LIMIT: Duration = Duration::from_secs(10);
 /// After this long without a renewal, the Lease is taken even if something has the address.
 const TAKEOVER_LIMIT: Duration = QUIET_RENEWAL.saturating_add(HOLD_LIMIT).saturating_add(DURATION);
+/// The same for a standby that is starved of CPU time. It would serve no better than a holder that is late.
+const STARVED_TAKEOVER_LIMIT: Duration = Duration::from_secs(30);
 /// How long a host's kernel may take to accept a connection, which it does however busy its processes are.
 pub const ACCEPT_TIMEOUT: Duration = Duration::from_millis(400);
 
@@ -28,6 +30,8 @@ pub struct Observed<'a> {
     /// Whether this supervisor has written the Lease as its holder, and no standby complains.
     pub is_settled: bool,
     pub verdict: Verdict,
+    /// Whether this supervisor is starved of CPU time.
+    pub is_starved: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -53,7 +57,8 @@ pub fn decide(identity: &str, lease: &Observed<'_>) -> Action {
         let is_quiet = lease.is_settled && lease.requested.is_none() && lease.unchanged < QUIET_RENEWAL;
         return if is_quiet { Action::Keep } else { Action::Write };
     }
-    if lease.holder.is_empty() || lease.unchanged >= TAKEOVER_LIMIT {
+    let takeover_limit = if lease.is_starved { STARVED_TAKEOVER_LIMIT } else { TAKEOVER_LIMIT };
+    if lease.holder.is_empty() || lease.unchanged >= takeover_limit {
         return Action::Write;
     }
     if !lease.verdict.is_in_doubt() {
@@ -75,7 +80,20 @@ mod tests {
         let unchanged = Duration::from_millis(unchanged_ms);
         let requested = requested_ms.map(Duration::from_millis);
         let is_settled = holder == "10.0.0.1";
-        decide("10.0.0.1", &Observed { holder, unchanged, requested, is_settled, verdict })
+        decide("10.0.0.1", &Observed { holder, unchanged, requested, is_settled, verdict, is_starved: false })
+    }
+
+    #[test]
+    fn starved_standby_waits_longer_for_a_holder_that_responds() {
+        let action = |unchanged, is_starved| {
+            let verdict = Verdict::Reachable;
+            let lease =
+                Observed { holder: "10.0.0.2", unchanged, requested: None, is_settled: false, verdict, is_starved };
+            decide("10.0.0.1", &lease)
+        };
+        assert_eq!(action(TAKEOVER_LIMIT, false), Action::Write);
+        assert_eq!(action(TAKEOVER_LIMIT, true), Action::Wait);
+        assert_eq!(action(STARVED_TAKEOVER_LIMIT, true), Action::Write);
     }
 
     #[test]

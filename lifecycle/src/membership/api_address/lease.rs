@@ -1,10 +1,11 @@
 //! The Lease of the API's address: reads it, and executes what `decision.rs` decides.
 
 use super::complaints::{self, Verdict};
-use super::decision::{ACCEPT_TIMEOUT, Action, DURATION, Observed, QUIET_RENEWAL, decide, is_own};
+use super::decision::{ACCEPT_TIMEOUT, Action, DURATION, HOLD_LIMIT, Observed, QUIET_RENEWAL, decide, is_own};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
 use anyhow::Context;
+use kubus_client::internal::starvation::{is_starved, stretch};
 use kubus_client::{Bus, BusError};
 use kubus_proto::internal::json::text;
 use kubus_proto::request::Method;
@@ -39,7 +40,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(2);
 const DECLINE_TIME: Duration = Duration::from_secs(600);
 
 pub async fn accepts(address: SocketAddr) -> bool {
-    matches!(timeout(ACCEPT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
+    matches!(timeout(stretch(ACCEPT_TIMEOUT), TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 pub struct Candidate {
@@ -106,9 +107,10 @@ impl Candidate {
                     }
                     interval = self.act(verdict, began, renewed).await;
                 }
-                sleep_until(began + RETRY_INTERVAL).await;
+                sleep_until(began + stretch(RETRY_INTERVAL)).await;
                 let mut verdicts = verdict.subscribe();
-                _ = timeout_at(began + interval, verdicts.wait_for(|verdict| verdict.is_in_doubt())).await;
+                let due = began + stretch(interval).min(QUIET_RENEWAL);
+                _ = timeout_at(due, verdicts.wait_for(|verdict| verdict.is_in_doubt())).await;
             }
         };
         tokio::join!(probes, rounds);
@@ -122,6 +124,7 @@ impl Candidate {
             requested: self.requested.map(|at| at.elapsed()),
             is_settled: renewed.borrow().is_some() && !complaints::exist(&self.lease),
             verdict,
+            is_starved: is_starved(),
         };
         match decide(&self.identity, &observed) {
             Action::Keep => {
@@ -212,7 +215,8 @@ impl Candidate {
     }
 
     async fn read(&mut self) -> anyhow::Result<()> {
-        let bus = self.bus.with_deadline(if self.failed_reads < SHORT_READS { DURATION } else { REQUEST_TIMEOUT });
+        let deadline = if self.failed_reads < SHORT_READS { DURATION } else { REQUEST_TIMEOUT };
+        let bus = self.bus.with_deadline(stretch(deadline).min(HOLD_LIMIT));
         self.failed_reads = self.failed_reads.saturating_add(1);
         let lease = match bus.request_ok(ApiRequest::new(Method::Get, format!("{LEASES}/{NAME}"))).await {
             Err(BusError::Api(error)) if error.reason == Reason::NotFound => Value::Null,
@@ -245,7 +249,7 @@ impl Candidate {
         let lease =
             json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
         let request = ApiRequest { body: codec::encode(&lease)?.into(), ..request };
-        let body = self.bus.with_deadline(REQUEST_TIMEOUT).request_ok(request).await?;
+        let body = self.bus.with_deadline(stretch(REQUEST_TIMEOUT).min(HOLD_LIMIT)).request_ok(request).await?;
         self.remember(codec::decode(&body).context("the Lease cannot be decoded")?);
         Ok(())
     }

@@ -16,6 +16,7 @@ use crate::progress::step;
 use anyhow::{Context, ensure};
 use decision::{ACCEPT_TIMEOUT, HOLD_LIMIT};
 use futures::future::join_all;
+use kubus_client::internal::starvation::stretch;
 use kubus_client::{Bus, Credentials};
 use kubus_host::internal::arp::Interface;
 use lease::{Candidate, RETRY_INTERVAL};
@@ -161,7 +162,7 @@ impl Holder<'_> {
         let mut renewed = self.renewed.clone();
         while renewed.changed().await.is_ok() {
             // The response to an older renewal may have waited while this process was frozen.
-            if renewed.borrow().is_none_or(|sent| sent.elapsed() > LIFETIME) {
+            if renewed.borrow().is_none_or(|sent| sent.elapsed() > stretch(LIFETIME).min(HOLD_LIMIT)) {
                 continue;
             }
             eprintln!("Holding the API address {} on {}", self.ip, self.interface.name);
@@ -187,20 +188,18 @@ impl Holder<'_> {
         let mut renewed = self.renewed.clone();
         loop {
             let Some(sent) = *renewed.borrow_and_update() else { return "another host has the Lease" };
-            let expiry = async {
-                tokio::time::sleep_until(sent + ISOLATION_LIMIT - ACCEPT_TIMEOUT).await;
-                while sent.elapsed() < HOLD_LIMIT {
-                    // A refused connection ends the probe at once, and a new leader may yet accept the renewal.
-                    if !tokio::join!(self.reaches_majority(), sleep(ACCEPT_TIMEOUT)).0 {
-                        return "the Lease could not be renewed, and most control planes cannot be reached";
-                    }
-                }
-                "the Lease could not be renewed"
+            let isolation = async {
+                tokio::time::sleep_until(sent + stretch(ISOLATION_LIMIT - ACCEPT_TIMEOUT)).await;
+                // A refused connection ends the probe at once, and a new leader may yet accept the renewal.
+                while tokio::join!(self.reaches_majority(), sleep(stretch(ACCEPT_TIMEOUT))).0 {}
+                "the Lease could not be renewed, and most control planes cannot be reached"
             };
+            // Not stretched, since the standbys rely on it.
+            let expiry = timeout_at(sent + HOLD_LIMIT, isolation);
             tokio::select! {
                 biased;
                 Ok(()) = renewed.changed() => {}
-                reason = expiry => return reason,
+                reason = expiry => return reason.unwrap_or("the Lease could not be renewed"),
             }
         }
     }
