@@ -27,6 +27,11 @@ pub fn within<T: Send + 'static>(
     }))
 }
 
+/// Runs `work` in a network namespace, and waits for it. Needs root.
+pub fn inside<T: Send + 'static>(network: &Path, work: impl FnOnce() -> T + Send + 'static) -> T {
+    within(network, work).expect("the namespace exists").join().expect("no panic").expect("the namespace is entered")
+}
+
 /// One request.
 #[derive(Clone, Debug)]
 pub struct Outcome {

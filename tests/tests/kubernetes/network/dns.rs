@@ -1,11 +1,12 @@
 //! The scenario for DNS: the `resolv.conf` of each policy, and the response to each type of query for each kind of name.
 
 use super::Observations;
-use super::probe::{DEADLINE, inside};
+use super::probe::DEADLINE;
 use super::site::{SERVICES, Site};
 use hickory_proto::op::{Edns, Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
+use kubus_tests::traffic::inside;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};

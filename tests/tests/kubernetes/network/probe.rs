@@ -1,6 +1,6 @@
 //! Clients that keep their sockets, and servers that respond with their name.
 
-use kubus_tests::traffic::within;
+use kubus_tests::traffic::inside;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -16,11 +16,6 @@ pub const UNSETTLED: &str = "still";
 pub const NONE: &str = "none";
 /// How long one attempt waits.
 const ATTEMPT: Duration = Duration::from_millis(300);
-
-/// Runs `work` in a network namespace.
-pub fn inside<T: Send + 'static>(network: &Path, work: impl FnOnce() -> T + Send + 'static) -> T {
-    within(network, work).expect("the namespace exists").join().expect("no panic").expect("the namespace is entered")
-}
 
 /// Responds to every byte with `name`, over UDP and TCP, until the test ends.
 pub fn serve(network: &Path, name: u8) {
