@@ -35,6 +35,7 @@ mod leftovers;
 mod liveness;
 mod neighbours;
 mod network;
+mod network_handshakes;
 mod network_policies;
 mod node_agent;
 mod nodes;

@@ -1,5 +1,5 @@
-//! Deletes stale UDP conntrack entries. A client that keeps sending from one port would otherwise keep reaching a
-//! removed backend. Connections of other protocols close by themselves.
+//! Deletes stale conntrack entries. A client that keeps sending from one port would otherwise keep reaching a removed
+//! backend. Established TCP and SCTP connections are left to close by themselves.
 
 use super::netfilter;
 use kubus_host::internal::netlink::{attribute, attributes, next_message};
@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 /// node's addresses in a destination, and for any address at all in a backend.
 pub type Backends = BTreeMap<SocketAddr, BTreeSet<SocketAddr>>;
 
-/// Constants of `linux/netlink.h`, `linux/netfilter/nfnetlink.h` and `nfnetlink_conntrack.h`.
+/// Constants of `linux/netlink.h`, `linux/netfilter/nfnetlink.h`, `nfnetlink_conntrack.h` and `nf_conntrack_common.h`.
 mod number {
     pub const LIST: u16 = 0x101;
     pub const DELETE: u16 = 0x102;
@@ -24,6 +24,10 @@ mod number {
     pub const NESTED: u16 = 0x8000;
     pub const ORIGINAL: u16 = 1;
     pub const REPLY: u16 = 2;
+    pub const STATUS: u16 = 3;
+    pub const STATUS_MASK: u16 = 26;
+    pub const SEEN_REPLY: u32 = 1 << 1;
+    pub const DESTINATION_NAT: u32 = 1 << 5;
     pub const UDP: u8 = 17;
     pub const IPV4: u8 = 2;
     pub const IPV6: u8 = 10;
@@ -32,7 +36,10 @@ mod number {
 /// Longest batch of messages that the kernel sends.
 const BUFFER: usize = 1 << 16;
 
-/// A UDP conntrack entry.
+/// The status bits that tell a translated flow without a reply.
+const UNANSWERED_MASK: u32 = number::DESTINATION_NAT | number::SEEN_REPLY;
+
+/// A conntrack entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Flow {
     /// The original tuple as an attribute, which identifies the entry.
@@ -41,35 +48,90 @@ struct Flow {
     to: SocketAddr,
     /// Source of the replies, that is, the backend.
     reply_from: SocketAddr,
+    protocol: u8,
+    status: u32,
 }
 
-/// Deletes the entries for destinations in `wanted` whose backend is not listed there. `own_address` is that of a
+impl Flow {
+    /// Whether it is a handshake that a NAT rule has led to a backend, which has not answered.
+    fn is_unanswered(&self) -> bool {
+        self.protocol != number::UDP && self.status & UNANSWERED_MASK == number::DESTINATION_NAT
+    }
+}
+
+/// The entries of handshakes that some backends had not answered at one time.
+pub struct Handshakes {
+    family: u8,
+    /// The backend of each entry, by its name.
+    backends: BTreeMap<Vec<u8>, SocketAddr>,
+}
+
+impl Handshakes {
+    /// Finds those with one of `backends`, which are all of one IP family. Blocks.
+    pub fn find(backends: &BTreeSet<SocketAddr>) -> io::Result<Self> {
+        let family = family(backends);
+        let flows = list_unanswered(&mut netfilter::open()?, family)?;
+        let found = flows.into_iter().filter(|flow| backends.contains(&flow.reply_from));
+        Ok(Self { family, backends: found.map(|flow| (flow.name, flow.reply_from)).collect() })
+    }
+
+    /// Deletes those that still have no answer, and returns their number. Blocks.
+    pub fn delete_unanswered(self) -> io::Result<usize> {
+        if self.backends.is_empty() {
+            return Ok(0);
+        }
+        let mut socket = netfilter::open()?;
+        let mut flows = list_unanswered(&mut socket, self.family)?;
+        flows.retain(|flow| self.backends.get(&flow.name) == Some(&flow.reply_from));
+        delete(&mut socket, self.family, &flows)
+    }
+}
+
+fn list_unanswered(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
+    let filter = [
+        attribute(number::STATUS, &number::DESTINATION_NAT.to_be_bytes()),
+        attribute(number::STATUS_MASK, &UNANSWERED_MASK.to_be_bytes()),
+    ];
+    // Older kernels ignore the filter.
+    list(socket, family, &filter.concat(), Flow::is_unanswered)
+}
+
+/// Deletes the UDP entries for destinations in `wanted` whose backend is not listed there. `own_address` is that of a
 /// node that has its own. Returns their number. Blocks.
 pub fn delete_stale(wanted: &Backends, own_address: Option<Ipv4Addr>) -> io::Result<usize> {
     let interfaces =
         nix::ifaddrs::getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
     let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect_by_insert();
     let mut socket = netfilter::open()?;
-    let family = if wanted.keys().any(SocketAddr::is_ipv6) { number::IPV6 } else { number::IPV4 };
-    let stale: Vec<Flow> =
-        list(&mut socket, family)?.into_iter().filter(|flow| is_stale(flow, wanted, &local)).collect();
-    for flow in &stale {
+    let family = family(wanted.keys());
+    let stale = list(&mut socket, family, &[], |flow| is_stale(flow, wanted, &local))?;
+    delete(&mut socket, family, &stale)
+}
+
+fn family<'a>(addresses: impl IntoIterator<Item = &'a SocketAddr>) -> u8 {
+    if addresses.into_iter().any(SocketAddr::is_ipv6) { number::IPV6 } else { number::IPV4 }
+}
+
+fn delete(socket: &mut Socket, family: u8, flows: &[Flow]) -> io::Result<usize> {
+    for flow in flows {
         socket.write_all(&netfilter::request(number::DELETE, number::ACKNOWLEDGE, family, &flow.name))?;
         // Ignore the result: the entry may have expired.
         let _ = socket.read(&mut [0; 1_024])?;
     }
-    Ok(stale.len())
+    Ok(flows.len())
 }
 
 fn is_stale(flow: &Flow, wanted: &Backends, local: &BTreeSet<IpAddr>) -> bool {
     let any_address = |end: SocketAddr| SocketAddr::from((Ipv4Addr::UNSPECIFIED, end.port()));
     let is_local = flow.to.ip().is_loopback() || local.contains(&flow.to.ip());
     let backends = wanted.get(&flow.to).or_else(|| wanted.get(&any_address(flow.to)).filter(|_| is_local));
+    let backends = backends.filter(|_| flow.protocol == number::UDP);
     backends.is_some_and(|valid| !valid.contains(&flow.reply_from) && !valid.contains(&any_address(flow.reply_from)))
 }
 
-fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
-    socket.write_all(&netfilter::request(number::LIST, number::DUMP, family, &[]))?;
+/// The entries that pass both the kernel's `filter` and `is_wanted`.
+fn list(socket: &mut Socket, family: u8, filter: &[u8], is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
+    socket.write_all(&netfilter::request(number::LIST, number::DUMP, family, filter))?;
     let (mut buffer, mut flows) = (vec![0; BUFFER], Vec::new());
     loop {
         let length = socket.read(&mut buffer)?;
@@ -78,29 +140,28 @@ fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
             match kind {
                 number::DONE => return Ok(flows),
                 number::ERROR => return Err(io::Error::other("the kernel rejected the conntrack dump request")),
-                _ => flows.extend(content.get(netfilter::HEADER_BYTES..).and_then(flow)),
+                _ => flows.extend(content.get(netfilter::HEADER_BYTES..).and_then(flow).filter(&is_wanted)),
             }
             rest = after;
         }
     }
 }
 
-/// Parses a conntrack entry's attributes; `None` unless it is UDP.
+/// Parses a conntrack entry's attributes; `None` if its protocol has no ports.
 fn flow(bytes: &[u8]) -> Option<Flow> {
     let all = attributes(bytes);
     let (original, reply) = (all.get(&number::ORIGINAL)?, all.get(&number::REPLY)?);
-    let [_, to] = ends(original)?;
-    let [reply_from, _] = ends(reply)?;
-    Some(Flow { name: attribute(number::ORIGINAL | number::NESTED, original), to, reply_from })
+    let (protocol, [_, to]) = ends(original)?;
+    let (_, [reply_from, _]) = ends(reply)?;
+    let status = u32::from_be_bytes((*all.get(&number::STATUS)?).try_into().ok()?);
+    Some(Flow { name: attribute(number::ORIGINAL | number::NESTED, original), to, reply_from, protocol, status })
 }
 
-/// Source and destination of a UDP tuple; `None` for other protocols.
-fn ends(tuple: &[u8]) -> Option<[SocketAddr; 2]> {
+/// Protocol, source and destination of a tuple.
+fn ends(tuple: &[u8]) -> Option<(u8, [SocketAddr; 2])> {
     let parts = attributes(tuple);
     let (addresses, ports) = (attributes(parts.get(&1)?), attributes(parts.get(&2)?));
-    if *ports.get(&1)?.first()? != number::UDP {
-        return None;
-    }
+    let protocol = *ports.get(&1)?.first()?;
     // IPv4 addresses are attributes 1 and 2, IPv6 addresses 3 and 4.
     let address = |number: u16| match addresses.get(&number) {
         Some(bytes) => Some(IpAddr::from(Ipv4Addr::from(<[u8; 4]>::try_from(*bytes).ok()?))),
@@ -110,7 +171,7 @@ fn ends(tuple: &[u8]) -> Option<[SocketAddr; 2]> {
         let port: [u8; 2] = ports.get(&port)?.get(..2)?.try_into().ok()?;
         Some(SocketAddr::new(address(number)?, u16::from_be_bytes(port)))
     };
-    Some([end(1, 2)?, end(2, 3)?])
+    Some((protocol, [end(1, 2)?, end(2, 3)?]))
 }
 
 #[cfg(test)]
@@ -148,7 +209,7 @@ mod tests {
             // It was sent before anybody was behind the service.
             (17, "10.96.0.7:53", "10.96.0.7:53", Some(true)),
             (17, "10.96.0.8:53", "10.0.0.2:53", Some(false)),
-            (6, "10.96.0.7:53", "10.0.0.2:53", None),
+            (6, "10.96.0.7:53", "10.0.0.2:53", Some(false)),
             (17, "192.0.2.1:30053", "10.0.0.1:53", Some(false)),
             (17, "192.0.2.1:30053", "10.0.0.2:53", Some(true)),
             (17, "192.0.2.1:30053", "192.0.2.1:30053", Some(true)),
@@ -162,10 +223,22 @@ mod tests {
         ] {
             let client = if to.starts_with('[') { "[fd00::9]:4000" } else { "10.0.0.9:4000" };
             let name = tuple(1, protocol, client, to);
-            let bytes = [name.clone(), tuple(2, protocol, reply_from, client)].concat();
+            let bytes = [name.clone(), tuple(2, protocol, reply_from, client), attribute(3, &[0; 4])].concat();
             let found = flow(&bytes);
             assert_eq!(found.as_ref().map(|flow| is_stale(flow, &wanted, &local)), expected, "{to} {reply_from}");
             assert!(found.is_none_or(|flow| flow.name == name));
+        }
+    }
+
+    #[test]
+    fn only_translated_handshakes_without_a_reply_are_unanswered() {
+        let client = "10.0.0.9:4000";
+        for (protocol, status, expected) in
+            [(6, 0x1a8_u32, true), (132, 0x1a8, true), (6, 0x1aa, false), (6, 0x188, false), (17, 0x1a8, false)]
+        {
+            let original = tuple(1, protocol, client, "10.96.0.7:80");
+            let bytes = [original, tuple(2, protocol, "10.0.0.1:80", client), attribute(3, &status.to_be_bytes())];
+            assert_eq!(flow(&bytes.concat()).expect("a flow").is_unanswered(), expected, "{protocol} {status:x}");
         }
     }
 

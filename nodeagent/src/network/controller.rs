@@ -8,6 +8,7 @@ use super::content::Content;
 use super::dns::DnsState;
 use super::draining::Drains;
 use super::exposure::EXCLUDED_LABEL;
+use super::handshakes::Sweeper;
 use super::host::{self, CHECK, DOCKER_BRIDGE, enable_hairpin};
 use super::listeners::Listeners;
 use super::local_ports::LocalPorts;
@@ -66,6 +67,7 @@ struct Controller {
     name: String,
     cache: Cache,
     service_sync: ServiceSync,
+    sweeper: Sweeper,
     table: Table,
     /// Whether the table is loaded in the kernel.
     is_loaded: bool,
@@ -104,6 +106,7 @@ pub(super) async fn run(
         local_links: BTreeSet::new(),
         narrow_mtu: None,
         service_sync: ServiceSync::new(names),
+        sweeper: Sweeper::start(),
         cache: Cache { services: known, addresses: config.node_ip.parse().into_iter().collect(), ..Cache::default() },
         table: Table::default(),
         is_loaded: false,
@@ -340,6 +343,7 @@ impl Controller {
             changed.extend(udp::dns(self.dns_address, &Listeners::read().ports()));
         }
         delete_stale_flows(changed, self.own_address.as_ref().map(|own| own.address));
+        self.sweeper.add(self.service_sync.streams.take_removed());
         retry_at
     }
 

@@ -56,6 +56,14 @@ pub(super) struct Port {
     pub serving: BTreeSet<SocketAddr>,
 }
 
+impl Port {
+    /// The backends that new TCP or SCTP connections may reach, some of them more than once.
+    pub fn stream_backends(&self) -> impl Iterator<Item = SocketAddr> {
+        let all = self.cluster_backends.iter().chain(&self.frontend.backends).chain(&self.frontend.external_backends);
+        all.filter(|_| self.frontend.protocol != Protocol::Udp).copied().map(SocketAddr::from)
+    }
+}
+
 impl From<Frontend> for Port {
     fn from(frontend: Frontend) -> Self {
         let serving = frontend.backends.iter().copied().map(SocketAddr::from).collect();

@@ -17,6 +17,7 @@ mod draining;
 pub(crate) mod exposure;
 mod firewall;
 pub mod frontend;
+mod handshakes;
 pub mod health;
 mod host;
 mod host_ports;

@@ -6,6 +6,7 @@ use super::cache::{Cache, Key, Served};
 use super::clashes::Clashes;
 use super::dns::DnsState;
 use super::frontend::Port;
+use super::handshakes::StreamBackends;
 use super::health::{Health, HealthPorts};
 use super::listeners::Listeners;
 use super::protocol::Protocol;
@@ -24,6 +25,7 @@ pub struct ServiceSync {
     health_ports: HealthPorts,
     /// The backends of UDP Services.
     pub datagrams: UdpBackends,
+    pub streams: StreamBackends,
     /// The externally reachable ports of each Service, which may conflict with those of `host`.
     outward: BTreeMap<Key, BTreeSet<(Protocol, u16)>>,
     host: HostPorts,
@@ -41,6 +43,7 @@ impl ServiceSync {
             health: BTreeMap::new(),
             health_ports: HealthPorts::default(),
             datagrams: UdpBackends::default(),
+            streams: StreamBackends::default(),
             outward: BTreeMap::new(),
             host: HostPorts::default(),
             listeners: Listeners::default(),
@@ -105,6 +108,7 @@ impl ServiceSync {
             table.set(Part::Service(key.clone()), &content);
             self.clashes.set(&key, &ports, &self.listeners, cache);
             self.datagrams.set(&key, &ports, &self.host);
+            self.streams.set(&key, ports.iter().flat_map(Port::stream_backends).collect_by_insert());
             self.names.set(key.clone(), names);
             let before = self.health.remove(&key).unwrap_or_default();
             health_changed |= before != health;

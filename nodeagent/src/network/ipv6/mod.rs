@@ -9,6 +9,7 @@ pub mod services;
 use super::access::{Access, LOCAL_LINKS};
 use super::cache::{Joined, Key, follow};
 use super::controller::delete_stale_flows;
+use super::handshakes::{StreamBackends, Sweeper};
 use super::host::{CHECK, HostError, allow_ipv6, has_table, local_links, table};
 use super::policy::{self, PolicyChains};
 use super::ruleset::Ruleset;
@@ -207,6 +208,8 @@ async fn run(
     let mut synced = [false; 4];
     let (mut loaded, mut due) = (String::new(), None);
     let mut datagrams = UdpBackends::default();
+    let mut streams = StreamBackends::default();
+    let sweeper = Sweeper::start();
     let (mut check, mut ruleset) = (tokio::time::interval(CHECK), Ruleset::default());
     let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
     loop {
@@ -269,6 +272,8 @@ async fn run(
                             // One key for all Services, since there are few.
                             datagrams.set_backends(&Key::default(), services::datagrams(&wanted.ports));
                             delete_stale_flows(datagrams.take_changed(), None);
+                            streams.set(&Key::default(), services::streams(&wanted.ports));
+                            sweeper.add(streams.take_removed());
                         }
                         Err(_) => {
                             loaded.clear();

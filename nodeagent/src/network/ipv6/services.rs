@@ -5,6 +5,7 @@ use crate::network::protocol::Protocol;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kubus_proto::endpoints::Endpoints;
+use std::collections::BTreeSet;
 use std::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 
 /// One port of a service at its address.
@@ -68,6 +69,12 @@ pub fn datagrams(ports: &[Port]) -> Backends {
         (SocketAddr::from((port.address, port.number)), backends.collect())
     };
     taking.map(led).collect()
+}
+
+/// The backends of the TCP and SCTP ports among these.
+pub(super) fn streams(ports: &[Port]) -> BTreeSet<SocketAddr> {
+    let streams = ports.iter().filter(|port| port.protocol != Protocol::Udp);
+    streams.flat_map(|port| &port.backends).copied().map(SocketAddr::from).collect()
 }
 
 #[cfg(test)]
