@@ -39,6 +39,14 @@ const BUFFER: usize = 1 << 16;
 /// The status bits that tell a translated flow without a reply.
 const UNANSWERED_MASK: u32 = number::DESTINATION_NAT | number::SEEN_REPLY;
 
+/// The protocols whose entries a search parses. A busy host has very many of the others.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocols {
+    Udp,
+    /// TCP and SCTP.
+    Streams,
+}
+
 /// A conntrack entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Flow {
@@ -48,14 +56,13 @@ struct Flow {
     to: SocketAddr,
     /// Source of the replies, that is, the backend.
     reply_from: SocketAddr,
-    protocol: u8,
     status: u32,
 }
 
 impl Flow {
     /// Whether it is a handshake that a NAT rule has led to a backend, which has not answered.
     fn is_unanswered(&self) -> bool {
-        self.protocol != number::UDP && self.status & UNANSWERED_MASK == number::DESTINATION_NAT
+        self.status & UNANSWERED_MASK == number::DESTINATION_NAT
     }
 }
 
@@ -93,7 +100,7 @@ fn list_unanswered(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
         attribute(number::STATUS_MASK, &UNANSWERED_MASK.to_be_bytes()),
     ];
     // Older kernels ignore the filter.
-    list(socket, family, &filter.concat(), Flow::is_unanswered)
+    list(socket, family, Protocols::Streams, &filter.concat(), Flow::is_unanswered)
 }
 
 /// Deletes the UDP entries for destinations in `wanted` whose backend is not listed there. `own_address` is that of a
@@ -104,7 +111,7 @@ pub fn delete_stale(wanted: &Backends, own_address: Option<Ipv4Addr>) -> io::Res
     let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect_by_insert();
     let mut socket = netfilter::open()?;
     let family = family(wanted.keys());
-    let stale = list(&mut socket, family, &[], |flow| is_stale(flow, wanted, &local))?;
+    let stale = list(&mut socket, family, Protocols::Udp, &[], |flow| is_stale(flow, wanted, &local))?;
     delete(&mut socket, family, &stale)
 }
 
@@ -125,12 +132,17 @@ fn is_stale(flow: &Flow, wanted: &Backends, local: &BTreeSet<IpAddr>) -> bool {
     let any_address = |end: SocketAddr| SocketAddr::from((Ipv4Addr::UNSPECIFIED, end.port()));
     let is_local = flow.to.ip().is_loopback() || local.contains(&flow.to.ip());
     let backends = wanted.get(&flow.to).or_else(|| wanted.get(&any_address(flow.to)).filter(|_| is_local));
-    let backends = backends.filter(|_| flow.protocol == number::UDP);
     backends.is_some_and(|valid| !valid.contains(&flow.reply_from) && !valid.contains(&any_address(flow.reply_from)))
 }
 
 /// The entries that pass both the kernel's `filter` and `is_wanted`.
-fn list(socket: &mut Socket, family: u8, filter: &[u8], is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
+fn list(
+    socket: &mut Socket,
+    family: u8,
+    protocols: Protocols,
+    filter: &[u8],
+    is_wanted: impl Fn(&Flow) -> bool,
+) -> io::Result<Vec<Flow>> {
     socket.write_all(&netfilter::request(number::LIST, number::DUMP, family, filter))?;
     let (mut buffer, mut flows) = (vec![0; BUFFER], Vec::new());
     loop {
@@ -140,28 +152,34 @@ fn list(socket: &mut Socket, family: u8, filter: &[u8], is_wanted: impl Fn(&Flow
             match kind {
                 number::DONE => return Ok(flows),
                 number::ERROR => return Err(io::Error::other("the kernel rejected the conntrack dump request")),
-                _ => flows.extend(content.get(netfilter::HEADER_BYTES..).and_then(flow).filter(&is_wanted)),
+                _ => {
+                    let parsed = content.get(netfilter::HEADER_BYTES..).and_then(|bytes| flow(bytes, protocols));
+                    flows.extend(parsed.filter(&is_wanted));
+                }
             }
             rest = after;
         }
     }
 }
 
-/// Parses a conntrack entry's attributes; `None` if its protocol has no ports.
-fn flow(bytes: &[u8]) -> Option<Flow> {
+/// Parses a conntrack entry's attributes; `None` unless it is of one of `protocols`.
+fn flow(bytes: &[u8], protocols: Protocols) -> Option<Flow> {
     let all = attributes(bytes);
     let (original, reply) = (all.get(&number::ORIGINAL)?, all.get(&number::REPLY)?);
-    let (protocol, [_, to]) = ends(original)?;
-    let (_, [reply_from, _]) = ends(reply)?;
+    let [_, to] = ends(original, protocols)?;
+    let [reply_from, _] = ends(reply, protocols)?;
     let status = u32::from_be_bytes((*all.get(&number::STATUS)?).try_into().ok()?);
-    Some(Flow { name: attribute(number::ORIGINAL | number::NESTED, original), to, reply_from, protocol, status })
+    Some(Flow { name: attribute(number::ORIGINAL | number::NESTED, original), to, reply_from, status })
 }
 
-/// Protocol, source and destination of a tuple.
-fn ends(tuple: &[u8]) -> Option<(u8, [SocketAddr; 2])> {
+/// Source and destination of a tuple; `None` for other protocols.
+fn ends(tuple: &[u8], protocols: Protocols) -> Option<[SocketAddr; 2]> {
     let parts = attributes(tuple);
     let (addresses, ports) = (attributes(parts.get(&1)?), attributes(parts.get(&2)?));
-    let protocol = *ports.get(&1)?.first()?;
+    let is_udp = *ports.get(&1)?.first()? == number::UDP;
+    if is_udp != (protocols == Protocols::Udp) {
+        return None;
+    }
     // IPv4 addresses are attributes 1 and 2, IPv6 addresses 3 and 4.
     let address = |number: u16| match addresses.get(&number) {
         Some(bytes) => Some(IpAddr::from(Ipv4Addr::from(<[u8; 4]>::try_from(*bytes).ok()?))),
@@ -171,7 +189,7 @@ fn ends(tuple: &[u8]) -> Option<(u8, [SocketAddr; 2])> {
         let port: [u8; 2] = ports.get(&port)?.get(..2)?.try_into().ok()?;
         Some(SocketAddr::new(address(number)?, u16::from_be_bytes(port)))
     };
-    Some((protocol, [end(1, 2)?, end(2, 3)?]))
+    Some([end(1, 2)?, end(2, 3)?])
 }
 
 #[cfg(test)]
@@ -209,7 +227,7 @@ mod tests {
             // It was sent before anybody was behind the service.
             (17, "10.96.0.7:53", "10.96.0.7:53", Some(true)),
             (17, "10.96.0.8:53", "10.0.0.2:53", Some(false)),
-            (6, "10.96.0.7:53", "10.0.0.2:53", Some(false)),
+            (6, "10.96.0.7:53", "10.0.0.2:53", None),
             (17, "192.0.2.1:30053", "10.0.0.1:53", Some(false)),
             (17, "192.0.2.1:30053", "10.0.0.2:53", Some(true)),
             (17, "192.0.2.1:30053", "192.0.2.1:30053", Some(true)),
@@ -224,7 +242,7 @@ mod tests {
             let client = if to.starts_with('[') { "[fd00::9]:4000" } else { "10.0.0.9:4000" };
             let name = tuple(1, protocol, client, to);
             let bytes = [name.clone(), tuple(2, protocol, reply_from, client), attribute(3, &[0; 4])].concat();
-            let found = flow(&bytes);
+            let found = flow(&bytes, Protocols::Udp);
             assert_eq!(found.as_ref().map(|flow| is_stale(flow, &wanted, &local)), expected, "{to} {reply_from}");
             assert!(found.is_none_or(|flow| flow.name == name));
         }
@@ -238,7 +256,9 @@ mod tests {
         {
             let original = tuple(1, protocol, client, "10.96.0.7:80");
             let bytes = [original, tuple(2, protocol, "10.0.0.1:80", client), attribute(3, &status.to_be_bytes())];
-            assert_eq!(flow(&bytes.concat()).expect("a flow").is_unanswered(), expected, "{protocol} {status:x}");
+            let found = flow(&bytes.concat(), Protocols::Streams);
+            assert_eq!(found.is_some(), protocol != 17);
+            assert_eq!(found.is_some_and(|flow| flow.is_unanswered()), expected, "{protocol} {status:x}");
         }
     }
 
@@ -248,7 +268,7 @@ mod tests {
         assert!(next_message(&whole).is_some_and(|(kind, _, rest)| kind == number::LIST && rest.is_empty()));
         for length in 0..whole.len() {
             assert!(next_message(&whole[..length]).is_none());
-            assert!(flow(&whole[..length]).is_none());
+            assert!(flow(&whole[..length], Protocols::Udp).is_none());
         }
     }
 }
