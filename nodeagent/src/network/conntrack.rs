@@ -37,7 +37,7 @@ mod number {
 const BUFFER: usize = 1 << 16;
 
 /// The status bits that tell a translated flow without a reply.
-const UNANSWERED_MASK: u32 = number::DESTINATION_NAT | number::SEEN_REPLY;
+const UNREPLIED_MASK: u32 = number::DESTINATION_NAT | number::SEEN_REPLY;
 
 /// The protocols whose entries a search parses. A busy host has very many of the others.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,13 +60,13 @@ struct Flow {
 }
 
 impl Flow {
-    /// Whether it is a handshake that a NAT rule has led to a backend, which has not answered.
-    fn is_unanswered(&self) -> bool {
-        self.status & UNANSWERED_MASK == number::DESTINATION_NAT
+    /// Whether it is a handshake that a NAT rule has led to a backend, which has not replied.
+    fn is_unreplied(&self) -> bool {
+        self.status & UNREPLIED_MASK == number::DESTINATION_NAT
     }
 }
 
-/// The entries of handshakes that some backends had not answered at one time.
+/// The entries of handshakes that some backends had not replied to at one time.
 pub struct Handshakes {
     family: u8,
     /// The backend of each entry, by its name.
@@ -77,30 +77,30 @@ impl Handshakes {
     /// Finds those with one of `backends`, which are all of one IP family. Blocks.
     pub fn find(backends: &BTreeSet<SocketAddr>) -> io::Result<Self> {
         let family = family(backends);
-        let flows = list_unanswered(&mut netfilter::open()?, family)?;
+        let flows = list_unreplied(&mut netfilter::open()?, family)?;
         let found = flows.into_iter().filter(|flow| backends.contains(&flow.reply_from));
         Ok(Self { family, backends: found.map(|flow| (flow.name, flow.reply_from)).collect() })
     }
 
-    /// Deletes those that still have no answer, and returns their number. Blocks.
-    pub fn delete_unanswered(self) -> io::Result<usize> {
+    /// Deletes those that still have no reply, and returns their number. Blocks.
+    pub fn delete_unreplied(self) -> io::Result<usize> {
         if self.backends.is_empty() {
             return Ok(0);
         }
         let mut socket = netfilter::open()?;
-        let mut flows = list_unanswered(&mut socket, self.family)?;
+        let mut flows = list_unreplied(&mut socket, self.family)?;
         flows.retain(|flow| self.backends.get(&flow.name) == Some(&flow.reply_from));
         delete(&mut socket, self.family, &flows)
     }
 }
 
-fn list_unanswered(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
+fn list_unreplied(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
     let filter = [
         attribute(number::STATUS, &number::DESTINATION_NAT.to_be_bytes()),
-        attribute(number::STATUS_MASK, &UNANSWERED_MASK.to_be_bytes()),
+        attribute(number::STATUS_MASK, &UNREPLIED_MASK.to_be_bytes()),
     ];
     // Older kernels ignore the filter.
-    list(socket, family, Protocols::Streams, &filter.concat(), Flow::is_unanswered)
+    list(socket, family, Protocols::Streams, &filter.concat(), Flow::is_unreplied)
 }
 
 /// Deletes the UDP entries for destinations in `wanted` whose backend is not listed there. `own_address` is that of a
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn only_translated_handshakes_without_a_reply_are_unanswered() {
+    fn only_translated_handshakes_without_a_reply_are_unreplied() {
         let client = "10.0.0.9:4000";
         for (protocol, status, expected) in
             [(6, 0x1a8_u32, true), (132, 0x1a8, true), (6, 0x1aa, false), (6, 0x188, false), (17, 0x1a8, false)]
@@ -258,7 +258,7 @@ mod tests {
             let bytes = [original, tuple(2, protocol, "10.0.0.1:80", client), attribute(3, &status.to_be_bytes())];
             let found = flow(&bytes.concat(), Protocols::Streams);
             assert_eq!(found.is_some(), protocol != 17);
-            assert_eq!(found.is_some_and(|flow| flow.is_unanswered()), expected, "{protocol} {status:x}");
+            assert_eq!(found.is_some_and(|flow| flow.is_unreplied()), expected, "{protocol} {status:x}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Deletes the conntrack entries of handshakes that a removed backend never answered. The kernel keeps each for two
+//! Deletes the conntrack entries of handshakes that a removed backend never replied to. The kernel keeps each for two
 //! minutes, and sends its retransmissions, and every new connection from the same port, to that backend. A busy client
 //! leaves thousands of them while a failed host is still an endpoint.
 
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
-/// How long a removed backend may still answer, because deleting an answered entry would break its connection. It also
+/// How long a removed backend may still reply, because deleting a replied entry would break its connection. It also
 /// spaces the searches of the kernel's table.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -75,8 +75,8 @@ impl Sweeper {
 async fn sweep(removed: BTreeSet<SocketAddr>) -> io::Result<()> {
     let handshakes = spawn_blocking(move || Handshakes::find(&removed)).await??;
     tokio::time::sleep(GRACE).await;
-    let count = spawn_blocking(move || handshakes.delete_unanswered()).await??;
-    tracing::debug!(count, "deleted the conntrack entries of unanswered handshakes");
+    let count = spawn_blocking(move || handshakes.delete_unreplied()).await??;
+    tracing::debug!(count, "deleted the conntrack entries of unreplied handshakes");
     Ok(())
 }
 
