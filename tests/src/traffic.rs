@@ -3,7 +3,7 @@
 use nix::sched::{CloneFlags, setns};
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -30,6 +30,13 @@ pub fn within<T: Send + 'static>(
 /// Runs `work` in a network namespace, and waits for it. Needs root.
 pub fn inside<T: Send + 'static>(network: &Path, work: impl FnOnce() -> T + Send + 'static) -> T {
     within(network, work).expect("the namespace exists").join().expect("no panic").expect("the namespace is entered")
+}
+
+/// The IPv4 address from which this host reaches `destination`. Connecting a UDP socket only looks up the route.
+pub fn source_address(destination: impl ToSocketAddrs) -> IpAddr {
+    let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
+    socket.connect(destination).expect("a route");
+    socket.local_addr().expect("an address").ip()
 }
 
 /// One request.

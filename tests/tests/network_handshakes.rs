@@ -1,10 +1,10 @@
-//! A handshake that a dead endpoint never answered must not tie its source port to that endpoint.
+//! A handshake that a dead endpoint never replied to must not tie its source port to that endpoint.
 
-use kubus_tests::traffic::inside;
+use kubus_tests::traffic::{inside, source_address};
 use kubus_tests::{Cluster, images};
 use serde_json::json;
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -20,7 +20,8 @@ const DROP_HANDSHAKES: &str =
 #[test]
 fn source_port_leaves_a_removed_endpoint_and_open_connections_stay() {
     images::ensure();
-    let cluster = Cluster::up(&["--nodes", "1", "--dual-stack", "--address", &own_address().to_string()]);
+    let own_address = source_address("198.51.100.1:9").to_string();
+    let cluster = Cluster::up(&["--nodes", "1", "--dual-stack", "--address", &own_address]);
     for pod in ["client", "server", "dead"] {
         cluster.run(&format!("kubus run {pod} --image busybox -- sleep 100000"));
     }
@@ -78,11 +79,4 @@ fn connects_from(network: &Path, source_port: u16, server: SocketAddr) -> bool {
     curl.args(["--silent", "--noproxy", "*", "--max-time", "1", "--local-port", &source_port.to_string()]);
     curl.args(["--output", "/dev/null", "--write-out", "%{num_connects}", &format!("http://{server}/")]);
     inside(network, move || curl.output()).expect("curl runs").stdout == b"1"
-}
-
-/// Connecting a UDP socket only looks up the route.
-fn own_address() -> IpAddr {
-    let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
-    socket.connect("198.51.100.1:9").expect("a default route");
-    socket.local_addr().expect("an address").ip()
 }

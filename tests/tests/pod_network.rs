@@ -4,9 +4,9 @@
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::output;
 use kubus_tests::testbed::{Host, Size, Testbed};
+use kubus_tests::traffic::source_address;
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
-use std::net::UdpSocket;
 use std::process::Command;
 
 /// Tells every client the address it has for it, and repeats on another port what it hears.
@@ -84,10 +84,7 @@ fn all_speak(testbed: &Testbed, pods: &[(String, String)], fronts: &[&str]) {
 /// Somebody outside the cluster asks a host's port, and is answered by a pod of that host, which sees him as himself.
 fn outsider_is_seen(testbed: &Testbed, host: &Host, pod: &str, port: &str) {
     let door = format!("{}:{port}", host.address);
-    let way = UdpSocket::bind("0.0.0.0:0").unwrap();
-    // Nothing is sent: the system only says which address it would use.
-    way.connect(&door).unwrap();
-    let expected = format!("{pod} sees {}", way.local_addr().unwrap().ip());
+    let expected = format!("{pod} sees {}", source_address(&door));
     let ask = || output(Command::new("curl").args(["-s", "-m", "3", &format!("http://{door}/cgi-bin/who")]));
     testbed.wait(&expected, || Ok(ask()?.trim() == expected)).unwrap();
 }
