@@ -122,8 +122,8 @@ pub mod internal {
 
     pub mod connection {
         pub use crate::bus::manager::{
-            Dialer, MISSING_ROUTES, Traffic, connect_pinned, current_server, echo_probe, has_path, manage,
-            monitor_path, path_lost, reconnected, reconnects, suspect,
+            Dialer, FULL_PACKET_BYTES, MISSING_ROUTES, Traffic, connect_pinned, current_server, echo_probe, has_path,
+            manage, monitor_path, path_lost, reconnected, reconnects, suspect,
         };
         pub use crate::bus::settings::spread;
     }

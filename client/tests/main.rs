@@ -2,6 +2,7 @@
 
 mod election;
 mod failover;
+mod full_packet;
 mod kube;
 mod refresh;
 mod requests;

@@ -16,6 +16,7 @@ use crate::encryption::Keyring;
 use crate::quota::Budget;
 use bytes::Bytes;
 use futures::StreamExt;
+use kubus_client::internal::connection::FULL_PACKET_BYTES;
 use kubus_proto::subject;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
@@ -28,7 +29,7 @@ use tokio::time::Instant;
 /// Maximum number of requests handled concurrently. Others wait in the subscription.
 const CONCURRENT: usize = 256;
 /// Makes the response to an introduction fill an Ethernet packet. A link that drops those is of no use.
-const PADDING: [u8; 1_500] = [0; 1_500];
+const PADDING: [u8; FULL_PACKET_BYTES] = [0; FULL_PACKET_BYTES];
 /// The start of the error for an RPC that a member does not know. It is the same in every release.
 pub(super) const UNKNOWN_REQUEST: &str = "unknown request";
 

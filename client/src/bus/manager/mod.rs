@@ -12,7 +12,7 @@ mod probe;
 mod step;
 
 pub use flow::Traffic;
-pub use probe::echo_probe;
+pub use probe::{FULL_PACKET_BYTES, echo_probe};
 
 use super::settings::{Kind, Settings};
 use super::transport::Transport;

@@ -14,8 +14,10 @@ use std::time::Duration;
 
 /// MessagePack's `false`, so a probe is no request. The leader echoes it; earlier releases respond with 400.
 const MARKER: u8 = 0xc2;
-/// Larger than an Ethernet frame, so that it does not cross an MTU black hole.
-static LARGE_PROBE: [u8; 2_048] = [MARKER; 2_048];
+/// A message of this size fills an Ethernet packet, and so does not cross an MTU black hole. A NATS server with TLS sends
+/// the first 512 bytes separately.
+pub const FULL_PACKET_BYTES: usize = 2_048;
+static LARGE_PROBE: [u8; FULL_PACKET_BYTES] = [MARKER; FULL_PACKET_BYTES];
 /// Publishing blocks while the connection's queue is full.
 const PUBLISH_TIMEOUT: Duration = Duration::from_millis(50);
 
