@@ -4,6 +4,7 @@ use super::machine::Machine;
 use super::policy::{Policy, Reach};
 use super::probe::Prober;
 use super::step::{Action, Event, Facts, Reason};
+use super::test_connection::TestConnection;
 use super::{Dialer, MISSING_ROUTES, Signals};
 use crate::bus::Link;
 use crate::bus::dial::Connection;
@@ -24,16 +25,12 @@ use tokio::time::{Instant, timeout};
 const GREETING_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a test waits for the leader, in addition to the time that its handshake took.
 const TEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The probes of one test. Nodes and starved processes send only one, since more would add to an overload.
+const TEST_PROBES: u32 = 4;
 /// How often the list of servers is read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 /// The same while the connection is being probed in vain.
 const URGENT_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A connection for tests. It stays open between them, so that a long outage costs each server one handshake.
-struct TestConnection {
-    prober: Prober,
-    timeout: Duration,
-}
 
 struct TestResult {
     server: String,
@@ -166,6 +163,7 @@ impl Executor {
         let dialer = self.dialer.clone();
         let identity = self.identity.clone();
         let goal = self.policy.goal;
+        let probes = if self.policy.is_node || starvation::is_starved() { 1 } else { TEST_PROBES };
         let started = self.started;
         let test = async move {
             let mut result = TestResult { server, reach: Reach::Nothing, round_trip: Duration::ZERO, connection: open };
@@ -183,7 +181,7 @@ impl Executor {
             }
             result.round_trip = began.elapsed();
             if let Some(connection) = &mut result.connection {
-                (result.reach, result.round_trip) = connection.test(goal, started).await;
+                (result.reach, result.round_trip) = connection.test(goal, probes, started).await;
             }
             if result.reach == Reach::Nothing {
                 // The server may only be slow, and then a new handshake would make it slower.
@@ -195,26 +193,6 @@ impl Executor {
             result
         };
         self.tests.push(test.boxed());
-    }
-}
-
-impl TestConnection {
-    /// Returns how far a message gets, and its round-trip time. `started` is the origin of the probes' times.
-    async fn test(&mut self, goal: Reach, started: Instant) -> (Reach, Duration) {
-        let now = started.elapsed();
-        self.prober.ping(now).await;
-        if goal == Reach::Leader {
-            self.prober.probe(true, now).await;
-        }
-        let deadline = started + now + self.timeout;
-        let mut result = (Reach::Nothing, Duration::ZERO);
-        while result.0 < goal {
-            let Ok(Some((from, sent))) = tokio::time::timeout_at(deadline, self.prober.response()).await else { break };
-            if sent == now {
-                result = (from, started.elapsed().saturating_sub(now));
-            }
-        }
-        result
     }
 }
 

@@ -10,6 +10,7 @@ mod machine;
 pub(super) mod policy;
 mod probe;
 mod step;
+mod test_connection;
 
 pub use flow::Traffic;
 pub use probe::{FULL_PACKET_BYTES, echo_probe};
