@@ -9,6 +9,7 @@ use super::wire::rpc;
 use crate::store::StoreError;
 use kubus_client::internal::starvation::stretch;
 use openraft::LinearizerOption;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -18,6 +19,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(super) const LEASE_AGE: Duration = Duration::from_millis(400);
 /// How long a read may wait.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_200);
+/// How long a request to the leader waits before it watches for an election. Most complete sooner.
+const WATCH_DELAY: Duration = Duration::from_millis(50);
 /// Maximum number of readers waiting for the next request.
 const QUEUE_COUNT: usize = 65_536;
 
@@ -72,21 +75,39 @@ impl ReadIndexTask {
     }
 
     async fn read_barrier(&mut self) -> Result<(), StoreError> {
-        let index = match read_index(&self.raft).await {
-            Ok(index) => index,
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader {
-                leader_id: Some(leader),
-                ..
-            }))) => self.peers.call(leader, rpc::READ, &(), stretch(BARRIER_TIMEOUT)).await.map_err(
-                |error| match error {
-                    CallError::Timeout(_) => StoreError::Timeout,
-                    error => StoreError::Unavailable(error.to_string()),
-                },
-            )?,
-            Err(RaftError::APIError(error)) => return Err(StoreError::Unavailable(error.to_string())),
-            Err(RaftError::Fatal(error)) => return Err(StoreError::Unavailable(error.to_string())),
-        };
+        let index = self.leader_read_index().await?;
         let applied = self.position.wait_for(|position| position.index >= index).await;
         applied.map(|_| ()).map_err(|_| StoreError::Unavailable("this apiserver is shutting down".to_owned()))
+    }
+
+    /// Asks again after an election. All readers of this member would otherwise wait for the former leader's timeout.
+    async fn leader_read_index(&self) -> Result<u64, StoreError> {
+        loop {
+            let leader = match read_index(&self.raft).await {
+                Ok(index) => return Ok(index),
+                Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader {
+                    leader_id: Some(leader),
+                    ..
+                }))) => leader,
+                Err(RaftError::APIError(error)) => return Err(StoreError::Unavailable(error.to_string())),
+                Err(RaftError::Fatal(error)) => return Err(StoreError::Unavailable(error.to_string())),
+            };
+            let response = tokio::select! {
+                biased;
+                response = self.peers.call(leader, rpc::READ, &(), stretch(BARRIER_TIMEOUT)) => response,
+                () = self.replacement_of(leader) => continue,
+            };
+            return response.map_err(|error| match error {
+                CallError::Timeout(_) => StoreError::Timeout,
+                error => StoreError::Unavailable(error.to_string()),
+            });
+        }
+    }
+
+    /// Returns once another member leads, or Raft has stopped.
+    async fn replacement_of(&self, leader: u64) {
+        tokio::time::sleep(WATCH_DELAY).await;
+        let mut servers = self.raft.server_metrics();
+        _ = servers.wait_until(|server| server.current_leader.is_some_and(|current| current != leader)).await;
     }
 }

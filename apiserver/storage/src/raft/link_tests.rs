@@ -188,6 +188,17 @@ async fn leader_that_only_sends_or_only_receives_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reads_that_wait_for_a_silent_leader_complete_after_the_election() {
+    let network = Network::start(3).await;
+    network.links().cut = [(1, 2), (2, 1), (1, 3), (3, 1)].into();
+    // The election comes about 0.4 s later, well before these reads time out.
+    sleep(Duration::from_millis(400)).await;
+    let followers = [2, 3].map(|id| network.replica(id));
+    let reads = futures::future::join_all(followers.iter().map(|follower| follower.barrier())).await;
+    assert!(reads.iter().all(Result::is_ok), "{reads:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn leader_survives_a_vote_that_it_collected_for_a_later_term() {
     let network = Network::start(3).await;
     network.links().cut = [(1, 2), (2, 1), (3, 2), (2, 3)].into();
