@@ -1,10 +1,12 @@
-//! Responses that take longer than an attempt, on a paused clock.
+//! Requests that take longer than an attempt, on a paused clock.
 
 use crate::support::in_memory::{InMemory, Server};
+use async_nats::Subject;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use kubus_client::Bus;
+use kubus_client::internal::connection::reconnected;
 use kubus_client::internal::{Destination, Shortcut, use_shortcut};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, Method};
 use kubus_proto::{ApiRequest, ApiResponse};
@@ -49,5 +51,32 @@ async fn a_response_between_two_attempts_ends_the_request() {
             let runs = server.run_ends.lock().expect("not poisoned").len();
             assert_eq!((code, runs), (Some(200), 1), "{method:?} of {latency_ms} ms, shortcut: {has_shortcut}");
         }
+    }
+}
+
+/// Nothing arrives before `ends`. Afterwards the queue group still passes reads to the API server that has failed.
+struct Failover {
+    ends: Instant,
+}
+
+impl Server for Failover {
+    fn respond(&self) -> BoxFuture<'static, ApiResponse> {
+        std::future::ready(ApiResponse { code: 200, ..ApiResponse::default() }).boxed()
+    }
+
+    fn receives(&self, subject: &Subject) -> bool {
+        subject.ends_with(".write") && Instant::now() >= self.ends
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_that_has_timed_out_goes_to_the_leader_after_a_move() {
+    // Each comes during another attempt.
+    for move_ms in [2_000, 4_000, 5_500] {
+        let ends = Instant::now() + Duration::from_millis(move_ms);
+        let bus = Bus::on(InMemory::new(Failover { ends }), "admin").await.expect("connects");
+        let moving = sleep_until(ends).map(|()| reconnected(&bus));
+        let (response, ()) = tokio::join!(bus.request(ApiRequest::new(Method::Get, "/read")), moving);
+        assert_eq!((response.expect("responds").code, ends.elapsed()), (200, Duration::ZERO), "{move_ms} ms");
     }
 }

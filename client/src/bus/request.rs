@@ -319,7 +319,14 @@ impl Attempts<'_> {
                 Err(Failure::Interrupted)
             }
             Reply::NoResponders => Err(Failure::NoResponse),
-            Reply::Interrupted => Err(Failure::Interrupted),
+            Reply::Interrupted => {
+                // After a failover, a read starts at the leader: the failed API server may still be in the queue group.
+                if self.timeouts > 0 && self.server.is_none() && !self.request.method.is_write() {
+                    connection.read_timed_out.record();
+                }
+                self.tried_leader = false;
+                Err(Failure::Interrupted)
+            }
         }
     }
 }

@@ -12,6 +12,11 @@ use std::sync::{Arc, Mutex};
 /// Responds to every request alike.
 pub trait Server: Send + Sync + 'static {
     fn respond(&self) -> BoxFuture<'static, ApiResponse>;
+
+    /// Whether a request on this subject arrives.
+    fn receives(&self, _: &Subject) -> bool {
+        true
+    }
 }
 
 #[derive(Default)]
@@ -41,7 +46,10 @@ impl<S> InMemory<S> {
 }
 
 impl<S: Server> Transport for InMemory<S> {
-    fn publish(&self, _: Subject, reply: Option<Subject>, _: Bytes) -> BoxFuture<'_, Result<(), String>> {
+    fn publish(&self, subject: Subject, reply: Option<Subject>, _: Bytes) -> BoxFuture<'_, Result<(), String>> {
+        if !self.server.receives(&subject) {
+            return ready(Ok(())).boxed();
+        }
         let response = self.server.respond();
         let subscribers = self.subscribers.clone();
         tokio::spawn(async move {
