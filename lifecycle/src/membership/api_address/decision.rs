@@ -10,6 +10,8 @@ use std::time::Duration;
 /// How long the holder has for a requested renewal. Short, because clients are cut off until it ends. A standby of
 /// release 0.3.0 takes any Lease of this age, which moves the address once.
 pub const DURATION: Duration = Duration::from_millis(800);
+/// After this long without the requested renewal, one failed probe is enough. A starved holder passes some.
+const OVERDUE: Duration = Duration::from_secs(2);
 /// The interval of renewals that no standby has asked for.
 pub const QUIET_RENEWAL: Duration = Duration::from_secs(2);
 /// How long a holder that reaches the other hosts keeps the address without a confirmation.
@@ -66,6 +68,7 @@ pub fn decide(identity: &str, lease: &Observed<'_>) -> Action {
     }
     match lease.requested {
         None if lease.unchanged >= ACCEPT_TIMEOUT => Action::RequestRenewal,
+        Some(age) if age >= OVERDUE && !lease.is_starved => Action::Write,
         // Early, so that the probe does not delay the takeover.
         Some(age) if age + ACCEPT_TIMEOUT >= DURATION => Action::TakeOver { after: DURATION.saturating_sub(age) },
         _ => Action::Wait,
@@ -97,6 +100,19 @@ mod tests {
     }
 
     #[test]
+    fn starved_standby_leaves_an_overdue_holder_that_accepts_connections() {
+        let lease = Observed {
+            holder: "10.0.0.2",
+            unchanged: HOLD_LIMIT,
+            requested: Some(OVERDUE),
+            is_settled: false,
+            verdict: Verdict::Doubtful,
+            is_starved: true,
+        };
+        assert_eq!(decide("10.0.0.1", &lease), Action::TakeOver { after: Duration::ZERO });
+    }
+
+    #[test]
     fn holder_renews_only_when_due_or_requested() {
         assert_eq!(action("10.0.0.1", 1_900, None, Verdict::Unknown), Action::Keep);
         assert_eq!(action("10.0.0.1", 2_000, None, Verdict::Unknown), Action::Write);
@@ -112,6 +128,8 @@ mod tests {
             (9_000, None, Verdict::Unreachable, Action::RequestRenewal),
             (9_000, Some(200), Verdict::Doubtful, Action::Wait),
             (900, Some(500), Verdict::Doubtful, Action::TakeOver { after: Duration::from_millis(300) }),
+            (3_000, Some(1_900), Verdict::Doubtful, Action::TakeOver { after: Duration::ZERO }),
+            (3_000, Some(2_000), Verdict::Doubtful, Action::Write),
             (9_000, Some(5_000), Verdict::Reachable, Action::Wait),
             (12_000, None, Verdict::Unknown, Action::Wait),
             (13_000, None, Verdict::Reachable, Action::Write),
