@@ -111,6 +111,15 @@ impl Inner {
         let last = self.latest.get(node).map(|(_, heartbeat)| heartbeat.clone());
         Liveness { silence: now.saturating_sub(at.max(since)), last, ended: ended.is_some() }
     }
+
+    /// Whether `heartbeat` is from an earlier process of an agent that is running. The kernel still delivers what a process
+    /// has sent before its exit, such as that it is leaving. A new process begins with sequence 0.
+    fn is_superseded(&self, heartbeat: &Heartbeat, grace: Duration, now: Duration) -> bool {
+        let Some((at, last)) = self.latest.get(&heartbeat.node) else { return false };
+        let is_overdue = now.saturating_sub(*at) >= grace * OVERDUE_PERCENT / 100;
+        let is_running = !last.leaving && !is_overdue && !self.ended.contains_key(&heartbeat.node);
+        is_running && heartbeat.boot_id != last.boot_id && heartbeat.sequence > 0
+    }
 }
 
 impl Heartbeats {
@@ -124,6 +133,9 @@ impl Heartbeats {
     pub fn record(&self, heartbeat: Heartbeat, now: Duration) -> bool {
         let mut inner = self.lock();
         let now = inner.clock.at(now);
+        if inner.is_superseded(&heartbeat, self.grace, now) {
+            return false;
+        }
         let changed = match inner.latest.get(&heartbeat.node) {
             Some((_, last)) if last.boot_id == heartbeat.boot_id && last.sequence >= heartbeat.sequence => {
                 return false;
@@ -148,6 +160,9 @@ impl Heartbeats {
         let heartbeat = Heartbeat::from(report);
         let mut inner = self.lock();
         let at = inner.clock.at(now);
+        if inner.is_superseded(&heartbeat, self.grace, at) {
+            return false;
+        }
         let has_restarted =
             inner.latest.get(&heartbeat.node).is_some_and(|(_, last)| last.boot_id != heartbeat.boot_id);
         let connections = inner.connections.entry(heartbeat.node.clone()).or_default();
@@ -378,6 +393,30 @@ mod tests {
         assert_eq!(heartbeats.liveness("n1", at(126)).silence, at(1), "a new leader gives a full grace period");
         heartbeats.forget("n1");
         assert_eq!(heartbeats.liveness("n1", at(126)).last, None);
+    }
+
+    #[test]
+    fn late_heartbeats_of_an_earlier_process_do_not_replace_those_of_a_running_agent() {
+        let at = Duration::from_secs;
+        let boot_id = "00000000-0000-0000-0000-000000000002".parse().expect("uuid");
+        let other = |sequence, leaving| Heartbeat { boot_id, ..beat(sequence, leaving) };
+        for (case, last, has_disconnected, next, seconds, is_accepted) in [
+            ("a late heartbeat", beat(7, false), false, other(90, false), 1, false),
+            ("a late exit", beat(7, false), false, other(91, true), 1, false),
+            ("a restart", beat(7, false), false, other(0, false), 1, true),
+            ("a lost first heartbeat after an exit", beat(7, true), false, other(1, false), 1, true),
+            ("the same after a crash", beat(7, false), true, other(1, false), 1, true),
+            ("the same after a power failure", beat(7, false), false, other(1, false), 3, true),
+        ] {
+            let heartbeats = Heartbeats::new(at(10));
+            heartbeats.record_report(Report::new(last.clone(), Some(1)), at(0));
+            if has_disconnected {
+                heartbeats.record_disconnect("n1");
+            }
+            heartbeats.record_report(Report::new(next.clone(), Some(1)), at(seconds));
+            let expected = if is_accepted { next } else { last };
+            assert_eq!(heartbeats.liveness("n1", at(seconds)).last, Some(expected), "{case}");
+        }
     }
 
     #[test]
