@@ -6,7 +6,7 @@ use kubus_proto::KindRow;
 use kubus_proto::kinds::by_kind;
 use kubus_schema::managed_fields::{self, ApplyError, Scope, Writer};
 use kubus_validation::strategy::{self, FieldValidation, types_of};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 const WORDS: &[&str] = &[
     "apiVersion",
@@ -120,10 +120,14 @@ pub static APPLY: Target = Target {
             Err(ApplyError::Conflicts(conflicts)) => panic!("a forced apply reported conflicts: {conflicts}"),
             Err(_) => return,
         };
-        let managed = once.managed.unwrap_or(json!(null));
-        let twice = apply(&once.object, &managed, false).expect("reapplying causes no conflict");
-        assert_eq!(twice.object, once.object, "apply is idempotent");
-        assert_eq!(twice.managed.unwrap_or_default(), managed);
+        let reapply = |managed: &Value| {
+            let again = apply(&once.object, managed, false).expect("reapplying causes no conflict");
+            assert_eq!(again.object, once.object, "apply is idempotent");
+            again.managed.unwrap_or_default()
+        };
+        // As in kube-apiserver, an apply that leaves no manager makes the next one add `before-first-apply`.
+        let managed = once.managed.clone().unwrap_or_else(|| reapply(&Value::Null));
+        assert_eq!(reapply(&managed), managed);
     },
     ..PLAIN
 };

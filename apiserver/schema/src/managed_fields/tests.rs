@@ -241,6 +241,28 @@ fn items_of_lists_are_applied_one_by_one() {
 }
 
 #[test]
+fn an_apply_that_owns_nothing_leaves_the_object_untracked_until_the_next() {
+    let items = json!({"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"],
+        "items": {"type": "object", "properties": {"name": {"type": "string"}}}});
+    let spec = json!({"type": "object", "properties": {"items": items}});
+    let types = Types::of_json_schema(&json!({"type": "object", "properties": {"spec": spec}}));
+    let live = json!({"apiVersion": "x.example/v1", "kind": "Thing", "metadata": {"name": "t"}});
+    let mut config = live.clone();
+    config["spec"] = json!({"items": []});
+
+    let first = apply(&types, (&live, &Value::Null), &config, false, "applier").expect("applied");
+    assert_eq!((&first.object, &first.managed), (&config, &None));
+
+    let second = apply(&types, (&first.object, &Value::Null), &config, false, "applier").expect("applied");
+    let managed = second.managed.expect("managed");
+    let fields = json!({"f:spec": {".": {}, "f:items": {}}});
+    assert_eq!(owners(&managed), [("before-first-apply Update".to_owned(), fields)]);
+
+    let third = apply(&types, (&second.object, &managed), &config, false, "applier").expect("applied");
+    assert_eq!(third.managed, Some(managed));
+}
+
+#[test]
 fn type_errors_name_their_path() {
     let types = types::<Deployment>();
     let live = web();
