@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+/// The seed unless `KUBUS_FUZZ_SEED` is set. `cargo xtask fuzz` tries a new one in every run.
+const SEED: u64 = 1;
 /// How long new inputs are made for each target, in milliseconds.
 const TIME_MS: u64 = 1_000;
 /// Most inputs that are kept for a target, and the largest, in bytes: a checkout holds them all.
@@ -119,7 +121,7 @@ fn rows_have_names_of_their_own_and_few_small_inputs() {
 
 #[test]
 fn no_input_does_harm() {
-    let seed = std::env::var("KUBUS_FUZZ_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(rand::random);
+    let seed = std::env::var("KUBUS_FUZZ_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(SEED);
     // Not through the test's own output, which is lost where the process dies, as it does when a stack is at its end.
     let folder = env!("CARGO_TARGET_TMPDIR");
     writeln!(std::io::stderr(), "KUBUS_FUZZ_SEED={seed} makes the same inputs again; the last ones are in {folder}")
