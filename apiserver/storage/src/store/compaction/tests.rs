@@ -30,8 +30,8 @@ fn change(disk: &CompactingDisk, model: &mut BTreeMap<Vec<u8>, Vec<u8>>, random:
 fn a_store_is_written_on_while_it_becomes_smaller() {
     let home = tempfile::tempdir().expect("a directory");
     let dirs = StoreDirs::within(home.path());
-    let seed = rand::random();
-    eprintln!("seed {seed}");
+    let seed = std::env::var("KUBUS_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(rand::random);
+    eprintln!("seed {seed} (set KUBUS_SEED to replay)");
     let mut random = StdRng::seed_from_u64(seed);
     let disk = SledDisk::open(&dirs.current().expect("a directory")).expect("opens");
     let disk = CompactingDisk::new(disk, dirs.clone(), SLACK, Duration::from_millis(100));
