@@ -3,14 +3,16 @@
 use kubus_tests::traffic::{inside, source_address};
 use kubus_tests::{Cluster, images};
 use serde_json::json;
+use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
-use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 /// Less than the two minutes after which the kernel forgets a handshake by itself.
 const DEADLINE: Duration = Duration::from_secs(40);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const PORT: u16 = 9_000;
 /// Each with a source port that Linux does not assign to other connections.
 const FAMILIES: [(&str, u16); 2] = [("IPv4", 61_004), ("IPv6", 61_006)];
@@ -41,7 +43,7 @@ fn source_port_leaves_a_removed_endpoint_and_open_connections_stay() {
         let [server, dead] = ["server", "dead"]
             .map(|pod| cluster.run(&format!("kubus get pod {pod} -o jsonpath={{.status.podIPs[{index}].ip}}")));
         let service = route(&cluster, family, &server);
-        let connect = || inside(&client, move || TcpStream::connect_timeout(&service, Duration::from_secs(1))).ok();
+        let connect = || inside(&client, move || TcpStream::connect_timeout(&service, CONNECT_TIMEOUT)).ok();
         let mut open = cluster.wait("the Service reaches the server", DEADLINE, connect);
 
         route(&cluster, family, &dead);
@@ -73,10 +75,13 @@ fn route(cluster: &Cluster, family: &str, endpoint: &str) -> SocketAddr {
     SocketAddr::new(address.parse().expect("an address"), PORT)
 }
 
-/// The standard library cannot choose a source port, but curl can.
+/// Whether a connection from this port is established. It ends with a reset, because one that is established just after
+/// the timeout would otherwise leave the port in TIME_WAIT for a minute.
 fn connects_from(network: &Path, source_port: u16, server: SocketAddr) -> bool {
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--noproxy", "*", "--max-time", "1", "--local-port", &source_port.to_string()]);
-    curl.args(["--output", "/dev/null", "--write-out", "%{num_connects}", &format!("http://{server}/")]);
-    inside(network, move || curl.output()).expect("curl runs").stdout == b"1"
+    let any_address = if server.is_ipv6() { IpAddr::from(Ipv6Addr::UNSPECIFIED) } else { Ipv4Addr::UNSPECIFIED.into() };
+    let socket = inside(network, move || Socket::new(Domain::for_address(server), Type::STREAM, None));
+    let socket = socket.expect("a socket");
+    socket.set_linger(Some(Duration::ZERO)).expect("a linger time");
+    socket.bind(&SocketAddr::new(any_address, source_port).into()).expect("the source port is free");
+    socket.connect_timeout(&server.into(), CONNECT_TIMEOUT).is_ok()
 }
