@@ -60,6 +60,11 @@ impl Transfers {
         }
     }
 
+    /// Whether a transfer has recently taken long.
+    pub fn is_slow(&self) -> bool {
+        self.lock().slow.is_some_and(|at| at.elapsed() < SLOW_PERIOD)
+    }
+
     fn record_piece(&self, target: u64, rpc: &str, started: Instant, remaining_bytes: usize) {
         let mut measurements = self.lock();
         if rpc == rpc::APPEND {
@@ -230,8 +235,8 @@ impl Transport for EventCarrier {
     }
 
     fn publish(&self, subject: String, message: Bytes) -> BoxFuture<'_, Result<(), String>> {
-        let is_slow = || self.transfers.lock().slow.is_some_and(|at| at.elapsed() < SLOW_PERIOD);
-        if message.len() > pieces::WHOLE_BYTES && subject != kubus_proto::subject::BOOKMARKS && is_slow() {
+        if message.len() > pieces::WHOLE_BYTES && subject != kubus_proto::subject::BOOKMARKS && self.transfers.is_slow()
+        {
             return std::future::ready(Err("it is too large for a slow link".to_owned())).boxed();
         }
         self.transport.publish(subject, message)

@@ -1,4 +1,4 @@
-//! Replicas on a virtual clock, with links that are slow, long or cut.
+//! Replicas on a virtual clock, with links that are slow, long, lossy or cut.
 
 use super::simulation::{Environment, SimulatedReplica};
 use super::tests::{put, put_text};
@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const RECOVERY: Duration = Duration::from_secs(5);
+const RETRANSMISSION: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 struct Links {
@@ -22,8 +23,21 @@ struct Links {
     /// When each host has sent what it has queued.
     free_at: BTreeMap<u64, Instant>,
     sent_bytes: usize,
+    /// A third of the messages to these hosts arrive only with a retransmission.
+    lossy: BTreeSet<u64>,
+    lossy_messages: usize,
     /// Makes the members lack the RPCs that release 0.4.0 lacks.
     is_released: bool,
+}
+
+impl Links {
+    fn retransmission_delay(&mut self, to: u64) -> Duration {
+        if !self.lossy.contains(&to) {
+            return Duration::ZERO;
+        }
+        self.lossy_messages += 1;
+        if self.lossy_messages.is_multiple_of(3) { RETRANSMISSION } else { Duration::ZERO }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -52,6 +66,16 @@ impl Network {
         network
     }
 
+    /// Also starts the task that only members with direct connections have.
+    async fn start_direct(size: u64) -> Self {
+        let network = Self::start(size).await;
+        for id in 1..=size {
+            let replica = network.replica(id);
+            tokio::spawn(lossy_leader::run(id, replica.raft.clone(), replica.peers.clone(), replica.leadership()));
+        }
+        network
+    }
+
     fn links(&self) -> std::sync::MutexGuard<'_, Links> {
         self.0.lock().expect("links")
     }
@@ -67,7 +91,7 @@ impl Network {
             let end = start + links.time_per_byte * bytes as u32;
             links.free_at.insert(from, end);
             links.sent_bytes += bytes;
-            end + links.latency
+            end + links.latency + links.retransmission_delay(to)
         };
         sleep_until(arrival).await;
         (!self.links().cut.contains(&(from, to))).then_some(())
@@ -83,7 +107,8 @@ impl Transport for Host {
     fn ask(&self, to: u64, rpc: &str, frame: Bytes, limit: Duration) -> BoxFuture<'static, Result<Bytes, CallError>> {
         let network = self.network.clone();
         let from = self.id;
-        let is_unknown = network.links().is_released && [wire::rpc::PIECE, wire::rpc::RELAY].contains(&rpc);
+        let is_unknown =
+            network.links().is_released && [wire::rpc::PIECE, wire::rpc::RELAY, lossy_leader::RPC].contains(&rpc);
         let rpc = if is_unknown { "unknown" } else { rpc }.to_owned();
         let exchange = tokio::spawn(async move {
             network.transmit(from, to, frame.len()).await?;
@@ -113,7 +138,7 @@ fn large_write() -> Vec<Transaction> {
 #[tokio::test(start_paused = true)]
 async fn large_entry_is_sent_once_and_keeps_the_leader() {
     for (size, megabits, latency_ms) in [(3, 5, 1), (3, 1, 1), (5, 5, 1), (3, 5, 150)] {
-        let network = Network::start(size).await;
+        let network = Network::start_direct(size).await;
         network.links().time_per_byte = Duration::from_micros(8) / megabits;
         network.links().latency = Duration::from_millis(latency_ms);
         let mut leadership = network.replica(1).leadership();
@@ -184,6 +209,41 @@ async fn leader_that_only_sends_or_only_receives_is_replaced() {
         sleep(RECOVERY).await;
         assert!(network.replica(2).is_leader() || network.replica(3).is_leader(), "{cut:?} {latency_ms}");
         assert!(network.replica(1).barrier().await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_with_a_lossy_link_hands_over_to_a_member_with_good_links() {
+    for (size, lossy) in [(3, &[1][..]), (5, &[1]), (5, &[1, 2])] {
+        let network = Network::start_direct(size).await;
+        network.links().lossy = lossy.iter().copied().collect();
+        sleep(3 * RECOVERY).await;
+        let leader = (1..=size).find(|id| network.replica(*id).is_leader()).expect("a leader");
+        assert!(!lossy.contains(&leader), "{leader} of {size} leads, with {lossy:?} lossy");
+        network.replica(leader).propose(vec![put(1, "after")]).await.expect("commits");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_stays_unless_another_member_offers_better_links() {
+    type Impair = fn(&mut Links);
+    let cases: [(&str, u64, Impair); 5] = [
+        ("a lossy follower", 3, |links| links.lossy = [2].into()),
+        ("two lossy followers of four", 5, |links| links.lossy = [2, 3].into()),
+        ("all members are distant", 3, |links| links.latency = Duration::from_millis(150)),
+        ("every quorum needs the leader", 2, |links| links.lossy = [1].into()),
+        ("members of the previous release", 3, |links| {
+            links.lossy = [1].into();
+            links.is_released = true;
+        }),
+    ];
+    for (case, size, impair) in cases {
+        let network = Network::start_direct(size).await;
+        let mut leadership = network.replica(1).leadership();
+        leadership.mark_unchanged();
+        impair(&mut network.links());
+        sleep(3 * RECOVERY).await;
+        assert!(!leadership.has_changed().expect("runs"), "{case}");
     }
 }
 

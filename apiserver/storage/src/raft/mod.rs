@@ -18,6 +18,7 @@ mod history_start;
 mod leadership;
 mod leadership_transfer;
 mod log;
+mod lossy_leader;
 mod membership;
 mod messages;
 mod network;

@@ -31,6 +31,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// The interval is what a follower may take to sync a few entries. When a NATS server dies, requests in flight are lost
 /// and writes stall until they are resent.
@@ -66,12 +68,21 @@ pub struct Peers {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) notices: Notices,
+    /// Signalled when the response to a heartbeat was late or missing.
+    pub(super) late_heartbeat: Arc<Notify>,
 }
 
 impl Peers {
     /// Creates a client. Snapshots include the history on `disk`, and are encrypted with `keyring`.
     pub fn new(transport: Arc<dyn Transport>, disk: Arc<dyn Disk>, keyring: Arc<Keyring>) -> Self {
-        Self { router: Router::new(transport), transfers: Arc::default(), disk, keyring, notices: Notices::default() }
+        Self {
+            router: Router::new(transport),
+            transfers: Arc::default(),
+            disk,
+            keyring,
+            notices: Notices::default(),
+            late_heartbeat: Arc::default(),
+        }
     }
 
     /// Sends a request to `target` and waits for the response. `timeout` leaves out the transfer of a large request.
@@ -107,7 +118,7 @@ impl Peers {
     }
 
     /// Sends an idempotent request.
-    async fn send_hedged<Response: DeserializeOwned>(
+    pub(super) async fn send_hedged<Response: DeserializeOwned>(
         &self,
         target: u64,
         rpc: &str,
@@ -184,8 +195,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         self.peers.router.ensure_responds(self.target).await.map_err(rpc_error)?;
         let hedge = if request.entries.is_empty() { HEARTBEAT } else { APPEND };
         let frames = wire::frames(rng::random(), &request);
-        let mut response: AppendResponse =
-            self.peers.send_hedged(self.target, rpc::APPEND, frames, hedge).await.map_err(rpc_error)?;
+        let sent = Instant::now();
+        let response = self.peers.send_hedged(self.target, rpc::APPEND, frames, hedge).await;
+        if request.entries.is_empty() && sent.elapsed() >= HEARTBEAT.interval {
+            self.peers.late_heartbeat.notify_waiters();
+        }
+        let mut response: AppendResponse = response.map_err(rpc_error)?;
         if let AppendResponse::HigherVote(vote) = &mut response {
             disown_early_vote(vote, &request.vote);
         }

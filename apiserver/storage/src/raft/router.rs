@@ -106,6 +106,12 @@ impl Router {
         tokio::time::timeout(stretch(SUSPICION), responds).await.map_err(|_| CallError::Timeout(target))
     }
 
+    /// Sends an empty request without a relay, and waits for any response. The result changes no route.
+    pub async fn ping_straight(&self, target: u64, rpc: &str, timeout: Duration) -> Result<(), CallError> {
+        let frame = wire::single_frame(&()).unwrap_or_default();
+        self.transport.ask(target, rpc, frame, timeout).await.map(drop)
+    }
+
     /// Like [`Transport::ask`]. If the route changes meanwhile, the frame is sent on the new one too.
     pub fn ask<'a>(
         self: &'a Arc<Self>,

@@ -5,6 +5,7 @@ use super::bulk::Collector;
 use super::direct::{Direct, INTRODUCE};
 use super::early_election::{self, EarlyElection};
 use super::health::Reporter;
+use super::lossy_leader;
 use super::messages::{self, AppendResponse};
 use super::network::Peers;
 use super::readiness;
@@ -161,6 +162,12 @@ impl Server {
             rpc::FREE_SPACE => encode(self.reporter.readiness.store_problem().map_or(Ok(()), Err)),
             readiness::RPC => encode(Ok(self.reporter.readiness.leader_if_ready().is_some())),
             starved_leader::RPC => encode(Ok(starved_leader::can_take_over(&self.reporter.readiness).await)),
+            lossy_leader::RPC => match message.decode() {
+                Ok(leader) => {
+                    encode(Ok(lossy_leader::can_take_over(leader, &self.peers, &self.reporter.readiness).await))
+                }
+                Err(error) => encode::<()>(Err(text(error))),
+            },
             rpc::PRESSURE => encode(Ok(self.budget.measure())),
             rpc::HISTORY => encode(Ok(())),
             rpc::CLOCK => encode(Ok(kubus_proto::clock::now().as_millisecond())),

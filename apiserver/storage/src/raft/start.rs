@@ -4,6 +4,7 @@ use super::assemble::Components;
 use super::direct::{Direct, DirectFirst};
 use super::epoch::InEpoch;
 use super::log::Log;
+use super::lossy_leader;
 use super::network::Peers;
 use super::open::{self, Damage, Opened};
 use super::starved_leader;
@@ -202,6 +203,8 @@ async fn open_and_assemble(
             Box::pin(async move { server.handle_frame(&rpc, &frame).await })
         }))));
         replica.tasks.push(spawn(direct.connect(id, replica.raft.clone(), over_nats)));
+        let leadership = replica.leadership.clone();
+        replica.tasks.push(spawn(lossy_leader::run(id, replica.raft.clone(), replica.peers.clone(), leadership)));
     }
     replica.tasks.push(spawn(watermark.keep_synced()));
     // A cluster with objects may be in the middle of an upgrade. A new one records from its first entry.

@@ -23,7 +23,7 @@ pub use tls::PeerIdentity;
 use super::network::response_of;
 use super::types::Raft;
 use super::wire::{self, rpc};
-use super::{CallError, Replica, Transport, early_election};
+use super::{CallError, Replica, Transport, early_election, lossy_leader};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use kubus_client::internal::panics;
@@ -149,6 +149,12 @@ impl Transport for DirectFirst {
         frame: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>> {
+        if rpc == lossy_leader::PING {
+            // A stalled connection is tested too.
+            let link = lock(&self.direct.links).get(&target).cloned();
+            let call = tokio::time::timeout(timeout, async move { link?.call(lossy_leader::PING, &frame).await });
+            return call.map(move |response| response.ok().flatten().ok_or(CallError::Timeout(target))).boxed();
+        }
         let Some(link) = self.direct.link(target).filter(|_| !NATS_ONLY.contains(&rpc)) else {
             // NATS may still deliver one way, and heartbeats without responses would only delay the next election.
             if [rpc::APPEND, rpc::RELAY].contains(&rpc)
