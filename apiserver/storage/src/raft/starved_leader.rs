@@ -11,7 +11,7 @@ use futures::future::join_all;
 use kubus_client::internal::starvation::{self, stretch};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The RPC that returns whether a member has the CPU time and the disk space to lead. Release 0.4.0 refuses it.
 pub(super) const RPC: &str = "spare";
@@ -20,8 +20,10 @@ const RPC_TIMEOUT: Duration = Duration::from_millis(500);
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a search that found no successor.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after a transfer. If leading is what starves a host, the leadership must not keep circling.
+/// The longest pause after a transfer. If leading is what starves a host, the leadership must not keep circling.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(60);
+/// A member that has led this long with enough CPU time is not starved by leading. Starvation shows within 3 s.
+const PROBATION: Duration = Duration::from_secs(8);
 /// A leader that gets more of a core than this is busy. Its work would only follow the leadership.
 const BUSY_SHARE: f64 = 0.25;
 
@@ -48,8 +50,22 @@ pub(super) async fn run(own: u64, raft: Raft, peers: Peers, mut leadership: watc
         }
         tracing::warn!(?successors, "the leader is starved of CPU time, and asks another member to lead");
         leadership_transfer::to_one_of(&successors, &raft, own).await;
-        sleep(TRANSFER_PAUSE).await;
+        pause_after_transfer(|| *leadership.borrow() && !starvation::is_starved()).await;
     }
+}
+
+/// Waits for [`TRANSFER_PAUSE`], or until `leads_unstarved` has held for [`PROBATION`].
+async fn pause_after_transfer(leads_unstarved: impl Fn() -> bool) {
+    let probation = async {
+        let mut since = Instant::now();
+        while since.elapsed() < PROBATION {
+            sleep(INTERVAL).await;
+            if !leads_unstarved() {
+                since = Instant::now();
+            }
+        }
+    };
+    _ = timeout(TRANSFER_PAUSE, probation).await;
 }
 
 /// The part of a core that this process gets during the next moment.
@@ -83,6 +99,21 @@ mod tests {
             ("two members", &[true], 0.02, &[]),
         ] {
             assert_eq!(successors(&[2, 3, 4, 5][..responses.len()], responses, cpu_share), expected, "{case}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pause_after_a_transfer_ends_once_the_member_has_led_without_starving() {
+        for (case, unstarved_terms_s, expected_s) in [
+            ("it stays a follower", &[][..], 60),
+            ("it has recovered and leads again", &[(20, 45)], 28),
+            ("each term starves it", &[(10, 13), (20, 23), (30, 33), (40, 43)], 60),
+        ] {
+            let began = Instant::now();
+            let is_current =
+                |&(from, to)| (Duration::from_secs(from)..Duration::from_secs(to)).contains(&began.elapsed());
+            pause_after_transfer(|| unstarved_terms_s.iter().any(is_current)).await;
+            assert!(began.elapsed().abs_diff(Duration::from_secs(expected_s)) <= INTERVAL, "{case}");
         }
     }
 }
