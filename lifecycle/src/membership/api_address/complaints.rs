@@ -19,8 +19,10 @@ const UNREACHABLE: &str = ",unreachable";
 const PROBE_INTERVAL: Duration = Duration::from_millis(700);
 /// The consecutive failures after which a standby complains.
 const FAILURES_LIMIT: u32 = 3;
-/// The same if the holder accepts connections. It serves all clients, so it may be slow for a moment.
+/// The same if the holder accepts connections or passes some probes. It serves all clients, so it may be slow for a moment.
 const SLOW_FAILURES_LIMIT: u32 = 5;
+/// The consecutive passes after which a standby forgets the failures. A starved holder passes a probe whenever it gets to run.
+const RECOVERY_PASSES: u32 = 3;
 /// A standby whose own gateway is slower than this would serve no better, and its timeouts prove nothing.
 const LOCAL_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -29,7 +31,7 @@ const LOCAL_TIMEOUT: Duration = Duration::from_millis(200);
 pub enum Verdict {
     Unknown,
     Reachable,
-    /// The last probe failed, and not because this host is slow.
+    /// A recent probe failed, and not because this host is slow.
     Doubtful,
     Unreachable,
 }
@@ -87,24 +89,52 @@ pub async fn observe(
 }
 
 async fn probe_repeatedly(address: SocketAddr, gateway: SocketAddr, verdict: &watch::Sender<Verdict>) {
-    let mut failures: u32 = 0;
+    let mut history = History::default();
     loop {
         let began = Instant::now();
         let outcome = probe(address).await;
-        if outcome == Outcome::Open {
-            failures = 0;
-        } else if !is_starved() && timeout(LOCAL_TIMEOUT, link::exchange(gateway)).await == Ok(Outcome::Open) {
-            failures = failures.saturating_add(1);
-        }
-        let limit = if outcome == Outcome::Hung { SLOW_FAILURES_LIMIT } else { FAILURES_LIMIT };
-        verdict.send_replace(match outcome {
-            Outcome::Open => Verdict::Reachable,
-            _ if failures >= limit => Verdict::Unreachable,
-            _ if failures > 0 || outcome == Outcome::TimedOut => Verdict::Doubtful,
-            _ => Verdict::Unknown,
-        });
-        let interval = if outcome == Outcome::Open { PROBE_INTERVAL } else { ACCEPT_TIMEOUT };
+        let is_holders_fault = outcome != Outcome::Open
+            && !is_starved()
+            && timeout(LOCAL_TIMEOUT, link::exchange(gateway)).await == Ok(Outcome::Open);
+        let current = history.record(outcome, is_holders_fault);
+        verdict.send_replace(current);
+        let interval = if current == Verdict::Reachable { PROBE_INTERVAL } else { ACCEPT_TIMEOUT };
         sleep_until(began + stretch(interval)).await;
+    }
+}
+
+/// The probes of one holder since it last recovered.
+#[derive(Default)]
+struct History {
+    failures: u32,
+    consecutive_failures: u32,
+    consecutive_passes: u32,
+}
+
+impl History {
+    fn record(&mut self, outcome: Outcome, is_holders_fault: bool) -> Verdict {
+        if outcome == Outcome::Open {
+            self.consecutive_failures = 0;
+            self.consecutive_passes = self.consecutive_passes.saturating_add(1);
+            if self.consecutive_passes >= RECOVERY_PASSES {
+                self.failures = 0;
+            }
+            return if self.failures == 0 { Verdict::Reachable } else { Verdict::Doubtful };
+        }
+        if is_holders_fault {
+            self.failures = self.failures.saturating_add(1);
+            self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+            self.consecutive_passes = 0;
+        }
+        let is_silent = outcome != Outcome::Hung && self.consecutive_failures >= FAILURES_LIMIT;
+        let is_slow = self.consecutive_failures > 0 && self.failures >= SLOW_FAILURES_LIMIT;
+        if is_silent || is_slow {
+            Verdict::Unreachable
+        } else if self.failures > 0 || outcome == Outcome::TimedOut {
+            Verdict::Doubtful
+        } else {
+            Verdict::Unknown
+        }
     }
 }
 
@@ -124,6 +154,37 @@ async fn probe(address: SocketAddr) -> Outcome {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn holder_stays_in_doubt_until_it_passes_three_probes_in_a_row() {
+        // `o` is open, `h` hung and `t` timed out. Capitals are failures while the standby itself was slow.
+        for (case, probes, expected) in [
+            ("healthy", "oo", Verdict::Reachable),
+            ("one pass proves little", "hoo", Verdict::Doubtful),
+            ("recovered", "hhhhhooo", Verdict::Reachable),
+            ("slow for a moment", "hhhh", Verdict::Doubtful),
+            ("frozen", "hhhhh", Verdict::Unreachable),
+            ("starved", "hohhoohh", Verdict::Unreachable),
+            ("a pass withdraws the complaint", "hhhhho", Verdict::Doubtful),
+            ("slow twice", "hhhooohhh", Verdict::Doubtful),
+            ("gone", "ttt", Verdict::Unreachable),
+            ("a few lost packets", "ttot", Verdict::Doubtful),
+            ("a slow standby", "HHHHH", Verdict::Unknown),
+            ("a slow standby does not complain", "hhhhhoH", Verdict::Doubtful),
+        ] {
+            let mut history = History::default();
+            let mut verdict = Verdict::Unknown;
+            for letter in probes.chars() {
+                let outcome = match letter.to_ascii_lowercase() {
+                    'o' => Outcome::Open,
+                    'h' => Outcome::Hung,
+                    _ => Outcome::TimedOut,
+                };
+                verdict = history.record(outcome, matches!(letter, 'h' | 't'));
+            }
+            assert_eq!(verdict, expected, "{case}");
+        }
+    }
 
     #[test]
     fn lease_is_handed_over_only_if_most_standbys_complain_and_one_is_reachable() {
