@@ -8,8 +8,11 @@ use futures::future::BoxFuture;
 use kubus_client::Bus;
 use kubus_client::internal::connection::reconnected;
 use kubus_client::internal::{Destination, Shortcut, use_shortcut};
+use kubus_proto::event::Bookmark;
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, Method};
-use kubus_proto::{ApiRequest, ApiResponse};
+use kubus_proto::subject::BOOKMARKS;
+use kubus_proto::{ApiRequest, ApiResponse, codec};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -78,5 +81,19 @@ async fn a_read_that_has_timed_out_goes_to_the_leader_after_a_move() {
         let moving = sleep_until(ends).map(|()| reconnected(&bus));
         let (response, ()) = tokio::join!(bus.request(ApiRequest::new(Method::Get, "/read")), moving);
         assert_eq!((response.expect("responds").code, ends.elapsed()), (200, Duration::ZERO), "{move_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_that_has_timed_out_goes_to_the_leader_after_the_first_bookmark() {
+    // The client subscribes too late to hear the former leader.
+    for election_ms in [2_000, 4_000, 5_500] {
+        let ends = Instant::now() + Duration::from_millis(election_ms);
+        let transport = InMemory::new(Failover { ends });
+        let bus = Bus::on(transport.clone(), "admin").await.expect("connects");
+        let bookmark = codec::encode(&Bookmark { term: 2, revision: 1, resources: BTreeMap::new() }).expect("encodes");
+        let election = sleep_until(ends).map(|()| transport.subscribers.deliver(BOOKMARKS.into(), bookmark.into()));
+        let (response, ()) = tokio::join!(bus.request(ApiRequest::new(Method::Get, "/read")), election);
+        assert_eq!((response.expect("responds").code, ends.elapsed()), (200, Duration::ZERO), "{election_ms} ms");
     }
 }

@@ -15,8 +15,8 @@ pub(super) struct LeaderChange<'a> {
     connection: &'a Connection,
     /// The newest known Raft term; `None` before the first bookmark.
     term: Option<u64>,
-    /// Whether a needless retry is harmless.
-    is_deduplicated: bool,
+    /// Whether a retry is worth making even if the leader may be the same.
+    retries_in_doubt: bool,
     suspect_at: Instant,
 }
 
@@ -28,13 +28,18 @@ impl<'a> LeaderChange<'a> {
         Self {
             connection,
             term: newest.map(|bookmark| bookmark.term),
-            is_deduplicated,
+            retries_in_doubt: is_deduplicated,
             suspect_at: Instant::now() + SUSPICION_INTERVAL,
         }
     }
 
+    /// Records that an attempt has timed out. A first bookmark that is even later shows that there was no leader meanwhile.
+    pub(super) fn record_timeout(&mut self) {
+        self.retries_in_doubt = true;
+    }
+
     /// Completes on a bookmark of a newer term. The first bookmark ever received may be from a new leader, so it counts
-    /// too if retries are deduplicated.
+    /// too if retries are deduplicated, or after a timeout.
     pub(super) async fn next(&mut self) {
         while tokio::time::timeout_at(self.suspect_at, self.newer_term()).await.is_err() {
             self.connection.manager.signals.suspicion.notify_one();
@@ -56,7 +61,7 @@ impl<'a> LeaderChange<'a> {
                 return std::future::pending().await;
             };
             self.term = Some(bookmark.term);
-            if known.is_some() || self.is_deduplicated {
+            if known.is_some() || self.retries_in_doubt {
                 return;
             }
         }

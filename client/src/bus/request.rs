@@ -294,6 +294,7 @@ impl Attempts<'_> {
             reply = exchange => reply.ok_or(Failure::Disconnected)?,
             () = attempt_timeout(connection, self.timeouts, transit, self.deadline) => {
                 self.timeouts += 1;
+                self.leader_change.record_timeout();
                 if self.server.is_none() {
                     if to_leader { connection.read_timed_out.clear() } else { connection.read_timed_out.record() }
                 }
