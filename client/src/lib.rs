@@ -163,7 +163,7 @@ pub mod internal {
     }
 
     pub mod starvation {
-        pub use crate::starvation::{has_time_to_spare, is_starved, monitor, stretch};
+        pub use crate::starvation::{has_time_to_spare, is_starved, is_throttled, monitor, stretch};
     }
 
     pub mod task {

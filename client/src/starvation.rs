@@ -4,8 +4,10 @@
 //! elections, it would have even less time for its work. A process that is not starved keeps its short timeouts, and so
 //! still replaces a starved peer quickly.
 
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -25,9 +27,13 @@ const STARVED_PERCENT: u32 = 200;
 const LIMIT_PERCENT: u32 = 800;
 /// What each sample keeps of the stretch while some timers are late. Longer timeouts reduce the load, which must not end them.
 const DECAY_PERCENT: u32 = 97;
+/// A process that gets this much of a core is busy.
+const BUSY_SHARE: f64 = 0.25;
 
 /// The kernel starves whole processes, so all components of one share this.
 static STRETCH_PERCENT: AtomicU32 = AtomicU32::new(NORMAL_PERCENT);
+/// Whether this process was busy during the last sample.
+static IS_BUSY: AtomicBool = AtomicBool::new(false);
 
 fn percent() -> u32 {
     STRETCH_PERCENT.load(Ordering::Relaxed)
@@ -44,6 +50,12 @@ pub fn is_starved() -> bool {
     percent() >= STARVED_PERCENT
 }
 
+/// Whether this process is starved although it uses little CPU time, so that another host would do its work better. The
+/// load of a busy process would only follow the work.
+pub fn is_throttled() -> bool {
+    is_starved() && !IS_BUSY.load(Ordering::Relaxed)
+}
+
 /// Whether this process's timers have been on time, and one is now. [`is_starved`] lags by a second or two.
 pub async fn has_time_to_spare() -> bool {
     let due = Instant::now() + TRIAL;
@@ -56,9 +68,13 @@ pub async fn monitor() {
     let mut estimate = Estimate::default();
     let mut is_reported = false;
     loop {
-        let due = Instant::now() + estimate.interval();
+        let began = Instant::now();
+        let used_before = cpu_time();
+        let due = began + estimate.interval();
         sleep_until(due).await;
         estimate.record(due.elapsed());
+        let share = cpu_time().saturating_sub(used_before).div_duration_f64(began.elapsed());
+        IS_BUSY.store(share >= BUSY_SHARE, Ordering::Relaxed);
         STRETCH_PERCENT.store(estimate.percent, Ordering::Relaxed);
         if !is_reported && is_starved() {
             tracing::warn!("this process is starved of CPU time; lengthening its timeouts");
@@ -68,6 +84,11 @@ pub async fn monitor() {
             is_reported = false;
         }
     }
+}
+
+fn cpu_time() -> Duration {
+    let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) else { return Duration::ZERO };
+    Duration::from_micros((usage.user_time() + usage.system_time()).num_microseconds().unsigned_abs())
 }
 
 /// A clock that runs slower by the stretch, which so applies to all timeouts of a state machine.

@@ -6,7 +6,6 @@ use super::leadership_transfer::{self, other_voters};
 use super::network::Peers;
 use super::readiness::Readiness;
 use super::types::Raft;
-use super::usage;
 use futures::future::join_all;
 use kubus_client::internal::starvation::{self, stretch};
 use std::time::Duration;
@@ -16,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// The RPC that returns whether a member has the CPU time and the disk space to lead. Release 0.4.0 refuses it.
 pub(super) const RPC: &str = "spare";
 const RPC_TIMEOUT: Duration = Duration::from_millis(500);
-/// The interval of the leader's checks, and the shortest time over which it measures its CPU time.
+/// The interval of the leader's checks.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a search that found no successor.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
@@ -24,8 +23,6 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 const TRANSFER_PAUSE: Duration = Duration::from_secs(60);
 /// A member that has led this long with enough CPU time is not starved by leading. Starvation shows within 3 s.
 const PROBATION: Duration = Duration::from_secs(8);
-/// A leader that gets more of a core than this is busy. Its work would only follow the leadership.
-const BUSY_SHARE: f64 = 0.25;
 
 /// The response to [`RPC`].
 pub(super) async fn can_take_over(readiness: &Readiness) -> bool {
@@ -37,13 +34,13 @@ pub(super) async fn run(own: u64, raft: Raft, peers: Peers, mut leadership: watc
     while leadership.wait_for(|leads| *leads).await.is_ok() {
         wait_for_peers(&raft).await;
         sleep(INTERVAL).await;
-        if !starvation::is_starved() {
+        if !starvation::is_throttled() {
             continue;
         }
         let voters = other_voters(&raft, own);
         let ask = async |id: &u64| peers.call(*id, RPC, &(), stretch(RPC_TIMEOUT)).await.unwrap_or(false);
-        let (responses, share) = tokio::join!(join_all(voters.iter().map(ask)), cpu_share());
-        let successors = successors(&voters, &responses, share);
+        let responses = join_all(voters.iter().map(ask)).await;
+        let successors = successors(&voters, &responses, starvation::is_throttled());
         if successors.is_empty() || !*leadership.borrow() {
             sleep(stretch(SEARCH_PAUSE)).await;
             continue;
@@ -68,21 +65,12 @@ async fn pause_after_transfer(leads_unstarved: impl Fn() -> bool) {
     _ = timeout(TRANSFER_PAUSE, probation).await;
 }
 
-/// The part of a core that this process gets during the next moment.
-async fn cpu_share() -> f64 {
-    let began = Instant::now();
-    let before_us = usage::of_this_process().cpu_us;
-    sleep(INTERVAL).await;
-    let used = Duration::from_micros(usage::of_this_process().cpu_us.saturating_sub(before_us));
-    used.div_duration_f64(began.elapsed())
-}
-
 /// Those of the other `voters` that may take over. They must be a quorum by themselves, or every commit would still wait
 /// for a starved member.
-fn successors(voters: &[u64], responses: &[bool], cpu_share: f64) -> Vec<u64> {
+fn successors(voters: &[u64], responses: &[bool], is_throttled: bool) -> Vec<u64> {
     let able: Vec<u64> = voters.iter().zip(responses).filter(|(_, is_able)| **is_able).map(|(id, _)| *id).collect();
     let is_quorum = able.len() > voters.len().div_ceil(2);
-    if is_quorum && cpu_share < BUSY_SHARE { able } else { Vec::new() }
+    if is_quorum && is_throttled { able } else { Vec::new() }
 }
 
 #[cfg(test)]
@@ -91,14 +79,14 @@ mod tests {
 
     #[test]
     fn only_a_leader_that_gets_little_cpu_time_hands_over_to_a_quorum_with_time_to_spare() {
-        for (case, responses, cpu_share, expected) in [
-            ("only the leader is starved", &[true, true][..], 0.02, &[2, 3][..]),
-            ("the leader is busy", &[true, true], 0.9, &[]),
-            ("another member is starved too", &[true, false], 0.02, &[]),
-            ("three of five have time", &[true, false, true, true], 0.02, &[2, 4, 5]),
-            ("two members", &[true], 0.02, &[]),
+        for (case, responses, is_throttled, expected) in [
+            ("only the leader is starved", &[true, true][..], true, &[2, 3][..]),
+            ("the leader is busy", &[true, true], false, &[]),
+            ("another member is starved too", &[true, false], true, &[]),
+            ("three of five have time", &[true, false, true, true], true, &[2, 4, 5]),
+            ("two members", &[true], true, &[]),
         ] {
-            assert_eq!(successors(&[2, 3, 4, 5][..responses.len()], responses, cpu_share), expected, "{case}");
+            assert_eq!(successors(&[2, 3, 4, 5][..responses.len()], responses, is_throttled), expected, "{case}");
         }
     }
 
