@@ -4,9 +4,9 @@ mod decision;
 pub(crate) mod role;
 
 use crate::Bus;
-use crate::starvation::stretch;
+use crate::starvation::{is_starved, is_throttled, stretch};
 use crate::watch::Progress;
-use decision::{Action, MAX_LEASE, Observed, Record, next_lease, valid_until};
+use decision::{Action, Deference, MAX_LEASE, Observed, Record, next_lease, valid_until};
 use futures::future::join_all;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -175,6 +175,7 @@ struct Candidate {
     renew: Duration,
     lease: Duration,
     observed: Observed,
+    deference: Deference,
     /// The Lease as it was last read or written.
     object: Option<Lease>,
     clock: Instant,
@@ -204,6 +205,7 @@ impl Candidate {
             lease,
             config,
             observed: Observed::default(),
+            deference: Deference::default(),
             object: None,
             clock: Instant::now(),
             valid_until: None,
@@ -285,7 +287,7 @@ impl Candidate {
                 }
             }
         }
-        let action = self.observed.decide(&self.me, self.holders_lease(), self.now());
+        let action = self.decide();
         if let Action::Wait(left) = action {
             // Another replica may hold it early, for example after the Lease was deleted.
             self.valid_until = None;
@@ -304,6 +306,9 @@ impl Candidate {
                 {
                     self.since.store(revision, Ordering::Relaxed);
                 }
+                if self.valid_until.is_none() {
+                    self.deference.record_acquisition();
+                }
                 self.remember(Some(object));
                 self.succeeds = false;
                 self.written = Some(sent);
@@ -315,6 +320,23 @@ impl Candidate {
                 self.object = None;
                 jittered(retry / 4)
             }
+        }
+    }
+
+    /// The next action. It also limits the duration of a throttled leader's renewal.
+    fn decide(&mut self) -> Action {
+        // A sole replica has no standby, and a configured lease never grows.
+        let may_defer = self.shortest == Duration::from_millis(LEASE_MS);
+        self.deference.observe(is_starved(), may_defer && is_throttled());
+        match self.observed.decide(&self.me, self.holders_lease(), self.now()) {
+            Action::Renew if self.valid_until.is_none() => {
+                self.deference.after_lapse(&self.observed, self.stated_lease(), self.now())
+            }
+            Action::Renew => {
+                self.lease = self.deference.lease(self.lease, self.stated_lease().max(self.shortest));
+                Action::Renew
+            }
+            action => action,
         }
     }
 
@@ -335,14 +357,19 @@ impl Candidate {
         if self.succeeds && replica.is_some_and(|(replica, _)| replica == self.config.holder) {
             return Duration::ZERO;
         }
-        let stated = self.object.as_ref().and_then(|lease| lease.spec.as_ref()?.lease_duration_seconds);
-        let stated = stated.filter(|_| self.config.lease_ms == LEASE_MS).unwrap_or(0).unsigned_abs();
-        let stated = Duration::from_secs(stated.into());
+        let stated = self.stated_lease();
         // After a restore or a change of roles, that holder is gone. If it is not, its writes are fenced.
         let lease = if stated == QUIET_LEASE { SOLE_LEASE } else { stated.min(MAX_LEASE) };
         let own = Duration::from_millis(self.config.lease_ms);
         // A starved replica would do no better than the holder, and would first have to list the cluster.
         lease.max(own).max(stretch(own).min(MAX_LEASE))
+    }
+
+    /// The duration in the Lease. It is zero if this replica has a configured one.
+    fn stated_lease(&self) -> Duration {
+        let stated = self.object.as_ref().and_then(|lease| lease.spec.as_ref()?.lease_duration_seconds);
+        let stated = stated.filter(|_| self.config.lease_ms == LEASE_MS).unwrap_or(0).unsigned_abs();
+        Duration::from_secs(stated.into())
     }
 
     fn remember(&mut self, object: Option<Lease>) {

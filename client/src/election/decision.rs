@@ -58,6 +58,44 @@ impl Observed {
     }
 }
 
+/// How long after its lease has ended a throttled holder leaves it to the standbys. They read it about once a second.
+const HEAD_START: Duration = Duration::from_secs(2);
+
+/// Keeps a holder that is throttled from locking out standbys that are not. It does not lengthen its lease, and lets them go
+/// first once it has lost the lead. If none takes over, all are starved, and it leads with as long a lease as it needs.
+#[derive(Default)]
+pub(super) struct Deference {
+    is_throttled: bool,
+    /// Whether it has acquired the Lease in spite of its current starvation.
+    is_last_resort: bool,
+}
+
+impl Deference {
+    pub(super) fn observe(&mut self, is_starved: bool, is_throttled: bool) {
+        self.is_throttled = is_throttled;
+        self.is_last_resort &= is_starved;
+    }
+
+    pub(super) fn record_acquisition(&mut self) {
+        self.is_last_resort = self.is_throttled;
+    }
+
+    fn applies(&self) -> bool {
+        self.is_throttled && !self.is_last_resort
+    }
+
+    /// The duration of a renewal, if the holder would like `wanted` and the Lease states `stated`.
+    pub(super) fn lease(&self, wanted: Duration, stated: Duration) -> Duration {
+        if self.applies() { wanted.min(stated) } else { wanted }
+    }
+
+    /// What a replica does at `now` that has lost the lead, but finds that the Lease still names it.
+    pub(super) fn after_lapse(&self, observed: &Observed, stated: Duration, now: Duration) -> Action {
+        let left = (observed.changed_at + stated + HEAD_START).saturating_sub(now);
+        if self.applies() && !left.is_zero() { Action::Wait(left) } else { Action::Renew }
+    }
+}
+
 /// The maximum duration that a lease grows to in a slow cluster.
 pub(super) const MAX_LEASE: Duration = Duration::from_secs(30);
 
@@ -113,6 +151,32 @@ mod tests {
             }
             assert_eq!(observed.decide("me", LEASE, at(now)), expected, "{what}");
         }
+    }
+
+    #[test]
+    fn a_throttled_holder_keeps_its_lease_short_until_no_standby_has_taken_over() {
+        let wanted = Duration::from_secs(20);
+        let mut observed = Observed::default();
+        observed.observe(record("me", 1), at(1_000));
+        let plan = |deference: &Deference, now_ms| {
+            (deference.lease(wanted, LEASE), deference.after_lapse(&observed, LEASE, at(now_ms)))
+        };
+        let mut deference = Deference::default();
+        deference.record_acquisition();
+        deference.observe(false, false);
+        assert_eq!(plan(&deference, 5_000), (wanted, Action::Renew), "only writes are slow");
+        deference.observe(true, false);
+        assert_eq!(plan(&deference, 5_000), (wanted, Action::Renew), "it is busy");
+        deference.observe(true, true);
+        assert_eq!(plan(&deference, 5_000), (LEASE, Action::Wait(HEAD_START)), "it is throttled");
+        assert_eq!(plan(&deference, 7_000).1, Action::Renew, "no standby has taken over");
+        deference.record_acquisition();
+        deference.observe(true, true);
+        assert_eq!(plan(&deference, 5_000), (wanted, Action::Renew), "all are starved");
+        deference.observe(false, false);
+        deference.record_acquisition();
+        deference.observe(true, true);
+        assert_eq!(plan(&deference, 5_000), (LEASE, Action::Wait(HEAD_START)), "it is throttled again");
     }
 
     #[test]
