@@ -108,18 +108,14 @@ impl Console {
         }
     }
 
-    /// Reads stdin to its end.
-    pub fn read_input(&self) -> std::io::Result<String> {
-        let mut text = String::new();
-        self.input.lock().unwrap_or_else(PoisonError::into_inner).read_to_string(&mut text)?;
-        Ok(text)
+    /// Reads stdin to its end, and refuses more than `limit` bytes.
+    pub(crate) fn read_bytes(&self, limit: u64) -> std::io::Result<Vec<u8>> {
+        kubus_manifest::read_limited(&mut *self.input.lock().unwrap_or_else(PoisonError::into_inner), limit)
     }
 
-    /// Reads stdin to its end, or up to `limit` bytes.
-    pub(crate) fn read_bytes(&self, limit: u64) -> std::io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        self.input.lock().unwrap_or_else(PoisonError::into_inner).by_ref().take(limit).read_to_end(&mut bytes)?;
-        Ok(bytes)
+    /// The same as text.
+    pub(crate) fn read_text(&self, limit: u64) -> std::io::Result<String> {
+        Ok(kubus_manifest::decode(&self.read_bytes(limit)?)?)
     }
 
     /// Reads one line of stdin, such as the reply to a prompt.

@@ -10,15 +10,14 @@ use clap::Args;
 use kubus_client::download;
 use kubus_formats::internal::path_list;
 use kubus_formats::kustomize;
+use kubus_manifest::MANIFEST_LIMIT_BYTES;
 use kubus_proto::KindRow;
 use serde_json::Value;
-use std::io::Read;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// Maximum directory depth for `-R`.
 const DIRECTORY_DEPTH_LIMIT: usize = 32;
-/// Maximum size of a file or of stdin, in bytes.
-const FILE_LIMIT_BYTES: u64 = 256 << 20;
 
 /// The `-f`, `-R` and `-k` flags.
 #[derive(Args, Clone, Debug, Default)]
@@ -118,7 +117,7 @@ async fn find(files: &FileArgs, context: &Context) -> Result<Vec<Found>> {
             found.extend(objects_in("STDIN", &read_bytes(name, &context.console)?, &context.console));
         } else if is_url(name) {
             let body = download::read(name).await.map_err(|error| CliError::message(error.to_string()))?;
-            found.extend(objects_in(name, body.as_bytes(), &context.console));
+            found.extend(objects_in(name, &body, &context.console));
         } else {
             for path in paths_of(name)? {
                 for file in files_of(&path, files.recursive)? {
@@ -155,24 +154,22 @@ async fn recognize_all(found: Vec<Found>, context: &Context) -> (Vec<Manifest>, 
 /// The content of a file, or of stdin for `-`.
 pub(crate) fn read_bytes(name: &str, console: &Console) -> Result<Vec<u8>> {
     if name == "-" {
-        within_limit("STDIN", console.read_bytes(FILE_LIMIT_BYTES + 1))
+        console.read_bytes(MANIFEST_LIMIT_BYTES).map_err(|error| unreadable("STDIN", &error))
     } else {
         read_path(Path::new(name))
     }
 }
 
 fn read_path(path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes));
-    within_limit(&path.display().to_string(), read.map(|_| bytes))
+    kubus_manifest::read_bytes(path, MANIFEST_LIMIT_BYTES)
+        .map_err(|error| unreadable(&path.display().to_string(), &error))
 }
 
-fn within_limit(source: &str, read: std::io::Result<Vec<u8>>) -> Result<Vec<u8>> {
-    match read {
-        Ok(bytes) if bytes.len() as u64 <= FILE_LIMIT_BYTES => Ok(bytes),
-        Ok(_) => fail!("{source} is larger than {} MiB; split it into several files", FILE_LIMIT_BYTES >> 20),
-        Err(error) => fail!("open {source}: {}", go_error_text(&error)),
+fn unreadable(source: &str, error: &std::io::Error) -> CliError {
+    if error.kind() == ErrorKind::FileTooLarge {
+        return CliError::message(format!("{source}: {error}; split it into several files"));
     }
+    CliError::message(format!("open {source}: {}", go_error_text(error)))
 }
 
 /// The path `name` if it exists, or else the paths that match it as a pattern.
@@ -339,7 +336,7 @@ mod tests {
     #[test]
     fn endless_input_is_refused() {
         let error = read_path(Path::new("/dev/zero")).expect_err("too large").to_string();
-        assert!(error.contains("larger than 256 MiB"), "{error}");
+        assert!(error.contains("larger than 32 MiB"), "{error}");
     }
 
     #[test]

@@ -34,20 +34,20 @@ pub enum DownloadError {
 }
 
 /// Returns the body of the URL `address`.
-pub async fn read(address: &str) -> Result<String, DownloadError> {
+pub async fn read(address: &str) -> Result<Vec<u8>, DownloadError> {
     let name = address.to_owned();
     let read = tokio::task::spawn_blocking(move || fetch(&name)).await;
     read.map_err(|error| DownloadError::Unreadable { address: address.to_owned(), reason: error.to_string() })?
 }
 
-fn fetch(address: &str) -> Result<String, DownloadError> {
+fn fetch(address: &str) -> Result<Vec<u8>, DownloadError> {
     let unreadable = |reason: String| DownloadError::Unreadable { address: address.to_owned(), reason };
     let agent = ClientBuilder::external().blocking(Timeout::Request(TIMEOUT), Redirects::Follow);
     for attempt in 1.. {
         let mut response = agent.get(address).call().map_err(|error| unreadable(error.to_string()))?;
         let status = response.status();
         if status.is_success() {
-            let body = response.body_mut().with_config().limit(BODY_LIMIT_BYTES).read_to_string();
+            let body = response.body_mut().with_config().limit(BODY_LIMIT_BYTES).read_to_vec();
             return body.map_err(|error| unreadable(error.to_string()));
         }
         if !status.is_server_error() || attempt == ATTEMPT_LIMIT {
@@ -75,7 +75,7 @@ mod tests {
                     .expect("an answer");
             }
         });
-        assert_eq!(read(&address).await.expect("a page"), "a: 1");
+        assert_eq!(read(&address).await.expect("a page"), b"a: 1");
         let error = read(&address).await.expect_err("no page").to_string();
         assert!(error.ends_with("server reported 404 Not Found, status code=404"), "{error}");
         server.join().expect("the server");

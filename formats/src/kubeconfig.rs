@@ -2,6 +2,7 @@
 
 use crate::yaml::{parse_documents, to_yaml};
 use kubus_client::credentials::write_private;
+use kubus_manifest::MANIFEST_LIMIT_BYTES;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -62,7 +63,7 @@ impl KubeconfigFile {
     /// Reads the file; a missing file is an empty kubeconfig.
     pub fn load(path: &Path) -> Result<Self, KubeconfigError> {
         let wrong = |reason: String| KubeconfigError::Read { path: path.to_owned(), reason };
-        let text = match std::fs::read_to_string(path) {
+        let text = match kubus_manifest::read_text(path, MANIFEST_LIMIT_BYTES) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(wrong(error.to_string())),

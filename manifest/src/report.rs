@@ -44,11 +44,6 @@ pub enum Warning {
         /// The key as read.
         key: String,
     },
-    /// Bytes that are invalid in the file's encoding were replaced with U+FFFD.
-    InvalidEncoding {
-        /// Line of the first such bytes.
-        line: usize,
-    },
     /// Text follows the end of a document without a `---` line, and is ignored up to the next one.
     IgnoredText {
         /// Its first line.
@@ -63,7 +58,6 @@ impl Warning {
             Warning::RepeatedKey { line, .. }
             | Warning::MergedOver { line, .. }
             | Warning::ChangedKey { line, .. }
-            | Warning::InvalidEncoding { line }
             | Warning::IgnoredText { line } => *line,
         }
     }
@@ -88,9 +82,6 @@ impl fmt::Display for Warning {
             }
             Warning::ChangedKey { written, key, .. } => {
                 write!(f, "the key {written} is read as {key:?}; quote it to keep its spelling")
-            }
-            Warning::InvalidEncoding { .. } => {
-                f.write_str("invalid bytes are read as U+FFFD; convert the file to UTF-8")
             }
             Warning::IgnoredText { .. } => f.write_str(
                 "the document ends here and the text up to the next \"---\" line is ignored; check the indentation, \

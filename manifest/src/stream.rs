@@ -1,10 +1,12 @@
 //! Splits a text into its JSON and YAML documents.
 
-use crate::encoding::{self, BOM};
 use crate::limits::Budget;
 use crate::report::{Error, Warning, Warnings};
-use crate::{Dialect, json, yaml};
+use crate::{Dialect, decode, json, yaml};
 use serde_json::Value;
+
+/// The byte order mark. YAML allows one before each document, where concatenated files have it.
+const BOM: char = '\u{feff}';
 
 /// The content of a text.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,18 +19,17 @@ pub struct Parsed {
 
 /// Parses a file as `kubectl -f` does.
 pub fn parse_file(bytes: &[u8]) -> Result<Parsed, Error> {
-    let mut warnings = Warnings::default();
     // kubectl reads line by line and ends each with LF, which a block scalar at the end of the file keeps.
-    let mut text = encoding::text_of(bytes, &mut warnings).replace("\r\n", "\n");
+    let mut text = decode(bytes)?.replace("\r\n", "\n");
     if !text.ends_with('\n') {
         text.push('\n');
     }
-    parse(&text, Dialect::Kubernetes, Budget::of_text(&text), warnings)
+    parse_text(&text, Dialect::Kubernetes)
 }
 
 /// Parses text that is not a manifest file, such as a patch or a kustomization.
 pub fn parse_text(text: &str, dialect: Dialect) -> Result<Parsed, Error> {
-    parse(text, dialect, Budget::of_text(text), Warnings::default())
+    parse(text, dialect, Budget::of_text(text))
 }
 
 /// Parses a resource or patch of a kustomization, and keeps its spelling. As in kustomize, a repeated key is an error.
@@ -44,7 +45,7 @@ pub fn parse_spelled(text: &str) -> Result<Vec<crate::Spelled>, Error> {
 
 /// Parses a YAML request body, under a tighter memory limit.
 pub fn parse_body(text: &str) -> Result<Parsed, Error> {
-    let parsed = parse(text, Dialect::Kubernetes, Budget::of_body(text), Warnings::default())?;
+    let parsed = parse(text, Dialect::Kubernetes, Budget::of_body(text))?;
     let is_repeated = |warning: &Warning| matches!(warning, Warning::RepeatedKey { .. });
     if !is_json(text) || !parsed.warnings.iter().any(is_repeated) {
         return Ok(parsed);
@@ -59,7 +60,8 @@ fn is_json(text: &str) -> bool {
     text.trim_start().starts_with('{')
 }
 
-fn parse(text: &str, dialect: Dialect, mut budget: Budget, mut warnings: Warnings) -> Result<Parsed, Error> {
+fn parse(text: &str, dialect: Dialect, mut budget: Budget) -> Result<Parsed, Error> {
+    let mut warnings = Warnings::default();
     let text = text.trim_start_matches(BOM);
     // A flow mapping also starts with a brace, so whatever is not valid JSON goes on to the YAML parser.
     let (mut documents, rest, line) =

@@ -41,13 +41,11 @@ fn valid_yaml_that_kubectl_refuses_is_accepted() {
 
 #[test]
 fn what_kubectl_loses_silently_is_a_warning() {
-    let cases: [(&[u8], usize, &str); 9] = [
+    let cases: [(&[u8], usize, &str); 7] = [
         (b"a: 1\n---\nb:\n- c: 1\n  c: 2\n", 5, "duplicate field \"b[0].c\""),
         (b"{}\n\n{\"a\": {\"b\": 1, \"b\": 2}}", 3, "duplicate field \"a.b\""),
         (b"a: 1\n<<: {a: 2}\n", 2, "replaces the field \"a\""),
         (b"a: 1\non: push\n", 2, "the key on is read as \"true\""),
-        (b"a: 1\nb: gr\xfcn\n", 2, "convert the file to UTF-8"),
-        (b"\xff\xfea\0\n\0\x00\xd8", 2, "convert the file to UTF-8"),
         (b"  a: 1\nb: 2\n", 2, "is ignored"),
         (b"a: 1\n...\nb: 2\n", 3, "is ignored"),
         (b"a: 1\r---\rb: 2\r", 3, "is ignored"),
@@ -140,12 +138,16 @@ fn lists_are_expanded() {
 }
 
 #[test]
-fn env_files_keep_their_values_or_are_refused() {
-    let variables = parse_env_file("\u{feff}A= \"grün\" # x\r\n  # c\n\n B\nC==\r".as_bytes()).expect("variables");
+fn env_files_keep_their_values() {
+    let variables = parse_env_file("A= \"grün\" # x\r\n  # c\n\n B\nC==\r");
     let pairs: Vec<_> = variables.iter().map(|variable| (variable.name, variable.value)).collect();
     assert_eq!(pairs, [("A", Some(" \"grün\" # x")), ("B", None), ("C", Some("="))]);
-    let error = parse_env_file(b"A=1\nB=gr\xfcn\n").expect_err("Latin-1");
-    assert_eq!((error.line, error.column), (2, 5));
+}
+
+#[test]
+fn manifest_with_invalid_bytes_is_refused() {
+    let error = parse_file(b"a: 1\nb: gr\xfcn\n").expect_err("Latin-1");
+    assert_eq!(error.to_string(), "line 2: invalid UTF-8; convert the file to UTF-8 (column 6)");
 }
 
 proptest! {

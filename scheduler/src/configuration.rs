@@ -4,6 +4,7 @@
 use crate::plugins::TABLE;
 use crate::pod::SCHEDULER_NAME;
 use crate::profile::Profile;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -85,7 +86,7 @@ struct PluginArguments {
 /// Loads the profiles from a file, or returns the default profile without one.
 pub fn load(path: Option<&Path>) -> Result<Vec<Profile>, ConfigurationError> {
     let Some(path) = path else { return Ok(vec![Profile::default()]) };
-    let text = std::fs::read_to_string(path)
+    let text = kubus_manifest::read_text(path, SMALL_FILE_LIMIT_BYTES)
         .map_err(|error| ConfigurationError::Unreadable { path: path.display().to_string(), error })?;
     parse(&text)
 }

@@ -51,7 +51,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("registry", &["manifest", "client", "http"]),
     ("runtime", &["proto", "host"]),
     ("archive", &["proto", "telemetry"]),
-    ("export", &["proto", "client", "telemetry", "archive", "http"]),
+    ("export", &["proto", "manifest", "client", "telemetry", "archive", "http"]),
     (
         "nodeagent",
         &[

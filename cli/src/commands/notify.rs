@@ -18,7 +18,6 @@ use rustls::pki_types::pem::PemObject;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::time::{Duration, Instant};
 
 /// How often the settings are edited if another client changes them meanwhile.
@@ -191,21 +190,15 @@ async fn edit(context: &Context, change: &(dyn Fn(&mut Settings) -> Result<()> +
 
 /// The text of a file or of standard input; empty for an empty name.
 fn read(flag: &str, file: &str, context: &Context) -> Result<String> {
-    let mut bytes = Vec::new();
     let result = match file {
         "" => return Ok(String::new()),
-        "-" => context.console.read_bytes(FILE_LIMIT_BYTES + 1),
-        _ => std::fs::File::open(file)
-            .and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes))
-            .map(|_| bytes),
+        "-" => context.console.read_text(FILE_LIMIT_BYTES),
+        _ => kubus_manifest::read_text(file, FILE_LIMIT_BYTES),
     };
     match result {
         Err(error) => fail!("{flag}: cannot read {file}: {error}"),
-        Ok(bytes) if bytes.len() as u64 > FILE_LIMIT_BYTES => {
-            fail!("{flag}: {file} is larger than {} KiB", FILE_LIMIT_BYTES >> 10)
-        }
-        Ok(bytes) if bytes.trim_ascii().is_empty() => fail!("{flag}: {file} is empty"),
-        Ok(bytes) => Ok(String::from_utf8_lossy(bytes.trim_ascii()).into_owned()),
+        Ok(text) if text.trim().is_empty() => fail!("{flag}: {file} is empty"),
+        Ok(text) => Ok(text.trim().to_owned()),
     }
 }
 

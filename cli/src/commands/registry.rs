@@ -10,9 +10,7 @@ use clap::Subcommand;
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;
 use kubus_proto::kinds::secret;
-use kubus_registry::internal::{
-    FILE_LIMIT_BYTES, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, parse, read_limited,
-};
+use kubus_registry::internal::{FILE_LIMIT_BYTES, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, parse};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -50,11 +48,12 @@ fn target() -> Target<'static> {
 
 async fn set(file: &Path, dry_run: &DryRunArgs, context: &Context) -> Result<()> {
     let invalid = |cause: String| CliError::message(format!("{}: {cause}; nothing was changed", file.display()));
-    let bytes = if file == "-" { context.console.read_bytes(FILE_LIMIT_BYTES + 1) } else { read_limited(file) };
+    let bytes = if file == "-" {
+        context.console.read_bytes(FILE_LIMIT_BYTES)
+    } else {
+        kubus_manifest::read_bytes(file, FILE_LIMIT_BYTES)
+    };
     let bytes = bytes.map_err(|error| invalid(error.to_string()))?;
-    if bytes.len() as u64 > FILE_LIMIT_BYTES {
-        return Err(invalid(format!("it is larger than {} KiB", FILE_LIMIT_BYTES >> 10)));
-    }
     let parsed = parse(&bytes, file.parent().unwrap_or(file)).map_err(|error| invalid(error.to_string()))?;
     parsed.warnings.iter().for_each(|warning| context.console.warn(warning));
     if !dry_run.is_client() {

@@ -7,6 +7,7 @@ use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::user::UserInfo;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -98,7 +99,7 @@ impl Entry<'_> {
             return Err(self.invalid(format!("{key}-data and {key} are both specified")));
         }
         match flag.or(Some(Path::new(&path)).filter(|_| !path.is_empty())) {
-            Some(path) => std::fs::read(path).map_err(|error| {
+            Some(path) => kubus_manifest::read_bytes(path, SMALL_FILE_LIMIT_BYTES).map_err(|error| {
                 self.invalid(format!("unable to read {key} {}: {}", path.display(), go_error_text(&error)))
             }),
             None => STANDARD

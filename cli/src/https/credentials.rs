@@ -9,6 +9,7 @@ use crate::fail;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use jiff::{SignedDuration, Timestamp};
 use kubus_client::internal::http::basic_authorization;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::user::UserInfo;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -58,7 +59,7 @@ impl Credentials {
             user = crate::connection::User { impersonate: user.impersonate, ..Default::default() };
         }
         if let Some(path) = &user.token_file {
-            match std::fs::read_to_string(path) {
+            match kubus_manifest::read_text(path, SMALL_FILE_LIMIT_BYTES) {
                 Ok(text) if !text.trim().is_empty() => user.token = text.trim().to_owned(),
                 _ if !user.token.is_empty() => {}
                 Ok(_) => fail!("the tokenFile {} is empty", path.display()),

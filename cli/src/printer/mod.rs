@@ -15,6 +15,7 @@ use crate::jsonpath::{self, Missing};
 use custom_columns::CustomColumns;
 use kubus_formats::go_template;
 use kubus_formats::yaml::{to_kyaml, to_yaml};
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::go_format::{quoted, syntax};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::sort::SharedSort;
@@ -73,7 +74,7 @@ impl Output {
             fail!("custom-columns format specified but no custom columns given");
         }
         let read = || {
-            std::fs::read_to_string(argument).map_err(|error| {
+            kubus_manifest::read_text(argument, SMALL_FILE_LIMIT_BYTES).map_err(|error| {
                 CliError::message(format!(
                     "error reading --template {argument}, open {argument}: {}",
                     go_error_text(&error)

@@ -1,6 +1,6 @@
 //! Reads the values of a `registries.yaml` as k3s' YAML decoder does.
 
-use crate::file::{FileError, Result, read_limited};
+use crate::file::{FILE_LIMIT_BYTES, FileError, Result};
 use kubus_manifest::Spelled;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -109,8 +109,7 @@ impl<'a> Field<'a> {
     /// The text of the file that it names.
     pub fn file(&self, directory: &Path) -> Result<Option<String>> {
         let Some(path) = self.text()?.map(|path| directory.join(path)) else { return Ok(None) };
-        let bytes =
-            read_limited(&path).map_err(|error| self.error(format!("cannot read {}: {error}", path.display())))?;
-        Ok(Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned()))
+        let text = kubus_manifest::read_text(&path, FILE_LIMIT_BYTES);
+        text.map(Some).map_err(|error| self.error(format!("cannot read {}: {error}", path.display())))
     }
 }

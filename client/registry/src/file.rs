@@ -15,7 +15,6 @@ use regex::Regex;
 use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::{self, Read};
 use std::path::Path;
 
 /// The limit of the file, and of each file that it names.
@@ -45,15 +44,6 @@ pub struct Parsed {
     pub registries: Registries,
     /// What is valid, but may not be meant.
     pub warnings: Vec<String>,
-}
-
-/// Reads a file of at most [`FILE_LIMIT_BYTES`].
-pub fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if std::fs::File::open(path)?.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes)? as u64 > FILE_LIMIT_BYTES {
-        return Err(io::Error::other(format!("it is larger than {} KiB", FILE_LIMIT_BYTES >> 10)));
-    }
-    Ok(bytes)
 }
 
 /// Paths are relative to `directory`.

@@ -17,7 +17,7 @@ mod upstream;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::connection::UpstreamError;
-    pub use crate::file::{FILE_LIMIT_BYTES, FileError, Parsed, parse, read_limited};
+    pub use crate::file::{FILE_LIMIT_BYTES, FileError, Parsed, parse};
     pub use crate::relay::Relay;
     pub use crate::settings::{Credentials, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, Source};
     pub use crate::upstream::Upstream;

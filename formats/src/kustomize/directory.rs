@@ -6,16 +6,14 @@ use super::remote::{self, Remotes, Repository};
 use super::resource::{self, Resource};
 use super::schema::Schema;
 use super::{KustomizeError, Outcome, Warnings, decode};
+use kubus_manifest::MANIFEST_LIMIT_BYTES;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// Accepted names of the kustomization file.
 const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
-/// The largest file that is read.
-const FILE_LIMIT_BYTES: u64 = 256 << 20;
 
 /// What all directories of one build share.
 #[derive(Default)]
@@ -134,20 +132,15 @@ impl<'a> Directory<'a> {
         if !self.is_open && !path.starts_with(&self.path) {
             return Err(error(format!("security; the file is not in or below '{}'", self.shown())));
         }
-        let mut bytes = Vec::new();
-        let read = std::fs::File::open(path).and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes));
-        if read.map_err(|reason| error(reason.to_string()))? as u64 > FILE_LIMIT_BYTES {
-            return Err(error(format!("the file is larger than {} MiB", FILE_LIMIT_BYTES >> 20)));
-        }
-        Ok(bytes)
+        kubus_manifest::read_bytes(path, MANIFEST_LIMIT_BYTES).map_err(|reason| error(reason.to_string()))
     }
 
-    /// Reads a YAML or JSON file as text.
+    /// Reads a file as text.
     pub(super) fn text(&self, doing: &'static str, name: &str) -> Result<String, KustomizeError> {
-        decode_text(self.bytes(doing, name)?).ok_or_else(|| KustomizeError::File {
+        kubus_manifest::decode(&self.bytes(doing, name)?).map_err(|reason| KustomizeError::File {
             doing,
             file: name.to_owned(),
-            reason: "the file is not valid UTF-8 or UTF-16".to_owned(),
+            reason: reason.to_string(),
         })
     }
 
@@ -179,15 +172,4 @@ impl<'a> Directory<'a> {
     pub(super) fn objects(&self, text: &str) -> Outcome<Vec<Resource>> {
         resource::read(text, self.schema(), self.warnings())
     }
-}
-
-/// UTF-8, or UTF-16 after a byte order mark.
-fn decode_text(bytes: Vec<u8>) -> Option<String> {
-    let unit = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes).ok(),
-    };
-    let (pairs, []) = bytes[2..].as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }

@@ -1,10 +1,10 @@
 //! The ConfigMap and Secret generators.
 
+use super::KustomizeError;
 use super::directory::Directory;
 use super::file::{Generator, GeneratorOptions};
 use super::node::Node;
 use super::resource::{Resource, or};
-use super::{KustomizeError, Outcome};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::collections::BTreeMap;
@@ -93,13 +93,13 @@ fn pairs(
         None => Ok(()),
     };
     for name in generator.envs.iter().chain(Some(&generator.env).filter(|name| !name.is_empty())) {
-        let bytes = directory.bytes("env source", name)?;
-        if bytes.split(|byte| *byte == b'\n').any(|line| line.len() >= KUBECTL_ENV_LINE_BYTES) {
+        let text = directory.text("env source", name)?;
+        if text.split('\n').any(|line| line.len() >= KUBECTL_ENV_LINE_BYTES) {
             directory
                 .warnings()
                 .add(format!("{name:?} has a line of 64 KiB or more, where kubectl would stop reading"));
         }
-        for (key, value) in variables(&bytes).map_err(|reason| error(format!("env source {name:?}: {reason}")))? {
+        for (key, value) in variables(&text) {
             add(key, value.as_bytes())?;
         }
     }
@@ -120,20 +120,17 @@ fn pairs(
 }
 
 /// The variables of an env file. A value is every byte between `=` and the line ending.
-fn variables(bytes: &[u8]) -> Outcome<Vec<(&str, &str)>> {
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+fn variables(text: &str) -> Vec<(&str, &str)> {
     let mut variables = Vec::new();
-    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        let line = std::str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line))
-            .map_err(|_| format!("line {} is not valid UTF-8; list such a value under `files`", index + 1))?
-            .trim_start();
+    for line in text.split('\n') {
+        let line = line.strip_suffix('\r').unwrap_or(line).trim_start();
         // A bare key has an empty value, so that the build does not depend on the environment.
         let (key, value) = line.split_once('=').unwrap_or((line, ""));
         if !key.is_empty() && !key.starts_with('#') {
             variables.push((key, value));
         }
     }
-    Ok(variables)
+    variables
 }
 
 /// A text without the quotes around it.

@@ -259,7 +259,7 @@ fn an_env_file_that_is_not_utf_8_is_refused_without_showing_its_value() {
     write(directory.path(), &[("kustomization.yaml", "secretGenerator: [{name: s, envs: [e.env]}]")]);
     std::fs::write(directory.path().join("e.env"), b"A=1\nB=hidden\xe9\n").expect("a file");
     let error = build(directory.path()).expect_err("Latin-1").to_string();
-    assert!(error.contains("line 2 is not valid UTF-8") && !error.contains("hidden"), "{error}");
+    assert!(error.contains("line 2: invalid UTF-8") && !error.contains("hidden"), "{error}");
 }
 
 #[test]

@@ -35,6 +35,7 @@ pub static YAML: Target = Target {
         ("gateway/src/document.rs", "yaml"),
         ("manifest/src/stream.rs", "parse_body"),
         ("manifest/src/stream.rs", "parse_file"),
+        ("manifest/src/text.rs", "decode"),
         ("manifest/src/env_file.rs", "parse_env_file"),
     ],
     words: &[
@@ -58,7 +59,7 @@ pub static YAML: Target = Target {
     ],
     memory_multiple: 4_000,
     run: |input| {
-        let _ = kubus_manifest::parse_env_file(input);
+        let _ = kubus_manifest::decode(input).map(|text| kubus_manifest::parse_env_file(&text).len());
         kubus_manifest::parse_file(input).iter().flat_map(|file| &file.documents).for_each(written_again);
         let Some(read) = std::str::from_utf8(input).ok().and_then(|text| document::yaml(text).ok()) else { return };
         written_again(&read.value);

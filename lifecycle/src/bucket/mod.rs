@@ -12,6 +12,7 @@ pub use upload::Upload;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::{Method, Response, StatusCode};
 use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use response::{Refusal, with_s3_namespace};
 use retry::{Failure, QUERY_TIMEOUT, TRANSFER_TIMEOUT, retry};
 use rusty_s3::actions::ListObjectsV2;
@@ -60,13 +61,21 @@ pub fn credentials(file: Option<&Path>) -> anyhow::Result<Credentials> {
     let pairs = || text.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
     let values = |name: &str| {
         let own = pairs().filter(|(own, _)| own.trim().eq_ignore_ascii_case(name));
-        own.map(|(_, value)| value.trim().trim_matches(['"', '\'']).to_owned()).collect::<Vec<_>>()
+        own.map(|(_, value)| credential(value).to_owned()).collect::<Vec<_>>()
     };
     match VARIABLES.map(values).each_ref().map(Vec::as_slice) {
         [[key], [secret], []] => Ok(Credentials::new(key, secret)),
         [[key], [secret], [token]] => Ok(Credentials::new_with_token(key, secret, token)),
         _ => bail!("{} must have exactly one line {}=… and one {}=…", file.display(), VARIABLES[0], VARIABLES[1]),
     }
+}
+
+/// A value without its quotes, and without a comment after it.
+fn credential(value: &str) -> &str {
+    let value = value.trim();
+    let quoted = |quote: char| Some(value.strip_prefix(quote)?.split_once(quote)?.0);
+    let bare = || [" #", "\t#"].iter().fold(value, |value, mark| value.split(mark).next().unwrap_or(value)).trim_end();
+    quoted('"').or_else(|| quoted('\'')).unwrap_or_else(bare)
 }
 
 /// Makes a client trust only the certificates in a PEM file.
@@ -224,14 +233,8 @@ impl Bucket {
 
 /// How much [`Bucket::read`] reads between two checks.
 const CHECK_BYTES: u64 = 64 << 10;
-/// The largest file of keys, credentials or certificates.
-const FILE_LIMIT_BYTES: u64 = 1 << 20;
 
-/// Reads ASCII text, which may have been through a password manager or a Windows editor.
+/// Reads a file of keys, credentials or certificates.
 pub fn read_small_file(path: &Path) -> anyhow::Result<String> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes));
-    read.with_context(|| format!("cannot read {}", path.display()))?;
-    ensure!(bytes.len() as u64 <= FILE_LIMIT_BYTES, "{} is larger than {} MiB", path.display(), FILE_LIMIT_BYTES >> 20);
-    Ok(String::from_utf8_lossy(&bytes).replace(['\0', '\u{feff}', '\u{fffd}'], ""))
+    kubus_manifest::read_text(path, SMALL_FILE_LIMIT_BYTES).with_context(|| format!("cannot read {}", path.display()))
 }

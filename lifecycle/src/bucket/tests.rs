@@ -108,3 +108,17 @@ fn a_url_names_the_bucket_in_its_path_or_its_host() {
         assert_eq!(parsed, expected, "{url}");
     }
 }
+
+#[test]
+fn credentials_are_read_as_people_save_them() {
+    let typed = "\u{feff}# Zugang für S3\r\nexport AWS_ACCESS_KEY_ID=\"id\" # prod\r\nAWS_SECRET_ACCESS_KEY=a#b/c\t# until May\r\n";
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for bytes in [typed.into(), Vec::from_iter(typed.encode_utf16().flat_map(u16::to_le_bytes))] {
+        std::fs::write(&file, bytes).expect("writes");
+        let read = super::credentials(Some(file.path())).expect("credentials");
+        assert_eq!((read.key(), read.secret()), ("id", "a#b/c"));
+    }
+    std::fs::write(&file, b"AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=gr\xfcn\n").expect("writes");
+    let error = format!("{:#}", super::credentials(Some(file.path())).expect_err("Latin-1"));
+    assert!(error.contains("line 2: invalid UTF-8"), "{error}");
+}

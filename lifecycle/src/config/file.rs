@@ -5,11 +5,10 @@ use super::value::{Scalar, Syntax};
 use super::{FIELDS, HostConfig};
 use anyhow::{Context, anyhow, bail, ensure};
 use kubus_formats::internal::closest_match;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use serde_json::Value;
-use std::io::Read;
 use std::path::Path;
 
-const FILE_LIMIT_BYTES: u64 = 1 << 20;
 /// The flags that do something once, and so do not belong in a file.
 const ACTIONS: [&str; 8] = [
     "in-docker",
@@ -45,9 +44,7 @@ impl ConfigFile {
     /// Without a path, nothing is set.
     pub fn read(path: Option<&Path>, reader: Reader) -> anyhow::Result<Self> {
         let Some(path) = path else { return Ok(Self::default()) };
-        let mut bytes = Vec::new();
-        std::fs::File::open(path)
-            .and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes))
+        let bytes = kubus_manifest::read_bytes(path, SMALL_FILE_LIMIT_BYTES)
             .with_context(|| format!("--config: cannot read {}", path.display()))?;
         let file =
             Self::parse(&bytes, path.parent().unwrap_or(path), reader).with_context(|| path.display().to_string())?;
@@ -57,7 +54,7 @@ impl ConfigFile {
 
     /// Paths are relative to `directory`.
     pub fn parse(bytes: &[u8], directory: &Path, reader: Reader) -> anyhow::Result<Self> {
-        ensure!(bytes.len() as u64 <= FILE_LIMIT_BYTES, "the file is larger than {} MiB", FILE_LIMIT_BYTES >> 20);
+        let text = kubus_manifest::decode(bytes)?;
         let parsed = kubus_manifest::parse_file(bytes)?;
         parsed.warnings.into_iter().next().map_or(Ok(()), |warning| Err(warning.into_error()))?;
         let documents: Vec<&Value> = parsed.documents.iter().filter(|document| !document.is_null()).collect();
@@ -68,7 +65,7 @@ impl ConfigFile {
             _ => bail!("expected one YAML document of fields, such as \"nodes: 2\"; see: kubus up --print-config"),
         };
         for (name, value) in entries {
-            let place = || line_of(bytes, name).map_or(name.clone(), |line| format!("line {line}"));
+            let place = || line_of(&text, name).map_or(name.clone(), |line| format!("line {line}"));
             file.set(name, value, directory, reader).with_context(place)?;
         }
         Ok(file)
@@ -108,9 +105,9 @@ fn unknown(name: &str) -> anyhow::Error {
     }
 }
 
-/// The first line that starts with the field. The bytes may be UTF-16.
-fn line_of(bytes: &[u8], name: &str) -> Option<usize> {
-    let text = String::from_utf8_lossy(bytes).replace(['\0', '"', '\'', '\u{feff}', '\u{fffd}'], "");
+/// The first line that starts with the field.
+fn line_of(text: &str, name: &str) -> Option<usize> {
+    let text = text.replace(['"', '\''], "");
     let is_field =
         |line: &str| line.trim_start().strip_prefix(name).is_some_and(|rest| rest.trim_start().starts_with(':'));
     text.lines().position(is_field).map(|index| index + 1)

@@ -5,6 +5,7 @@ use super::field::Field;
 use super::value::Clearable;
 use crate::Home;
 use anyhow::{Context, ensure};
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
@@ -50,7 +51,8 @@ pub struct OidcSettings {
 
 /// Reads the CA certificates that the setting `name` names.
 pub(crate) fn read_ca(name: &str, file: &Path) -> anyhow::Result<String> {
-    let pem = std::fs::read_to_string(file).with_context(|| format!("--{name}: cannot read {}", file.display()))?;
+    let pem = kubus_manifest::read_text(file, SMALL_FILE_LIMIT_BYTES)
+        .with_context(|| format!("--{name}: cannot read {}", file.display()))?;
     let mut roots = rustls::RootCertStore::empty();
     let is_valid =
         CertificateDer::pem_slice_iter(pem.as_bytes()).all(|one| one.is_ok_and(|one| roots.add(one).is_ok()));

@@ -3,6 +3,7 @@
 use crate::pipe;
 use anyhow::{Context, ensure};
 use kubus_host::internal::subprocess::QUERY_TIMEOUT;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -55,8 +56,14 @@ pub fn sha256(input: &mut dyn Read) -> std::io::Result<String> {
 pub fn verify(archive: &Path, given: Option<&str>) -> anyhow::Result<String> {
     let actual = std::fs::File::open(archive).and_then(|mut file| sha256(&mut file));
     let actual = actual.with_context(|| format!("cannot read {}", archive.display()))?;
-    let list = std::fs::read(archive.with_file_name(CHECKSUMS_FILE)).unwrap_or_default();
-    let (list, name) = (String::from_utf8_lossy(&list), archive.file_name().unwrap_or_default().to_string_lossy());
+    let list = match given {
+        None if archive.with_file_name(CHECKSUMS_FILE).exists() => {
+            kubus_manifest::read_text(archive.with_file_name(CHECKSUMS_FILE), SMALL_FILE_LIMIT_BYTES)
+                .with_context(|| format!("cannot read the {CHECKSUMS_FILE} beside the archive"))?
+        }
+        _ => String::new(),
+    };
+    let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let expected = given.or_else(|| listed(&list, &name)).with_context(|| {
         format!("no {CHECKSUMS_FILE} beside the archive lists {name}; download it too, or pass --sha256")
     })?;
@@ -69,7 +76,7 @@ pub fn verify(archive: &Path, given: Option<&str>) -> anyhow::Result<String> {
 
 /// The checksum of a file in the output of `sha256sum`.
 fn listed<'a>(list: &'a str, name: &str) -> Option<&'a str> {
-    let lines = list.trim_start_matches('\u{feff}').lines().filter_map(|line| line.trim().split_once([' ', '\t']));
+    let lines = list.lines().filter_map(|line| line.trim().split_once([' ', '\t']));
     lines
         .into_iter()
         .find(|(_, file)| file.trim().trim_start_matches('*').trim_start_matches("./") == name)

@@ -13,6 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use kubus_client::identity::Role;
 use kubus_client::{Bus, Credentials};
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::credentials::{Owner, Registration};
 use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_NODE};
 use kubus_proto::{codec, typed};
@@ -82,8 +83,12 @@ impl JoinToken {
 /// Resolves a token argument: the text itself, the content of `@FILE`, or stdin for `-`.
 pub fn content(argument: &str) -> anyhow::Result<String> {
     match argument.strip_prefix('@') {
-        Some(file) => std::fs::read_to_string(file).with_context(|| format!("cannot read the token in {file}")),
-        None if argument == "-" => std::io::read_to_string(std::io::stdin()).context("cannot read the token"),
+        Some(file) => kubus_manifest::read_text(file, SMALL_FILE_LIMIT_BYTES)
+            .with_context(|| format!("cannot read the token in {file}")),
+        None if argument == "-" => {
+            let bytes = kubus_manifest::read_limited(std::io::stdin(), SMALL_FILE_LIMIT_BYTES);
+            bytes.and_then(|bytes| Ok(kubus_manifest::decode(&bytes)?)).context("cannot read the token")
+        }
         None => Ok(argument.to_owned()),
     }
 }

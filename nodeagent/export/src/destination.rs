@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout, excerpt};
 use kubus_client::internal::retry_after;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use std::path::PathBuf;
 use std::time::Duration;
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
@@ -65,8 +66,8 @@ impl Destination {
     fn headers(&self) -> Result<Vec<(HeaderName, HeaderValue)>, HeadersError> {
         let Some(path) = &self.headers else { return Ok(Vec::new()) };
         let error = |problem: String| HeadersError { path: path.clone(), problem };
-        let text = std::fs::read_to_string(path).map_err(|cause| error(cause.to_string()))?;
-        let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+        let text = kubus_manifest::read_text(path, SMALL_FILE_LIMIT_BYTES).map_err(|cause| error(cause.to_string()))?;
+        let lines = (1..).zip(text.lines().map(str::trim));
         let header = |line: &str| {
             let (name, value) = line.split_once(':')?;
             Some((name.trim().parse().ok()?, value.trim().parse().ok()?))

@@ -35,7 +35,7 @@ impl Sources {
 /// What was read from one place, and the pods it asks for.
 #[derive(Debug, Default)]
 struct Read {
-    text: String,
+    bytes: Vec<u8>,
     pods: Vec<Pod>,
 }
 
@@ -47,18 +47,18 @@ pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, wanted: w
         .as_ref()
         .map(|address| data_dir.join(format!("manifest-url-{:08x}", kubus_proto::names::fnv32a(address.as_bytes()))));
     let mut page = Read::default();
-    if let Some(text) = memory.as_ref().and_then(|path| std::fs::read_to_string(path).ok()) {
-        take(&mut page, "the cached response of --manifest-url", text, Origin::Http, &node);
+    if let Some(bytes) = memory.as_ref().and_then(|path| std::fs::read(path).ok()) {
+        take(&mut page, "the cached response of --manifest-url", bytes, Origin::Http, &node);
     }
     let mut files: BTreeMap<String, Read> = BTreeMap::new();
     let mut next_page = Instant::now();
     loop {
         if let Some(folder) = &sources.folder {
-            match texts(folder).await {
+            match read_files(folder).await {
                 Ok(found) => {
                     files.retain(|name, _| found.contains_key(name));
-                    for (name, text) in found {
-                        take(files.entry(name.clone()).or_default(), &name, text, Origin::File, &node);
+                    for (name, bytes) in found {
+                        take(files.entry(name.clone()).or_default(), &name, bytes, Origin::File, &node);
                     }
                 }
                 Err(error) => {
@@ -69,9 +69,9 @@ pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, wanted: w
         publish(&wanted, &files, &page);
         if let Some(address) = sources.page.as_ref().filter(|_| next_page <= Instant::now()) {
             match download::read(address).await {
-                Ok(text) => {
-                    if take(&mut page, address, text, Origin::Http, &node)
-                        && let Some(Err(error)) = memory.as_ref().map(|path| std::fs::write(path, &page.text))
+                Ok(bytes) => {
+                    if take(&mut page, address, bytes, Origin::Http, &node)
+                        && let Some(Err(error)) = memory.as_ref().map(|path| std::fs::write(path, &page.bytes))
                     {
                         tracing::warn!(%error, "cannot cache the response of --manifest-url");
                     }
@@ -94,17 +94,18 @@ fn publish(wanted: &watch::Sender<Option<Vec<Pod>>>, files: &BTreeMap<String, Re
     });
 }
 
-/// Parses `text` if it changed; true if it is new and valid. An invalid one, such as a half-written file, keeps the
+/// Parses a manifest if it changed; true if it is new and valid. An invalid one, such as a half-written file, keeps the
 /// previous pods.
-fn take(read: &mut Read, place: &str, text: String, origin: Origin, node: &str) -> bool {
-    if read.text == text {
+fn take(read: &mut Read, place: &str, bytes: Vec<u8>, origin: Origin, node: &str) -> bool {
+    if read.bytes == bytes {
         return false;
     }
-    let pods = match manifest::read(&text, origin, node, Timestamp::now()) {
+    let text = kubus_manifest::decode(&bytes).map_err(|error| ManifestError::Syntax(error.to_string()));
+    let pods = match text.and_then(|text| manifest::read(&text, origin, node, Timestamp::now())) {
         Ok(pods) if pods.is_empty() && origin == Origin::File => Err(ManifestError::Missing("kind")),
         other => other,
     };
-    read.text = text;
+    read.bytes = bytes;
     match pods {
         Ok(pods) => {
             read.pods = pods;
@@ -118,7 +119,7 @@ fn take(read: &mut Read, place: &str, text: String, origin: Origin, node: &str) 
 }
 
 /// The files of a directory by name, without hidden files and subdirectories.
-async fn texts(folder: &Path) -> io::Result<BTreeMap<String, String>> {
+async fn read_files(folder: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut found = BTreeMap::new();
     let mut entries = match tokio::fs::read_dir(folder).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
@@ -130,8 +131,8 @@ async fn texts(folder: &Path) -> io::Result<BTreeMap<String, String>> {
         if name.starts_with('.') || !tokio::fs::metadata(&path).await.is_ok_and(|found| found.is_file()) {
             continue;
         }
-        match tokio::fs::read_to_string(&path).await {
-            Ok(text) => drop(found.insert(name, text)),
+        match tokio::fs::read(&path).await {
+            Ok(bytes) => drop(found.insert(name, bytes)),
             // Gone in the meantime.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
@@ -149,10 +150,10 @@ mod tests {
         let good = "kind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: c}]}";
         let mut read = Read::default();
         for (text, news, count) in [(good, true, 1), (good, false, 1), ("", false, 1), ("kind: [", false, 1)] {
-            assert_eq!(take(&mut read, "f", text.to_owned(), Origin::File, "n"), news, "{text}");
+            assert_eq!(take(&mut read, "f", text.into(), Origin::File, "n"), news, "{text}");
             assert_eq!(read.pods.len(), count, "{text}");
         }
-        assert!(take(&mut read, "p", String::new(), Origin::Http, "n") || read.pods.len() == 1);
-        assert!(take(&mut read, "p", "kind: PodList".to_owned(), Origin::Http, "n") && read.pods.is_empty());
+        assert!(take(&mut read, "p", Vec::new(), Origin::Http, "n") || read.pods.len() == 1);
+        assert!(take(&mut read, "p", "kind: PodList".into(), Origin::Http, "n") && read.pods.is_empty());
     }
 }

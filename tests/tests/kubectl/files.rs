@@ -52,7 +52,7 @@ const RANDOM_FILES: usize = 3_000;
 type Encoding = fn(&str) -> Vec<u8>;
 
 /// Ways to save a text.
-const ENCODINGS: [Encoding; 8] = [
+const ENCODINGS: [Encoding; 7] = [
     |text| text.into(),
     |text| format!("\u{feff}{text}").into(),
     |text| text.replace('\n', "\r\n").into(),
@@ -60,8 +60,9 @@ const ENCODINGS: [Encoding; 8] = [
     |text| text.trim_end().into(),
     |text| format!("\u{feff}{text}").replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect(),
     |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
-    |text| text.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect(),
 ];
+/// kubectl reads its accented letters as U+FFFD.
+const LATIN_1: Encoding = |text| text.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect();
 
 /// Texts that kubectl reads in every encoding.
 fn texts() -> Vec<String> {
@@ -128,6 +129,15 @@ fn every_form_gives_the_same_objects_in_every_encoding() {
 }
 
 #[test]
+fn latin_1_manifest_is_refused_with_its_position() {
+    let home = tempfile::tempdir().expect("a directory");
+    std::fs::write(home.path().join("a.yaml"), LATIN_1(&format!("{HEAD}v: grün\n"))).expect("a file");
+    let output = kubus(home.path()).args(["annotate", "--local", "-f", "a.yaml", "a=b"]).output().expect("it runs");
+    let expected = format!("line {}: invalid UTF-8; convert the file to UTF-8 (column 6)", HEAD.lines().count() + 1);
+    assert!(!output.status.success() && text(&output.stderr).contains(&expected), "{output:?}");
+}
+
+#[test]
 fn random_yaml_that_kubectl_reads_gives_the_same_objects() {
     let mut random = StdRng::seed_from_u64(20);
     let mut file = || {
@@ -144,7 +154,8 @@ fn env_files_give_the_same_secret_or_are_refused() {
     let home = tempfile::tempdir().expect("a directory");
     let content = "A= 'grün' # x \n  # comment\n\n\tB==\nINHERITED\nC=\nD=last";
     let mut read = 0;
-    for encode in ENCODINGS {
+    let mut clean = None;
+    for encode in ENCODINGS.into_iter().chain([LATIN_1]) {
         std::fs::write(home.path().join("a.env"), encode(content)).expect("a file");
         std::fs::write(home.path().join("b.env"), "E=1\n").expect("a file");
         let [expected, actual] = [kubectl, kubus].map(|program| {
@@ -152,8 +163,11 @@ fn env_files_give_the_same_secret_or_are_refused() {
             let output = program(home.path()).args(line.split(' ')).env("INHERITED", "é").output().expect("it runs");
             (output.status.code(), documents(&output).pop().map(|secret| secret["data"].clone()))
         });
-        // kubectl refuses the name `INHERITED\r`, which a doubled CR leaves.
-        if encode("\n") != b"\r\r\n" {
+        let clean = clean.get_or_insert_with(|| expected.clone());
+        if encode("\n").contains(&0) {
+            assert_eq!(&actual, clean, "UTF-16, which kubectl refuses, gives the same as UTF-8");
+        } else if encode("\n") != b"\r\r\n" {
+            // kubectl refuses the name `INHERITED\r`, which a doubled CR leaves.
             assert_eq!(actual, expected, "{:?}", encode(content));
         }
         read += usize::from(expected.1.is_some());

@@ -5,6 +5,7 @@
 pub use crate::compat::audit_policy::*;
 
 use crate::authorize::{Attributes, in_group};
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::user::UserInfo;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -132,7 +133,7 @@ impl Policy {
     /// Reads a policy file.
     pub fn load(file: &Path) -> Result<Self, PolicyError> {
         let read = |source| PolicyError::Read { file: file.to_owned(), source };
-        Self::parse(&std::fs::read_to_string(file).map_err(read)?)
+        Self::parse(&kubus_manifest::read_text(file, SMALL_FILE_LIMIT_BYTES).map_err(read)?)
             .map_err(|reason| PolicyError::Syntax { file: file.to_owned(), reason })
     }
 

@@ -5,6 +5,7 @@ use super::Keyring;
 use super::key::Key;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use serde::Deserialize;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -123,7 +124,7 @@ impl Keyring {
     /// Reads an EncryptionConfiguration file.
     pub fn load(file: &Path) -> Result<Self, ConfigurationError> {
         let read = |source| ConfigurationError::Read { file: file.to_owned(), source };
-        let text = std::fs::read_to_string(file).map_err(read)?;
+        let text = kubus_manifest::read_text(file, SMALL_FILE_LIMIT_BYTES).map_err(read)?;
         let mode = std::fs::metadata(file).map_err(read)?.permissions().mode();
         if mode & GROUP_AND_OTHER_BITS != 0 {
             tracing::warn!(file = %file.display(), "the encryption key file is accessible to other users; set its mode to 0600");

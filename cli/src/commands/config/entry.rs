@@ -4,6 +4,7 @@ use crate::error::{CliError, Result, go_error_text};
 use crate::kubeconfig::{Kubeconfig, Section};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use serde_json::{Map, Value, json};
 use std::path::Path;
 
@@ -48,7 +49,7 @@ pub(super) fn put_text(fields: &mut Fields, key: &str, text: Option<&str>) {
 pub(super) fn put_file(fields: &mut Fields, key: &str, path: &Path, embed: bool) -> Result<()> {
     let data = format!("{key}-data");
     if embed {
-        let content = std::fs::read(path).map_err(|error| {
+        let content = kubus_manifest::read_bytes(path, SMALL_FILE_LIMIT_BYTES).map_err(|error| {
             let (path, why) = (path.display(), go_error_text(&error));
             CliError::message(format!("could not stat {key} file {path}: stat {path}: {why}"))
         })?;
@@ -71,7 +72,7 @@ pub(super) fn embed_files(entry: &mut Value) -> Result<()> {
             continue;
         }
         let path = Path::new(&name);
-        let content = std::fs::read(path)
+        let content = kubus_manifest::read_bytes(path, SMALL_FILE_LIMIT_BYTES)
             .map_err(|error| CliError::message(format!("open {}: {}", path.display(), go_error_text(&error))))?;
         fields.insert(format!("{key}-data"), json!(STANDARD.encode(content)));
     }

@@ -33,12 +33,20 @@ pub(super) struct MapArgs {
     append_hash: bool,
 }
 
+/// The API takes 1 MiB of data, which it says itself. This limit only keeps a wrong path out of memory.
+const DATA_LIMIT_BYTES: u64 = 16 << 20;
+
 type Entries = BTreeMap<String, Vec<u8>>;
 
 /// Collects the entries from all flags. `twice` formats the error for a duplicate key.
 fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
     let mut entries = Entries::new();
+    let mut size = 0;
     let mut add = |key: &str, value: Vec<u8>| -> Result<()> {
+        size += value.len() as u64;
+        if size > DATA_LIMIT_BYTES {
+            fail!("the values are larger than {} MiB together; an object holds 1 MiB", DATA_LIMIT_BYTES >> 20);
+        }
         if key.is_empty() || !key.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
             fail!(
                 "{key:?} is not a valid key name: a valid key must consist of alphanumeric characters, '-', '_' or '.'"
@@ -50,7 +58,7 @@ fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
         Ok(())
     };
     let read = |path: &Path| {
-        std::fs::read(path)
+        kubus_manifest::read_bytes(path, DATA_LIMIT_BYTES)
             .map_err(|e| CliError::message(format!("error reading {}: {}", path.display(), go_error_text(&e))))
     };
     for literal in &args.from_literal {
@@ -81,9 +89,9 @@ fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
         }
     }
     for path in &paths(&args.from_env_file) {
-        let bytes = read(Path::new(path))?;
-        let variables = kubus_manifest::parse_env_file(&bytes);
-        for Variable { name, value } in variables.map_err(|error| CliError::message(format!("{path}: {error}")))? {
+        let text = kubus_manifest::decode(&read(Path::new(path))?)
+            .map_err(|error| CliError::message(format!("{path}: {error}. Use --from-file for binary values")))?;
+        for Variable { name, value } in kubus_manifest::parse_env_file(&text) {
             let inherited = || std::env::var_os(name).unwrap_or_default().into_encoded_bytes();
             add(name, value.map_or_else(inherited, Vec::from))?;
         }

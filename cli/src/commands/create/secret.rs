@@ -6,6 +6,7 @@ use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -80,7 +81,7 @@ pub(super) fn registry(args: &RegistryArgs) -> Result<Value> {
 }
 
 fn read(path: &Path) -> Result<String> {
-    let bytes = std::fs::read(path);
+    let bytes = kubus_manifest::read_bytes(path, SMALL_FILE_LIMIT_BYTES);
     bytes.map(|bytes| STANDARD.encode(bytes)).map_err(|error| {
         CliError::message(format!("Cannot read file {0}, open {0}: {1}", path.display(), go_error_text(&error)))
     })

@@ -5,6 +5,7 @@ use super::Work;
 use crate::error::{CliError, Result};
 use crate::fail;
 use kubus_formats::yaml::parse_documents;
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use serde_json::{Value, json};
 
 /// One of kubectl's profiles.
@@ -100,7 +101,7 @@ pub(super) fn read_custom(path: &str) -> Result<Value> {
     let wrong = |why: &dyn std::fmt::Display| {
         CliError::message(format!("{path} does not contain a valid container spec: {why}"))
     };
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = kubus_manifest::read_text(path, SMALL_FILE_LIMIT_BYTES).map_err(|error| {
         let why = crate::error::go_error_text(&error);
         CliError::message(format!("must pass a container spec json file for custom profile: open {path}: {why}"))
     })?;

@@ -6,6 +6,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use crate::printer::{to_json, without_managed_fields};
 use kubus_formats::yaml::{parse_documents, to_kyaml, to_yaml};
+use kubus_manifest::MANIFEST_LIMIT_BYTES;
 use serde_json::{Value, json};
 
 /// Maximum number of times that an invalid file is reopened.
@@ -93,7 +94,8 @@ impl Edit {
                 keep();
                 return Err(error);
             }
-            let edited = self.without_comments(&std::fs::read_to_string(&file)?);
+            let saved = kubus_manifest::read_text(&file, MANIFEST_LIMIT_BYTES).inspect_err(|_| keep())?;
+            let edited = self.without_comments(&saved);
             if !reasons.is_empty() && edited.trim() == text.trim() {
                 keep();
                 fail!("Edit cancelled, no valid changes were saved.");

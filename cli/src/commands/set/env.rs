@@ -9,6 +9,7 @@ use crate::printer::full_name;
 use crate::resource_args::ResourceArgs;
 use crate::{commands::key_values::KeyValues, fail};
 use clap::{ArgAction, Args};
+use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::KindRow;
 use kubus_proto::go_format::sorted;
 use kubus_proto::internal::json::text;
@@ -161,7 +162,7 @@ fn parse<'a>(words: impl Iterator<Item = &'a String>, context: &Context) -> Resu
     let mut remove = Vec::new();
     for word in words {
         if word == "-" {
-            let input = context.console.read_input()?;
+            let input = context.console.read_text(SMALL_FILE_LIMIT_BYTES)?;
             let pairs = input.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
             for (name, value) in pairs.filter_map(|line| line.split_once('=')) {
                 add(name, value)?;

@@ -13,7 +13,8 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-const EXPORT_LIMIT_BYTES: u64 = 512 << 20;
+/// For all files together, whose objects are in memory at once.
+const EXPORT_LIMIT_BYTES: u64 = 128 << 20;
 const DEPTH_LIMIT: usize = 16;
 
 pub fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Value>> {
@@ -29,7 +30,11 @@ pub fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Value>> {
                 if path.as_os_str() == "-" { Box::new(io::stdin()) } else { Box::new(File::open(&path)?) };
             let mut bytes = Vec::new();
             room -= file.take(room).read_to_end(&mut bytes)? as u64;
-            ensure!(room > 0, "the export exceeds {} MiB; export fewer namespaces", EXPORT_LIMIT_BYTES >> 20);
+            ensure!(
+                room > 0,
+                "the export exceeds {} MiB; export fewer namespaces, or use --from",
+                EXPORT_LIMIT_BYTES >> 20
+            );
             objects_in(&bytes)
         };
         objects.extend(read_file().with_context(|| path.display().to_string())?);

@@ -23,7 +23,7 @@ const DOWNLOAD_LIMIT_BYTES: usize = 256 << 20;
 pub(super) struct Remotes {
     /// By URL, ref, and whether they have their submodules.
     checkouts: RefCell<HashMap<(String, String, bool), TempDir>>,
-    downloads: RefCell<HashMap<String, Outcome<String>>>,
+    downloads: RefCell<HashMap<String, Outcome<Vec<u8>>>>,
 }
 
 /// Whether a name is an HTTP or HTTPS URL.
@@ -49,19 +49,19 @@ impl Remotes {
     pub(super) fn download(&self, url: &str) -> Outcome<Vec<u8>> {
         let mut downloads = self.downloads.borrow_mut();
         if !downloads.contains_key(url) {
-            let bytes: usize = downloads.values().flatten().map(String::len).sum();
+            let bytes: usize = downloads.values().flatten().map(Vec::len).sum();
             if downloads.len() >= DOWNLOAD_LIMIT || bytes >= DOWNLOAD_LIMIT_BYTES {
                 let mebibytes = DOWNLOAD_LIMIT_BYTES >> 20;
                 return Err(format!("a build can download at most {DOWNLOAD_LIMIT} files and {mebibytes} MiB"));
             }
             downloads.insert(url.to_owned(), get(url));
         }
-        downloads[url].clone().map(String::into_bytes)
+        downloads[url].clone()
     }
 }
 
 /// A build is synchronous and may be called from async code, so the request gets a thread and a runtime of its own.
-fn get(url: &str) -> Outcome<String> {
+fn get(url: &str) -> Outcome<Vec<u8>> {
     let request = || {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
