@@ -1,27 +1,42 @@
 //! Parses JSON and records repeated keys, which cannot be detected after parsing.
 
+use crate::limits::{Budget, MAP_BYTES, VALUE_BYTES};
 use crate::report::{Path, Warning, Warnings};
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use std::fmt;
 
 /// Parses one JSON document. The warnings are its repeated keys.
 pub fn parse_json(text: &[u8]) -> Result<(Value, Vec<Warning>), serde_json::Error> {
-    serde_json::from_slice(text).map(|Document(value, warnings)| (value, warnings.0))
+    document(text, &mut Budget::of_text(text))
+}
+
+fn document(text: &[u8], budget: &mut Budget) -> Result<(Value, Vec<Warning>), serde_json::Error> {
+    let mut state = State { path: Path::default(), warnings: Warnings::default(), budget };
+    let mut reader = serde_json::Deserializer::from_slice(text);
+    let value = Node(&mut state).deserialize(&mut reader)?;
+    reader.end()?;
+    Ok((value, state.warnings.0))
 }
 
 /// Parses the JSON documents at the start of `text`. Returns them with the rest of the text and its first line.
-pub(crate) fn leading_documents<'a>(text: &'a str, warnings: &mut Warnings) -> (Vec<Value>, &'a str, usize) {
-    let mut stream = serde_json::Deserializer::from_str(text).into_iter();
+pub(crate) fn leading_documents<'a>(
+    text: &'a str,
+    budget: &mut Budget,
+    warnings: &mut Warnings,
+) -> (Vec<Value>, &'a str, usize) {
+    let mut stream = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     let (mut documents, mut offset, mut line) = (Vec::new(), 0, 1);
-    while let Some(Ok(Document(mut value, repeated))) = stream.next() {
+    while let Some(Ok(_)) = stream.next() {
         let source = &text[offset..stream.byte_offset()];
+        // If the budget is used up, the YAML parser reports that.
+        let Ok((mut value, repeated)) = document(source.as_bytes(), budget) else { break };
         // `"kind": Pod` begins with a JSON string, but is YAML.
         if !value.is_object() && !value.is_null() {
             break;
         }
         let first_line = line + source[..source.len() - source.trim_start().len()].matches('\n').count();
-        for warning in repeated.0 {
+        for warning in repeated {
             if let Warning::RepeatedKey { key, path, .. } = warning {
                 warnings.add(Warning::RepeatedKey { line: first_line, key, path });
             }
@@ -48,34 +63,25 @@ fn normalize_numbers(value: &mut Value) {
     }
 }
 
-struct Document(Value, Warnings);
-
-impl<'de> Deserialize<'de> for Document {
-    fn deserialize<D: Deserializer<'de>>(reader: D) -> Result<Self, D::Error> {
-        let mut state = State::default();
-        let value = Node(&mut state).deserialize(reader)?;
-        Ok(Self(value, state.warnings))
-    }
-}
-
-#[derive(Default)]
-struct State {
+struct State<'a> {
     path: Path,
     warnings: Warnings,
+    budget: &'a mut Budget,
 }
 
 /// Deserializes one value.
-struct Node<'a>(&'a mut State);
+struct Node<'a, 'b>(&'a mut State<'b>);
 
-impl<'de> DeserializeSeed<'de> for Node<'_> {
+impl<'de> DeserializeSeed<'de> for Node<'_, '_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, reader: D) -> Result<Value, D::Error> {
+        self.0.budget.add_value(VALUE_BYTES).map_err(D::Error::custom)?;
         reader.deserialize_any(self)
     }
 }
 
-impl<'de> Visitor<'de> for Node<'_> {
+impl<'de> Visitor<'de> for Node<'_, '_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -122,6 +128,8 @@ impl<'de> Visitor<'de> for Node<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
         let mut all = Map::new();
         while let Some(key) = fields.next_key::<String>()? {
+            let bytes = VALUE_BYTES + if all.is_empty() { MAP_BYTES } else { 0 };
+            self.0.budget.add_value(bytes).map_err(A::Error::custom)?;
             if all.contains_key(&key) {
                 self.0.warnings.add(Warning::RepeatedKey { line: 1, key: key.clone(), path: self.0.path.of(&key) });
             }

@@ -29,12 +29,12 @@ pub fn parse_file(bytes: &[u8]) -> Result<Parsed, Error> {
 
 /// Parses text that is not a manifest file, such as a patch or a kustomization.
 pub fn parse_text(text: &str, dialect: Dialect) -> Result<Parsed, Error> {
-    parse(text, dialect, Budget::of_text(text))
+    parse(text, dialect, Budget::of_text(text.as_bytes()))
 }
 
 /// Parses a resource or patch of a kustomization, and keeps its spelling. As in kustomize, a repeated key is an error.
 pub fn parse_spelled(text: &str) -> Result<Vec<crate::Spelled>, Error> {
-    let (mut budget, mut warnings) = (Budget::of_text(text), Warnings::default());
+    let (mut budget, mut warnings) = (Budget::of_text(text.as_bytes()), Warnings::default());
     let mut documents = Vec::new();
     for (line, source) in split(text, 1) {
         documents.push(yaml::spelling::document(source.trim_start_matches(BOM), line, &mut budget, &mut warnings)?);
@@ -45,14 +45,14 @@ pub fn parse_spelled(text: &str) -> Result<Vec<crate::Spelled>, Error> {
 
 /// Parses a YAML request body, under a tighter memory limit.
 pub fn parse_body(text: &str) -> Result<Parsed, Error> {
-    let parsed = parse(text, Dialect::Kubernetes, Budget::of_body(text))?;
+    let parsed = parse(text, Dialect::Kubernetes, Budget::of_body(text.as_bytes()))?;
     let is_repeated = |warning: &Warning| matches!(warning, Warning::RepeatedKey { .. });
     if !is_json(text) || !parsed.warnings.iter().any(is_repeated) {
         return Ok(parsed);
     }
     // Strict server-side apply reports the line of a repeated key, which only the YAML parser knows.
     let mut warnings = Warnings::default();
-    let document = yaml::document(text, 1, Dialect::Kubernetes, &mut Budget::of_body(text), &mut warnings)?;
+    let document = yaml::document(text, 1, Dialect::Kubernetes, &mut Budget::of_body(text.as_bytes()), &mut warnings)?;
     Ok(Parsed { documents: vec![document], warnings: warnings.0 })
 }
 
@@ -65,7 +65,7 @@ fn parse(text: &str, dialect: Dialect, mut budget: Budget) -> Result<Parsed, Err
     let text = text.trim_start_matches(BOM);
     // A flow mapping also starts with a brace, so whatever is not valid JSON goes on to the YAML parser.
     let (mut documents, rest, line) =
-        if is_json(text) { json::leading_documents(text, &mut warnings) } else { (Vec::new(), text, 1) };
+        if is_json(text) { json::leading_documents(text, &mut budget, &mut warnings) } else { (Vec::new(), text, 1) };
     for (line, source) in split(rest, line) {
         documents.push(yaml::document(source.trim_start_matches(BOM), line, dialect, &mut budget, &mut warnings)?);
     }
@@ -92,4 +92,25 @@ fn split(text: &str, first_line: usize) -> Vec<(usize, &str)> {
     }
     parts.push((start_line, &text[start..]));
     parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_small_values_are_refused_in_yaml_and_in_json() {
+        let forms: [fn(usize) -> String; 4] = [
+            |count| "- a: 1\n".repeat(count),
+            |count| "a: 1\n---\n".repeat(count),
+            |count| format!("{{\"items\": [{}1]}}", "{\"a\": 1},".repeat(count)),
+            |count| "{\"a\": 1}\n".repeat(count),
+        ];
+        for form in forms {
+            let read = |count| parse(&form(count), Dialect::Kubernetes, Budget::with_limit(1 << 20));
+            assert!(read(500).is_ok(), "{}", form(1));
+            let error = read(2_000).expect_err("too many");
+            assert_eq!(error.reason, "the document needs more than 1 MiB of memory; split the file");
+        }
+    }
 }

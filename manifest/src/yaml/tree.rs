@@ -3,15 +3,10 @@
 
 use super::cursor::Mark;
 use super::scanner::{Scanner, Token};
-use crate::limits::{Budget, DEPTH_LIMIT};
+use crate::limits::{Budget, DEPTH_LIMIT, MAP_BYTES, VALUE_BYTES};
 use crate::report::{Error, Warning, Warnings};
 use std::collections::HashMap;
 use std::rc::Rc;
-
-/// Approximate memory of a `serde_json::Value` in its parent, with spare capacity.
-const VALUE_BYTES: usize = 64;
-/// Approximate memory of a map, whose B-tree allocates room for 11 entries.
-const MAP_BYTES: usize = 640;
 
 pub(super) struct Node<'a> {
     pub(super) content: Content<'a>,
