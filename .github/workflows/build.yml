@@ -58,7 +58,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        arguments: [test --all, test --ecosystem, compat upgrade, fuzz]
+        arguments: [test --all, test --ecosystem, compat, fuzz]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:

@@ -64,8 +64,8 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Check the Rust API against every release, and an upgrade from the last one, which is built from git once
-    Compat { only: Option<compat::Check> },
+    /// Test an upgrade from the last release, which is built from git once; needs root
+    Compat,
     /// Write the release archive, the Debian package and their checksums to target/dist
     Dist {
         /// Package the build of `cargo xtask up`, without link-time and profile-guided optimization
@@ -89,9 +89,6 @@ enum Command {
 }
 
 fn main() -> anyhow::Result<()> {
-    if let Some(directory) = std::env::var_os(compat::RUSTDOC_OUTPUT) {
-        return compat::note_rustdoc_call(directory.as_ref());
-    }
     match Arguments::parse().command {
         Command::Up { dev, mut arguments } => {
             // Behind a flag of `kubus up`, clap takes it for another one.
@@ -139,7 +136,7 @@ fn main() -> anyhow::Result<()> {
             let directory = build::development(&["kubus-fuzz"])?;
             build::run(std::process::Command::new(directory.join("kubus-fuzz")).args(arguments))
         }
-        Command::Compat { only } => compat::run(only),
+        Command::Compat => compat::run(),
         Command::Dist { arm64: true, .. } => dist::run(dist::Build::Quick(dist::Target::ARM64)).map(drop),
         Command::Dist { quick: true, .. } => dist::run(dist::Build::Quick(dist::Target::Native)).map(drop),
         Command::Dist { .. } => dist::run(dist::Build::Optimized).map(drop),

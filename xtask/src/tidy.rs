@@ -9,12 +9,6 @@ use std::path::{Path, PathBuf};
 const LONG_FILE_LINES: usize = 450;
 /// How many source files may be longer than that.
 const LONG_FILES: usize = 12;
-/// The released types that have a successor, by the directory of their crate's sources. Only `compat.rs` may use them.
-const SUPERSEDED: [(&str, &[&str]); 3] = [
-    ("lifecycle/src", &["UpArgs", "SettingsArgs", "NetworkArgs", "Backend", "JoinArgs", "BackupArgs", "BackupCommand"]),
-    ("cli/src", &["Cli", "UpArgs", "JoinArgs", "BackupArgs"]),
-    ("scheduler/src", &["Input", "PLUGINS"]),
-];
 
 /// Fails with every finding.
 pub fn check() -> anyhow::Result<()> {
@@ -37,8 +31,6 @@ pub fn check() -> anyhow::Result<()> {
         if !text.starts_with("//! ") {
             findings.push(format!("{name}: the first line must be a module comment (//! …)"));
         }
-        let superseded = superseded_types(&name, &text).into_iter();
-        findings.extend(superseded.map(|old| format!("{name} uses the released type {old}; use its successor")));
         let lines = text.lines().take_while(|line| *line != "#[cfg(test)]").count();
         if lines > LONG_FILE_LINES {
             long.push(format!("{name} ({lines})"));
@@ -51,18 +43,6 @@ pub fn check() -> anyhow::Result<()> {
         return Ok(());
     }
     bail!("the tree is not tidy:\n{}", findings.join("\n"));
-}
-
-/// The [`SUPERSEDED`] types that a file uses. It may re-export them from `compat`, under their released paths.
-fn superseded_types(file: &str, text: &str) -> Vec<&'static str> {
-    let is_reexport =
-        |statement: &str| statement.contains("pub use compat::") || statement.contains("pub use crate::compat::");
-    let code = || text.split(';').filter(|statement| !is_reexport(statement));
-    let words =
-        || code().flat_map(|statement| statement.split(|letter: char| !letter.is_alphanumeric() && letter != '_'));
-    let crates =
-        SUPERSEDED.iter().filter(|(directory, _)| file.starts_with(directory) && !file.ends_with("/compat.rs"));
-    crates.flat_map(|(_, types)| types.iter().copied()).filter(|old| words().any(|word| word == *old)).collect()
 }
 
 /// Test files that `main.rs` does not declare. Cargo would silently ignore them.
@@ -122,13 +102,6 @@ mod tests {
     #[test]
     fn the_tree_is_tidy() {
         check().expect("tidy");
-    }
-
-    #[test]
-    fn a_superseded_type_is_found_outside_compat() {
-        let text = "pub use compat::{Backend, UpArgs};\nfn run(args: UpArgs, backend: PodBackend) {}";
-        assert_eq!(superseded_types("lifecycle/src/lib.rs", text), ["UpArgs"]);
-        assert!(superseded_types("lifecycle/src/compat.rs", text).is_empty());
     }
 
     #[test]

@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn unselected_and_interrupted_steps_have_not_passed() {
         let mut journal = Journal::default();
-        assert_eq!(run(&mut journal, &[Step::CompatApi], &[]), [Step::CompatApi]);
+        assert_eq!(run(&mut journal, &[Step::InstallGit], &[]), [Step::InstallGit]);
         assert_eq!(run(&mut journal, &[Step::Soak], &[]), [Step::Package, Step::Soak]);
         journal.begin(Step::Chaos);
         assert_eq!(row(&journal, "chaos"), "unfinished||0|");
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn failed_package_blocks_the_steps_that_use_it() {
         let mut journal = Journal::default();
-        assert_eq!(run(&mut journal, &[], &[Step::Package]), [Step::Package, Step::InstallGit, Step::CompatApi]);
+        assert_eq!(run(&mut journal, &[], &[Step::Package]), [Step::Package, Step::InstallGit]);
         assert_eq!(row(&journal, "soak"), "notrun||0|");
     }
 

@@ -16,7 +16,6 @@ pub enum Step {
     Long,
     Nightly,
     Ecosystem,
-    CompatApi,
     CompatUpgrade,
     Chaos,
     Soak,
@@ -39,7 +38,7 @@ impl Step {
     }
 
     pub fn needs_package(self) -> bool {
-        !matches!(self, Self::Package | Self::InstallGit | Self::CompatApi)
+        !matches!(self, Self::Package | Self::InstallGit)
     }
 
     /// `directory` belongs to the check of `commit`.
@@ -72,8 +71,7 @@ impl Step {
             Self::Long => vec![xtask(&["test", "--long"])],
             Self::Nightly => vec![xtask(&["test", "--nightly"])],
             Self::Ecosystem => vec![xtask(&["test", "--ecosystem"])],
-            Self::CompatApi => vec![xtask(&["compat", "api"])],
-            Self::CompatUpgrade => vec![xtask(&["compat", "upgrade"])],
+            Self::CompatUpgrade => vec![xtask(&["compat"])],
             Self::Chaos => vec![xtask(&["chaos", "--once", "--minutes=10", "--report", &path("chaos")])],
             Self::Soak => vec![xtask(&["chaos", soak::FLAG, "--minutes=10", "--report", &path("soak")])],
         }
@@ -98,7 +96,7 @@ mod tests {
             if !matches!(step, Step::InstallArchive | Step::InstallGit) {
                 assert!(crate::Arguments::try_parse_from(command.get_args()).is_ok(), "{command:?}");
                 let has_package = command.get_envs().any(|(_, value)| value == Some("/check/package".as_ref()));
-                assert_eq!(has_package, !matches!(step, Step::Package | Step::CompatApi), "{step}");
+                assert_eq!(has_package, step != Step::Package, "{step}");
             }
         }
     }

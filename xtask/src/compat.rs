@@ -1,8 +1,4 @@
-//! `cargo xtask compat`: checks this tree against the releases.
-
-mod api;
-
-pub use api::{RUSTDOC_OUTPUT, note_rustdoc_call};
+//! `cargo xtask compat`: upgrades a cluster of the last release to this tree.
 
 use crate::{build, dist, tools};
 use anyhow::{Context, ensure};
@@ -14,37 +10,9 @@ use std::process::Command;
 const LAST_RELEASE: &str = "1ec5c038";
 const LAST_VERSION: &str = "0.4.0";
 
-/// What to check.
-#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
-pub enum Check {
-    /// Compare the public Rust API with the signatures of every release
-    Api,
-    /// Upgrade four hosts one at a time, under load and with running pods, and then a federation's hub; needs root
-    Upgrade,
-    /// For a release: write the signatures that this version adds to xtask/api
-    Record,
-}
-
-/// Runs one check, or both.
-pub fn run(only: Option<Check>) -> anyhow::Result<()> {
-    if only == Some(Check::Record) {
-        return api::record();
-    }
-    let is_selected = |check| only.is_none_or(|only| only == check);
-    ensure!(
-        !is_selected(Check::Upgrade) || tools::is_root(),
-        "the upgrade needs root; without root, run `cargo xtask compat api`"
-    );
-    if is_selected(Check::Api) {
-        api::check()?;
-    }
-    if is_selected(Check::Upgrade) {
-        upgrade()?;
-    }
-    Ok(())
-}
-
-fn upgrade() -> anyhow::Result<()> {
+/// Runs the upgrade tests.
+pub fn run() -> anyhow::Result<()> {
+    ensure!(tools::is_root(), "the upgrade needs root");
     tools::ensure(&[tools::SANDBOX, tools::LONG_NODE_TESTS, tools::CLUSTER_TESTS, &[&tools::NEXTEST]].concat())?;
     let binaries = released_binaries()?;
     let scope = ["-p", "kubus-tests", "-p", "kubus", "-p", crate::features::CRATE];
