@@ -5,8 +5,32 @@ use crate::plan::{Action, EventDraft, Severity, Step, Target};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::kinds::pod;
-use kubus_proto::{KindRow, names};
+use kubus_proto::{KindRow, decoded_size, names};
 use serde_json::{Value, json};
+
+/// The most memory that the new objects of one plan may take. Each is a copy of a template, which can be megabytes.
+const BURST_BYTES: usize = 32 << 20;
+
+/// Adds up the memory of the objects that one plan creates. What does not fit is left to the next plan.
+#[derive(Default)]
+pub(crate) struct Burst {
+    bytes: usize,
+    /// How many of the plan's steps are counted.
+    counted: usize,
+}
+
+impl Burst {
+    /// Whether the plan, which has `steps` so far, may create no more.
+    pub(crate) fn is_full(&mut self, steps: &[Step]) -> bool {
+        for step in steps.iter().skip(self.counted) {
+            if let Action::Create { object, .. } = &step.action {
+                self.bytes += decoded_size::of(object);
+            }
+        }
+        self.counted = steps.len();
+        self.bytes > BURST_BYTES
+    }
+}
 
 /// The owner of the pods and the component that reports on them.
 #[derive(Clone, Copy)]

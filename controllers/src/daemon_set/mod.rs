@@ -12,7 +12,7 @@ use crate::informer::{Caches, Change, Index, Object};
 use crate::object::{self, Key};
 use crate::ownership::claim;
 use crate::plan::{Action, EventDraft, Failure, Live, Now, Plan, Severity, Target};
-use crate::pod_steps::PodOwner;
+use crate::pod_steps::{Burst, PodOwner};
 use crate::pods;
 use crate::revisions::{self, HASH_LABEL, RevisionOwner};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
@@ -230,7 +230,11 @@ struct Moves {
 impl Moves {
     fn carry_into(self, plan: &mut Plan, owner: &PodOwner<'_>, spec: &DaemonSetSpec, hash: &str, seed: u64) {
         plan.events.extend(self.ended.iter().map(|(pod, node)| ended_event(owner, pod, node)));
+        let mut burst = Burst::default();
         for (i, node) in self.create_on.iter().take(BURST).enumerate() {
+            if burst.is_full(&plan.steps) {
+                break;
+            }
             let template = labelled(pinned(&spec.template, node), owner, hash);
             plan.steps.push(owner.create(&template, seed, i));
         }

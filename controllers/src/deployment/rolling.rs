@@ -21,7 +21,7 @@ pub fn new_size<'a>(sizing: &Sizing, others: impl Iterator<Item = &'a Arc<Replic
         if !is_settled(set) {
             return current;
         }
-        room -= replicas(set).max(set.status.as_ref().map_or(0, |s| s.replicas));
+        room = room.saturating_sub(replicas(set).max(set.status.as_ref().map_or(0, |s| s.replicas)));
     }
     current + room.clamp(0, sizing.replicas - current)
 }
@@ -40,7 +40,7 @@ pub fn next_sizes(sizing: &Sizing, history: &History) -> Sizes {
     }
     let total: i32 = history.all().map(|s| replicas(s)).fold(0, i32::saturating_add);
     let new_unavailable = current - available(new);
-    let may_go = total - sizing.floor() - new_unavailable;
+    let may_go = (total - sizing.floor()).saturating_sub(new_unavailable);
     if may_go <= 0 {
         return sizes;
     }

@@ -40,7 +40,7 @@ impl Sizing {
 
     /// Most pods there may be.
     pub fn ceiling(&self) -> i32 {
-        self.replicas + self.max_surge
+        self.replicas.saturating_add(self.max_surge)
     }
 
     /// Fewest pods that must be available.
@@ -63,8 +63,8 @@ pub fn scaled(value: &IntOrString, total: i32, up: bool) -> i32 {
         IntOrString::Int(n) => (*n).max(0),
         IntOrString::String(text) => {
             let percent = text.strip_suffix('%').and_then(|p| p.parse::<i64>().ok()).unwrap_or(0).max(0);
-            let scaled = percent * i64::from(total);
-            let rounded = if up { (scaled + 99) / 100 } else { scaled / 100 };
+            let scaled = percent.saturating_mul(i64::from(total));
+            let rounded = if up { scaled.saturating_add(99) / 100 } else { scaled / 100 };
             i32::try_from(rounded).unwrap_or(i32::MAX)
         }
     }

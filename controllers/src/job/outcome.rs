@@ -71,7 +71,7 @@ impl JobOutcome {
                 "Job has exceeded the specified maximal number of failed indexes",
             );
         }
-        if given_up > 0 && given_up + done >= spec.completions.unwrap_or(0) {
+        if given_up > 0 && given_up.saturating_add(done) >= spec.completions.unwrap_or(0) {
             return failed("FailedIndexes", "Job has failed indexes");
         }
         satisfied_rule(spec, &summary.succeeded_indexes)
@@ -126,8 +126,7 @@ fn satisfied_rule(spec: &JobSpec, succeeded: &Indexes) -> Option<usize> {
     let completions = spec.completions.unwrap_or(0);
     spec.success_policy.iter().flat_map(|policy| &policy.rules).position(|rule| {
         let wanted = rule.succeeded_indexes.as_ref().map(|text| Indexes::parse(text, completions));
-        let among = wanted.as_ref().map_or(succeeded.0.len(), |wanted| wanted.0.intersection(&succeeded.0).count());
-        let enough = rule.succeeded_count.map(|count| usize::try_from(count).unwrap_or(0));
-        enough.or(wanted.map(|wanted| wanted.0.len())).is_some_and(|enough| among >= enough)
+        let among = wanted.as_ref().map_or(succeeded.count(), |wanted| wanted.count_shared(succeeded));
+        rule.succeeded_count.or(wanted.map(|wanted| wanted.count())).is_some_and(|enough| among >= enough)
     })
 }

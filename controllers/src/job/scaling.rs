@@ -4,7 +4,7 @@ use super::failure_policy::{self, Verdict};
 use super::summary::{FAILURES, IGNORED_FAILURES, PodSummary, count_of, replaces_failed_only};
 use super::{COMPONENT, Observed, back_off, indexes, tracking};
 use crate::plan::{Action, Step};
-use crate::pod_steps::{PodOwner, generate_name};
+use crate::pod_steps::{Burst, PodOwner, generate_name};
 use crate::replicas::ranking;
 use crate::{object, pods};
 use jiff::Timestamp;
@@ -96,7 +96,11 @@ impl Scaling {
         if spec.backoff_limit_per_index.is_none() && self.must_wait(back_off::left(now, &summary.pods)) {
             return;
         }
+        let mut burst = Burst::default();
         for (i, index) in indexes.into_iter().enumerate() {
+            if burst.is_full(&self.steps) {
+                break;
+            }
             let prefix = indexes::prefix(job, index);
             let name = generate_name(&prefix, observed.seed, i);
             self.steps.push(create(job, spec, index, summary, (prefix, name)));
@@ -147,12 +151,16 @@ fn pending(spec: &JobSpec, summary: &PodSummary, count: usize) -> Option<Vec<i32
         .iter()
         .filter(|p| pods::is_active(p) || waits_for_end && !pods::is_finished(p) && object::is_deleting(&p.metadata));
     let busy: BTreeSet<i32> = busy.filter_map(|p| indexes::of(p, spec)).collect_by_insert();
-    let is_free = |index: &i32| {
-        !busy.contains(index)
-            && !summary.succeeded_indexes.0.contains(index)
-            && !summary.failed_indexes.0.contains(index)
-    };
-    Some((0..spec.completions.unwrap_or(0)).filter(is_free).take(count).collect())
+    let mut free = Vec::new();
+    let mut index = 0;
+    while index < spec.completions.unwrap_or(0) && free.len() < count {
+        let run_end = summary.succeeded_indexes.end_of_run(index).or(summary.failed_indexes.end_of_run(index));
+        if run_end.is_none() && !busy.contains(&index) {
+            free.push(index);
+        }
+        index = run_end.unwrap_or(index).saturating_add(1);
+    }
+    Some(free)
 }
 
 fn create(

@@ -133,7 +133,7 @@ impl PodSummary {
         let end = if pods::phase(pod) == "Succeeded" {
             match indexes::of(pod, spec).filter(|_| indexes::is_indexed(spec)) {
                 Some(index) => {
-                    self.succeeded_indexes.0.insert(index);
+                    self.succeeded_indexes.insert(index);
                 }
                 None => self.succeeded = self.succeeded.saturating_add(1),
             }
@@ -144,7 +144,7 @@ impl PodSummary {
             if let (Some(limit), Some(index)) = (spec.backoff_limit_per_index, indexes::of(pod, spec)) {
                 let failures = i32::try_from(count_of(pod, FAILURES)).unwrap_or(i32::MAX);
                 if verdict == Verdict::FailIndex || is_counted && failures >= limit {
-                    self.failed_indexes.0.insert(index);
+                    self.failed_indexes.insert(index);
                 }
             }
             self.failed = self.failed.saturating_add(i32::from(is_counted));
@@ -164,7 +164,7 @@ impl PodSummary {
             let Some(index) = indexes::of(pod, spec).filter(|_| matches!(end, End::Failed | End::Ignored)) else {
                 continue;
             };
-            let over = self.succeeded_indexes.0.contains(&index) || self.failed_indexes.0.contains(&index);
+            let over = self.succeeded_indexes.contains(index) || self.failed_indexes.contains(index);
             let later = self.last_failed.get(&index).is_some_and(|last| failures_before(last) > failures_before(pod));
             if !over && !later && !busy.contains(&index) {
                 self.last_failed.insert(index, pod.clone());

@@ -12,7 +12,7 @@ use crate::informer::Index;
 use crate::object::{self, Key};
 use crate::ownership;
 use crate::plan::{Action, Failure, Found, Live, Lookup, Now, Plan, Target};
-use crate::pod_steps::PodOwner;
+use crate::pod_steps::{Burst, PodOwner};
 use crate::pods;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -177,7 +177,11 @@ fn scale(desired: &Desired<'_>, observed: &Observed<'_>, claimed: &[Arc<Pod>], p
         let Some(template) = desired.template.filter(|_| !observed.namespace_terminating) else {
             return;
         };
+        let mut burst = Burst::default();
         for i in 0..(desired.replicas - have).min(BURST) {
+            if burst.is_full(&plan.steps) {
+                break;
+            }
             plan.steps.push(owner.create(template, observed.seed, i));
         }
     } else if have > desired.replicas && observed.in_flight.created.is_empty() {

@@ -12,7 +12,7 @@ use crate::informer::{Caches, Change, Index, Object};
 use crate::object::{self, Key};
 use crate::ownership::claim;
 use crate::plan::{Action, Failure, Live, Now, Plan, Severity, Step, Target};
-use crate::pod_steps::PodOwner;
+use crate::pod_steps::{Burst, PodOwner};
 use crate::pods;
 use crate::revisions::{self, RevisionOwner};
 use claims::{Claims, Find};
@@ -168,7 +168,11 @@ pub fn plan(now: Now, set: &StatefulSet, observed: Observed<'_>) -> Plan {
     // Claims that go with their pods must say so before a pod goes.
     if plan.steps.is_empty() {
         let moves = order::next(&members, &rules);
+        let mut burst = Burst::default();
         for ordinal in moves.create {
+            if burst.is_full(&plan.steps) {
+                break;
+            }
             // Below the partition a pod comes back as it was.
             let from = if rules.partition.is_some_and(|p| ordinal < p) { current } else { &newest };
             if claims.are_there(&format!("{name}-{ordinal}"), &mut plan) {
@@ -203,7 +207,7 @@ fn write_status(set: &StatefulSet, status: &StatefulSetStatus, plan: &mut Plan) 
 /// Every pod keeps the label with its name, and its claims belong to whom the retention policy says. One that has not
 /// started yet would wait for ever for a claim that is gone.
 fn keep_identities(members: &Members, claims: &Claims<'_>, plan: &mut Plan) {
-    let wanted = members.wanted.iter().filter_map(|(_, pod)| pod.as_ref()).map(|pod| (pod, false));
+    let wanted = members.present.values().map(|pod| (pod, false));
     for (pod, condemned) in wanted.chain(members.condemned.iter().map(|pod| (pod, true))) {
         if object::is_deleting(&pod.metadata) {
             continue;

@@ -8,14 +8,21 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::Pod;
 use kubus_proto::internal::sort::SharedSort;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Most pods created by one plan.
+const BURST: usize = 500;
 
 /// The pods of a set by their numbers.
 #[derive(Debug)]
 pub struct Members {
-    /// The wanted numbers, ascending, each with its pod where there is one.
-    pub wanted: Vec<(i32, Option<Arc<Pod>>)>,
+    /// The wanted numbers. There may be billions, so nothing goes through all of them.
+    wanted: Range<i32>,
+    /// The pods with wanted numbers.
+    pub present: BTreeMap<i32, Arc<Pod>>,
     /// Pods with other numbers, descending.
     pub condemned: Vec<Arc<Pod>>,
 }
@@ -24,18 +31,24 @@ impl Members {
     /// Sorts the pods of the set `name`.
     pub fn sort(name: &str, spec: &StatefulSetSpec, pods: &[Arc<Pod>]) -> Self {
         let start = identity::start(spec);
-        let end = start.saturating_add(spec.replicas.unwrap_or(1).max(0));
-        let mut wanted: Vec<(i32, Option<Arc<Pod>>)> = (start..end).map(|ordinal| (ordinal, None)).collect();
+        let wanted = start..start.saturating_add(spec.replicas.unwrap_or(1).max(0));
+        let mut present = BTreeMap::new();
         let mut condemned = Vec::new();
         for pod in pods {
             let Some(ordinal) = identity::ordinal(name, object::name(&pod.metadata)) else { continue };
-            match usize::try_from(ordinal - start).ok().and_then(|i| wanted.get_mut(i)) {
-                Some(slot) => slot.1 = Some(pod.clone()),
-                None => condemned.push((ordinal, pod.clone())),
+            if wanted.contains(&ordinal) {
+                present.insert(ordinal, pod.clone());
+            } else {
+                condemned.push((ordinal, pod.clone()));
             }
         }
         condemned.shared_sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
-        Self { wanted, condemned: condemned.into_iter().map(|(_, pod)| pod).collect() }
+        Self { wanted, present, condemned: condemned.into_iter().map(|(_, pod)| pod).collect() }
+    }
+
+    /// The wanted numbers without a pod, ascending.
+    fn missing(&self) -> impl Iterator<Item = i32> {
+        self.wanted.clone().filter(|ordinal| !self.present.contains_key(ordinal))
     }
 }
 
@@ -93,23 +106,20 @@ pub struct Moves {
 /// The next moves: missing and ended pods come before those beyond the size, and these before an update.
 pub fn next(members: &Members, rules: &Rules<'_>) -> Moves {
     let mut moves = Moves::default();
-    for (ordinal, pod) in &members.wanted {
-        let blocks = match pod {
-            None => {
-                moves.create.push(*ordinal);
-                true
-            }
-            Some(pod) if pods::is_finished(pod) => {
-                // Its successor has the same name, so it is made when this one is gone.
-                moves.delete.extend((!object::is_deleting(&pod.metadata)).then(|| pod.clone()));
-                true
-            }
-            Some(pod) => !rules.is_available(pod),
-        };
-        if blocks && rules.ordered {
+    let first_missing = members.missing().next();
+    for (ordinal, pod) in &members.present {
+        if rules.ordered && first_missing.is_some_and(|missing| missing < *ordinal) {
+            break;
+        }
+        // Its successor has the same name, so it is made when this one is gone.
+        if pods::is_finished(pod) && !object::is_deleting(&pod.metadata) {
+            moves.delete.push(pod.clone());
+        }
+        if rules.ordered && !rules.is_available(pod) {
             return moves;
         }
     }
+    moves.create = members.missing().take(if rules.ordered { 1 } else { BURST }).collect();
     if moves.create.is_empty() && moves.delete.is_empty() {
         shrink(members, rules, &mut moves);
     }
@@ -138,21 +148,19 @@ fn shrink(members: &Members, rules: &Rules<'_>, moves: &mut Moves) {
     }
 }
 
-/// Old pods go, those with the largest number first, while few enough are away.
+/// Old pods go, those with the largest number first, while few enough are away. No wanted pod is missing by now.
 fn update(members: &Members, rules: &Rules<'_>, moves: &mut Moves) {
     let Some(partition) = rules.partition else { return };
     let mut away = 0;
-    for (_, pod) in members.wanted.iter().rev().take_while(|(ordinal, _)| *ordinal >= partition) {
+    for (_, pod) in members.present.range(partition..).rev() {
         if away >= rules.max_unavailable {
             return;
         }
-        match pod {
-            Some(pod) if revision(pod) != rules.newest && !object::is_deleting(&pod.metadata) => {
-                moves.delete.push(pod.clone());
-                away += 1;
-            }
-            Some(pod) if rules.is_available(pod) => {}
-            _ => away += 1,
+        if revision(pod) != rules.newest && !object::is_deleting(&pod.metadata) {
+            moves.delete.push(pod.clone());
+            away += 1;
+        } else if !rules.is_available(pod) {
+            away += 1;
         }
     }
 }

@@ -216,6 +216,16 @@ fn a_pod_on_a_lost_node_is_waited_for_and_a_finished_one_replaced() {
     assert_eq!(moves(&cluster), ["delete pod web-0", "create pod web-0"]);
 }
 
+#[test]
+fn billions_of_replicas_are_created_in_bursts() {
+    for (policy, start, expected) in [("OrderedReady", 0, 1), ("Parallel", 7, 500), ("Parallel", i32::MAX - 2, 2)] {
+        let spec = json!({"podManagementPolicy": policy, "replicas": i32::MAX, "ordinals": {"start": start}});
+        let spec = serde_json::from_value::<StatefulSet>(set(spec)).expect("set").spec.expect("spec");
+        let moves = order::next(&Members::sort("web", &spec, &[]), &Rules::of(&spec, "r", jiff::Timestamp::UNIX_EPOCH));
+        assert_eq!(moves.create, Vec::from_iter(start..start + expected), "{policy}");
+    }
+}
+
 /// (policy, ready pods by number, pods beyond the size, expected)
 #[test]
 fn one_pod_at_a_time_or_all_at_once() {
