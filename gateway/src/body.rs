@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use http_body::Body;
 use http_body_util::BodyExt;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiError, Reason, codec};
+use kubus_proto::{ApiError, Reason, codec, decoded_size};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
@@ -118,11 +118,15 @@ fn bad(message: String) -> ApiError {
 /// Converts a body to MessagePack according to its content type. Also returns the paths of duplicate fields.
 pub fn decode(method: Method, content_type: &str, body: Bytes) -> Result<(Bytes, Vec<String>), ApiError> {
     let Document { value, duplicates } = match format(method, content_type)? {
-        Format::Json => document::json(&body)
-            .map_err(|error| bad(format!("the object provided is unrecognized (must be of type JSON): {error}")))?,
+        Format::Json => {
+            decoded_size::check_json(&body)?;
+            document::json(&body)
+                .map_err(|error| bad(format!("the object provided is unrecognized (must be of type JSON): {error}")))?
+        }
         Format::Protobuf => {
             let value = protobuf::decode(&body).map_err(|error| match error {
                 ProtobufError::Kind { .. } => ApiError::new(Reason::UnsupportedMediaType, error.to_string()),
+                ProtobufError::TooLarge(error) => error.into(),
                 other => bad(other.to_string()),
             })?;
             Document { value, duplicates: Vec::new() }
@@ -130,6 +134,8 @@ pub fn decode(method: Method, content_type: &str, body: Bytes) -> Result<(Bytes,
         Format::Yaml => {
             let text =
                 std::str::from_utf8(&body).map_err(|error| bad(format!("the request body is not UTF-8: {error}")))?;
+            // The YAML parser has a limit of its own, but hands a body that is JSON to the JSON parser.
+            decoded_size::check_json(text.trim_start_matches('\u{feff}').as_bytes())?;
             document::yaml(text).map_err(|error| bad(format!("error converting YAML to JSON: yaml: {error}")))?
         }
     };
@@ -254,6 +260,26 @@ mod tests {
         ] {
             let error = decode(method, content_type, text.to_owned().into()).expect_err(content_type);
             assert_eq!(error.reason, reason, "{content_type}");
+        }
+    }
+
+    #[test]
+    fn a_million_empty_containers_are_refused_in_every_format() {
+        let json = format!(r#"{{"spec":{{"containers":[{}{{}}]}}}}"#, "{},".repeat(1_000_000));
+        let field = |number: u8, content: &[u8]| {
+            let length = content.len();
+            let varint = [length as u8 | 0x80, (length >> 7) as u8 | 0x80, (length >> 14) as u8];
+            [&[number << 3 | 2][..], &varint, content].concat()
+        };
+        let kind = field(1, &[field(1, b"v1"), field(2, b"Pod")].concat());
+        let pod = field(2, &field(2, &b"\x12\x00".repeat(1_000_000)));
+        for (content_type, body) in [
+            ("application/json", json.clone().into_bytes()),
+            ("application/yaml", format!("\u{feff}{json}").into_bytes()),
+            ("application/vnd.kubernetes.protobuf", [b"k8s\0".to_vec(), kind, pod].concat()),
+        ] {
+            let error = decode(Method::Post, content_type, body.into()).expect_err(content_type);
+            assert_eq!(error.reason, Reason::RequestEntityTooLarge, "{content_type}");
         }
     }
 }

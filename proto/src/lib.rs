@@ -12,6 +12,7 @@ mod compat;
 pub mod convert;
 pub mod credentials;
 mod cron;
+pub mod decoded_size;
 pub mod defaulting;
 pub mod duration;
 pub mod endpoints;

@@ -6,6 +6,18 @@ use serde_json::{Value, json};
 
 /// Reason of the cause in a 429 from API Priority and Fairness.
 pub const FLOW_CONTROL: &str = "FlowControl";
+/// The most errors, conflicts or unknown fields that one response lists.
+pub const CAUSES_LIMIT: usize = 100;
+/// The most text in the causes of one response.
+const CAUSES_LIMIT_BYTES: usize = 48 << 10;
+/// The longest message of one cause. It has room for the 5 KiB that a CEL rule may return.
+const CAUSE_LIMIT_BYTES: usize = 8 << 10;
+/// The longest field path or name that an error repeats.
+pub const FIELD_LIMIT_BYTES: usize = 1 << 10;
+/// The longest message of an error.
+const MESSAGE_LIMIT_BYTES: usize = 64 << 10;
+/// Stands for what [`shortened`] leaves out.
+const ELLIPSIS: &str = "...";
 
 /// Machine-readable reason of a failed request, with its HTTP code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,7 +136,7 @@ impl ApiError {
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self {
             reason,
-            message: message.into(),
+            message: shortened(message.into(), MESSAGE_LIMIT_BYTES),
             name: String::new(),
             group: String::new(),
             kind: String::new(),
@@ -148,7 +160,8 @@ impl ApiError {
     }
 
     fn about(reason: Reason, group: &str, plural: &str, name: &str, message: String) -> Self {
-        Self { name: name.to_owned(), group: group.to_owned(), kind: plural.to_owned(), ..Self::new(reason, message) }
+        let name = shortened(name.to_owned(), FIELD_LIMIT_BYTES);
+        Self { name, group: group.to_owned(), kind: plural.to_owned(), ..Self::new(reason, message) }
     }
 
     /// 404 for a missing object.
@@ -183,8 +196,10 @@ impl ApiError {
         Self::about(Reason::Forbidden, group, plural, name, message)
     }
 
-    /// 422 with a cause for each invalid field.
+    /// 422 with a cause for each invalid field, up to [`CAUSES_LIMIT`].
     pub fn invalid(group: &str, kind: &str, name: &str, causes: Vec<Cause>) -> Self {
+        let name = &shortened(name.to_owned(), FIELD_LIMIT_BYTES);
+        let causes = first_causes(causes);
         let texts: Vec<String> = causes.iter().map(|c| format!("{}: {}", c.field, c.message)).collect();
         let list = match texts.as_slice() {
             [one] => one.clone(),
@@ -241,6 +256,43 @@ impl ApiError {
     }
 }
 
+impl Cause {
+    /// The cause with its field and message cut to their limits.
+    pub fn shortened(self) -> Self {
+        let field = shortened(self.field, FIELD_LIMIT_BYTES);
+        Self { field, message: shortened(self.message, CAUSE_LIMIT_BYTES), reason: self.reason }
+    }
+}
+
+/// The causes that fit into a response, and one more that says if any were left out.
+fn first_causes(all: Vec<Cause>) -> Vec<Cause> {
+    let mut kept = Vec::new();
+    let mut bytes = 0;
+    for cause in all {
+        let cause = cause.shortened();
+        bytes += cause.field.len() + cause.message.len();
+        if kept.len() == CAUSES_LIMIT || bytes > CAUSES_LIMIT_BYTES {
+            let message = "Too many: further errors are not listed; correct these and try again".to_owned();
+            // Kubernetes prints an error without a field in this way.
+            kept.push(Cause { reason: "FieldValueTooMany".to_owned(), message, field: "<nil>".to_owned() });
+            break;
+        }
+        kept.push(cause);
+    }
+    kept
+}
+
+/// Cuts `text` to at most `limit` bytes. The middle goes, because a message names the problem after the value.
+pub fn shortened(text: String, limit: usize) -> String {
+    if text.len() <= limit {
+        return text;
+    }
+    let half = limit.saturating_sub(ELLIPSIS.len()) / 2;
+    let head = (0..=half).rev().find_map(|end| text.get(..end));
+    let tail = (text.len() - half..=text.len()).find_map(|start| text.get(start..));
+    [head.unwrap_or_default(), ELLIPSIS, tail.unwrap_or_default()].concat()
+}
+
 /// `deployments.apps`, or `pods` in the core group.
 pub fn qualified(resource: &str, group: &str) -> String {
     if group.is_empty() { resource.to_owned() } else { format!("{resource}.{group}") }
@@ -264,5 +316,23 @@ mod tests {
         assert_eq!(error.message, "Pod \"a\" is invalid: spec.containers: Required value");
         assert_eq!(error.to_status()["code"], 422);
         assert_eq!(ApiError::from_status(&error.to_status()), error);
+    }
+
+    #[test]
+    fn an_error_is_short_however_much_is_invalid() {
+        let cause = |value: &str| Cause {
+            reason: "FieldValueInvalid".into(),
+            message: format!("Invalid value: {value}: must be short"),
+            field: "spec".into(),
+        };
+        assert_eq!(ApiError::invalid("", "Pod", "a", vec![cause("x"); CAUSES_LIMIT]).causes.len(), CAUSES_LIMIT);
+        for value in ["x".to_owned(), "é".repeat(20_000)] {
+            let error = ApiError::invalid("", "Pod", &value, vec![cause(&value); 500]);
+            assert!(error.causes.len() <= CAUSES_LIMIT + 1);
+            assert!(error.causes[0].message.ends_with(": must be short"));
+            assert!(error.message.ends_with("further errors are not listed; correct these and try again]"));
+            assert!(error.to_status().to_string().len() < 2 * MESSAGE_LIMIT_BYTES);
+        }
+        assert!(ApiError::new(Reason::BadRequest, "x".repeat(1 << 20)).message.len() <= MESSAGE_LIMIT_BYTES);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::ProtobufError;
 use super::wire::{Fields, Item, text};
+use crate::decoded_size::{ENTRY_BYTES, ITEM_BYTES, MAP_BYTES, Meter};
 use crate::go_types::{Form, JSON_SCHEMA, Presence, Table};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,13 +14,14 @@ const DEPTH_LIMIT: u32 = 64;
 /// Decodes a message of the type named `message`.
 pub fn read(table: &Table, message: &'static str, bytes: &[u8]) -> Result<Value, ProtobufError> {
     let mut object = Map::new();
-    Reader { table, depth: 0 }.fill(message, bytes, &mut object)?;
+    Reader { table, meter: &Meter::default(), depth: 0 }.fill(message, bytes, &mut object)?;
     Ok(Value::Object(object))
 }
 
 #[derive(Clone, Copy)]
 struct Reader<'a> {
     table: &'a Table,
+    meter: &'a Meter,
     depth: u32,
 }
 
@@ -29,15 +31,18 @@ impl Reader<'_> {
         for field in Fields::of(bytes) {
             let (number, item) = field?;
             let Some(field) = self.table.field(message, number) else { continue };
+            let length = object.len();
             match &field.form {
                 Form::Inline(inner) => reader.fill(inner, bytes_of(item, message)?, object)?,
                 Form::List(form) => {
+                    self.meter.add(ITEM_BYTES)?;
                     let list = object.entry(field.name).or_insert_with(|| json!([]));
                     let element = reader.value(form, item, field.name)?;
                     list.as_array_mut().ok_or_else(|| ProtobufError::Form(message.to_owned()))?.push(element);
                 }
                 Form::Map(form) => {
                     let (key, value) = reader.entry(form, bytes_of(item, message)?, field.name)?;
+                    self.meter.add(ENTRY_BYTES + if object.contains_key(field.name) { 0 } else { MAP_BYTES })?;
                     let map = object.entry(field.name).or_insert_with(|| json!({}));
                     map.as_object_mut().ok_or_else(|| ProtobufError::Form(message.to_owned()))?.insert(key, value);
                 }
@@ -48,6 +53,10 @@ impl Reader<'_> {
                         object.insert(field.name.to_owned(), value);
                     }
                 }
+            }
+            // Go clients also send empty fields, which are dropped. An inline message has counted its own.
+            if object.len() > length && !matches!(field.form, Form::Inline(_)) {
+                self.meter.add(ENTRY_BYTES + if length == 0 { MAP_BYTES } else { 0 })?;
             }
         }
         Ok(())
@@ -68,11 +77,15 @@ impl Reader<'_> {
             (Form::Time, Item::Bytes(bytes)) => time(bytes, name)?,
             (Form::Raw, Item::Bytes(bytes)) => match bytes_at(bytes, 1)? {
                 [] => Value::Null,
-                raw => serde_json::from_slice(raw).map_err(|_| ProtobufError::Embedded(name.to_owned()))?,
+                raw => {
+                    self.meter.add_json(raw)?;
+                    serde_json::from_slice(raw).map_err(|_| ProtobufError::Embedded(name.to_owned()))?
+                }
             },
             (Form::Wrapped, Item::Bytes(bytes)) => {
                 let mut list = Vec::new();
                 for field in Fields::of(bytes) {
+                    self.meter.add(ITEM_BYTES)?;
                     list.push(json!(text(bytes_of(field?.1, name)?, name)?));
                 }
                 json!(list)
@@ -91,6 +104,7 @@ impl Reader<'_> {
         let schema = Form::Message(JSON_SCHEMA);
         let (mut single, mut list) = (Value::Null, Vec::new());
         for field in Fields::of(bytes) {
+            self.meter.add(ITEM_BYTES)?;
             match (form, field?) {
                 (Form::SchemaOrBool, (1, _)) if single.is_object() => {}
                 (Form::SchemaOrBool, (1, item)) => single = self.value(&Form::Bool, item, name)?,

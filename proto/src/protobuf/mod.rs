@@ -3,6 +3,7 @@
 mod message;
 mod wire;
 
+use crate::decoded_size::TooLarge;
 use crate::go_types::Table;
 use serde_json::{Value, json};
 
@@ -30,6 +31,9 @@ pub enum ProtobufError {
     /// Messages nest more deeply than in any valid object.
     #[error("the protobuf message is nested too deeply")]
     Depth,
+    /// The decoded object would take too much memory.
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
     /// The field table has no entry for this kind.
     #[error("no protobuf messages are known for kind {kind:?} in version {api_version:?}")]
     Kind {
