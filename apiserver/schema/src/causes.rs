@@ -1,7 +1,80 @@
 //! Field errors (`status.details.causes`), with the wording of Kubernetes' `field.Error`.
 
-use kubus_proto::status::Cause;
+use kubus_proto::status::{CAUSES_LIMIT, Cause, FIELD_LIMIT_BYTES, shortened};
 use serde_json::Value;
+
+/// Collects field errors up to a limit, and drops the rest. It keeps one more than a response lists, so that the
+/// response can say that there are more.
+#[derive(Clone, Debug)]
+pub struct Causes {
+    kept: Vec<Cause>,
+    limit: usize,
+}
+
+impl Default for Causes {
+    fn default() -> Self {
+        Self::with_limit(CAUSES_LIMIT)
+    }
+}
+
+impl Causes {
+    /// For a caller that needs more errors than a response lists.
+    pub fn with_limit(limit: usize) -> Self {
+        Self { kept: Vec::new(), limit }
+    }
+
+    /// Whether further errors are dropped. A loop whose errors are expensive to build should stop then.
+    pub fn is_full(&self) -> bool {
+        self.kept.len() > self.limit
+    }
+
+    /// Adds an error, unless the limit is reached.
+    pub fn push(&mut self, cause: Cause) {
+        if !self.is_full() {
+            self.kept.push(cause.shortened());
+        }
+    }
+
+    /// Takes back all but the first `length` errors.
+    pub fn truncate(&mut self, length: usize) {
+        self.kept.truncate(length);
+    }
+}
+
+impl Extend<Cause> for Causes {
+    fn extend<I: IntoIterator<Item = Cause>>(&mut self, causes: I) {
+        let room = (self.limit + 1).saturating_sub(self.kept.len());
+        self.kept.extend(causes.into_iter().take(room).map(Cause::shortened));
+    }
+}
+
+impl std::ops::Deref for Causes {
+    type Target = [Cause];
+
+    fn deref(&self) -> &[Cause] {
+        &self.kept
+    }
+}
+
+impl IntoIterator for Causes {
+    type Item = Cause;
+    type IntoIter = std::vec::IntoIter<Cause>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.kept.into_iter()
+    }
+}
+
+impl From<Causes> for Vec<Cause> {
+    fn from(causes: Causes) -> Self {
+        causes.kept
+    }
+}
+
+/// Cuts a field path to the length that an error shows. Otherwise a long key is copied for every value below it.
+pub fn short_path(path: String) -> String {
+    shortened(path, FIELD_LIMIT_BYTES)
+}
 
 fn cause(reason: &str, field: impl Into<String>, message: String) -> Cause {
     Cause { reason: reason.to_owned(), message, field: field.into() }
@@ -61,4 +134,20 @@ pub fn too_long(field: impl Into<String>, limit: usize) -> Cause {
 /// A list or map of more than `limit` entries.
 pub fn too_many(field: impl Into<String>, actual: usize, limit: usize) -> Cause {
     cause("FieldValueTooMany", field, format!("Too many: {actual}: must have at most {limit} items"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn collection_stops_one_past_the_limit() {
+        let mut causes = Causes::default();
+        causes.extend((0..).map(|index| required(format!("list[{index}]"), "")));
+        causes.push(required("other", ""));
+        assert!(causes.is_full());
+        assert_eq!(causes.len(), CAUSES_LIMIT + 1);
+        causes.truncate(CAUSES_LIMIT);
+        assert!(!causes.is_full());
+    }
 }

@@ -1,8 +1,10 @@
 //! Checks an object against its schema for wrong types, unparsable values and unknown fields.
 
+use super::causes::short_path;
 use super::{Schema, Shape};
 use jiff::Timestamp;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::status::CAUSES_LIMIT;
 use serde_json::{Number, Value};
 
 /// A field that is not in the schema.
@@ -51,15 +53,36 @@ pub enum Unreadable {
         /// The field path.
         path: String,
     },
+    /// The lists would take too much memory as Kubernetes types.
+    #[error("{path} has too many items ({count}); split the object")]
+    TooManyItems {
+        /// The path of the list that exceeded the limit.
+        path: String,
+        /// Its length.
+        count: usize,
+    },
 }
 
 /// A field is suggested if its edit distance is at most the key's length divided by this.
 const SUGGESTION_DISTANCE_PART: usize = 3;
+/// A longer key is close to no field, and comparing it would be slow.
+const SUGGESTION_LIMIT_BYTES: usize = 128;
+/// The most memory that the list items of one object may take as Kubernetes types. An empty container is two bytes of
+/// JSON, but takes kilobytes in validation and in every component that watches it.
+const ITEMS_LIMIT_BYTES: usize = 32 << 20;
+/// The memory of a field that is no struct.
+const FIELD_BYTES: usize = 24;
+/// The least that an item counts, because defaults and managed fields are added to it.
+const ITEM_MINIMUM_BYTES: usize = 256;
+/// Shorter lists count the minimum, which spares ordinary requests from measuring their types.
+const SHORT_LIST_ITEMS: usize = 8;
 
-/// Checks `object` against `schema`. Returns the unknown fields, or fails on the first value that cannot be decoded.
+/// Checks `object` against `schema`. Returns the unknown fields, up to one more than a response lists, or fails on the
+/// first value that cannot be decoded.
 /// `version` is the kind's API version, used for type names in messages.
 pub fn check(schema: &Schema, version: &str, object: &Value) -> Result<Vec<UnknownField>, Unreadable> {
-    let mut walk = Walk { schema, version, unknown: Vec::new(), path: String::new(), fields: Vec::new() };
+    let mut walk =
+        Walk { schema, version, unknown: Vec::new(), path: String::new(), fields: Vec::new(), item_bytes: 0 };
     walk.value(&Shape::Struct(schema.root), object, None)?;
     Ok(walk.unknown)
 }
@@ -72,6 +95,8 @@ struct Walk<'a> {
     path: String,
     /// The current path as Go's decoder reports it: field names only.
     fields: Vec<&'static str>,
+    /// The memory of the list items so far.
+    item_bytes: usize,
 }
 
 impl Walk<'_> {
@@ -90,9 +115,7 @@ impl Walk<'_> {
                     let Some((name_of_field, shape)) =
                         self.schema.types.get(name).and_then(|t| t.get_key_value(key.as_str()))
                     else {
-                        let suggestion = self.suggest(name, key);
-                        let path = if self.path.is_empty() { key.clone() } else { format!("{}.{key}", self.path) };
-                        self.unknown.push(UnknownField { path, suggestion });
+                        self.note_unknown(name, key);
                         continue;
                     };
                     self.fields.push(name_of_field);
@@ -103,6 +126,7 @@ impl Walk<'_> {
                 Ok(())
             }
             (Shape::List(item), Value::Array(items)) => {
+                self.count_items(item, items.len())?;
                 for (i, value) in items.iter().enumerate() {
                     self.at(&["[", &i.to_string(), "]"], |walk| walk.value(item, value, holder))?;
                 }
@@ -145,6 +169,35 @@ impl Walk<'_> {
         }
     }
 
+    fn note_unknown(&mut self, type_name: &str, key: &str) {
+        if self.unknown.len() <= CAUSES_LIMIT {
+            let path = if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
+            self.unknown.push(UnknownField { path: short_path(path), suggestion: self.suggest(type_name, key) });
+        }
+    }
+
+    fn count_items(&mut self, item: &Shape, count: usize) -> Result<(), Unreadable> {
+        if !matches!(item, Shape::Struct(_)) {
+            return Ok(());
+        }
+        let measured = if count > SHORT_LIST_ITEMS { self.type_bytes(item, &mut Vec::new()) } else { 0 };
+        self.item_bytes += count * measured.max(ITEM_MINIMUM_BYTES);
+        if self.item_bytes > ITEMS_LIMIT_BYTES {
+            return Err(Unreadable::TooManyItems { path: self.path.clone(), count });
+        }
+        Ok(())
+    }
+
+    /// The memory of an empty value, which has room for all its optional structs. `outer` are the types around it.
+    fn type_bytes(&self, shape: &Shape, outer: &mut Vec<&'static str>) -> usize {
+        let Shape::Struct(name) = shape else { return FIELD_BYTES };
+        let Some(fields) = self.schema.types.get(name).filter(|_| !outer.contains(name)) else { return FIELD_BYTES };
+        outer.push(name);
+        let bytes = fields.values().map(|field| self.type_bytes(field, outer)).sum();
+        outer.pop();
+        bytes
+    }
+
     fn at(&mut self, step: &[&str], inner: impl FnOnce(&mut Self) -> Result<(), Unreadable>) -> Result<(), Unreadable> {
         let length = self.path.len();
         self.path.extend(step.iter().copied());
@@ -184,6 +237,9 @@ impl Walk<'_> {
     }
 
     fn suggest(&self, type_name: &str, key: &str) -> Option<&'static str> {
+        if key.len() > SUGGESTION_LIMIT_BYTES {
+            return None;
+        }
         let lower = key.to_lowercase();
         let limit = (key.chars().count() / SUGGESTION_DISTANCE_PART).max(1);
         let fields = self.schema.types.get(type_name)?;

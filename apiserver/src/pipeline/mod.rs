@@ -79,7 +79,7 @@ use kubus_client::internal::panics::contain;
 use kubus_proto::kinds::review;
 use kubus_proto::request::FencingToken;
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, Verb};
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, Verb, decoded_size};
 use kubus_storage::history::Author;
 use kubus_storage::state::State;
 use kubus_storage::store::{Consensus, StoreError};
@@ -247,6 +247,10 @@ impl Api {
         if let Some(response) = self.preflight(identity, &request).await {
             return response;
         }
+        // Before anything decodes the body, as the audit log does.
+        if let Err(error) = decoded_size::check_msgpack(&request.body) {
+            return response::error(&error.into());
+        }
 
         // 1. Audit. The trail follows the request and logs its outcome, even if the request is cancelled.
         let mut trail = Trail::begin(self.auditor.as_ref(), &mut request);
@@ -324,7 +328,7 @@ impl Api {
         result: Result<ApiResponse, ApiError>,
     ) -> Result<ApiResponse, ApiError> {
         let result = match result {
-            Ok(response) => self.convert_response(call, response).await,
+            Ok(response) => self.convert_response(call, response::with_bounded_warnings(response)).await,
             Err(error) => Err(error),
         };
         convert::answer(&call.path, call.verb, result)

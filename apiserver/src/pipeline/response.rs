@@ -2,9 +2,15 @@
 
 use bytes::Bytes;
 use kubus_proto::msgpack::Reader;
+use kubus_proto::status::shortened;
 use kubus_proto::{ApiError, ApiResponse, KindRow, codec, stream::STREAM_ACCEPT};
 use serde::Serialize;
 use serde_json::{Value, json};
+
+/// The most warnings about one object. A gateway passes on 64, and the pipeline adds some of its own.
+const WARNINGS_LIMIT: usize = 50;
+/// The longest warning, which is also the gateway's limit.
+const WARNING_LIMIT_BYTES: usize = 4_096;
 
 /// The response format that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +68,18 @@ pub fn bytes(code: u16, body: Bytes) -> ApiResponse {
 pub fn value<T: Serialize + ?Sized>(code: u16, value: &T) -> Result<ApiResponse, ApiError> {
     let body = codec::encode(value).map_err(|e| super::internal("the response cannot be encoded", &e))?;
     Ok(bytes(code, body.into()))
+}
+
+/// Bounds the warnings of a response. The last ones stay too, since admission warns after decoding.
+pub fn with_bounded_warnings(mut response: ApiResponse) -> ApiResponse {
+    let mut warnings = std::mem::take(&mut response.warnings);
+    if warnings.len() > WARNINGS_LIMIT {
+        let middle = WARNINGS_LIMIT / 2..warnings.len() - WARNINGS_LIMIT / 2;
+        warnings.drain(middle);
+        warnings.push("further warnings are not listed".to_owned());
+    }
+    response.warnings = warnings.into_iter().map(|text| shortened(text, WARNING_LIMIT_BYTES)).collect();
+    response
 }
 
 /// The `Status` response for an error.
@@ -189,5 +207,14 @@ mod tests {
         let response = list_with(ItemTypes::Omitted, &kinds::secret::ROW, &json!({}), &items).expect("a list");
         let list: Value = codec::decode(&response.body).expect("decodes");
         assert_eq!(list["items"], json!([{"a": 1, "data": {"kind": "x"}, "type": "y"}, {"kind": "Secret"}]));
+    }
+
+    #[test]
+    fn warnings_are_bounded_in_number_and_length() {
+        let warnings = (0..1_000).map(|number| format!("{}{number}", "x".repeat(5_000))).collect();
+        let warnings = with_bounded_warnings(ApiResponse { warnings, ..ApiResponse::default() }).warnings;
+        assert!(warnings.iter().all(|warning| warning.len() <= WARNING_LIMIT_BYTES));
+        assert!(warnings[WARNINGS_LIMIT - 1].ends_with("x999"));
+        assert_eq!(warnings[WARNINGS_LIMIT..], ["further warnings are not listed"]);
     }
 }

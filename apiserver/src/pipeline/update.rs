@@ -12,12 +12,15 @@ use crate::admission::dynamic::Operation;
 use crate::objects::{decode_except, encode_for_response, encode_for_store, encode_with};
 use crate::webhook::cache::Stop;
 use bytes::Bytes;
+use kubus_proto::decoded_size::{self, DECODED_LIMIT_BYTES, TooLarge};
 use kubus_proto::{ApiError, ApiResponse, Reason, Verb};
-use kubus_schema::{causes, managed_fields};
+use kubus_schema::causes::{self, Causes};
+use kubus_schema::managed_fields;
 use kubus_storage::internal::Verbatim;
 use kubus_storage::state::{Action, Key, Object, Op, Require, State};
 use kubus_validation::strategy::FieldValidation;
 use serde_json::Value;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// How often a write that may create its object is attempted if that is created or deleted concurrently.
@@ -83,6 +86,7 @@ impl Api {
         let written = self.commit_update(call, untouched, |state, current, as_stored, skipped| {
             let old_managed = managed_fields::take(as_stored);
             let New { object: mut new, owners } = build(as_stored, &old_managed)?;
+            refuse_growth(&new, as_stored)?;
             // Release 0.1.0 stored empty values as they were sent.
             let mut old = as_stored.clone();
             strategy.canonicalize(&mut old);
@@ -93,7 +97,7 @@ impl Api {
             warnings = call.decode_object(&call.path, call.verb, &mut new, options.validation)?;
             let sent = |key: &str| new["metadata"][key].as_str().unwrap_or_default();
             metadata::preconditions(row, &call.path.name, sent("uid"), sent("resourceVersion"), &old)?;
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             if storage.requires_resource_version && call.verb == Verb::Update && sent("resourceVersion").is_empty() {
                 causes.push(causes::invalid("metadata.resourceVersion", 0, "must be specified for an update"));
             }
@@ -117,10 +121,11 @@ impl Api {
             // 5. Validate.
             causes.extend(metadata::validate_update(&new, &old));
             part.validate(strategy, &new, &old, &mut causes);
-            refuse_invalid(row, &new, causes)?;
+            refuse_invalid(row, &new, causes.into())?;
             if part == Part::Whole {
                 // A custom resource is warned about once, or its controller would log a warning with every write.
                 let known = if call.custom.is_some() { strategy.warnings(&old) } else { Vec::new() };
+                let known: HashSet<String> = known.into_iter().collect();
                 warnings.extend(strategy.warnings(&new).into_iter().filter(|warning| !known.contains(warning)));
             }
             warnings.extend(admission::validate(&request, &new)?);
@@ -217,4 +222,10 @@ impl Api {
         }
         Ok(())
     }
+}
+
+/// Patches may not build an object that would be refused as a body. One that is already stored may stay as large.
+fn refuse_growth(new: &Value, old: &Value) -> Result<(), ApiError> {
+    let size = decoded_size::of(new);
+    if size > DECODED_LIMIT_BYTES && size > decoded_size::of(old) { Err(TooLarge.into()) } else { Ok(()) }
 }

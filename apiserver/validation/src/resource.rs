@@ -7,6 +7,7 @@ use kubus_proto::go_types::{self, Table};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, Verb};
+use kubus_schema::causes::Causes;
 use kubus_schema::managed_fields::Types;
 use serde_json::Value;
 use std::sync::Arc;
@@ -136,7 +137,7 @@ impl ResourceStrategy<'_> {
     }
 
     /// Runs a built-in kind's `rules`, for subresources that have no validation of their own.
-    pub fn rules(self, object: &Value, causes: &mut Vec<Cause>) {
+    pub fn rules(self, object: &Value, causes: &mut Causes) {
         if let ResourceStrategy::BuiltIn(strategy) = self {
             (strategy.rules)(object, causes);
         }

@@ -1,6 +1,7 @@
 //! CRDs: their schemas, the custom resources that they validate, and CEL expressions.
 
 use crate::{Form, PLAIN, Target};
+use kubus_schema::causes::Causes;
 use kubus_validation::cel::{Budget, Expression, Kind, Scope, dynamic};
 use kubus_validation::custom::definition;
 use kubus_validation::custom::schema::{
@@ -73,7 +74,7 @@ pub static SCHEMAS: Target = Target {
         prune(&schema, &mut object);
         assert!(prune(&schema, &mut object).is_empty(), "what was dropped is gone");
         fill_in(&schema, &mut object);
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         check_embedded(&schema, "", &object, &mut causes);
         check_values(&schema, "", &object, &mut causes);
         check_lists(&schema, "", &object, &mut causes);
@@ -94,8 +95,8 @@ pub static DEFINITIONS: Target = Target {
         }
         let old = definition.clone();
         definition::default(&mut definition);
-        definition::check(&definition, &mut Vec::new());
-        definition::check_update(&definition, &old, &mut Vec::new());
+        definition::check(&definition, &mut Causes::default());
+        definition::check_update(&definition, &old, &mut Causes::default());
         definition::warnings(&definition);
     },
     ..PLAIN

@@ -13,6 +13,7 @@ use super::scope::Scope;
 use super::set::FieldSet;
 use super::types::{Type, Types};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// The field manager of the fields that an untracked object had before its first apply.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -84,8 +85,7 @@ pub(super) fn applied(
         Ok(done) => done,
     };
     // A no-op apply keeps its timestamp.
-    let same_sets = entries.len() == before.len()
-        && entries.iter().all(|e| before.iter().any(|b| is_same_manager(e, b) && e.fields == b.fields));
+    let same_sets = have_same_sets(&entries, &before);
     let mut object = object;
     if object != *live || !same_sets {
         entries.iter_mut().filter(|entry| is_writer(entry, writer)).for_each(|e| e.time = writer.time.to_owned());
@@ -107,12 +107,19 @@ fn before_first_apply(root: Type<'_>, scope: Scope, live: &Value, writer: &Write
     })
 }
 
-fn is_same_manager(a: &Entry, b: &Entry) -> bool {
-    let versioned = a.operation == Operation::Update;
-    a.operation == b.operation
-        && a.manager == b.manager
-        && a.subresource == b.subresource
-        && (!versioned || a.api_version == b.api_version)
+/// Whether each manager owns what it owned before.
+fn have_same_sets(entries: &[Entry], before: &[Entry]) -> bool {
+    let mut sets: BTreeMap<_, Vec<&FieldSet>> = BTreeMap::new();
+    for entry in before {
+        sets.entry(identity(entry)).or_default().push(&entry.fields);
+    }
+    entries.len() == before.len()
+        && entries.iter().all(|entry| sets.get(&identity(entry)).is_some_and(|sets| sets.contains(&&entry.fields)))
+}
+
+fn identity(entry: &Entry) -> (Operation, &str, &str, &str) {
+    let api_version = if entry.operation == Operation::Update { entry.api_version.as_str() } else { "" };
+    (entry.operation, &entry.manager, &entry.subresource, api_version)
 }
 
 /// An applier's identity does not include its API version.

@@ -6,7 +6,7 @@ use super::step;
 use super::types::{Key, Type, View};
 use kubus_proto::internal::json::list;
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// How two objects differ.
 #[derive(Debug, Default, PartialEq)]
@@ -197,6 +197,7 @@ fn maps(of: Type<'_>, old: &Value, new: &Value, is_wanted: impl Fn(&str) -> bool
 fn sets(old: &Value, new: &Value, marks: &mut Marks) {
     let (old, new) = (list(old), list(new));
     let only = |mine: &[Value], others: &[Value], mark: &mut Mark| {
+        let others: HashSet<&Value> = others.iter().collect();
         for step in mine.iter().filter(|item| !others.contains(item)).filter_map(|item| step::of_value(item).ok()) {
             mark.put(|| step, Mark::leaf());
         }

@@ -2,7 +2,7 @@
 
 use super::entry::{Entry, Operation};
 use super::set::FieldSet;
-use kubus_proto::status::Cause;
+use kubus_proto::status::{CAUSES_LIMIT, Cause};
 use kubus_proto::{ApiError, Reason};
 use std::fmt;
 
@@ -45,11 +45,17 @@ impl Conflicts {
         Self(left.filter(|conflict| !conflict.fields.is_empty()).collect())
     }
 
-    /// The conflicting paths of each manager, sorted by manager.
+    /// The conflicting paths of each manager, sorted by manager. At most [`CAUSES_LIMIT`] in all.
     fn paths_by_manager(&self) -> Vec<(&str, Vec<String>)> {
         let mut all: Vec<(&str, Vec<String>)> =
             self.0.iter().map(|conflict| (conflict.manager.as_str(), conflict.fields.paths())).collect();
         all.sort();
+        let mut room = CAUSES_LIMIT;
+        all.retain_mut(|(_, paths)| {
+            paths.truncate(room);
+            room -= paths.len();
+            !paths.is_empty()
+        });
         all
     }
 }
@@ -57,7 +63,7 @@ impl Conflicts {
 impl fmt::Display for Conflicts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let paths_by_manager = self.paths_by_manager();
-        let count: usize = paths_by_manager.iter().map(|(_, paths)| paths.len()).sum();
+        let count: usize = self.0.iter().map(|conflict| conflict.fields.count()).sum();
         if let ([(manager, paths)], 1) = (paths_by_manager.as_slice(), count) {
             return write!(f, "Apply failed with 1 conflict: conflict with {manager}: {}", paths.concat());
         }
@@ -65,17 +71,20 @@ impl fmt::Display for Conflicts {
             .iter()
             .map(|(manager, paths)| format!("conflicts with {manager}:\n- {}", paths.join("\n- ")))
             .collect();
-        write!(f, "Apply failed with {count} conflicts: {}", lines.join("\n"))
+        write!(f, "Apply failed with {count} conflicts: {}", lines.join("\n"))?;
+        if count > CAUSES_LIMIT {
+            write!(f, "\nfurther conflicts are not listed")?;
+        }
+        Ok(())
     }
 }
 
 impl From<Conflicts> for ApiError {
     fn from(conflicts: Conflicts) -> Self {
         let causes = conflicts.paths_by_manager().into_iter().flat_map(|(manager, paths)| {
-            paths.into_iter().map(move |field| Cause {
-                reason: "FieldManagerConflict".to_owned(),
-                message: format!("conflict with {manager}"),
-                field,
+            paths.into_iter().map(move |field| {
+                Cause { reason: "FieldManagerConflict".to_owned(), message: format!("conflict with {manager}"), field }
+                    .shortened()
             })
         });
         Self { causes: causes.collect(), ..Self::new(Reason::Conflict, conflicts.to_string()) }

@@ -4,6 +4,7 @@ use super::scope::Scope;
 use super::set::{FieldSet, Mark};
 use super::step::{self, Step};
 use super::types::{Key, Node, Relation, Scalar, Type, View};
+use kubus_proto::status::{CAUSES_LIMIT, FIELD_LIMIT_BYTES, shortened};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -77,7 +78,12 @@ struct Check {
 impl Check {
     fn report(&mut self, text: impl std::fmt::Display) {
         let path = &self.path;
-        self.errors.push(if path.is_empty() { text.to_string() } else { format!("{path}: {text}") });
+        if self.errors.len() < CAUSES_LIMIT {
+            let error = if path.is_empty() { text.to_string() } else { format!("{path}: {text}") };
+            self.errors.push(shortened(error, FIELD_LIMIT_BYTES));
+        } else if self.errors.len() == CAUSES_LIMIT {
+            self.errors.push("further errors are not listed".to_owned());
+        }
     }
 
     fn at(&mut self, step: &str, inner: impl FnOnce(&mut Self)) {

@@ -63,6 +63,12 @@ fn maps(of: Type<'_>, live: Option<&Value>, config: Option<&Value>) -> Value {
     Value::Object(merged)
 }
 
+/// The items of a list that have a path element, each with it.
+fn with_steps<'v>(list: Option<&'v Value>, step_of: &dyn Fn(&Value) -> Option<String>) -> Vec<(String, &'v Value)> {
+    let items = list.and_then(Value::as_array).into_iter().flatten();
+    items.filter_map(|item| Some((step_of(item)?, item))).collect()
+}
+
 /// Merges two lists. Applied items follow the order of the configuration, and the others keep their relative positions.
 fn lists(
     of: Type<'_>,
@@ -70,17 +76,14 @@ fn lists(
     live: Option<&Value>,
     config: Option<&Value>,
 ) -> Value {
-    let steps = |value: Option<&'_ Value>| -> Vec<(String, Value)> {
-        let items = value.and_then(Value::as_array).into_iter().flatten();
-        items.filter_map(|item| Some((step_of(item)?, item.clone()))).collect()
-    };
-    let (live, config) = (steps(live), steps(config));
+    let live = with_steps(live, step_of);
+    let config = with_steps(config, step_of);
     let mut before: BTreeMap<&str, Option<&Value>> = BTreeMap::new();
     for (step, item) in &live {
         // Live items with duplicate keys are not merged with the applied item.
-        before.entry(step).and_modify(|known| *known = None).or_insert(Some(item));
+        before.entry(step).and_modify(|known| *known = None).or_insert(Some(*item));
     }
-    let applied: BTreeMap<&str, &Value> = config.iter().map(|(step, item)| (step.as_str(), item)).collect();
+    let applied: BTreeMap<&str, &Value> = config.iter().map(|(step, item)| (step.as_str(), *item)).collect();
     let mut shared: VecDeque<&str> =
         config.iter().map(|(step, _)| step.as_str()).filter(|step| before.contains_key(step)).collect();
     let mut next = shared.pop_front();
@@ -104,7 +107,7 @@ fn lists(
         }
         if let Some((step, item)) = live.get(l) {
             if !applied.contains_key(step.as_str()) {
-                merged.push(item.clone());
+                merged.push((*item).clone());
                 l += 1;
                 continue;
             }

@@ -7,6 +7,8 @@
 
 use super::step::Step;
 use super::types::{Node, Type};
+use crate::causes::short_path;
+use kubus_proto::status::CAUSES_LIMIT;
 use serde_json::{Map, Value};
 
 /// Marks an inner node as a member.
@@ -144,7 +146,12 @@ impl FieldSet {
         fit_children(&mut self.0, root);
     }
 
-    /// Every path in the set, as errors name it: `.spec.containers[name="web"].image`.
+    /// The number of members.
+    pub fn count(&self) -> usize {
+        count_members(&self.0)
+    }
+
+    /// The paths in the set, as errors name them: `.spec.containers[name="web"].image`. At most [`CAUSES_LIMIT`].
     pub fn paths(&self) -> Vec<String> {
         let mut all = Vec::new();
         collect(&self.0, &mut String::new(), &mut all);
@@ -220,6 +227,14 @@ fn subtract_nodes(node: &mut Tree, other: &Tree) -> bool {
 }
 
 fn subtract_children(node: &mut Tree, other: &Tree) {
+    // Go through the smaller set: one large change is subtracted from every manager.
+    if node.len() < other.len() {
+        node.retain(|step, mine| match (mine, other.get(step)) {
+            (Value::Object(mine), Some(Value::Object(theirs))) if step != SELF => subtract_nodes(mine, theirs),
+            _ => true,
+        });
+        return;
+    }
     for (step, theirs) in children(other) {
         let left = match node.get_mut(step) {
             Some(Value::Object(mine)) => subtract_nodes(mine, theirs),
@@ -283,17 +298,24 @@ fn is_whole(node: &Node) -> bool {
     }
 }
 
+fn count_members(node: &Tree) -> usize {
+    children(node).map(|(_, child)| usize::from(is_member(child)) + count_members(child)).sum()
+}
+
 /// Lists a level's members before deeper ones, as Kubernetes does.
 fn collect(node: &Tree, path: &mut String, all: &mut Vec<String>) {
     let length = path.len();
     for wanted_members in [true, false] {
         for (step, child) in children(node) {
+            if all.len() == CAUSES_LIMIT {
+                return;
+            }
             let text = Step::parse(step).map_or_else(|| step.clone(), |step| step.to_string());
             path.push_str(&text);
             if !wanted_members {
                 collect(child, path, all);
             } else if is_member(child) {
-                all.push(path.clone());
+                all.push(short_path(path.clone()));
             }
             path.truncate(length);
         }

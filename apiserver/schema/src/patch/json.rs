@@ -3,6 +3,7 @@
 use super::unprocessable;
 use json_patch::PatchOperation;
 use kubus_proto::codec::OBJECT_DEPTH_LIMIT;
+use kubus_proto::decoded_size::{self, Meter};
 use kubus_proto::{ApiError, Reason};
 use serde_json::{Value, json};
 
@@ -26,6 +27,7 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
     }
     let (mut object, mut copied, mut depth) =
         (original.clone(), 0, Depth { most: depth_of(original), scans_left: DEPTH_SCANS_LIMIT });
+    let meter = Meter::default();
     for item in items {
         let operation = &operation_on(&object, item)?;
         if let PatchOperation::Copy(copy) = operation {
@@ -36,6 +38,7 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
                      {COPIED_LIMIT_BYTES}"
                 )));
             }
+            meter.add(object.pointer(copy.from.as_str()).map_or(0, decoded_size::of))?;
         }
         if is_absent_as_tested(&object, operation) {
             continue;

@@ -1,7 +1,7 @@
 //! The strategies of the subresources that update a part of their object.
 
 use kubus_proto::clock;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use kubus_validation::ResourceStrategy;
 use kubus_validation::strategy::{certificate_signing_request, pod_parts};
 use serde_json::Value;
@@ -45,7 +45,7 @@ impl Part {
     }
 
     /// Adds what is invalid about the update to `causes`.
-    pub fn validate(self, strategy: ResourceStrategy<'_>, new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+    pub fn validate(self, strategy: ResourceStrategy<'_>, new: &Value, old: &Value, causes: &mut Causes) {
         match self {
             Part::Whole => causes.extend(strategy.validate_update(new, old)),
             Part::Status => causes.extend(strategy.validate_status(new, old)),

@@ -7,6 +7,7 @@ use kubus_proto::internal::json::items;
 use kubus_proto::internal::pod::{containers, quantities};
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::status::CAUSES_LIMIT;
 use kubus_proto::{ApiError, KindRow};
 use serde_json::{Map, Value, json};
 
@@ -93,8 +94,14 @@ pub fn check(row: &KindRow, object: &Value, ranges: &[Value]) -> Result<(), ApiE
     let mut errors = Vec::new();
     for limit in &limits {
         for subject in subjects.iter().filter(|subject| subject.kind == limit.type_) {
-            violations(subject, limit, &mut errors);
+            if errors.len() <= CAUSES_LIMIT {
+                violations(subject, limit, &mut errors);
+            }
         }
+    }
+    if errors.len() > CAUSES_LIMIT {
+        errors.truncate(CAUSES_LIMIT);
+        errors.push("further errors are not listed".to_owned());
     }
     if errors.is_empty() {
         return Ok(());

@@ -4,8 +4,7 @@
 use super::VersionRules;
 use crate::strategy::schema_of;
 use k8s_openapi::api::events::v1::Event;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{Causes, invalid, required};
 use serde_json::Value;
 
 pub(super) static RULES: VersionRules =
@@ -14,7 +13,7 @@ pub(super) static RULES: VersionRules =
 /// Fields that only Events of the core group may set, by their stored names.
 const UNSET: [&str; 3] = ["firstTimestamp", "lastTimestamp", "count"];
 
-fn create_rules(event: &Value, causes: &mut Vec<Cause>) {
+fn create_rules(event: &Value, causes: &mut Causes) {
     if event["eventTime"].is_null() {
         causes.push(required("eventTime", ""));
     }

@@ -7,9 +7,9 @@ mod event;
 use crate::strategy::{FieldValidation, decode, decode_as};
 use kubus_proto::kinds::versions::{ServedVersion, old_kind};
 use kubus_proto::path::ResourcePath;
-use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiResponse, Verb, codec};
 use kubus_schema::Schema;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// The checks specific to one served version.
@@ -20,7 +20,7 @@ struct VersionRules {
     /// The version's own schema, checked before conversion.
     schema: fn() -> &'static Schema,
     /// Validates a new object, after conversion to the storage version.
-    create_rules: fn(&Value, &mut Vec<Cause>),
+    create_rules: fn(&Value, &mut Causes),
 }
 
 /// Versions that have their own types. The others are checked only after conversion.
@@ -47,7 +47,7 @@ pub fn receive(
     let warnings = decode_as((version_rules.schema)(), row.kind, served.version, object, validation)?;
     served.accept(object);
     decode_as(schema, row.kind, served.version, object, FieldValidation::Ignore)?;
-    let mut causes = Vec::new();
+    let mut causes = Causes::default();
     if verb == Verb::Create {
         (version_rules.create_rules)(object, &mut causes);
     }
@@ -55,7 +55,7 @@ pub fn receive(
         return Ok(warnings);
     }
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    Err(ApiError::invalid(served.group, row.kind, name, causes))
+    Err(ApiError::invalid(served.group, row.kind, name, causes.into()))
 }
 
 /// Converts a response or error to the version of `path`, and adds any deprecation warning.

@@ -1,10 +1,16 @@
 //! The strategy of custom resources: pruning, defaulting, preparation and validation according to their CRD.
 
 use super::kind::Custom;
-use super::schema::{check_changed_values, check_embedded, check_lists, coerce_embedded, coerce_metadata, fill_in};
-use crate::strategy::{FieldValidation, NameRule, check_metadata, prepare, validate_metadata_update};
+use super::schema::{
+    check_changed_values, check_embedded, check_lists, coerce_embedded, coerce_metadata, fill_in, measure_defaults,
+};
+use crate::strategy::{
+    FieldValidation, NameRule, check_metadata, first_unknown_fields, prepare, validate_metadata_update,
+};
+use kubus_proto::decoded_size::Meter;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, Reason};
+use kubus_schema::causes::Causes;
 use serde_json::{Map, Value, json};
 
 /// The message when CEL rules are skipped.
@@ -35,7 +41,8 @@ impl Custom {
         coerce_metadata("", object, &mut unknown).map_err(|error| refused(error.to_string()))?;
         coerce_embedded(&self.version().schema, "", object, &mut unknown)
             .map_err(|error| refused(error.to_string()))?;
-        let messages: Vec<String> = unknown.iter().map(|path| format!("unknown field {path:?}")).collect();
+        measure_defaults(&self.version().schema, object, &Meter::default())?;
+        let messages = first_unknown_fields(unknown.iter().map(|path| format!("unknown field {path:?}")));
         match validation {
             FieldValidation::Strict if !messages.is_empty() => {
                 Err(refused(format!("strict decoding error: {}", messages.join(", "))))
@@ -84,23 +91,26 @@ impl Custom {
 
     /// Validates a new object, after defaulting and preparation.
     pub fn validate(&self, object: &Value) -> Vec<Cause> {
-        let mut causes = check_metadata(&object["metadata"], self.row().namespaced, NameRule::DnsSubdomain);
+        let mut causes = Causes::default();
+        causes.extend(check_metadata(&object["metadata"], self.row().namespaced, NameRule::DnsSubdomain));
         self.check(object, None, Scope::Whole, &mut causes);
-        causes
+        causes.into()
     }
 
     /// Validates an update. Values that it leaves unchanged need not satisfy the schema (ratcheting).
     pub fn validate_update(&self, new: &Value, old: &Value) -> Vec<Cause> {
-        let mut causes = validate_metadata_update(new, old);
+        let mut causes = Causes::default();
+        causes.extend(validate_metadata_update(new, old));
         self.check(new, Some(old), Scope::Whole, &mut causes);
-        causes
+        causes.into()
     }
 
     /// Validates an update of the status subresource.
     pub(crate) fn validate_status(&self, new: &Value, old: &Value) -> Vec<Cause> {
-        let mut causes = validate_metadata_update(new, old);
+        let mut causes = Causes::default();
+        causes.extend(validate_metadata_update(new, old));
         self.check(new, Some(old), Scope::Status, &mut causes);
-        causes
+        causes.into()
     }
 
     /// Gives the embedded resources of a stored object the form that they have in a request, so that the two compare.
@@ -109,7 +119,7 @@ impl Custom {
         _ = coerce_embedded(&self.version().schema, "", object, &mut Vec::new());
     }
 
-    fn check(&self, object: &Value, old: Option<&Value>, scope: Scope, causes: &mut Vec<Cause>) {
+    fn check(&self, object: &Value, old: Option<&Value>, scope: Scope, causes: &mut Causes) {
         let version = self.version();
         let schema = &version.schema;
         let start = causes.len();
@@ -120,7 +130,7 @@ impl Custom {
             check_changed_values(shape, "status", status, old.and_then(|old| old.get("status")), causes);
         }
         let duplicates = |object: &Value| {
-            let mut found = Vec::new();
+            let mut found = Causes::default();
             check_lists(schema, "", object, &mut found);
             found
         };
@@ -197,6 +207,29 @@ mod tests {
         wrong["metadata"]["labels"] = json!({"a": 1});
         let error = custom(true).receive(&mut wrong, FieldValidation::Warn).expect_err("labels are text");
         assert!(error.message.contains("cannot unmarshal number into Go struct field"), "{}", error.message);
+    }
+
+    #[test]
+    fn long_lists_get_bounded_errors_warnings_and_defaults() {
+        let list_of = |item: Value| {
+            let list = json!({"type": "array", "items": {"type": "object", "properties": {"a": item}}});
+            custom_with(false, json!({"type": "object", "properties": {"list": list}}))
+        };
+        let with_items = |item: Value| {
+            let mut object = object(json!({"size": "4x3"}));
+            object["status"] = json!({"list": vec![item; 2_000]});
+            object
+        };
+        let ruled = list_of(json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > 0"}]}));
+        assert_eq!(ruled.validate(&with_items(json!({"a": 0}))).len(), 101);
+        assert_eq!(ruled.validate(&with_items(json!({"a": "text"}))).len(), 101);
+        let warnings = ruled.receive(&mut with_items(json!({"b": 0})), FieldValidation::Warn).expect("accepted");
+        assert_eq!(warnings[100..], ["further unknown fields are not listed"]);
+
+        let defaulted = list_of(json!({"type": "string", "default": "x".repeat(100_000)}));
+        assert_eq!(defaulted.receive(&mut with_items(json!({"a": "own"})), FieldValidation::Warn), Ok(Vec::new()));
+        let error = defaulted.receive(&mut with_items(json!({})), FieldValidation::Warn).expect_err("200 MB");
+        assert_eq!(error.reason, Reason::RequestEntityTooLarge);
     }
 
     #[test]

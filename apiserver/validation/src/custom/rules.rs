@@ -4,8 +4,8 @@
 use super::schema::{Additional, ListType, Rule, Structural, Type, is_unchanged, old_items, resolve_field_path};
 use crate::cel::{Budget, CompileError, EvaluationError, Expression, Kind, Scope, shaped};
 use cel::common::types::CelOptional;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, required};
+use kubus_proto::status::{CAUSES_LIMIT, Cause};
+use kubus_schema::causes::{Causes, duplicate, forbidden, required, short_path};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ fn is_typed(shape: &Structural) -> bool {
     }
 }
 
-fn walk(path: &str, shape: &Structural, whole: bool, correlated: bool, causes: &mut Vec<Cause>) -> Rules {
+fn walk(path: &str, shape: &Structural, whole: bool, correlated: bool, causes: &mut Causes) -> Rules {
     let whole = whole || shape.embedded;
     // The rules are compiled nevertheless, because earlier releases stored and enforced such rules.
     if !shape.rules.is_empty() && !is_typed(shape) {
@@ -93,7 +93,7 @@ fn walk(path: &str, shape: &Structural, whole: bool, correlated: bool, causes: &
         }
     }
     let keyed = matches!(shape.list, ListType::Map(_));
-    let inner = |path: String, shape: &Structural, correlated: bool, causes: &mut Vec<Cause>| {
+    let inner = |path: String, shape: &Structural, correlated: bool, causes: &mut Causes| {
         Some(walk(&path, shape, false, correlated, causes)).filter(|rules| !rules.is_empty())
     };
     Rules {
@@ -132,9 +132,9 @@ impl Rules {
 
     /// Compiles the rules of the schema at `path` in its CRD, and returns the errors of the invalid ones.
     pub(super) fn compile(path: &str, schema: &Structural) -> (Self, Vec<Cause>) {
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         let rules = walk(path, schema, true, true, &mut causes);
-        (rules, causes)
+        (rules, causes.into())
     }
 
     pub(super) fn of_field(&self, name: &str) -> Option<&Self> {
@@ -202,7 +202,7 @@ impl Evaluator {
                         let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
                         self.walk(rules, shape, &path, false, value, before);
                     } else if let (Some(rules), Some(Additional::Schema(shape))) = (&rules.entries, &shape.additional) {
-                        self.walk(rules, shape, &format!("{path}[{name}]"), false, value, before);
+                        self.walk(rules, shape, &short_path(format!("{path}[{name}]")), false, value, before);
                     }
                 }
             }
@@ -267,7 +267,7 @@ impl Evaluator {
             Err(other) => Some(format!("{other} evaluating rule: {description}")),
         };
         if let Some(text) = failure {
-            self.causes.push((invalid(field.to_owned(), &kind, &text), false));
+            self.report(invalid(field.to_owned(), &kind, &text), false);
             return;
         }
         let text = self.message(compiled, scope);
@@ -284,7 +284,14 @@ impl Evaluator {
             "FieldValueDuplicate" => duplicate(field, kind),
             _ => invalid(field, &kind, &text),
         };
-        self.causes.push((cause, !compiled.transition));
+        self.report(cause, !compiled.transition);
+    }
+
+    /// Errors that ratcheting may still excuse have a limit of their own, so that they cannot crowd out the others.
+    fn report(&mut self, cause: Cause, is_ratcheted: bool) {
+        if self.causes.iter().filter(|(_, other)| *other == is_ratcheted).count() <= CAUSES_LIMIT {
+            self.causes.push((cause.shortened(), is_ratcheted));
+        }
     }
 
     /// The message of a failed rule: the result of `messageExpression` if that is one line, or else `message`.

@@ -11,7 +11,7 @@ use super::{PLAIN, Strategy, WITH_STATUS, prepare, schema_of};
 use crate::cel::Kind;
 use k8s_openapi::api::admissionregistration::v1::{MutatingAdmissionPolicy, ValidatingAdmissionPolicy};
 use kubus_proto::defaulting::{object, object_or_new, put};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Map, Value};
 
 /// Strategy of ValidatingAdmissionPolicy.
@@ -64,7 +64,7 @@ pub fn default_constraints(spec: &mut Map<String, Value>, key: &str) {
     }
 }
 
-fn common_rules(spec: &At<'_>, causes: &mut Vec<Cause>) {
+fn common_rules(spec: &At<'_>, causes: &mut Causes) {
     validate_policies(spec, causes);
     let kind = spec.field("paramKind");
     if !kind.is_null() {
@@ -88,7 +88,7 @@ fn common_rules(spec: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Validates a `MatchResources`.
-pub fn validate_constraints(constraints: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_constraints(constraints: &At<'_>, causes: &mut Causes) {
     validate_match(constraints, causes);
     for key in ["resourceRules", "excludeResourceRules"] {
         constraints.field(key).items().for_each(|rule| validate_operations(&rule, causes));
@@ -103,7 +103,7 @@ fn identifier(name: &str) -> Vec<String> {
     vec!["must be a valid CEL identifier".to_owned()]
 }
 
-fn validating_rules(spec: &At<'_>, causes: &mut Vec<Cause>) {
+fn validating_rules(spec: &At<'_>, causes: &mut Causes) {
     let (validations, annotations) = (spec.field("validations"), spec.field("auditAnnotations"));
     if validations.is_empty() && annotations.is_empty() {
         validations.missing("validations or auditAnnotations must contain at least one item", causes);
@@ -137,7 +137,7 @@ fn validating_rules(spec: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn mutating_rules(spec: &At<'_>, causes: &mut Vec<Cause>) {
+fn mutating_rules(spec: &At<'_>, causes: &mut Causes) {
     let mutations = spec.field("mutations");
     mutations.require("mutations must contain at least one item", causes);
     spec.field("reinvocationPolicy").require("", causes);

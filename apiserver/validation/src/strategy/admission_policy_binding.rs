@@ -7,7 +7,7 @@ use super::names::dns_subdomain;
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::admissionregistration::v1::{MutatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBinding};
 use kubus_proto::defaulting::object_or_new;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ const BINDINGS: Strategy = Strategy {
 
 const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
 
-fn rules(binding: &Value, causes: &mut Vec<Cause>) {
+fn rules(binding: &Value, causes: &mut Causes) {
     let spec = At::root(binding, "spec");
     spec.field("policyName").require_text(dns_subdomain, causes);
     let param = spec.field("paramRef");
@@ -64,7 +64,7 @@ fn rules(binding: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_actions(actions: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_actions(actions: &At<'_>, causes: &mut Causes) {
     if !actions.require("", causes) {
         return;
     }

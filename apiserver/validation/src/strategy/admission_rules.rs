@@ -5,8 +5,9 @@ use super::at::At;
 use super::names::qualified_name;
 use crate::cel::{Expression, Kind};
 use kubus_proto::defaulting::{items, put, put_empty};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Map, Value};
+use std::collections::HashSet;
 
 const OPERATIONS: &[&str] = &["*", "CREATE", "UPDATE", "DELETE", "CONNECT"];
 const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
@@ -26,13 +27,13 @@ pub fn default_rules(holder: &mut Map<String, Value>, key: &str) {
 }
 
 /// Validates `failurePolicy` and `reinvocationPolicy`.
-pub fn validate_policies(holder: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_policies(holder: &At<'_>, causes: &mut Causes) {
     holder.field("failurePolicy").one_of(&["Fail", "Ignore"], causes);
     holder.field("reinvocationPolicy").one_of(&["IfNeeded", "Never"], causes);
 }
 
 /// Validates `matchPolicy` and the selectors.
-pub fn validate_match(holder: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_match(holder: &At<'_>, causes: &mut Causes) {
     holder.field("matchPolicy").one_of(&["Equivalent", "Exact"], causes);
     for key in ["namespaceSelector", "objectSelector"] {
         holder.field(key).label_selector(causes);
@@ -40,7 +41,7 @@ pub fn validate_match(holder: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// One rule: operations, groups, versions, resources, scope.
-pub fn validate_operations(rule: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_operations(rule: &At<'_>, causes: &mut Causes) {
     let operations = rule.field("operations");
     operations.require("", causes);
     alone(&operations, "if '*' is present, must not specify other operations", causes);
@@ -60,19 +61,20 @@ pub fn validate_operations(rule: &At<'_>, causes: &mut Vec<Cause>) {
     rule.field("scope").one_of(SCOPES, causes);
 }
 
-fn alone(list: &At<'_>, detail: &str, causes: &mut Vec<Cause>) {
+fn alone(list: &At<'_>, detail: &str, causes: &mut Causes) {
     if list.len() > 1 && list.items().any(|item| item.text() == "*") {
         list.invalid(detail, causes);
     }
 }
 
 /// A wildcard (`*/*`, `a/*` or `*/b`) may not appear with a resource that it covers.
-fn validate_resources(resources: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_resources(resources: &At<'_>, causes: &mut Causes) {
     let all = resources.items().any(|one| one.text() == "*/*");
     if all && resources.len() > 1 {
         resources.invalid("if '*/*' is present, must not specify other resources", causes);
     }
-    let named = |name: &str| resources.items().any(|one| one.text() == name);
+    let names: HashSet<&str> = resources.items().map(|one| one.text()).collect();
+    let named = |name: &str| names.contains(name);
     for one in resources.items() {
         if one.is_empty() {
             one.missing("", causes);
@@ -89,7 +91,7 @@ fn validate_resources(resources: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Validates match conditions: each needs a unique name and an expression that compiles.
-pub fn validate_conditions(conditions: &At<'_>, variables: &[&str], causes: &mut Vec<Cause>) {
+pub fn validate_conditions(conditions: &At<'_>, variables: &[&str], causes: &mut Causes) {
     if conditions.len() > CONDITIONS_LIMIT {
         causes.push(kubus_schema::causes::too_many(conditions.path, conditions.len(), CONDITIONS_LIMIT));
     }
@@ -109,7 +111,7 @@ pub const POLICY_VARIABLES: &[&str] =
 pub const DEVICE_VARIABLES: &[&str] = &["device"];
 
 /// Validates a required CEL expression. Its result type must be one of `wanted`, unless that is empty.
-pub fn validate_expression(expression: &At<'_>, variables: &[&str], wanted: &[Kind<'_>], causes: &mut Vec<Cause>) {
+pub fn validate_expression(expression: &At<'_>, variables: &[&str], wanted: &[Kind<'_>], causes: &mut Causes) {
     let source = expression.text();
     if source.trim().is_empty() {
         expression.missing("", causes);

@@ -7,7 +7,7 @@ use super::{NameRule, PLAIN, Strategy, WITH_STATUS, prepare, schema_of};
 use jiff::Timestamp;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kubus_proto::defaulting::{object, put};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of APIService.
@@ -46,7 +46,7 @@ fn created(api: &Value) -> String {
     own.unwrap_or_else(|| Timestamp::UNIX_EPOCH.to_string())
 }
 
-fn rules(api: &Value, causes: &mut Vec<Cause>) {
+fn rules(api: &Value, causes: &mut Causes) {
     let spec = At::root(api, "spec");
     let (group, version) = (spec.field("group"), spec.field("version"));
     let metadata = At::root(api, "metadata");

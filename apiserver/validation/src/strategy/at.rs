@@ -2,8 +2,7 @@
 
 use super::labels::validate_label_selector;
 use super::path::FieldPath;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, not_supported, required};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -74,22 +73,24 @@ impl<'a> At<'a> {
     }
 
     /// Adds an `Invalid value` error.
-    pub fn invalid(&self, detail: impl AsRef<str>, causes: &mut Vec<Cause>) {
-        causes.push(invalid(self.path, self.value.clone(), detail));
+    pub fn invalid(&self, detail: impl AsRef<str>, causes: &mut Causes) {
+        if !causes.is_full() {
+            causes.push(invalid(self.path, self.value.clone(), detail));
+        }
     }
 
     /// Adds a `Forbidden` error.
-    pub fn forbidden(&self, detail: impl AsRef<str>, causes: &mut Vec<Cause>) {
+    pub fn forbidden(&self, detail: impl AsRef<str>, causes: &mut Causes) {
         causes.push(forbidden(self.path, detail));
     }
 
     /// Adds a `Required value` error.
-    pub fn missing(&self, detail: &str, causes: &mut Vec<Cause>) {
+    pub fn missing(&self, detail: &str, causes: &mut Causes) {
         causes.push(required(self.path, detail));
     }
 
     /// Requires a non-empty value. Returns whether there is one.
-    pub fn require(&self, detail: &str, causes: &mut Vec<Cause>) -> bool {
+    pub fn require(&self, detail: &str, causes: &mut Causes) -> bool {
         let given = !self.is_empty();
         if !given {
             self.missing(detail, causes);
@@ -98,21 +99,21 @@ impl<'a> At<'a> {
     }
 
     /// Validates an optional string with `rule`.
-    pub fn follow(&self, rule: fn(&str) -> Vec<String>, causes: &mut Vec<Cause>) {
+    pub fn follow(&self, rule: fn(&str) -> Vec<String>, causes: &mut Causes) {
         if !self.is_empty() {
             rule(self.text()).into_iter().for_each(|problem| self.invalid(problem, causes));
         }
     }
 
     /// Validates a required string with `rule`.
-    pub fn require_text(&self, rule: fn(&str) -> Vec<String>, causes: &mut Vec<Cause>) {
+    pub fn require_text(&self, rule: fn(&str) -> Vec<String>, causes: &mut Causes) {
         if self.require("", causes) {
             self.follow(rule, causes);
         }
     }
 
     /// Validates an optional enum. Returns whether it is valid.
-    pub fn one_of(&self, supported: &[&str], causes: &mut Vec<Cause>) -> bool {
+    pub fn one_of(&self, supported: &[&str], causes: &mut Causes) -> bool {
         let good = self.is_null() || supported.contains(&self.text());
         if !good {
             causes.push(not_supported(self.path, self.value.clone(), supported));
@@ -121,28 +122,28 @@ impl<'a> At<'a> {
     }
 
     /// Validates a required enum.
-    pub fn require_one_of(&self, supported: &[&str], causes: &mut Vec<Cause>) {
+    pub fn require_one_of(&self, supported: &[&str], causes: &mut Causes) {
         if self.require("", causes) {
             self.one_of(supported, causes);
         }
     }
 
     /// Validates that an optional number is in `low..=high`.
-    pub fn within(&self, low: i64, high: i64, causes: &mut Vec<Cause>) {
+    pub fn within(&self, low: i64, high: i64, causes: &mut Causes) {
         if self.number().is_some_and(|number| number < low || number > high) {
             self.invalid(super::names::range(low, high), causes);
         }
     }
 
     /// Validates that an optional number is not negative.
-    pub fn not_negative(&self, causes: &mut Vec<Cause>) {
+    pub fn not_negative(&self, causes: &mut Causes) {
         if self.number().is_some_and(|number| number < 0) {
             self.invalid("must be greater than or equal to 0", causes);
         }
     }
 
     /// Validates an optional label selector.
-    pub fn label_selector(&self, causes: &mut Vec<Cause>) {
+    pub fn label_selector(&self, causes: &mut Causes) {
         if self.is_null() {
             return;
         }
@@ -152,7 +153,7 @@ impl<'a> At<'a> {
     }
 
     /// Adds a `Duplicate value` error for each list item that repeats an earlier item's `field`.
-    pub fn unique(&self, field: &str, causes: &mut Vec<Cause>) {
+    pub fn unique(&self, field: &str, causes: &mut Causes) {
         let mut seen = BTreeSet::new();
         for item in self.items() {
             let key = item.field(field);
@@ -164,7 +165,7 @@ impl<'a> At<'a> {
 }
 
 /// Adds an error for each of the immutable `fields` that changed. Unset and empty are equal.
-pub fn immutable(new: &At<'_>, old: &Value, fields: &[&str], causes: &mut Vec<Cause>) {
+pub fn immutable(new: &At<'_>, old: &Value, fields: &[&str], causes: &mut Causes) {
     for field in fields {
         let new = new.field(field);
         let before = At { value: &old[*field], path: new.path };
@@ -183,7 +184,7 @@ mod tests {
     fn errors_name_the_field_path() {
         let object =
             json!({"spec": {"list": [{"name": "a"}, {"name": "a", "size": 9, "kind": "x"}], "map": {"k": "v"}}});
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         let spec = At::root(&object, "spec");
         spec.field("list").unique("name", &mut causes);
         for item in spec.field("list").items() {

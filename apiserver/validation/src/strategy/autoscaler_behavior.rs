@@ -6,8 +6,7 @@ use super::pod_spec::one_of;
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerBehavior};
 use kubus_proto::defaulting::{object_or_new, put, put_filled};
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported, required};
+use kubus_schema::causes::{Causes, invalid, not_supported, required};
 use serde_json::{Map, Value, json};
 
 const SELECTIONS: &[&str] = &["Disabled", "Max", "Min"];
@@ -30,7 +29,7 @@ pub fn default_behavior(behavior: &mut Map<String, Value>) {
 }
 
 /// Validates `scaleUp` and `scaleDown`.
-pub fn validate_behavior(behavior: &HorizontalPodAutoscalerBehavior, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_behavior(behavior: &HorizontalPodAutoscalerBehavior, path: &FieldPath<'_>, causes: &mut Causes) {
     for (field, rules) in [("scaleUp", &behavior.scale_up), ("scaleDown", &behavior.scale_down)] {
         if let Some(rules) = rules {
             validate_rules(rules, &path.field(field), causes);
@@ -38,7 +37,7 @@ pub fn validate_behavior(behavior: &HorizontalPodAutoscalerBehavior, path: &Fiel
     }
 }
 
-fn validate_rules(rules: &HPAScalingRules, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_rules(rules: &HPAScalingRules, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(seconds) = rules.stabilization_window_seconds {
         let field = path.field("stabilizationWindowSeconds");
         if seconds < 0 {

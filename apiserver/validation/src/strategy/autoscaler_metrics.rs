@@ -8,14 +8,13 @@ use super::pod_spec::{problems, text};
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, MetricIdentifier, MetricSpec, MetricTarget};
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 
 const SOURCES: &[&str] = &["ContainerResource", "External", "Object", "Pods", "Resource"];
 const TARGETS: &[&str] = &["AverageValue", "Utilization", "Value"];
 
 /// Validates `scaleTargetRef` or `describedObject`.
-pub fn validate_reference(reference: &CrossVersionObjectReference, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_reference(reference: &CrossVersionObjectReference, path: &FieldPath<'_>, causes: &mut Causes) {
     for (field, value) in [("kind", &reference.kind), ("name", &reference.name)] {
         match value.as_str() {
             "" => causes.push(required(path.field(field), "")),
@@ -34,13 +33,13 @@ pub fn validate_reference(reference: &CrossVersionObjectReference, path: &FieldP
 }
 
 /// Every metric.
-pub fn validate_metrics(metrics: &[MetricSpec], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_metrics(metrics: &[MetricSpec], path: &FieldPath<'_>, causes: &mut Causes) {
     for (i, metric) in metrics.iter().enumerate() {
         validate_metric(metric, &path.index(i), causes);
     }
 }
 
-fn validate_metric(metric: &MetricSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_metric(metric: &MetricSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let kind = metric.type_.as_str();
     if kind.is_empty() {
         causes.push(required(path.field("type"), "must specify a metric source type"));
@@ -71,7 +70,7 @@ fn validate_metric(metric: &MetricSpec, path: &FieldPath<'_>, causes: &mut Vec<C
     }
 }
 
-fn validate_source(metric: &MetricSpec, field: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_source(metric: &MetricSpec, field: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     let target_path = path.field("target");
     if let (Some(source), "object") = (&metric.object, field) {
         validate_reference(&source.described_object, &path.field("describedObject"), causes);
@@ -110,7 +109,7 @@ fn is_positive(value: &Option<resource::Quantity>) -> bool {
     amount(value).is_some_and(|amount| amount > Quantity::ZERO)
 }
 
-fn validate_identifier(metric: &MetricIdentifier, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_identifier(metric: &MetricIdentifier, path: &FieldPath<'_>, causes: &mut Causes) {
     match metric.name.as_str() {
         "" => causes.push(required(path.field("name"), "must specify a metric name")),
         name => problems(&path.field("name"), name, NameRule::PathSegment.problems(name), causes),
@@ -121,7 +120,7 @@ fn validate_identifier(metric: &MetricIdentifier, path: &FieldPath<'_>, causes: 
 }
 
 /// Validates a metric target's type, and that its values are positive.
-fn validate_target(target: &MetricTarget, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_target(target: &MetricTarget, path: &FieldPath<'_>, causes: &mut Causes) {
     match target.type_.as_str() {
         "" => causes.push(required(path.field("type"), "must specify a metric target type")),
         kind if !TARGETS.contains(&kind) => causes.push(not_supported(path.field("type"), kind, TARGETS)),
@@ -136,7 +135,7 @@ fn validate_target(target: &MetricTarget, path: &FieldPath<'_>, causes: &mut Vec
 }
 
 /// Requires exactly one of `value` and `averageValue`.
-fn one_value(target: &MetricTarget, path: &FieldPath<'_>, field: &str, causes: &mut Vec<Cause>) {
+fn one_value(target: &MetricTarget, path: &FieldPath<'_>, field: &str, causes: &mut Causes) {
     match (&target.value, &target.average_value) {
         (None, None) => {
             causes.push(required(
@@ -152,7 +151,7 @@ fn one_value(target: &MetricTarget, path: &FieldPath<'_>, field: &str, causes: &
     }
 }
 
-fn validate_resource(name: &str, target: &MetricTarget, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_resource(name: &str, target: &MetricTarget, path: &FieldPath<'_>, causes: &mut Causes) {
     if name.is_empty() {
         causes.push(required(path.field("name"), "must specify a resource name"));
     }

@@ -9,9 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kubus_proto::internal::time::timestamp;
-use kubus_proto::status::Cause;
 use kubus_proto::user::UserInfo;
-use kubus_schema::causes::{duplicate, not_supported};
+use kubus_schema::causes::{Causes, duplicate, not_supported};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use x509_parser::certification_request::X509CertificationRequest;
@@ -73,7 +72,7 @@ const USAGES: &[&str] = &[
     "timestamping",
 ];
 
-fn rules(request: &Value, causes: &mut Vec<Cause>) {
+fn rules(request: &Value, causes: &mut Causes) {
     let spec = At::root(request, "spec");
     let usages = spec.field("usages");
     usages.require("usages must be specified", causes);
@@ -98,8 +97,8 @@ fn rules(request: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// Validates `spec.request`: a PEM-encoded, self-signed certificate request.
-fn validate_request(request: &At<'_>, causes: &mut Vec<Cause>) {
-    let refuse = |detail: &str, causes: &mut Vec<Cause>| {
+fn validate_request(request: &At<'_>, causes: &mut Causes) {
+    let refuse = |detail: &str, causes: &mut Causes| {
         causes.push(kubus_schema::causes::invalid(request.path, request.value.clone(), detail));
     };
     let Ok(pem) = STANDARD.decode(request.text()) else {
@@ -119,7 +118,7 @@ fn validate_request(request: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_conditions(request: &Value, causes: &mut Vec<Cause>) {
+fn validate_conditions(request: &Value, causes: &mut Causes) {
     let status = At::root(request, "status");
     let conditions = status.field("conditions");
     let mut seen = BTreeSet::new();
@@ -185,7 +184,7 @@ pub fn prepare_approval(new: &mut Value, old: &Value, now: Timestamp) {
 }
 
 /// Validates an approval. An `Approved` or `Denied` condition cannot be removed.
-pub fn approval_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn approval_rules(new: &Value, old: &Value, causes: &mut Causes) {
     validate_conditions(new, causes);
     let status = At::root(new, "status");
     for kind in DECISIONS.iter().filter(|kind| has(old, kind) && !has(new, kind)) {
@@ -262,11 +261,11 @@ mod tests {
             json!({"type": "Approved", "status": "True", "lastUpdateTime": since, "lastTransitionTime": since});
         assert_eq!((&approved["spec"]["x"], kept), (&json!(1), &json!([decision])));
         assert_eq!(approved["status"]["certificate"], "c");
-        let (mut causes, undecided) = (Vec::new(), json!({"status": {"conditions": []}}));
+        let (mut causes, undecided) = (Causes::default(), json!({"status": {"conditions": []}}));
         approval_rules(&undecided, &approved, &mut causes);
         assert_eq!(causes[0].message, "Forbidden: updates may not remove a condition of type \"Approved\"");
         let both = json!({"status": {"conditions": [condition("Approved"), condition("Denied")]}});
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         approval_rules(&both, &old, &mut causes);
         assert_eq!(causes[0].field, "status.conditions");
     }

@@ -7,8 +7,7 @@ use super::path::FieldPath;
 use super::rbac::validate_rules;
 use super::{NameRule, PLAIN, Strategy, schema_of};
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::required;
+use kubus_schema::causes::{Causes, required};
 
 /// Strategy of ClusterRole.
 pub static STRATEGY: Strategy = Strategy {
@@ -19,7 +18,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-fn validate(role: &ClusterRole, causes: &mut Vec<Cause>) {
+fn validate(role: &ClusterRole, causes: &mut Causes) {
     validate_rules(role.rules.as_deref(), false, causes);
     let Some(aggregation) = &role.aggregation_rule else { return };
     let path = FieldPath::root("aggregationRule");

@@ -2,16 +2,16 @@
 
 use super::at::At;
 use super::names::qualified_name;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Each condition needs a valid type.
-pub fn validate_types(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn validate_types(new: &Value, old: &Value, causes: &mut Causes) {
     each_changed(new, old, |condition| condition.field("type").require_text(qualified_name, causes));
 }
 
 /// The rules of `metav1.Condition`.
-pub fn validate_standard(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn validate_standard(new: &Value, old: &Value, causes: &mut Causes) {
     validate_types(new, old, causes);
     each_changed(new, old, |condition| {
         condition.field("status").require_one_of(&["False", "True", "Unknown"], causes);

@@ -6,8 +6,7 @@ use super::names::config_key;
 use super::path::FieldPath;
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::core::v1::ConfigMap;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, too_long};
+use kubus_schema::causes::{Causes, forbidden, invalid, too_long};
 use serde_json::Value;
 
 /// Strategy of ConfigMap.
@@ -22,7 +21,7 @@ pub static STRATEGY: Strategy = Strategy {
 /// Maximum size of the data of a ConfigMap or a Secret.
 pub const DATA_LIMIT_BYTES: usize = 1024 * 1024;
 
-fn validate_data(map: &ConfigMap, causes: &mut Vec<Cause>) {
+fn validate_data(map: &ConfigMap, causes: &mut Causes) {
     let (text, binary) = (FieldPath::root("data"), FieldPath::root("binaryData"));
     let mut total_bytes = 0;
     for (key, value) in map.data.iter().flatten() {
@@ -43,7 +42,7 @@ fn validate_data(map: &ConfigMap, causes: &mut Vec<Cause>) {
 }
 
 /// Once `immutable` is true, neither it nor these fields may change.
-pub fn validate_frozen(new: &Value, old: &Value, fields: &[&str], causes: &mut Vec<Cause>) {
+pub fn validate_frozen(new: &Value, old: &Value, fields: &[&str], causes: &mut Causes) {
     if old["immutable"] != true {
         return;
     }
@@ -63,6 +62,7 @@ pub fn validate_frozen(new: &Value, old: &Value, fields: &[&str], causes: &mut V
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubus_proto::status::Cause;
     use serde_json::json;
 
     fn said(causes: &[Cause]) -> Vec<String> {

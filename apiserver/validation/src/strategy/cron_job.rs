@@ -11,8 +11,7 @@ use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec};
 use kubus_proto::defaulting::{object_or_new, put, put_empty, put_filled};
 use kubus_proto::internal::cron;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported, required};
+use kubus_schema::causes::{Causes, invalid, not_supported, required};
 use serde_json::{Value, json};
 
 /// Strategy of CronJob.
@@ -69,7 +68,7 @@ fn defaults(job: &mut Value) {
     }
 }
 
-fn validate_spec(spec: &CronJobSpec, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &CronJobSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let (schedule, schedule_path) = (spec.schedule.as_str(), path.field("schedule"));
     if schedule.is_empty() {
@@ -97,7 +96,7 @@ fn validate_spec(spec: &CronJobSpec, causes: &mut Vec<Cause>) {
     not_negative(&path.field("failedJobsHistoryLimit"), spec.failed_jobs_history_limit, causes);
 }
 
-fn validate_zone(zone: &Option<String>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_zone(zone: &Option<String>, path: &FieldPath<'_>, causes: &mut Causes) {
     let name = text(zone);
     let detail = match zone {
         None => return,

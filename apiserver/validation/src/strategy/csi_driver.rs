@@ -5,7 +5,7 @@ use super::at::{At, immutable};
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::storage::v1::CSIDriver;
 use kubus_proto::defaulting::{object_or_new, put};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of CSIDriver.
@@ -35,7 +35,7 @@ fn defaults(driver: &mut Value) {
     put(spec, "volumeLifecycleModes", json!(["Persistent"]));
 }
 
-fn rules(driver: &Value, causes: &mut Vec<Cause>) {
+fn rules(driver: &Value, causes: &mut Causes) {
     let metadata = At::root(driver, "metadata");
     let name = metadata.field("name");
     if name.text().len() > NAME_LIMIT {

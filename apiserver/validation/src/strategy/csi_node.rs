@@ -6,9 +6,9 @@ use super::names::qualified_name;
 use super::storage::validate_driver;
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::storage::v1::CSINode;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 /// Strategy of CSINode.
 pub static STRATEGY: Strategy =
@@ -17,7 +17,7 @@ pub static STRATEGY: Strategy =
 /// Maximum length of `nodeID`.
 const NODE_ID_LIMIT: usize = 192;
 
-fn rules(node: &Value, causes: &mut Vec<Cause>) {
+fn rules(node: &Value, causes: &mut Causes) {
     let spec = At::root(node, "spec");
     let drivers = spec.field("drivers");
     drivers.unique("name", causes);
@@ -41,14 +41,15 @@ fn rules(node: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// An existing driver's `nodeID` and `topologyKeys` are immutable.
-fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn update_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let spec = At::root(new, "spec");
+    let stored = old["spec"]["drivers"].as_array().into_iter().flatten();
+    let stored: HashMap<&Value, &Value> = stored.map(|driver| (&driver["name"], driver)).collect();
     for driver in spec.field("drivers").items() {
-        let before = old["spec"]["drivers"].as_array().into_iter().flatten();
-        for before in before.filter(|before| before["name"] == driver.value["name"]) {
-            if ["nodeID", "topologyKeys"].iter().any(|key| driver.value[*key] != before[*key]) {
-                driver.invalid("field is immutable", causes);
-            }
+        if let Some(before) = stored.get(&driver.value["name"])
+            && ["nodeID", "topologyKeys"].iter().any(|key| driver.value[*key] != before[*key])
+        {
+            driver.invalid("field is immutable", causes);
         }
     }
 }

@@ -6,7 +6,7 @@ use super::names::dns_subdomain;
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of CSIStorageCapacity.
@@ -24,7 +24,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-fn rules(capacity: &Value, causes: &mut Vec<Cause>) {
+fn rules(capacity: &Value, causes: &mut Causes) {
     At::root(capacity, "nodeTopology").label_selector(causes);
     At::root(capacity, "storageClassName").require_text(dns_subdomain, causes);
     for field in ["capacity", "maximumVolumeSize"] {

@@ -12,8 +12,7 @@ use super::{Strategy, WITH_STATUS, prepare, schema_of, warnings};
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy, RollingUpdateDaemonSet};
 use kubus_proto::defaulting::{object_or_new, put, put_filled};
 use kubus_proto::selector::Selector;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported, required};
+use kubus_schema::causes::{Causes, invalid, not_supported, required};
 use serde_json::{Value, json};
 
 /// Strategy of DaemonSet.
@@ -80,7 +79,7 @@ fn defaults(set: &mut Value) {
     }
 }
 
-fn validate_spec(spec: &DaemonSetSpec, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &DaemonSetSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let (selector, selector_path) = (&spec.selector, path.field("selector"));
     validate_label_selector(selector, &selector_path, causes);
@@ -105,7 +104,7 @@ fn validate_spec(spec: &DaemonSetSpec, causes: &mut Vec<Cause>) {
     not_negative(&path.field("revisionHistoryLimit"), spec.revision_history_limit, causes);
 }
 
-fn validate_strategy(strategy: &DaemonSetUpdateStrategy, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_strategy(strategy: &DaemonSetUpdateStrategy, path: &FieldPath<'_>, causes: &mut Causes) {
     match (strategy.type_.as_deref().unwrap_or_default(), &strategy.rolling_update) {
         ("OnDelete", _) => {}
         ("RollingUpdate", None) => causes.push(required(path.field("rollingUpdate"), "")),
@@ -114,7 +113,7 @@ fn validate_strategy(strategy: &DaemonSetUpdateStrategy, path: &FieldPath<'_>, c
     }
 }
 
-fn validate_rolling(rolling: &RollingUpdateDaemonSet, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_rolling(rolling: &RollingUpdateDaemonSet, path: &FieldPath<'_>, causes: &mut Causes) {
     let (surge_path, unavailable_path) = (path.field("maxSurge"), path.field("maxUnavailable"));
     let unavailable = validate_amount(&rolling.max_unavailable, &unavailable_path, causes);
     let surge = validate_amount(&rolling.max_surge, &surge_path, causes);

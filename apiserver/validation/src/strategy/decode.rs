@@ -1,8 +1,9 @@
 //! Decoding checks: value types and unknown fields.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#field-validation>
 
+use kubus_proto::status::CAUSES_LIMIT;
 use kubus_proto::{ApiError, KindRow, Reason};
-use kubus_schema::{Schema, UnknownField, check};
+use kubus_schema::{Schema, UnknownField, Unreadable, check};
 use serde_json::Value;
 
 /// What to do about unknown fields, the `fieldValidation` parameter of a request.
@@ -34,14 +35,28 @@ pub fn decode_as(
         let message = format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}");
         ApiError::new(Reason::BadRequest, message)
     };
-    let unknown = check(schema, version, object).map_err(|error| refused(error.to_string()))?;
-    let found: Vec<String> = unknown.iter().map(unknown_field_message).collect();
+    let unknown = check(schema, version, object).map_err(|error| match error {
+        Unreadable::TooManyItems { .. } => {
+            ApiError::new(Reason::RequestEntityTooLarge, format!("Request entity too large: {error}"))
+        }
+        _ => refused(error.to_string()),
+    })?;
+    let found = first_unknown_fields(unknown.iter().map(unknown_field_message));
     match validation {
         FieldValidation::Ignore => Ok(Vec::new()),
         FieldValidation::Warn => Ok(found),
         FieldValidation::Strict if found.is_empty() => Ok(found),
         FieldValidation::Strict => Err(refused(format!("strict decoding error: {}", found.join(", ")))),
     }
+}
+
+/// The messages about unknown fields that a response lists, and one more that says if any were left out.
+pub(crate) fn first_unknown_fields(mut messages: impl Iterator<Item = String>) -> Vec<String> {
+    let mut first: Vec<String> = messages.by_ref().take(CAUSES_LIMIT).collect();
+    if messages.next().is_some() {
+        first.push("further unknown fields are not listed".to_owned());
+    }
+    first
 }
 
 /// Kubernetes' message for an unknown field, which clients match on, followed by a suggestion.
@@ -125,5 +140,19 @@ mod tests {
         assert_eq!(decode(&config_map::ROW, &object, FieldValidation::Warn), Ok(warnings));
         assert_eq!(decode(&config_map::ROW, &object, FieldValidation::Ignore), Ok(Vec::new()));
         assert_eq!(decode(&config_map::ROW, &json!({"data": null}), FieldValidation::Strict), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_list_may_be_as_long_as_its_items_are_small() {
+        let variables = json!({"spec": {"containers": [{"env": vec![json!({"name": "A"}); 60_000]}]}});
+        assert_eq!(decode(&pod::ROW, &variables, FieldValidation::Strict), Ok(Vec::new()));
+        for (item, count) in [(json!({}), 30_000), (Value::Null, 30_000)] {
+            let containers = json!({"spec": {"containers": vec![item; count]}});
+            let error = decode(&pod::ROW, &containers, FieldValidation::Ignore).expect_err("too many");
+            assert_eq!(error.reason, Reason::RequestEntityTooLarge);
+        }
+        let unknown = json!({"spec": {"containers": vec![json!({"odd": 1}); 1_000]}});
+        let warnings = decode(&pod::ROW, &unknown, FieldValidation::Warn).expect("accepted");
+        assert_eq!(warnings[CAUSES_LIMIT..], ["further unknown fields are not listed"]);
     }
 }

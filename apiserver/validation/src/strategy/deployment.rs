@@ -10,8 +10,7 @@ use super::workload::{
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
 use kubus_proto::defaulting::{object_or_new, put, put_filled};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use serde_json::{Value, json};
 
 /// Strategy of Deployment.
@@ -54,12 +53,12 @@ fn defaults(deployment: &mut Value) {
     }
 }
 
-fn rules(deployment: &Value, causes: &mut Vec<Cause>) {
+fn rules(deployment: &Value, causes: &mut Causes) {
     let Some(new) = typed::<Deployment>(deployment, causes) else { return };
     validate_spec(&new.spec.unwrap_or_default(), has_selector(deployment), causes);
 }
 
-fn validate_spec(spec: &DeploymentSpec, has_selector: bool, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &DeploymentSpec, has_selector: bool, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     not_negative(&path.field("replicas"), spec.replicas, causes);
     let selector = has_selector.then_some(&spec.selector);
@@ -78,7 +77,7 @@ fn validate_spec(spec: &DeploymentSpec, has_selector: bool, causes: &mut Vec<Cau
     }
 }
 
-fn validate_strategy(strategy: &DeploymentStrategy, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_strategy(strategy: &DeploymentStrategy, path: &FieldPath<'_>, causes: &mut Causes) {
     match (strategy.type_.as_deref().unwrap_or_default(), &strategy.rolling_update) {
         ("Recreate", None) => {}
         ("Recreate", Some(_)) => {

@@ -6,7 +6,7 @@ use super::devices::{ITEMS_LIMIT, limit, validate_configuration, validate_select
 use super::names::qualified_name;
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::resource::v1::DeviceClass;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of DeviceClass.
@@ -19,7 +19,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-fn rules(class: &Value, causes: &mut Vec<Cause>) {
+fn rules(class: &Value, causes: &mut Causes) {
     let spec = At::root(class, "spec");
     validate_selectors(&spec.field("selectors"), causes);
     let configurations = spec.field("config");

@@ -7,8 +7,9 @@ use super::at::At;
 use super::names::{dns_label, dns_subdomain, qualified_name};
 use crate::cel::Kind;
 use kubus_proto::defaulting::{items, object, put};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Map, Value};
+use std::collections::HashSet;
 
 /// Maximum number of requests, selectors, constraints or configurations.
 pub const ITEMS_LIMIT: usize = 32;
@@ -35,7 +36,7 @@ fn default_request(request: &mut Map<String, Value>) {
 }
 
 /// Checks a claim's spec.
-pub fn validate_claim(spec: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_claim(spec: &At<'_>, causes: &mut Causes) {
     let devices = spec.field("devices");
     let requests = devices.field("requests");
     limit(&requests, ITEMS_LIMIT, causes);
@@ -60,7 +61,8 @@ pub fn validate_claim(spec: &At<'_>, causes: &mut Vec<Cause>) {
             }
         }
     }
-    let named: Vec<&str> = requests.items().map(|request| request.value["name"].as_str().unwrap_or_default()).collect();
+    let named: HashSet<&str> =
+        requests.items().map(|request| request.value["name"].as_str().unwrap_or_default()).collect();
     let constraints = devices.field("constraints");
     limit(&constraints, ITEMS_LIMIT, causes);
     for constraint in constraints.items() {
@@ -75,10 +77,10 @@ pub fn validate_claim(spec: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Each name must be `<request>` or `<request>/<subrequest>` for a request in the claim.
-fn validate_names(requests: &At<'_>, known: &[&str], causes: &mut Vec<Cause>) {
+fn validate_names(requests: &At<'_>, known: &HashSet<&str>, causes: &mut Causes) {
     for name in requests.items() {
         let request = name.text().split_once('/').map_or(name.text(), |(request, _)| request);
-        if !known.contains(&request) {
+        if !known.contains(request) {
             name.invalid(
                 "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'",
                 causes,
@@ -87,7 +89,7 @@ fn validate_names(requests: &At<'_>, known: &[&str], causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_request(request: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_request(request: &At<'_>, causes: &mut Causes) {
     request.field("deviceClassName").require_text(dns_subdomain, causes);
     validate_selectors(&request.field("selectors"), causes);
     let (mode, count) = (request.field("allocationMode"), request.field("count"));
@@ -113,7 +115,7 @@ fn validate_request(request: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Validates CEL device selectors.
-pub fn validate_selectors(selectors: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_selectors(selectors: &At<'_>, causes: &mut Causes) {
     limit(selectors, ITEMS_LIMIT, causes);
     for selector in selectors.items() {
         let cel = selector.field("cel");
@@ -126,7 +128,7 @@ pub fn validate_selectors(selectors: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Validates opaque driver configuration.
-pub fn validate_configuration(configuration: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_configuration(configuration: &At<'_>, causes: &mut Causes) {
     let opaque = configuration.field("opaque");
     if opaque.is_null() {
         opaque.missing("", causes);
@@ -142,7 +144,7 @@ pub fn validate_configuration(configuration: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Adds a `Too many` error if the list has more than `most` items.
-pub fn limit(list: &At<'_>, most: usize, causes: &mut Vec<Cause>) {
+pub fn limit(list: &At<'_>, most: usize, causes: &mut Causes) {
     if list.len() > most {
         causes.push(kubus_schema::causes::too_many(list.path, list.len(), most));
     }
@@ -178,7 +180,7 @@ mod tests {
         ] {
             let mut claim = json!({"spec": {"devices": devices}});
             default_claim(claim["spec"].as_object_mut().expect("spec"));
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             validate_claim(&At::root(&claim, "spec"), &mut causes);
             let found: Vec<String> = causes.into_iter().map(|cause| cause.field).collect();
             assert_eq!(found, expected, "{claim}");

@@ -4,8 +4,9 @@
 //! from them.
 
 use super::at::At;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
+use std::collections::HashSet;
 
 /// Paths by kind; `*` stands for every item of a list.
 fn paths(kind: &str) -> &'static [&'static str] {
@@ -26,26 +27,32 @@ fn paths(kind: &str) -> &'static [&'static str] {
 }
 
 /// Refuses the empty values that `old` did not have. `old` is null on creation.
-pub fn validate(kind: &str, new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn validate(kind: &str, new: &Value, old: &Value, causes: &mut Causes) {
     if new["metadata"]["ownerReferences"].is_null() {
-        let before = find(kind, old);
-        causes.extend(find(kind, new).into_iter().filter(|cause| !before.contains(cause)));
+        let mut before = HashSet::new();
+        find(kind, old, &mut |at| {
+            before.insert(at.path.to_string());
+        });
+        find(kind, new, &mut |at| {
+            if !before.contains(&at.path.to_string()) {
+                at.invalid("must not be empty; omit the field instead", causes);
+            }
+        });
     }
 }
 
-fn find(kind: &str, object: &Value) -> Vec<Cause> {
-    let mut causes = Vec::new();
+/// Calls `found` for each empty value.
+fn find(kind: &str, object: &Value, found: &mut dyn FnMut(&At<'_>)) {
     for (first, rest) in paths(kind).iter().filter_map(|path| path.split_once('.')) {
-        walk(&At::root(object, first), rest, &mut causes);
+        walk(&At::root(object, first), rest, found);
     }
-    causes
 }
 
-fn walk(at: &At<'_>, path: &str, causes: &mut Vec<Cause>) {
+fn walk(at: &At<'_>, path: &str, found: &mut dyn FnMut(&At<'_>)) {
     match path.split_once('.') {
-        Some(("*", rest)) => at.items().for_each(|item| walk(&item, rest, causes)),
-        Some((field, rest)) => walk(&at.field(field), rest, causes),
-        None if at.value[path] == "" => at.field(path).invalid("must not be empty; omit the field instead", causes),
+        Some(("*", rest)) => at.items().for_each(|item| walk(&item, rest, found)),
+        Some((field, rest)) => walk(&at.field(field), rest, found),
+        None if at.value[path] == "" => found(&at.field(path)),
         None => {}
     }
 }
@@ -60,7 +67,7 @@ mod tests {
         let pod = json!({"spec": {"runtimeClassName": ""}});
         let owned = json!({"metadata": {"ownerReferences": [{}]}, "spec": pod["spec"]});
         for (new, old, expected) in [(&pod, &Value::Null, 1), (&pod, &pod, 0), (&owned, &Value::Null, 0)] {
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             validate("Pod", new, old, &mut causes);
             assert_eq!(causes.len(), expected, "{new} after {old}");
         }

@@ -6,7 +6,7 @@ use super::names::{dns_label, dns_subdomain, non_special_ip, qualified_name};
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubus_proto::defaulting::{items, put, put_empty};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -43,7 +43,7 @@ fn defaults(slice: &mut Value) {
     items(fields, "endpoints").for_each(|endpoint| put_empty(endpoint, "conditions"));
 }
 
-fn rules(slice: &Value, causes: &mut Vec<Cause>) {
+fn rules(slice: &Value, causes: &mut Causes) {
     let kind = At::root(slice, "addressType");
     kind.require_one_of(ADDRESS_TYPES, causes);
     let endpoints = At::root(slice, "endpoints");
@@ -61,14 +61,14 @@ fn rules(slice: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-fn limit(list: &At<'_>, most: usize, causes: &mut Vec<Cause>) {
+fn limit(list: &At<'_>, most: usize, causes: &mut Causes) {
     if list.len() > most {
         causes.push(kubus_schema::causes::too_many(list.path, list.len(), most));
     }
 }
 
 /// Port names must be unique, including the empty name.
-fn unique_names(ports: &At<'_>, causes: &mut Vec<Cause>) {
+fn unique_names(ports: &At<'_>, causes: &mut Causes) {
     let mut seen = std::collections::BTreeSet::new();
     for port in ports.items() {
         let name = port.field("name");
@@ -78,7 +78,7 @@ fn unique_names(ports: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_endpoint(endpoint: &At<'_>, kind: &str, causes: &mut Vec<Cause>) {
+fn validate_endpoint(endpoint: &At<'_>, kind: &str, causes: &mut Causes) {
     let addresses = endpoint.field("addresses");
     if addresses.is_empty() {
         addresses.missing("must contain at least 1 address", causes);
@@ -138,12 +138,12 @@ mod tests {
         ] {
             let mut slice = slice;
             defaults(&mut slice);
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             rules(&slice, &mut causes);
             let found: Vec<String> = causes.into_iter().map(|cause| cause.field).collect();
             assert_eq!(found, expected, "{slice}");
         }
-        let (mut causes, old) = (Vec::new(), json!({"addressType": "IPv4"}));
+        let (mut causes, old) = (Causes::default(), json!({"addressType": "IPv4"}));
         (STRATEGY.update_rules)(&json!({"addressType": "IPv6"}), &old, &mut causes);
         assert_eq!(causes.len(), 1);
     }

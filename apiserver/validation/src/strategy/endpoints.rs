@@ -8,8 +8,7 @@ use super::pod_spec::{PROTOCOLS, problems, required_one_of, text};
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints};
 use kubus_proto::defaulting::{items, put_filled};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{Causes, invalid, required};
 
 /// Strategy of Endpoints.
 pub static STRATEGY: Strategy = Strategy {
@@ -25,7 +24,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-fn validate_endpoints(endpoints: &Endpoints, causes: &mut Vec<Cause>) {
+fn validate_endpoints(endpoints: &Endpoints, causes: &mut Causes) {
     let path = FieldPath::root("subsets");
     for (i, subset) in endpoints.subsets.iter().flatten().enumerate() {
         let path = path.index(i);
@@ -46,7 +45,7 @@ fn validate_endpoints(endpoints: &Endpoints, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_address(address: &EndpointAddress, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_address(address: &EndpointAddress, path: &FieldPath<'_>, causes: &mut Causes) {
     let before = causes.len();
     problems(&path.field("ip"), &address.ip, ip_address(&address.ip), causes);
     let hostname = text(&address.hostname);
@@ -61,7 +60,7 @@ fn validate_address(address: &EndpointAddress, path: &FieldPath<'_>, causes: &mu
     }
 }
 
-fn validate_port(port: &EndpointPort, needs_name: bool, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_port(port: &EndpointPort, needs_name: bool, path: &FieldPath<'_>, causes: &mut Causes) {
     match text(&port.name) {
         "" if needs_name => causes.push(required(path.field("name"), "")),
         "" => {}

@@ -5,8 +5,7 @@ use super::metadata::check;
 use super::names::qualified_name;
 use super::{NameRule, PLAIN, Strategy, schema_of};
 use k8s_openapi::api::core::v1::Event;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{Causes, invalid, required};
 
 /// Strategy of Event.
 pub static STRATEGY: Strategy = Strategy {
@@ -23,7 +22,7 @@ const WORD_LIMIT: usize = 128;
 /// Maximum length of its `message`.
 const MESSAGE_LIMIT: usize = 1024;
 
-fn validate_event(event: &Event, causes: &mut Vec<Cause>) {
+fn validate_event(event: &Event, causes: &mut Causes) {
     let own = event.metadata.namespace.as_deref().unwrap_or_default();
     let about = event.involved_object.namespace.as_deref().unwrap_or_default();
     let newer = event.event_time.is_some();

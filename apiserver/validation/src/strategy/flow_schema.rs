@@ -6,7 +6,7 @@ use super::names::dns_subdomain;
 use super::{Strategy, WITH_STATUS, schema_of};
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
 use kubus_proto::defaulting::{object_or_new, put_nonzero};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of FlowSchema.
@@ -31,7 +31,7 @@ const VERBS: &[&str] =
 /// Verbs of non-resource rules.
 const PATH_VERBS: &[&str] = &["*", "delete", "get", "head", "options", "patch", "post", "put"];
 
-fn rules(flow: &Value, causes: &mut Vec<Cause>) {
+fn rules(flow: &Value, causes: &mut Causes) {
     let spec = At::root(flow, "spec");
     let precedence = spec.field("matchingPrecedence");
     let number = precedence.number().unwrap_or_default();
@@ -59,7 +59,7 @@ fn rules(flow: &Value, causes: &mut Vec<Cause>) {
     spec.field("rules").items().for_each(|rule| validate_rule(&rule, causes));
 }
 
-fn validate_rule(rule: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_rule(rule: &At<'_>, causes: &mut Causes) {
     let subjects = rule.field("subjects");
     subjects.require("subjects must contain at least one value", causes);
     subjects.items().for_each(|subject| validate_subject(&subject, causes));
@@ -83,7 +83,7 @@ fn validate_rule(rule: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_verbs(verbs: &At<'_>, known: &[&str], causes: &mut Vec<Cause>) {
+fn validate_verbs(verbs: &At<'_>, known: &[&str], causes: &mut Causes) {
     list(verbs, "verbs must contain at least one value", causes);
     if verbs.items().any(|verb| !known.contains(&verb.text())) {
         causes.push(kubus_schema::causes::not_supported(verbs.path, verbs.value.clone(), known));
@@ -91,13 +91,13 @@ fn validate_verbs(verbs: &At<'_>, known: &[&str], causes: &mut Vec<Cause>) {
 }
 
 /// Validates a non-empty list in which `*` must be the only item.
-fn list(list: &At<'_>, detail: &str, causes: &mut Vec<Cause>) {
+fn list(list: &At<'_>, detail: &str, causes: &mut Causes) {
     if list.require(detail, causes) && list.len() > 1 && list.items().any(|item| item.text() == "*") {
         list.invalid("if '*' is present, must not specify other values", causes);
     }
 }
 
-fn validate_subject(subject: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_subject(subject: &At<'_>, causes: &mut Causes) {
     let kind = subject.field("kind");
     if !kind.one_of(&["Group", "ServiceAccount", "User"], causes) {
         return;

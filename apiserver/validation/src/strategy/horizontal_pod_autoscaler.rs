@@ -9,8 +9,7 @@ use super::workload::not_negative;
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec};
 use kubus_proto::defaulting::{object, object_or_new, put};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::invalid;
+use kubus_schema::causes::{Causes, invalid};
 use serde_json::{Value, json};
 
 /// Strategy of HorizontalPodAutoscaler.
@@ -48,7 +47,7 @@ fn defaults(scaler: &mut Value) {
     }
 }
 
-fn validate_spec(spec: &HorizontalPodAutoscalerSpec, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &HorizontalPodAutoscalerSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     if let Some(least) = spec.min_replicas.filter(|least| *least < 1) {
         causes.push(invalid(path.field("minReplicas"), least, "must be greater than or equal to 1"));

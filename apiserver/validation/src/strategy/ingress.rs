@@ -7,7 +7,7 @@ use super::names::{dns_1035_label, dns_label, dns_subdomain, port_name, port_num
 use super::{Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::networking::v1::Ingress;
 use kubus_proto::ingress::CLASS_ANNOTATION;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of Ingress.
@@ -42,7 +42,7 @@ const PATH_TYPES: &[&str] = &["Exact", "ImplementationSpecific", "Prefix"];
 const BAD_SEQUENCES: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
 const BAD_SUFFIXES: [&str; 2] = ["/..", "/."];
 
-fn rules(ingress: &Value, causes: &mut Vec<Cause>) {
+fn rules(ingress: &Value, causes: &mut Causes) {
     let spec = At::root(ingress, "spec");
     let (rules, backend) = (spec.field("rules"), spec.field("defaultBackend"));
     if rules.is_empty() && backend.is_null() {
@@ -62,11 +62,11 @@ fn rules(ingress: &Value, causes: &mut Vec<Cause>) {
     spec.field("ingressClassName").follow(dns_subdomain, causes);
 }
 
-fn validate_host(host: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_host(host: &At<'_>, causes: &mut Causes) {
     host.follow(if host.text().contains('*') { wildcard_subdomain } else { dns_subdomain }, causes);
 }
 
-fn validate_rule(rule: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_rule(rule: &At<'_>, causes: &mut Causes) {
     let host = rule.field("host");
     if host.text().parse::<std::net::IpAddr>().is_ok() {
         host.invalid("must be a DNS name, not an IP address", causes);
@@ -81,7 +81,7 @@ fn validate_rule(rule: &At<'_>, causes: &mut Vec<Cause>) {
     paths.items().for_each(|path| validate_path(&path, causes));
 }
 
-fn validate_path(at: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_path(at: &At<'_>, causes: &mut Causes) {
     let (path, kind) = (at.field("path"), at.field("pathType"));
     if kind.is_empty() {
         kind.missing("pathType must be specified", causes);
@@ -112,7 +112,7 @@ fn validate_path(at: &At<'_>, causes: &mut Vec<Cause>) {
     validate_backend(&at.field("backend"), causes);
 }
 
-fn validate_backend(backend: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_backend(backend: &At<'_>, causes: &mut Causes) {
     let mut reject = |detail: &str| causes.push(kubus_schema::causes::invalid(backend.path, "", detail));
     let (service, resource) = (backend.field("service"), backend.field("resource"));
     match (service.is_null(), resource.is_null()) {
@@ -180,7 +180,7 @@ mod tests {
                 ],
             ),
         ] {
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             rules(&json!({"spec": spec}), &mut causes);
             let found: Vec<String> = causes.into_iter().map(|cause| cause.field).collect();
             assert_eq!(found, expected, "{spec}");
@@ -192,7 +192,7 @@ mod tests {
         let mut ingress = json!({"metadata": {"annotations": {CLASS_ANNOTATION: "x"}}, "spec": {}});
         assert_eq!((STRATEGY.warnings)(&ingress).len(), 1);
         ingress["spec"]["ingressClassName"] = json!("x");
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         (STRATEGY.create_rules)(&ingress, &mut causes);
         assert_eq!(causes[0].field, "metadata.annotations.kubernetes.io/ingress.class");
     }

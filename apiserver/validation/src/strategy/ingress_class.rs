@@ -7,7 +7,7 @@ use super::names::{dns_label, dns_subdomain};
 use super::{NameRule, PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::networking::v1::IngressClass;
 use kubus_proto::defaulting::{object, put};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of IngressClass.
@@ -30,7 +30,7 @@ pub static STRATEGY: Strategy = Strategy {
 /// Maximum length of a controller's name.
 const CONTROLLER_LIMIT: usize = 250;
 
-fn rules(class: &Value, causes: &mut Vec<Cause>) {
+fn rules(class: &Value, causes: &mut Causes) {
     let spec = At::root(class, "spec");
     let controller = spec.field("controller");
     if controller.text().len() > CONTROLLER_LIMIT {

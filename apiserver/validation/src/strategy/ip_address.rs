@@ -5,7 +5,7 @@ use super::at::{At, immutable};
 use super::names::dns_subdomain;
 use super::{NameRule, PLAIN, Strategy, schema_of};
 use k8s_openapi::api::networking::v1::IPAddress;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of IPAddress.
@@ -30,7 +30,7 @@ fn canonical(name: &str) -> Vec<String> {
     }
 }
 
-fn rules(address: &Value, causes: &mut Vec<Cause>) {
+fn rules(address: &Value, causes: &mut Causes) {
     let spec = At::root(address, "spec");
     let parent = spec.field("parentRef");
     if parent.is_null() {

@@ -11,8 +11,7 @@ use super::{Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::batch::v1::Job;
 use kubus_proto::defaulting::{items, object, object_or_new, put, put_filled};
 use kubus_proto::selector::Selector;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{Causes, invalid, required};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
@@ -105,7 +104,7 @@ fn generate_selector(job: &mut Value) {
     }
 }
 
-fn validate_job(job: &Job, causes: &mut Vec<Cause>) {
+fn validate_job(job: &Job, causes: &mut Causes) {
     let spec = job.spec.clone().unwrap_or_default();
     let path = FieldPath::root("spec");
     if spec.manual_selector != Some(true) && spec.selector.is_some() {
@@ -136,7 +135,7 @@ fn validate_job(job: &Job, causes: &mut Vec<Cause>) {
 }
 
 /// Validates that the selector and labels match the generated ones.
-fn validate_generated(job: &Job, causes: &mut Vec<Cause>) {
+fn validate_generated(job: &Job, causes: &mut Causes) {
     let (uid, name) = (job.metadata.uid.as_deref().unwrap_or_default(), job.metadata.name.as_deref());
     let spec = job.spec.clone().unwrap_or_default();
     let labels = labels_of(&spec.template);
@@ -159,7 +158,7 @@ fn validate_generated(job: &Job, causes: &mut Vec<Cause>) {
     }
 }
 
-fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn update_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let (spec, path) = (&new["spec"], FieldPath::root("spec"));
     let before = &old["spec"];
     // An indexed job can be made larger or smaller together with its parallelism.
@@ -224,6 +223,7 @@ fn has_stopped(status: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubus_proto::status::Cause;
 
     fn job(spec: Value) -> Value {
         let mut all =

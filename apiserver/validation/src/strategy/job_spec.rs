@@ -5,9 +5,9 @@ use super::path::FieldPath;
 use super::pod_spec::{problems, text};
 use super::workload::{not_negative, validate_pod_template};
 use k8s_openapi::api::batch::v1::{JobSpec, PodFailurePolicy, PodFailurePolicyRule, SuccessPolicy};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, invalid, not_supported, required, too_long, too_many};
+use kubus_schema::causes::{Causes, duplicate, invalid, not_supported, required, too_long, too_many};
 use serde_json::json;
+use std::collections::HashSet;
 
 const MODES: &[&str] = &["NonIndexed", "Indexed"];
 /// Maximum `parallelism` of an indexed Job, and maximum `completions` with `backoffLimitPerIndex` but no
@@ -23,7 +23,7 @@ const CONDITION_STATUSES: &[&str] = &["False", "True", "Unknown"];
 const REPLACEMENTS: &[&str] = &["Failed", "TerminatingOrFailed"];
 
 /// Validates everything but the selector.
-pub fn validate_job_spec(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_job_spec(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     not_negative(&path.field("parallelism"), spec.parallelism, causes);
     not_negative(&path.field("completions"), spec.completions, causes);
     not_negative(&path.field("activeDeadlineSeconds"), spec.active_deadline_seconds, causes);
@@ -68,7 +68,7 @@ fn is_indexed(spec: &JobSpec) -> bool {
     text(&spec.completion_mode) == "Indexed"
 }
 
-fn validate_mode(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_mode(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     match text(&spec.completion_mode) {
         "Indexed" => {
             if spec.completions.is_none() {
@@ -95,7 +95,7 @@ fn validate_mode(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) 
     }
 }
 
-fn validate_replacement(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_replacement(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let Some(policy) = spec.pod_replacement_policy.as_deref() else { return };
     if spec.pod_failure_policy.is_some() && policy != "Failed" {
         causes.push(not_supported(path, policy, &["Failed"]));
@@ -104,7 +104,7 @@ fn validate_replacement(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Vec<C
     }
 }
 
-fn validate_failure_policy(spec: &JobSpec, policy: &PodFailurePolicy, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_failure_policy(spec: &JobSpec, policy: &PodFailurePolicy, path: &FieldPath<'_>, causes: &mut Causes) {
     let path = path.field("rules");
     if policy.rules.len() > RULES_LIMIT {
         causes.push(too_many(path, policy.rules.len(), RULES_LIMIT));
@@ -114,7 +114,7 @@ fn validate_failure_policy(spec: &JobSpec, policy: &PodFailurePolicy, path: &Fie
     }
 }
 
-fn validate_failure_rule(spec: &JobSpec, rule: &PodFailurePolicyRule, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_failure_rule(spec: &JobSpec, rule: &PodFailurePolicyRule, path: &FieldPath<'_>, causes: &mut Causes) {
     match rule.action.as_str() {
         "" => causes
             .push(required(path.field("action"), "valid values: \"Count\", \"FailIndex\", \"FailJob\", \"Ignore\"")),
@@ -157,14 +157,14 @@ fn validate_exit_codes(
     spec: &JobSpec,
     codes: &k8s_openapi::api::batch::v1::PodFailurePolicyOnExitCodesRequirement,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     if !EXIT_CODE_OPERATORS.contains(&codes.operator.as_str()) {
         causes.push(not_supported(path.field("operator"), codes.operator.as_str(), EXIT_CODE_OPERATORS));
     }
     if let Some(name) = &codes.container_name {
-        let pods = spec.template.spec.clone().unwrap_or_default();
-        let mut containers = pods.containers.iter().chain(pods.init_containers.iter().flatten());
+        let pods = spec.template.spec.iter();
+        let mut containers = pods.flat_map(|pod| pod.containers.iter().chain(pod.init_containers.iter().flatten()));
         if !containers.any(|container| container.name == *name) {
             let detail = "must be one of the container or initContainer names in the pod template";
             causes.push(invalid(path.field("containerName"), name.as_str(), detail));
@@ -176,11 +176,12 @@ fn validate_exit_codes(
         count if count > EXIT_CODES_LIMIT => causes.push(too_many(values, count, EXIT_CODES_LIMIT)),
         _ => {}
     }
+    let mut seen = HashSet::new();
     for (i, code) in codes.values.iter().enumerate() {
         if codes.operator == "In" && *code == 0 {
             causes.push(invalid(values.index(i), 0, "must not be 0 for the In operator"));
         }
-        if codes.values[..i].contains(code) {
+        if !seen.insert(code) {
             causes.push(duplicate(values.index(i), *code));
         }
     }
@@ -189,7 +190,7 @@ fn validate_exit_codes(
     }
 }
 
-fn validate_success_policy(spec: &JobSpec, policy: &SuccessPolicy, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_success_policy(spec: &JobSpec, policy: &SuccessPolicy, path: &FieldPath<'_>, causes: &mut Causes) {
     if !is_indexed(spec) {
         return causes.push(invalid(path, json!(policy), "requires indexed completion mode"));
     }
@@ -258,7 +259,7 @@ mod tests {
             "imagePullPolicy": "Always", "terminationMessagePolicy": "File"}]}}});
         json_patch::merge(&mut all, &spec);
         let spec: JobSpec = serde_json::from_value(all).expect("a spec");
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         validate_job_spec(&spec, &FieldPath::root("spec"), &mut causes);
         causes.into_iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect()
     }

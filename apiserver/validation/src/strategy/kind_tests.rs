@@ -1,6 +1,8 @@
 //! Create and update validation of the kinds that have few rules.
 
 use super::*;
+use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::json;
 
 fn find(kind: &str) -> &'static Strategy {
@@ -190,10 +192,10 @@ fn common_expressions_are_accepted() {
     ];
     for text in good {
         let holder = json!({"expression": text});
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         let variables: Vec<&str> = [admission_rules::POLICY_VARIABLES, admission_rules::DEVICE_VARIABLES].concat();
         admission_rules::validate_expression(&at::At::root(&holder, "expression"), &variables, &[], &mut causes);
-        assert_eq!(causes, [], "{text}");
+        assert_eq!(*causes, [], "{text}");
     }
 }
 

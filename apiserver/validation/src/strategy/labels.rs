@@ -4,15 +4,14 @@
 use super::names::{label_value, qualified_name};
 use super::path::FieldPath;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, required, too_long};
+use kubus_schema::causes::{Causes, forbidden, invalid, required, too_long};
 use std::collections::BTreeMap;
 
 /// Maximum size of all annotations of an object.
 const ANNOTATIONS_LIMIT_BYTES: usize = 256 * 1024;
 
 /// Labels: their keys and values.
-pub fn validate_labels(labels: Option<&BTreeMap<String, String>>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_labels(labels: Option<&BTreeMap<String, String>>, path: &FieldPath<'_>, causes: &mut Causes) {
     for (key, value) in labels.into_iter().flatten() {
         validate_label_name(key, path, causes);
         causes.extend(label_value(value).iter().map(|problem| invalid(path, value.as_str(), problem)));
@@ -20,12 +19,12 @@ pub fn validate_labels(labels: Option<&BTreeMap<String, String>>, path: &FieldPa
 }
 
 /// The key of a label.
-pub fn validate_label_name(key: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_label_name(key: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     causes.extend(qualified_name(key).iter().map(|problem| invalid(path, key, problem)));
 }
 
 /// Validates annotation keys and the total size.
-pub fn validate_annotations(all: Option<&BTreeMap<String, String>>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_annotations(all: Option<&BTreeMap<String, String>>, path: &FieldPath<'_>, causes: &mut Causes) {
     let mut total_bytes = 0;
     for (key, value) in all.into_iter().flatten() {
         // Annotation keys may contain uppercase letters, for compatibility.
@@ -39,14 +38,14 @@ pub fn validate_annotations(all: Option<&BTreeMap<String, String>>, path: &Field
 }
 
 /// A label selector's labels and expressions.
-pub fn validate_label_selector(selector: &LabelSelector, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_label_selector(selector: &LabelSelector, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_labels(selector.match_labels.as_ref(), &path.field("matchLabels"), causes);
     for (i, expression) in selector.match_expressions.iter().flatten().enumerate() {
         validate_requirement(expression, &path.field("matchExpressions").index(i), causes);
     }
 }
 
-fn validate_requirement(requirement: &LabelSelectorRequirement, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_requirement(requirement: &LabelSelectorRequirement, path: &FieldPath<'_>, causes: &mut Causes) {
     let values = requirement.values.as_deref().unwrap_or_default();
     match requirement.operator.as_str() {
         "In" | "NotIn" if values.is_empty() => {

@@ -5,8 +5,7 @@ use super::metadata::check;
 use super::path::FieldPath;
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid};
+use kubus_schema::causes::{Causes, forbidden, invalid};
 
 /// Strategy of Lease.
 pub static STRATEGY: Strategy = Strategy {
@@ -18,7 +17,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-fn validate_spec(spec: &LeaseSpec, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &LeaseSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     if let Some(seconds) = spec.lease_duration_seconds.filter(|seconds| *seconds <= 0) {
         causes.push(invalid(path.field("leaseDurationSeconds"), seconds, "must be greater than 0"));

@@ -10,8 +10,7 @@ use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem};
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kubus_proto::defaulting::{items, object, put_empty};
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, invalid, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, required};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +46,7 @@ fn default_limit(limit: &mut Map<String, Value>) {
     }
 }
 
-fn validate_range(range: &LimitRange, causes: &mut Vec<Cause>) {
+fn validate_range(range: &LimitRange, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let path = path.field("limits");
     let mut types = BTreeSet::new();
@@ -73,7 +72,7 @@ fn amount(amounts: &Option<Amounts>, name: &str) -> Option<Quantity> {
     amounts.as_ref()?.get(name).and_then(|amount| Quantity::parse(&amount.0).ok())
 }
 
-fn validate_limit(limit: &LimitRangeItem, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_limit(limit: &LimitRangeItem, path: &FieldPath<'_>, causes: &mut Causes) {
     let mut names = BTreeSet::new();
     for (field, amounts) in [
         ("max", &limit.max),
@@ -105,7 +104,7 @@ fn validate_limit(limit: &LimitRangeItem, path: &FieldPath<'_>, causes: &mut Vec
 }
 
 /// The amounts of one resource must be in order: minimum, default request, default, maximum.
-fn validate_order(limit: &LimitRangeItem, name: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_order(limit: &LimitRangeItem, name: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     let (min, max) = (amount(&limit.min, name), amount(&limit.max, name));
     // Type `Pod` has no defaults.
     let filled = |amounts| amount(amounts, name).filter(|_| limit.type_ != "Pod");
@@ -144,7 +143,7 @@ fn validate_ratio(
     min: Option<Quantity>,
     max: Option<Quantity>,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     if ratio.milli_value() < 1000 {
         causes.push(invalid(path, ratio.to_string(), format!("ratio {ratio} is less than 1")));

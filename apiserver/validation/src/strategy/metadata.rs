@@ -7,12 +7,13 @@ use super::path::FieldPath;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kubus_proto::status::Cause;
 use kubus_proto::typed;
-use kubus_schema::causes::{forbidden, invalid, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, required};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::HashSet;
 
 /// Decodes `object` into `T`. On failure, which schema checks should have prevented, adds a field error.
-pub fn typed<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>) -> Option<T> {
+pub fn typed<T: DeserializeOwned>(object: &Value, causes: &mut Causes) -> Option<T> {
     let decoded = typed::from_value(object).or_else(|_| {
         let mut completed = object.clone();
         typed::fill_condition_times(&mut completed);
@@ -26,7 +27,7 @@ fn undecodable(error: &dyn std::error::Error) -> Cause {
 }
 
 /// Decodes `object` into `T` and runs `rules` on it.
-pub fn check<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>, rules: impl FnOnce(&T, &mut Vec<Cause>)) {
+pub fn check<T: DeserializeOwned>(object: &Value, causes: &mut Causes, rules: impl FnOnce(&T, &mut Causes)) {
     if let Some(object) = typed(object, causes) {
         rules(&object, causes);
     }
@@ -52,7 +53,7 @@ const KINDS_WITH_ANY_FINALIZER: [&str; 12] = [
 const LACKS_DOMAIN: &str = "name is neither a standard finalizer name nor is it fully qualified";
 
 /// Validates the `metadata` of a new object.
-pub fn validate_metadata(metadata: &ObjectMeta, namespaced: bool, rule: NameRule, causes: &mut Vec<Cause>) {
+pub fn validate_metadata(metadata: &ObjectMeta, namespaced: bool, rule: NameRule, causes: &mut Causes) {
     let path = FieldPath::root("metadata");
     if let Some(prefix) = metadata.generate_name.as_deref().filter(|p| !p.is_empty()) {
         let problems = rule.prefix_problems(prefix);
@@ -74,7 +75,7 @@ pub fn validate_metadata(metadata: &ObjectMeta, namespaced: bool, rule: NameRule
 }
 
 /// The checks shared by create and update.
-fn validate_common(metadata: &ObjectMeta, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_common(metadata: &ObjectMeta, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(generation) = metadata.generation.filter(|g| *g < 0) {
         causes.push(invalid(path.field("generation"), generation, "must be greater than or equal to 0"));
     }
@@ -91,7 +92,7 @@ fn validate_common(metadata: &ObjectMeta, path: &FieldPath<'_>, causes: &mut Vec
 }
 
 /// One finalizer of a Namespace's spec: a name with a domain, or one of Kubernetes' own.
-pub fn validate_finalizer(finalizer: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_finalizer(finalizer: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     causes.extend(qualified_name(finalizer).iter().map(|problem| invalid(path, finalizer, problem)));
     if lacks_domain(finalizer) {
         causes.push(invalid(path, finalizer, LACKS_DOMAIN));
@@ -99,7 +100,7 @@ pub fn validate_finalizer(finalizer: &str, path: &FieldPath<'_>, causes: &mut Ve
 }
 
 /// Requires the finalizers of a built-in object to have a domain, if its kind does in Kubernetes.
-pub fn validate_finalizer_domains(kind: &str, object: &Value, causes: &mut Vec<Cause>) {
+pub fn validate_finalizer_domains(kind: &str, object: &Value, causes: &mut Causes) {
     for (i, finalizer) in without_domain(object).filter(|_| !KINDS_WITH_ANY_FINALIZER.contains(&kind)) {
         causes.push(invalid(format!("metadata.finalizers[{i}]"), finalizer, LACKS_DOMAIN));
     }
@@ -126,9 +127,12 @@ fn lacks_domain(finalizer: &str) -> bool {
     !finalizer.contains('/') && !PLAIN_FINALIZERS.contains(&finalizer)
 }
 
-fn validate_owners(owners: &[OwnerReference], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_owners(owners: &[OwnerReference], path: &FieldPath<'_>, causes: &mut Causes) {
     let mut controller: Option<&OwnerReference> = None;
     for (i, owner) in owners.iter().enumerate() {
+        if causes.is_full() {
+            return;
+        }
         let path = path.index(i);
         let mut expect = |value: &str, field: &str, detail: &str| {
             if value.is_empty() {
@@ -154,11 +158,11 @@ fn validate_owners(owners: &[OwnerReference], path: &FieldPath<'_>, causes: &mut
 }
 
 /// Validates a `metadata` update: immutable fields first, then the common checks.
-pub fn validate_metadata_update(new: &ObjectMeta, old: &ObjectMeta, causes: &mut Vec<Cause>) {
+pub fn validate_metadata_update(new: &ObjectMeta, old: &ObjectMeta, causes: &mut Causes) {
     let path = FieldPath::root("metadata");
     if old.deletion_timestamp.is_some() {
-        let before = old.finalizers.as_deref().unwrap_or_default();
-        let added: Vec<&String> = new.finalizers.iter().flatten().filter(|f| !before.contains(f)).collect();
+        let before: HashSet<&String> = old.finalizers.iter().flatten().collect();
+        let added: Vec<&String> = new.finalizers.iter().flatten().filter(|f| !before.contains(*f)).collect();
         if !added.is_empty() {
             let names: Vec<String> = added.iter().map(|name| format!("{name:?}")).collect();
             let detail = format!(

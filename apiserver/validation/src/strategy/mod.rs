@@ -18,8 +18,8 @@
 //! 3. Add the strategy to `STRATEGIES` in this file. A test fails for a kind without one.
 //! 4. Follow `docs/internals/architecture.md` for the tables outside this crate.
 //!
-//! Validation appends field errors, built with [`kubus_schema::causes`], and keeps going so that the client sees all of
-//! them. Decode the object into its `k8s_openapi` type with `metadata::check`, or walk the JSON with [`at::At`]. Use
+//! Validation appends field errors, built with [`kubus_schema::causes`], and keeps going so that the client sees up to
+//! 100 of them. Decode the object into its `k8s_openapi` type with `metadata::check`, or walk the JSON with [`at::At`]. Use
 //! the field paths and messages of Kubernetes, because clients match on them.
 
 mod addresses;
@@ -106,6 +106,7 @@ mod warnings;
 pub mod webhook_configuration;
 mod workload;
 
+pub(crate) use decode::first_unknown_fields;
 pub use decode::{FieldValidation, decode, decode_as};
 pub use merge::{apply_patch, types_of};
 pub(crate) use metadata::finalizer_warnings;
@@ -113,6 +114,7 @@ pub use names::NameRule;
 
 use kubus_proto::KindRow;
 use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use kubus_schema::{Schema, normalize};
 use serde_json::Value;
 
@@ -150,13 +152,13 @@ pub struct Strategy {
     /// Whether an update increments `metadata.generation`. Always false for a kind without generations.
     pub spec_changed: fn(new: &Value, old: &Value) -> bool,
     /// Validates everything but `metadata`, on create and on update.
-    pub rules: fn(&Value, &mut Vec<Cause>),
+    pub rules: fn(&Value, &mut Causes),
     /// Additional validation on create.
-    pub create_rules: fn(&Value, &mut Vec<Cause>),
+    pub create_rules: fn(&Value, &mut Causes),
     /// Additional validation on update, such as immutable fields.
-    pub update_rules: fn(new: &Value, old: &Value, &mut Vec<Cause>),
+    pub update_rules: fn(new: &Value, old: &Value, &mut Causes),
     /// Validates a status update.
-    pub status_rules: fn(new: &Value, old: &Value, &mut Vec<Cause>),
+    pub status_rules: fn(new: &Value, old: &Value, &mut Causes),
     /// Returns the warnings for a valid new or updated object.
     pub warnings: fn(&Value) -> Vec<String>,
 }
@@ -196,7 +198,7 @@ impl Strategy {
 
     /// Validates a new object, after defaulting and preparation.
     pub fn validate(&self, object: &Value) -> Vec<Cause> {
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         metadata::check(&object["metadata"], &mut causes, |metadata, causes| {
             metadata::validate_metadata(metadata, self.row.namespaced, self.name, causes);
         });
@@ -204,12 +206,13 @@ impl Strategy {
         (self.rules)(object, &mut causes);
         (self.create_rules)(object, &mut causes);
         empty_pointers::validate(self.row.kind, object, &Value::Null, &mut causes);
-        causes
+        causes.into()
     }
 
     /// Validates an update of the main resource, after preparation: both the new object and the change.
     pub fn validate_update(&self, new: &Value, old: &Value) -> Vec<Cause> {
-        let mut causes = validate_metadata_update(new, old);
+        let mut causes = Causes::default();
+        causes.extend(validate_metadata_update(new, old));
         metadata::validate_finalizer_domains(self.row.kind, new, &mut causes);
         // An earlier release may have stored what the rules refuse. That must not keep a finalizer from being removed.
         if !removes_only_finalizers(new, old) {
@@ -217,15 +220,16 @@ impl Strategy {
         }
         (self.update_rules)(new, old, &mut causes);
         empty_pointers::validate(self.row.kind, new, old, &mut causes);
-        causes
+        causes.into()
     }
 
     /// Validates a status update, after preparation.
     pub fn validate_status(&self, new: &Value, old: &Value) -> Vec<Cause> {
-        let mut causes = validate_metadata_update(new, old);
+        let mut causes = Causes::default();
+        causes.extend(validate_metadata_update(new, old));
         metadata::validate_finalizer_domains(self.row.kind, new, &mut causes);
         (self.status_rules)(new, old, &mut causes);
-        causes
+        causes.into()
     }
 }
 
@@ -241,20 +245,20 @@ fn removes_only_finalizers(new: &Value, old: &Value) -> bool {
 
 /// Validates the `metadata` of a new object of any kind.
 pub fn check_metadata(metadata: &Value, namespaced: bool, rule: NameRule) -> Vec<Cause> {
-    let mut causes = Vec::new();
+    let mut causes = Causes::default();
     metadata::check(metadata, &mut causes, |metadata, causes| {
         metadata::validate_metadata(metadata, namespaced, rule, causes);
     });
-    causes
+    causes.into()
 }
 
 /// Validates an update of the `metadata` of any kind.
 pub fn validate_metadata_update(new: &Value, old: &Value) -> Vec<Cause> {
-    let mut causes = Vec::new();
+    let mut causes = Causes::default();
     metadata::check(&old["metadata"], &mut causes, |old, causes| {
         metadata::check(&new["metadata"], causes, |new, causes| metadata::validate_metadata_update(new, old, causes));
     });
-    causes
+    causes.into()
 }
 
 /// Every kind's strategy.

@@ -7,7 +7,7 @@ use super::{NameRule, PLAIN, Strategy, prepare, schema_of};
 use crate::admission::pod_security;
 use k8s_openapi::api::core::v1::Namespace;
 use kubus_proto::defaulting::object_or_new;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of Namespace.
@@ -64,7 +64,7 @@ fn prepare_update(namespace: &mut Value, old: &Value) {
     prepare::take_over(namespace, old, "spec");
 }
 
-fn validate_finalizers(namespace: &Namespace, causes: &mut Vec<Cause>) {
+fn validate_finalizers(namespace: &Namespace, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     for finalizer in namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten()) {
         validate_finalizer(finalizer, &path.field("finalizers"), causes);
@@ -72,7 +72,7 @@ fn validate_finalizers(namespace: &Namespace, causes: &mut Vec<Cause>) {
 }
 
 /// Validates the Pod Security labels. Existing errors are tolerated so that other fields can still be updated.
-fn validate_levels(namespace: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn validate_levels(namespace: &Value, old: &Value, causes: &mut Causes) {
     let problems = pod_security::label_problems(namespace);
     if problems != pod_security::label_problems(old) {
         causes.extend(problems);

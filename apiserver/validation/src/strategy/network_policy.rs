@@ -7,7 +7,7 @@ use super::names::{port_name, port_number};
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kubus_proto::defaulting::{items, object_or_new, put};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Map, Value, json};
 
 /// Strategy of NetworkPolicy.
@@ -40,7 +40,7 @@ fn defaults(policy: &mut Value) {
     }
 }
 
-fn rules(policy: &Value, causes: &mut Vec<Cause>) {
+fn rules(policy: &Value, causes: &mut Causes) {
     let spec = At::root(policy, "spec");
     spec.field("podSelector").label_selector(causes);
     for (direction, peers) in DIRECTIONS {
@@ -59,7 +59,7 @@ fn rules(policy: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_port(at: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_port(at: &At<'_>, causes: &mut Causes) {
     at.field("protocol").one_of(&["SCTP", "TCP", "UDP"], causes);
     let (port, end) = (at.field("port"), at.field("endPort"));
     match port.value {
@@ -83,7 +83,7 @@ fn validate_port(at: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_peer(peer: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_peer(peer: &At<'_>, causes: &mut Causes) {
     let selectors = [peer.field("podSelector"), peer.field("namespaceSelector")];
     let given: Vec<&At> = selectors.iter().filter(|selector| !selector.is_null()).collect();
     given.iter().for_each(|selector| selector.label_selector(causes));
@@ -98,7 +98,7 @@ fn validate_peer(peer: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_block(block: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_block(block: &At<'_>, causes: &mut Causes) {
     let whole = block.field("cidr");
     if !whole.require("", causes) {
         return;
@@ -165,7 +165,7 @@ mod tests {
             ),
             (json!({"policyTypes": ["Sideways"]}), vec!["spec.policyTypes[0]"]),
         ] {
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             rules(&json!({"spec": spec}), &mut causes);
             let found: Vec<String> = causes.into_iter().map(|cause| cause.field).collect();
             assert_eq!(found, expected, "{spec}");

@@ -9,8 +9,7 @@ use super::pod_spec::validate_taint_effect;
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{Node, NodeSpec};
 use kubus_proto::defaulting::object_or_new;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, invalid, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, required};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -38,14 +37,14 @@ fn defaults(node: &mut Value) {
     }
 }
 
-fn validate_node(node: &Node, causes: &mut Vec<Cause>) {
+fn validate_node(node: &Node, causes: &mut Causes) {
     if let Some(spec) = &node.spec {
         validate_taints(spec, causes);
         validate_pod_cidrs(spec, causes);
     }
 }
 
-fn validate_taints(spec: &NodeSpec, causes: &mut Vec<Cause>) {
+fn validate_taints(spec: &NodeSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let path = path.field("taints");
     let mut seen = BTreeSet::new();
@@ -67,7 +66,7 @@ fn validate_taints(spec: &NodeSpec, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_pod_cidrs(spec: &NodeSpec, causes: &mut Vec<Cause>) {
+fn validate_pod_cidrs(spec: &NodeSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let path = path.field("podCIDRs");
     let single = spec.pod_cidr.iter().filter(|cidr| !cidr.is_empty() && spec.pod_cidrs.is_none());
@@ -79,7 +78,7 @@ fn validate_pod_cidrs(spec: &NodeSpec, causes: &mut Vec<Cause>) {
     }
 }
 
-fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn update_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let (new, old) = (&new["spec"], &old["spec"]);
     let given = |key: &str| old[key].as_str().is_some_and(|text| !text.is_empty());

@@ -10,9 +10,8 @@ use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use kubus_proto::defaulting::{object, object_or_new, put, put_filled};
 use kubus_proto::internal::local_data::MOVING_TO;
-use kubus_proto::status::Cause;
 use kubus_proto::storage::VOLUME_PROTECTION;
-use kubus_schema::causes::{forbidden, not_supported, required};
+use kubus_schema::causes::{Causes, forbidden, not_supported, required};
 use serde_json::{Value, json};
 
 /// Strategy of PersistentVolume.
@@ -91,7 +90,7 @@ fn defaults(volume: &mut Value) {
     }
 }
 
-fn validate_spec(spec: &PersistentVolumeSpec, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &PersistentVolumeSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     validate_access_modes(&spec.access_modes, "", &path.field("accessModes"), causes);
     let capacity = spec.capacity.clone().unwrap_or_default();
@@ -136,9 +135,9 @@ fn validate_spec(spec: &PersistentVolumeSpec, causes: &mut Vec<Cause>) {
 }
 
 /// Requires exactly one volume source. Only the first is validated.
-fn validate_source(spec: &PersistentVolumeSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_source(spec: &PersistentVolumeSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let mut count = 0;
-    let mut is_first = |path: &FieldPath<'_>, causes: &mut Vec<Cause>| {
+    let mut is_first = |path: &FieldPath<'_>, causes: &mut Causes| {
         count += 1;
         if count > 1 {
             causes.push(forbidden(path, "may not specify more than 1 volume type"));
@@ -190,7 +189,7 @@ fn validate_source(spec: &PersistentVolumeSpec, path: &FieldPath<'_>, causes: &m
 }
 
 /// Only on creation: the source is immutable, and stored volumes must stay writable.
-fn validate_csi_secrets(volume: &Value, causes: &mut Vec<Cause>) {
+fn validate_csi_secrets(volume: &Value, causes: &mut Causes) {
     let spec = super::at::At::root(volume, "spec");
     let csi = spec.field("csi");
     let fields =
@@ -209,7 +208,7 @@ fn ends_move(new: &Value, old: &Value) -> bool {
     is_held(old) && !is_held(new) && ["local", "hostPath"].iter().any(has_both)
 }
 
-fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn update_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let source = |spec: &Value| -> Value {
         SOURCES.iter().filter(|key| !spec[**key].is_null()).map(|key| (key.to_string(), spec[*key].clone())).collect()
     };
@@ -240,7 +239,7 @@ mod tests {
             json!({"metadata": {"annotations": annotations}, "spec": {"local": {"path": path}}})
         };
         for (was_held, is_held, is_allowed) in [(true, false, true), (true, true, false), (false, false, false)] {
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             update_rules(&volume("/b", is_held), &volume("/a", was_held), &mut causes);
             assert_eq!(causes.is_empty(), is_allowed, "{was_held} {is_held}");
         }

@@ -11,8 +11,7 @@ use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use kubus_proto::defaulting::{object_or_new, put};
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, required};
 use serde_json::{Map, Value, json};
 
 /// Strategy of PersistentVolumeClaim.
@@ -60,7 +59,7 @@ pub fn default_claim_spec(spec: &mut Map<String, Value>) {
 }
 
 /// The spec of a claim, or of a template of claims.
-pub fn validate_claim_spec(spec: &PersistentVolumeClaimSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_claim_spec(spec: &PersistentVolumeClaimSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let detail = "at least 1 access mode is required";
     if spec.access_modes.as_ref().is_none_or(Vec::is_empty) {
         causes.push(required(path.field("accessModes"), detail));
@@ -101,7 +100,7 @@ pub fn validate_claim_spec(spec: &PersistentVolumeClaimSpec, path: &FieldPath<'_
 }
 
 /// `volumeName` and `storageClassName` can be set once, and a bound claim can be resized.
-fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn update_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let size = |object: &Value| object.as_str().and_then(|text| Quantity::parse(text).ok()).unwrap_or(Quantity::ZERO);
     let (mut like, before) = (new["spec"].clone(), &old["spec"]);
     let unset = |key: &str| before[key].as_str().unwrap_or_default().is_empty();
@@ -146,6 +145,7 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubus_proto::status::Cause;
 
     fn claim(spec: Value, status: Value) -> Value {
         let mut all = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
@@ -169,7 +169,7 @@ mod tests {
             (&json!({"phase": "Pending"}), json!("b"), false),
         ] {
             let with = |class: &Value| claim(json!({"volumeAttributesClassName": class}), status.clone());
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             update_rules(&with(&class), &with(&json!("a")), &mut causes);
             assert_eq!(causes.is_empty(), is_allowed, "{status} {class}");
         }

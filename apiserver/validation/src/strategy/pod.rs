@@ -11,8 +11,7 @@ use super::{PLAIN, Strategy, prepare, schema_of, warnings};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kubus_proto::defaulting::put_empty;
 use kubus_proto::static_pod::MIRROR;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid};
+use kubus_schema::causes::{Causes, forbidden, invalid};
 use serde_json::{Value, json};
 
 /// Strategy of Pod.
@@ -65,7 +64,7 @@ fn prepare_create(pod: &mut Value) {
     prepare::first_generation(pod, status);
 }
 
-fn validate_pod(pod: &Pod, causes: &mut Vec<Cause>) {
+fn validate_pod(pod: &Pod, causes: &mut Causes) {
     let none = PodSpec::default();
     let spec = pod.spec.as_ref().unwrap_or(&none);
     validate_spec_of_pod(spec, &FieldPath::root("spec"), causes);
@@ -80,7 +79,7 @@ fn validate_pod(pod: &Pod, causes: &mut Vec<Cause>) {
 }
 
 /// Reads the JSON directly, because decoding a typed Pod costs as much as all other validation.
-fn validate_new_pod(pod: &Value, causes: &mut Vec<Cause>) {
+fn validate_new_pod(pod: &Value, causes: &mut Causes) {
     let (path, spec) = (FieldPath::root("spec"), &pod["spec"]);
     validate_pod_budget(spec, causes);
     let has_any = |list: &str| spec[list].as_array().is_some_and(|items| !items.is_empty());
@@ -94,7 +93,7 @@ fn validate_new_pod(pod: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// Validates a pod's spec, including the rules that do not apply to templates.
-fn validate_spec_of_pod(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_spec_of_pod(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_pod_spec(spec, path, causes);
     if spec.service_account_name.as_ref().is_none_or(String::is_empty) {
         for (i, volume) in spec.volumes.iter().flatten().enumerate() {
@@ -113,7 +112,7 @@ fn validate_spec_of_pod(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<C
     validate_images_of_pod(inits, &path.field("initContainers"), causes);
 }
 
-fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn update_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let [is, was] = [new, old].map(|pod| &pod["metadata"]["annotations"][MIRROR]);
     if is != was {
         let detail = if was.is_null() { "may not add" } else { "may not remove or update" };

@@ -8,8 +8,7 @@ use super::pod_spec::one_of;
 use super::workload::{at_most_100_percent, not_negative, validate_amount};
 use super::{NameRule, Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::invalid;
+use kubus_schema::causes::{Causes, invalid};
 use serde_json::json;
 
 /// Strategy of PodDisruptionBudget.
@@ -37,7 +36,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..WITH_STATUS
 };
 
-fn validate_spec(spec: &PodDisruptionBudgetSpec, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &PodDisruptionBudgetSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     if spec.min_available.is_some() && spec.max_unavailable.is_some() {
         causes.push(invalid(path, json!(spec), "minAvailable and maxUnavailable cannot be both set"));

@@ -6,9 +6,9 @@ use super::pod_spec::{default_pod_requests, differences, qos_class, validate_pod
 use super::prepare::take_over;
 use kubus_proto::internal::json::entries;
 use kubus_proto::static_pod::is_mirror;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid};
+use kubus_schema::causes::{Causes, forbidden, invalid};
 use serde_json::{Value, json};
+use std::collections::HashMap;
 
 /// What may be resized while a container runs.
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
@@ -35,16 +35,17 @@ pub fn prepare_ephemeral(new: &mut Value, old: &Value) {
 }
 
 /// Ephemeral containers can be added, but not removed or changed.
-pub fn ephemeral_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn ephemeral_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let path = path.field("ephemeralContainers");
-    let after = named(new, "ephemeralContainers");
+    // Reversed, so that the first of two with one name counts.
+    let after: HashMap<&str, &Value> = named(new, "ephemeralContainers").into_iter().rev().collect();
     for (name, before) in named(old, "ephemeralContainers") {
-        match after.iter().find(|(other, _)| *other == name) {
+        match after.get(name) {
             None => {
                 causes.push(forbidden(path, format!("existing ephemeral containers {name:?} may not be removed\n")));
             }
-            Some((_, now)) if *now != before => {
+            Some(now) if *now != before => {
                 let mut lines = Vec::new();
                 differences("", before, now, &mut lines);
                 let changes = lines.join("\n");
@@ -80,7 +81,7 @@ pub fn prepare_resize(new: &mut Value, old: &Value) {
 }
 
 /// Only CPU and memory may change, no request or limit may be removed, and the containers and the QoS class must stay.
-pub fn resize_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn resize_rules(new: &Value, old: &Value, causes: &mut Causes) {
     if is_mirror(old) {
         return causes.push(forbidden(NO_FIELD, "static pods cannot be resized"));
     }
@@ -120,7 +121,7 @@ pub fn resize_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// A container or a pod spec keeps each request and limit that it had.
-fn validate_kept(now: &Value, before: &Value, subject: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_kept(now: &Value, before: &Value, subject: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     for kind in ["limits", "requests"] {
         if entries(&before["resources"][kind]).any(|(name, _)| now["resources"][kind][name].is_null()) {
             causes.push(forbidden(path.field("resources").field(kind), format!("{subject} {kind} cannot be removed")));
@@ -145,6 +146,7 @@ fn fixed(container: &Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubus_proto::status::Cause;
 
     fn fields(causes: &[Cause]) -> Vec<&str> {
         causes.iter().map(|cause| cause.field.as_str()).collect()
@@ -164,7 +166,7 @@ mod tests {
         {
             let mut prepared = new.clone();
             prepare_ephemeral(&mut prepared, &old);
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             ephemeral_rules(&prepared, &old, &mut causes);
             assert_eq!(causes.len(), expected, "{new}");
         }
@@ -193,7 +195,7 @@ mod tests {
             prepared["spec"]["containers"][0]["image"] = json!("y");
             prepare_resize(&mut prepared, &old);
             assert_eq!(prepared["spec"]["containers"][0]["image"], "x");
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             resize_rules(&prepared, &old, &mut causes);
             assert_eq!(fields(&causes), expected, "{new}");
         }

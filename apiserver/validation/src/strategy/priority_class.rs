@@ -8,8 +8,7 @@ use super::workload::immutable;
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use kubus_proto::defaulting::put;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::forbidden;
+use kubus_schema::causes::{Causes, forbidden};
 
 /// The priority classes that every cluster has.
 pub const SYSTEM_CLASSES: [(&str, i32); 2] =
@@ -42,7 +41,7 @@ const SYSTEM_PREFIX: &str = "system-";
 /// The largest value a user's class may have.
 const USER_VALUE_LIMIT: i32 = 1_000_000_000;
 
-fn validate_class(class: &PriorityClass, causes: &mut Vec<Cause>) {
+fn validate_class(class: &PriorityClass, causes: &mut Causes) {
     let (name, value) = (class.metadata.name.as_deref().unwrap_or_default(), class.value.unwrap_or_default());
     if name.starts_with(SYSTEM_PREFIX) {
         let known = SYSTEM_CLASSES.iter().find(|(known, _)| *known == name);

@@ -5,7 +5,7 @@ use super::at::At;
 use super::{Strategy, WITH_STATUS, schema_of};
 use k8s_openapi::api::flowcontrol::v1::PriorityLevelConfiguration;
 use kubus_proto::defaulting::{object, object_or_new, put, put_nonzero};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of PriorityLevelConfiguration.
@@ -43,7 +43,7 @@ fn defaults(level: &mut Value) {
     }
 }
 
-fn rules(level: &Value, causes: &mut Vec<Cause>) {
+fn rules(level: &Value, causes: &mut Causes) {
     let spec = At::root(level, "spec");
     let (kind, exempt, limited) = (spec.field("type"), spec.field("exempt"), spec.field("limited"));
     match kind.text() {
@@ -70,7 +70,7 @@ fn rules(level: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_limited(limited: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_limited(limited: &At<'_>, causes: &mut Causes) {
     limited.field("nominalConcurrencyShares").not_negative(causes);
     limited.field("lendablePercent").within(0, 100, causes);
     limited.field("borrowingLimitPercent").not_negative(causes);
@@ -94,7 +94,7 @@ fn validate_limited(limited: &At<'_>, causes: &mut Vec<Cause>) {
 /// The bits of a hash that shuffle sharding may use.
 const ENTROPY_BITS: f64 = 60.0;
 
-fn validate_queuing(queuing: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_queuing(queuing: &At<'_>, causes: &mut Causes) {
     let (queues, hand) = (queuing.field("queues"), queuing.field("handSize"));
     for at in [&queuing.field("queueLengthLimit"), &queues, &hand] {
         if at.number().unwrap_or_default() <= 0 {

@@ -6,8 +6,7 @@ use super::names::dns_subdomain;
 use super::path::FieldPath;
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
 use kubus_proto::defaulting::{items, object_or_new, put_filled};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported, required};
+use kubus_schema::causes::{Causes, invalid, not_supported, required};
 use serde_json::{Value, json};
 
 /// The API group of roles, and of User and Group subjects.
@@ -16,14 +15,14 @@ const ROLE_KINDS: &[&str] = &["Role", "ClusterRole"];
 const SUBJECT_KINDS: &[&str] = &["ServiceAccount", "User", "Group"];
 
 /// Validates a role's rules. A namespaced role cannot have non-resource URLs.
-pub fn validate_rules(rules: Option<&[PolicyRule]>, namespaced: bool, causes: &mut Vec<Cause>) {
+pub fn validate_rules(rules: Option<&[PolicyRule]>, namespaced: bool, causes: &mut Causes) {
     let path = FieldPath::root("rules");
     for (i, rule) in rules.into_iter().flatten().enumerate() {
         validate_rule(rule, namespaced, &path.index(i), causes);
     }
 }
 
-fn validate_rule(rule: &PolicyRule, namespaced: bool, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_rule(rule: &PolicyRule, namespaced: bool, path: &FieldPath<'_>, causes: &mut Causes) {
     let given = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|list| !list.is_empty());
     if rule.verbs.is_empty() {
         causes.push(required(path.field("verbs"), "verbs must contain at least one value"));
@@ -62,7 +61,7 @@ pub fn default_binding(binding: &mut Value) {
 }
 
 /// Validates a binding's `roleRef` and subjects.
-pub fn validate_binding(role: &RoleRef, subjects: Option<&[Subject]>, namespaced: bool, causes: &mut Vec<Cause>) {
+pub fn validate_binding(role: &RoleRef, subjects: Option<&[Subject]>, namespaced: bool, causes: &mut Causes) {
     let path = FieldPath::root("roleRef");
     let group = role.api_group.as_deref().unwrap_or_default();
     if group != GROUP {
@@ -85,7 +84,7 @@ pub fn validate_binding(role: &RoleRef, subjects: Option<&[Subject]>, namespaced
     }
 }
 
-fn validate_subject(subject: &Subject, namespaced: bool, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_subject(subject: &Subject, namespaced: bool, path: &FieldPath<'_>, causes: &mut Causes) {
     if subject.name.is_empty() {
         causes.push(required(path.field("name"), ""));
     }
@@ -110,7 +109,7 @@ fn validate_subject(subject: &Subject, namespaced: bool, path: &FieldPath<'_>, c
 }
 
 /// `roleRef` is immutable. Otherwise, permission to update a binding could be used to grant a different role.
-pub fn validate_role_ref_unchanged(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn validate_role_ref_unchanged(new: &Value, old: &Value, causes: &mut Causes) {
     let (new, old) = (&new["roleRef"], &old["roleRef"]);
     if new != old {
         causes.push(invalid("roleRef", new.clone(), "cannot change roleRef"));
@@ -121,6 +120,7 @@ pub fn validate_role_ref_unchanged(new: &Value, old: &Value, causes: &mut Vec<Ca
 mod tests {
     use super::super::{STRATEGIES, Strategy};
     use super::*;
+    use kubus_proto::status::Cause;
 
     fn behaviour(kind: &str) -> &'static Strategy {
         STRATEGIES.iter().find(|b| b.row.group == GROUP && b.row.kind == kind).expect("a kind")

@@ -8,7 +8,7 @@ use super::workload::{
 };
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of ReplicaSet.
@@ -26,12 +26,12 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-fn rules(set: &Value, causes: &mut Vec<Cause>) {
+fn rules(set: &Value, causes: &mut Causes) {
     let Some(new) = typed::<ReplicaSet>(set, causes) else { return };
     validate_spec(&new.spec.unwrap_or_default(), has_selector(set), causes);
 }
 
-fn validate_spec(spec: &ReplicaSetSpec, has_selector: bool, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &ReplicaSetSpec, has_selector: bool, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     not_negative(&path.field("replicas"), spec.replicas, causes);
     not_negative(&path.field("minReadySeconds"), spec.min_ready_seconds, causes);

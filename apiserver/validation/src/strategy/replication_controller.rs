@@ -7,8 +7,7 @@ use super::workload::{default_replicas_and_template, labels_of, not_negative, va
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{ReplicationController, ReplicationControllerSpec};
 use kubus_proto::selector::Selector;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::required;
+use kubus_schema::causes::{Causes, required};
 use serde_json::{Value, json};
 
 /// Strategy of ReplicationController.
@@ -43,7 +42,7 @@ fn defaults(controller: &mut Value) {
     }
 }
 
-fn validate_spec(spec: &ReplicationControllerSpec, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &ReplicationControllerSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     not_negative(&path.field("minReadySeconds"), spec.min_ready_seconds, causes);
     let selector = spec.selector.clone().unwrap_or_default();

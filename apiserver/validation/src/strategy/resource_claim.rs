@@ -6,7 +6,7 @@ use super::devices::{default_claim, limit, validate_claim};
 use super::{PLAIN, Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kubus_proto::defaulting::object_or_new;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of ResourceClaim.
@@ -33,7 +33,7 @@ pub static STRATEGY: Strategy = Strategy {
 /// Maximum number of pods that may hold a claim at once.
 const RESERVED_LIMIT: usize = 256;
 
-fn status_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn status_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let status = At::root(new, "status");
     let (allocation, reserved) = (status.field("allocation"), status.field("reservedFor"));
     limit(&reserved, RESERVED_LIMIT, causes);

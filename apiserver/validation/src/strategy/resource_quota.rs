@@ -10,10 +10,9 @@ use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec, ScopedResourceSelectorRequirement};
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{Causes, invalid, required};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// Strategy of ResourceQuota.
 pub static STRATEGY: Strategy = Strategy {
@@ -101,11 +100,7 @@ fn is_huge_pages(name: &str) -> bool {
     name.starts_with("hugepages-") || name.starts_with("requests.hugepages-")
 }
 
-fn validate_amounts(
-    amounts: &Option<BTreeMap<String, resource::Quantity>>,
-    path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
-) {
+fn validate_amounts(amounts: &Option<BTreeMap<String, resource::Quantity>>, path: &FieldPath<'_>, causes: &mut Causes) {
     for (name, amount) in amounts.iter().flatten() {
         let path = path.key(name);
         let errors = qualified_name(name);
@@ -142,12 +137,21 @@ fn fits(scope: &str, resource: &str) -> bool {
     }
 }
 
-fn validate_spec(spec: &ResourceQuotaSpec, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &ResourceQuotaSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     validate_amounts(&spec.hard, &path.field("hard"), causes);
-    let fits_all = |scope: &str| spec.hard.iter().flatten().all(|(name, _)| fits(scope, name));
+    // A list may name one scope any number of times.
+    let mut fitting = HashMap::new();
+    let mut fits_all = |scope: &str| {
+        *fitting
+            .entry(scope.to_owned())
+            .or_insert_with(|| spec.hard.iter().flatten().all(|(name, _)| fits(scope, name)))
+    };
     let (scopes, scopes_path) = (spec.scopes.as_deref().unwrap_or_default(), path.field("scopes"));
     for scope in scopes {
+        if causes.is_full() {
+            return;
+        }
         if !SCOPES.contains(&scope.as_str()) {
             causes.push(invalid(scopes_path, json!(scopes), "unsupported scope"));
         }
@@ -163,6 +167,9 @@ fn validate_spec(spec: &ResourceQuotaSpec, causes: &mut Vec<Cause>) {
     let path = path.field("scopeSelector");
     let path = path.field("matchExpressions");
     for requirement in selector.match_expressions.iter().flatten() {
+        if causes.is_full() {
+            return;
+        }
         validate_requirement(requirement, &path, causes);
         if !fits_all(&requirement.scope_name) {
             causes.push(invalid(path, json!(selector), "unsupported scope applied to resource"));
@@ -170,11 +177,7 @@ fn validate_spec(spec: &ResourceQuotaSpec, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_requirement(
-    requirement: &ScopedResourceSelectorRequirement,
-    path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
-) {
+fn validate_requirement(requirement: &ScopedResourceSelectorRequirement, path: &FieldPath<'_>, causes: &mut Causes) {
     let (scope, operator) = (requirement.scope_name.as_str(), requirement.operator.as_str());
     let values = requirement.values.as_deref().unwrap_or_default();
     if !SCOPES.contains(&scope) {

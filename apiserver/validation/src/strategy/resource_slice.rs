@@ -7,7 +7,7 @@ use super::names::{dns_label, dns_subdomain};
 use super::storage::validate_driver;
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::resource::v1::ResourceSlice;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of ResourceSlice.
@@ -31,7 +31,7 @@ pub static STRATEGY: Strategy = Strategy {
 const DEVICES_LIMIT: usize = 128;
 const SPECIAL_DEVICES_LIMIT: usize = 64;
 
-fn rules(slice: &Value, causes: &mut Vec<Cause>) {
+fn rules(slice: &Value, causes: &mut Causes) {
     let spec = At::root(slice, "spec");
     let driver = spec.field("driver");
     validate_driver(driver.text(), &driver.path, causes);
@@ -61,7 +61,7 @@ fn rules(slice: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// Requires exactly one way of selecting the nodes that can access the devices.
-fn validate_node_selection(spec: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_node_selection(spec: &At<'_>, causes: &mut Causes) {
     let given = |key: &str| !spec.value[key].is_null() && spec.value[key] != json!(false) && spec.value[key] != "";
     let ways = ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"];
     let count = ways.iter().filter(|way| given(way)).count();

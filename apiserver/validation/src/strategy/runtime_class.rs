@@ -9,8 +9,7 @@ use super::pod_spec::{validate_amounts, validate_tolerations};
 use super::workload::immutable;
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::node::v1::RuntimeClass;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::invalid;
+use kubus_schema::causes::{Causes, invalid};
 
 /// Strategy of RuntimeClass.
 pub static STRATEGY: Strategy = Strategy {
@@ -23,7 +22,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-fn validate_class(class: &RuntimeClass, causes: &mut Vec<Cause>) {
+fn validate_class(class: &RuntimeClass, causes: &mut Causes) {
     let handler = class.handler.as_str();
     causes.extend(dns_label(handler).iter().map(|problem| invalid("handler", handler, problem)));
     if let Some(amounts) = class.overhead.as_ref().and_then(|overhead| overhead.pod_fixed.as_ref()) {

@@ -11,8 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Secret;
 use kubus_proto::defaulting::{object_or_new, put_filled};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required, too_long};
+use kubus_schema::causes::{Causes, invalid, required, too_long};
 use serde_json::{Value, json};
 
 /// Strategy of Secret.
@@ -53,7 +52,7 @@ fn warnings(secret: &Value) -> Vec<String> {
     first.map(|(_, input)| format!("tls: failed to find any PEM data in {input} input")).into_iter().collect()
 }
 
-fn validate_data(secret: &Secret, causes: &mut Vec<Cause>) {
+fn validate_data(secret: &Secret, causes: &mut Causes) {
     let path = FieldPath::root("data");
     let data = secret.data.clone().unwrap_or_default();
     for key in data.keys() {
@@ -95,7 +94,7 @@ fn validate_data(secret: &Secret, causes: &mut Vec<Cause>) {
 type Data = std::collections::BTreeMap<String, k8s_openapi::ByteString>;
 
 /// Requires a key with a JSON value. The error does not include the value.
-fn need_json(data: &Data, key: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn need_json(data: &Data, key: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     match data.get(key).map(|value| serde_json::from_slice::<Value>(&value.0)) {
         None => causes.push(required(path.key(key), "")),
         Some(Err(error)) => causes.push(invalid(path.key(key), "<secret contents redacted>", error.to_string())),

@@ -5,7 +5,7 @@ use super::addresses::{Cidr, cidr};
 use super::at::At;
 use super::{PLAIN, Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of ServiceCIDR.
@@ -29,7 +29,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..WITH_STATUS
 };
 
-fn rules(service_cidr: &Value, causes: &mut Vec<Cause>) {
+fn rules(service_cidr: &Value, causes: &mut Causes) {
     let spec = At::root(service_cidr, "spec");
     let cidrs = spec.field("cidrs");
     if !cidrs.require("at least one CIDR required", causes) {

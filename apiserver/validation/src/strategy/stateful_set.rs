@@ -17,9 +17,9 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, PodTemplateS
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::defaulting::{items, object_or_new, put, put_filled};
 use kubus_proto::selector::Selector;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use serde_json::{Value, json};
+use std::collections::HashSet;
 
 /// Strategy of StatefulSet.
 pub static STRATEGY: Strategy = Strategy {
@@ -93,7 +93,7 @@ fn defaults(set: &mut Value) {
     }
 }
 
-fn validate_spec(spec: &StatefulSetSpec, has_selector: bool, causes: &mut Vec<Cause>) {
+fn validate_spec(spec: &StatefulSetSpec, has_selector: bool, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     match text(&spec.pod_management_policy) {
         "OrderedReady" | "Parallel" => {}
@@ -145,9 +145,10 @@ fn validate_spec(spec: &StatefulSetSpec, has_selector: bool, causes: &mut Vec<Ca
 fn with_claims(spec: &StatefulSetSpec) -> PodTemplateSpec {
     let mut template = spec.template.clone();
     let volumes = template.spec.get_or_insert_default().volumes.get_or_insert_default();
+    let mut names: HashSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
     for claim in spec.volume_claim_templates.iter().flatten() {
         let name = claim.metadata.name.clone().unwrap_or_default();
-        if !name.is_empty() && !volumes.iter().any(|volume| volume.name == name) {
+        if !name.is_empty() && names.insert(name.clone()) {
             let source = PersistentVolumeClaimVolumeSource { claim_name: name.clone(), ..Default::default() };
             volumes.push(Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });
         }
@@ -155,7 +156,7 @@ fn with_claims(spec: &StatefulSetSpec) -> PodTemplateSpec {
     template
 }
 
-fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &FieldPath<'_>, causes: &mut Causes) {
     match (text(&strategy.type_), &strategy.rolling_update) {
         ("", _) => causes.push(required(path, "")),
         ("OnDelete" | "RollingUpdate", None) => {}
@@ -179,7 +180,7 @@ fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &FieldPath<'_>,
 }
 
 /// Validates immutable fields, on create only.
-fn validate_new(set: &StatefulSet, causes: &mut Vec<Cause>) {
+fn validate_new(set: &StatefulSet, causes: &mut Causes) {
     let (path, Some(spec)) = (FieldPath::root("spec"), &set.spec) else { return };
     let service = text(&spec.service_name);
     if !service.is_empty() {
@@ -191,7 +192,7 @@ fn validate_new(set: &StatefulSet, causes: &mut Vec<Cause>) {
     }
 }
 
-fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn update_rules(new: &Value, old: &Value, causes: &mut Causes) {
     let frozen = |set: &Value| {
         let mut spec = set["spec"].clone();
         if let Some(fields) = spec.as_object_mut() {

@@ -5,15 +5,14 @@ use super::path::FieldPath;
 use super::pod_spec::{one_of, problems, text};
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required, too_long};
+use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required, too_long};
 
 const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 const DRIVER_LIMIT: usize = 63;
 const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
 
 /// Validates `accessModes`. `detail` is the message for an empty list.
-pub fn validate_access_modes(modes: &Option<Vec<String>>, detail: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_access_modes(modes: &Option<Vec<String>>, detail: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     let modes = modes.as_deref().unwrap_or_default();
     if modes.is_empty() {
         causes.push(required(path, detail));
@@ -32,7 +31,7 @@ pub fn validate_class_and_mode(
     attributes_class: &Option<String>,
     mode: &Option<String>,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     for (field, name) in [("storageClassName", text(class)), ("volumeAttributesClassName", text(attributes_class))] {
         if !name.is_empty() {
@@ -43,7 +42,7 @@ pub fn validate_class_and_mode(
 }
 
 /// The name of a CSI or device driver.
-pub fn validate_driver(driver: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_driver(driver: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     if driver.is_empty() {
         return causes.push(required(path, ""));
     }
@@ -54,7 +53,7 @@ pub fn validate_driver(driver: &str, path: &FieldPath<'_>, causes: &mut Vec<Caus
 }
 
 /// An amount above zero.
-pub fn validate_positive(amount: &resource::Quantity, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_positive(amount: &resource::Quantity, path: &FieldPath<'_>, causes: &mut Causes) {
     let Ok(amount) = Quantity::parse(&amount.0) else { return };
     if amount.is_negative() {
         causes.push(invalid(path, amount.to_string(), "must be greater than or equal to 0"));

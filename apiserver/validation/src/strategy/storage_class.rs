@@ -7,6 +7,7 @@ use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_proto::defaulting::put;
 use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of StorageClass.
@@ -28,7 +29,7 @@ pub const PARAMETERS_LIMIT: usize = 512;
 /// Maximum size of all parameters of a class.
 pub const PARAMETERS_LIMIT_BYTES: usize = 256 * 1024;
 
-fn rules(class: &Value, causes: &mut Vec<Cause>) {
+fn rules(class: &Value, causes: &mut Causes) {
     let provisioner = At::root(class, "provisioner");
     provisioner.require_text(|name| qualified_name(&name.to_lowercase()), causes);
     validate_parameters(&At::root(class, "parameters"), causes);
@@ -47,7 +48,7 @@ fn rules(class: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// Validates the number, total size and keys of a class's parameters.
-pub fn validate_parameters(parameters: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_parameters(parameters: &At<'_>, causes: &mut Causes) {
     if parameters.len() > PARAMETERS_LIMIT {
         causes.push(kubus_schema::causes::too_many(parameters.path, parameters.len(), PARAMETERS_LIMIT));
         return;
@@ -64,7 +65,7 @@ pub fn validate_parameters(parameters: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn update_rules(new: &Value, old: &Value, causes: &mut Causes) {
     for field in ["parameters", "provisioner", "reclaimPolicy"] {
         let (at, before) = (At::root(new, field), At::root(old, field));
         if at.value != before.value && !(at.is_empty() && before.is_empty()) {
@@ -72,7 +73,7 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
         }
     }
     let root = At { value: new, path: super::path::FieldPath::root("") };
-    let mut found = Vec::new();
+    let mut found = Causes::default();
     immutable(&root, old, &["volumeBindingMode"], &mut found);
     causes.extend(found.into_iter().map(|cause| Cause { field: "volumeBindingMode".to_owned(), ..cause }));
 }
@@ -86,15 +87,15 @@ mod tests {
     fn classes_are_checked() {
         let mut class = json!({"provisioner": "Bad Name", "reclaimPolicy": "Recycle", "volumeBindingMode": "Later",
             "allowedTopologies": [{"matchLabelExpressions": [{"key": "a", "values": []}]}]});
-        let fields = |causes: Vec<Cause>| causes.into_iter().map(|cause| cause.field).collect::<Vec<_>>();
-        let mut causes = Vec::new();
+        let fields = |causes: Causes| causes.into_iter().map(|cause| cause.field).collect::<Vec<_>>();
+        let mut causes = Causes::default();
         rules(&class, &mut causes);
         let list = "allowedTopologies[0].matchLabelExpressions[0].values";
         assert_eq!(fields(causes), ["provisioner", "reclaimPolicy", "volumeBindingMode", list]);
         let old = class.clone();
         class["parameters"] = json!({"a": "b"});
         class["volumeBindingMode"] = json!("Immediate");
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         update_rules(&class, &old, &mut causes);
         assert_eq!(fields(causes), ["parameters", "volumeBindingMode"]);
     }

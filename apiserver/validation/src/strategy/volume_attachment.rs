@@ -6,7 +6,7 @@ use super::names::dns_subdomain;
 use super::storage::validate_driver;
 use super::{PLAIN, Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// Strategy of VolumeAttachment.
@@ -32,7 +32,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..WITH_STATUS
 };
 
-fn rules(attachment: &Value, causes: &mut Vec<Cause>) {
+fn rules(attachment: &Value, causes: &mut Causes) {
     let spec = At::root(attachment, "spec");
     let attacher = spec.field("attacher");
     validate_driver(attacher.text(), &attacher.path, causes);

@@ -6,7 +6,7 @@ use super::names::qualified_name;
 use super::storage_class::validate_parameters;
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of VolumeAttributesClass.
@@ -24,7 +24,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-fn rules(class: &Value, causes: &mut Vec<Cause>) {
+fn rules(class: &Value, causes: &mut Causes) {
     At::root(class, "driverName").require_text(|name| qualified_name(&name.to_lowercase()), causes);
     let parameters = At::root(class, "parameters");
     if parameters.require("must contain at least one attribute", causes) {

@@ -6,6 +6,7 @@ use super::path::FieldPath;
 use kubus_proto::internal::json::text;
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
+use std::collections::{HashMap, HashSet};
 
 /// Deprecated node labels.
 const OLD_LABELS: [(&str, &str); 5] = [
@@ -147,9 +148,10 @@ fn of_pod_term(term: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
 
 fn of_container(container: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     let env = &container["env"];
+    let mut names = HashSet::new();
     for (i, variable) in list(env) {
         let name = text(&variable["name"]);
-        let hides = list(env).take(i).any(|(_, earlier)| text(&earlier["name"]) == name);
+        let hides = !names.insert(name);
         // A value that expands the previous definition does not hide it.
         if hides && !text(&variable["value"]).contains(&format!("$({name})")) {
             let advice = "which may be dropped when using apply";
@@ -157,13 +159,12 @@ fn of_container(container: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) 
         }
     }
     let ports = &container["ports"];
+    let mut positions = HashMap::new();
     for (i, port) in list(ports) {
-        let same = |other: &Value| {
-            ["containerPort", "protocol", "hostIP"].iter().all(|key| other[*key] == port[*key])
-                && other["hostPort"] == port["hostPort"]
-        };
+        let identity = ["containerPort", "protocol", "hostIP", "hostPort"].map(|key| &port[key]);
+        let j = *positions.entry(identity).or_insert(i);
         let path = path.field("ports");
-        if let Some((j, _)) = list(ports).take(i).find(|(_, other)| same(other)) {
+        if j != i {
             all.push(format!("{}: duplicate port definition with {}", path.index(i), path.index(j)));
         }
     }

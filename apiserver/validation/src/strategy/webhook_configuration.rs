@@ -12,7 +12,7 @@ use super::names::port_number;
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::admissionregistration::v1::{MutatingWebhookConfiguration, ValidatingWebhookConfiguration};
 use kubus_proto::defaulting::{items, object, put};
-use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 
 /// Strategy of ValidatingWebhookConfiguration.
@@ -63,7 +63,7 @@ fn defaults(configuration: &mut Value) {
     }
 }
 
-fn rules(configuration: &Value, causes: &mut Vec<Cause>) {
+fn rules(configuration: &Value, causes: &mut Causes) {
     let webhooks = At::root(configuration, "webhooks");
     webhooks.unique("name", causes);
     for webhook in webhooks.items() {
@@ -71,7 +71,7 @@ fn rules(configuration: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_webhook(webhook: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_webhook(webhook: &At<'_>, causes: &mut Causes) {
     webhook.field("name").require_text(fully_qualified_name, causes);
     validate_review_versions(&webhook.field("admissionReviewVersions"), causes);
     for rule in webhook.field("rules").items() {
@@ -89,7 +89,7 @@ fn validate_webhook(webhook: &At<'_>, causes: &mut Vec<Cause>) {
     validate_conditions(&webhook.field("matchConditions"), WEBHOOK_VARIABLES, causes);
 }
 
-fn validate_review_versions(versions: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_review_versions(versions: &At<'_>, causes: &mut Causes) {
     if !versions.require(&format!("must specify one of {}", REVIEW_VERSIONS.join(", ")), causes) {
         return;
     }
@@ -106,7 +106,7 @@ fn validate_review_versions(versions: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Validates a `clientConfig`, which needs exactly one of `url` and `service`.
-pub fn validate_client(client: &At<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_client(client: &At<'_>, causes: &mut Causes) {
     let (url, service) = (client.field("url"), client.field("service"));
     if url.is_null() == service.is_null() {
         client.missing("exactly one of url or service is required", causes);
@@ -127,7 +127,7 @@ pub fn validate_client(client: &At<'_>, causes: &mut Vec<Cause>) {
     validate_path(&path, causes);
 }
 
-fn validate_url(url: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_url(url: &At<'_>, causes: &mut Causes) {
     let form = "; desired format: https://host[/path]";
     let Some(rest) = url.text().strip_prefix("https://") else {
         url.invalid(format!("'https' is the only allowed URL scheme{form}"), causes);
@@ -143,7 +143,7 @@ fn validate_url(url: &At<'_>, causes: &mut Vec<Cause>) {
     refused.iter().filter(|(is, _)| *is).for_each(|(_, why)| url.invalid(why, causes));
 }
 
-fn validate_path(path: &At<'_>, causes: &mut Vec<Cause>) {
+fn validate_path(path: &At<'_>, causes: &mut Causes) {
     let text = path.text();
     if matches!(text, "" | "/") {
         return;
@@ -190,9 +190,9 @@ mod tests {
             ]),
             json!(["Fail", "Equivalent", 10, "Never", {}, "*", 443])
         );
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         rules(&configuration, &mut causes);
-        assert_eq!(causes, []);
+        assert_eq!(*causes, []);
     }
 
     #[test]
@@ -227,7 +227,7 @@ mod tests {
             one[field] = value.clone();
             let mut configuration = json!({"webhooks": [one]});
             VALIDATING.default(&mut configuration);
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             rules(&configuration, &mut causes);
             let found: Vec<String> = causes.into_iter().map(|cause| cause.field).collect();
             assert_eq!(found, expected, "{field}: {value}");

@@ -10,8 +10,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::defaulting::{object_or_new, put, put_empty};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::selector::Selector;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -53,7 +52,7 @@ pub fn is_empty_selector(selector: &LabelSelector) -> bool {
 }
 
 /// A number that must not be below zero.
-pub fn not_negative(path: &FieldPath<'_>, value: Option<impl Into<i64>>, causes: &mut Vec<Cause>) {
+pub fn not_negative(path: &FieldPath<'_>, value: Option<impl Into<i64>>, causes: &mut Causes) {
     if let Some(value) = value.map(Into::into).filter(|value| *value < 0) {
         causes.push(invalid(path, value, "must be greater than or equal to 0"));
     }
@@ -65,7 +64,7 @@ pub fn validate_selector_and_template(
     template: &PodTemplateSpec,
     kind: &str,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     let selector_path = path.field("selector");
     let before = causes.len();
@@ -102,7 +101,7 @@ pub fn validate_template(
     matches: bool,
     kind: &str,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     if !matches {
         let detail = "`selector` does not match template `labels`";
@@ -113,7 +112,7 @@ pub fn validate_template(
 }
 
 /// Validates any pod template.
-pub fn validate_pod_template(template: &PodTemplateSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_pod_template(template: &PodTemplateSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let metadata = template.metadata.as_ref();
     validate_labels(metadata.and_then(|m| m.labels.as_ref()), &path.field("labels"), causes);
     validate_annotations(metadata.and_then(|m| m.annotations.as_ref()), &path.field("annotations"), causes);
@@ -128,7 +127,7 @@ pub fn validate_pod_template(template: &PodTemplateSpec, path: &FieldPath<'_>, c
 }
 
 /// Long-running pods need `restartPolicy: Always` and no `activeDeadlineSeconds`.
-pub fn validate_long_running(template: &PodTemplateSpec, kind: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_long_running(template: &PodTemplateSpec, kind: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     let (path, Some(spec)) = (path.field("spec"), &template.spec) else { return };
     if let Some(policy) = spec.restart_policy.as_deref().filter(|policy| *policy != "Always") {
         causes.push(not_supported(path.field("restartPolicy"), policy, &["Always"]));
@@ -140,7 +139,7 @@ pub fn validate_long_running(template: &PodTemplateSpec, kind: &str, path: &Fiel
 }
 
 /// Validates a non-negative number or percentage. Returns its value, or `None` if it is malformed.
-pub fn validate_amount(amount: &Option<IntOrString>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) -> Option<i64> {
+pub fn validate_amount(amount: &Option<IntOrString>, path: &FieldPath<'_>, causes: &mut Causes) -> Option<i64> {
     match amount {
         None => Some(0),
         Some(IntOrString::Int(number)) => {
@@ -160,7 +159,7 @@ pub fn at_most_100_percent(
     amount: &Option<IntOrString>,
     number: Option<i64>,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     if matches!(amount, Some(IntOrString::String(_))) && number.is_some_and(|number| number > 100) {
         causes.push(invalid(path, json!(amount), "must not be greater than 100%"));
@@ -168,14 +167,14 @@ pub fn at_most_100_percent(
 }
 
 /// Validates an immutable field. Empty lists and maps equal unset ones.
-pub fn immutable(new: &Value, old: &Value, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn immutable(new: &Value, old: &Value, path: &FieldPath<'_>, causes: &mut Causes) {
     if without_empties(new) != without_empties(old) {
         causes.push(invalid(path, new.clone(), "field is immutable"));
     }
 }
 
 /// Validates that `spec.selector` is unchanged.
-pub fn immutable_selector(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn immutable_selector(new: &Value, old: &Value, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     immutable(&new["spec"]["selector"], &old["spec"]["selector"], &path.field("selector"), causes);
 }
@@ -201,6 +200,7 @@ mod tests {
     use crate::strategy::of;
     use kubus_proto::KindRow;
     use kubus_proto::kinds::{deployment, replica_set, replication_controller};
+    use kubus_proto::status::Cause;
     use kubus_proto::status::Cause;
 
     fn said(causes: &[Cause]) -> Vec<String> {

@@ -1,12 +1,14 @@
 //! Merges lists by merge key and orders the result.
 
-use super::{PATCH, StrategicPatchError, merge_map, plain};
-use crate::{MergeRule, Schema, Shape};
+use super::positions::{Positions, key_of};
+use super::{Context, PATCH, StrategicPatchError, merge_map, plain};
+use crate::{MergeRule, Shape};
 use serde_json::Value;
+use std::collections::HashSet;
 
 /// How one list merges.
 pub struct Merge<'a> {
-    pub schema: &'a Schema,
+    pub context: &'a Context<'a>,
     /// Shape of the list.
     pub shape: &'a Shape,
     pub rule: MergeRule,
@@ -14,13 +16,15 @@ pub struct Merge<'a> {
 
 impl Merge<'_> {
     /// Merges `patch` into `original`. Patched items follow the order of the patch.
-    pub fn merge(&self, original: &[Value], patch: &[Value]) -> Result<Vec<Value>, StrategicPatchError> {
+    pub fn merge(&self, original: Vec<Value>, patch: &[Value]) -> Result<Vec<Value>, StrategicPatchError> {
+        self.context.visit(original.len())?;
         let (original, patch) = match self.directives(original, patch)? {
             Directed::Replaced(items) => return Ok(items),
             Directed::Left { original, patch } => (original, patch),
         };
-        let merged = self.merge_items(original.clone(), &patch)?;
-        self.arrange(merged, &patch, &original)
+        let server = self.positions(&original);
+        let merged = self.merge_items(original, &patch)?;
+        arrange(merged, &self.positions(&patch), &server)
     }
 
     /// Like [`Merge::merge`], with `$setElementOrder` (`order`) and `$deleteFromPrimitiveList` (`removed`). Returns
@@ -44,25 +48,29 @@ impl Merge<'_> {
             return Ok(None);
         }
         let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
+        self.context.visit(old.len())?;
+        let order = self.positions(order);
         // Every patched item must appear in `$setElementOrder`.
         let deletes = |item: &Value| item[PATCH].as_str() == Some("delete");
         for item in new.iter().filter(|item| !deletes(item) && item.get(PATCH).is_none()) {
-            if self.index(order, item)?.is_none() {
+            if order.find(item)?.is_none() {
                 return Err(StrategicPatchError::SetElementOrder);
             }
         }
-        let (before, patch) = match self.directives(old, new)? {
+        let (before, patch) = match self.directives(old.clone(), new)? {
             Directed::Replaced(items) => (items, Vec::new()),
             Directed::Left { original, patch } => (original, patch),
         };
         let mut merged = self.merge_items(before, &patch)?;
-        merged.retain(|item| !removed.contains(item));
-        self.arrange(merged, order, old).map(Some)
+        remove(&mut merged, removed);
+        arrange(merged, &order, &self.positions(old)).map(Some)
     }
 
     /// Applies the `$patch: delete` and `$patch: replace` items.
-    fn directives(&self, original: &[Value], patch: &[Value]) -> Result<Directed, StrategicPatchError> {
-        let (mut original, mut rest, mut replaced) = (original.to_vec(), Vec::new(), false);
+    fn directives(&self, mut original: Vec<Value>, patch: &[Value]) -> Result<Directed, StrategicPatchError> {
+        let mut rest = Vec::new();
+        let mut replaced = false;
+        let mut gone = HashSet::new();
         for item in patch {
             let Some(directive) = item.get(PATCH) else {
                 rest.push(item.clone());
@@ -70,14 +78,11 @@ impl Merge<'_> {
             };
             match directive.as_str() {
                 Some("delete") => {
-                    let gone = self.key_of(item)?;
-                    let mut kept = Vec::with_capacity(original.len());
-                    for old in original {
-                        if self.key_of(&old)? != gone {
-                            kept.push(old);
-                        }
+                    let key = key_of(self.rule.key, item)?;
+                    if gone.is_empty() {
+                        original.iter().try_for_each(|old| key_of(self.rule.key, old).map(drop))?;
                     }
-                    original = kept;
+                    gone.insert(key);
                 }
                 Some(how @ ("replace" | "merge")) => {
                     replaced |= how == "replace";
@@ -95,6 +100,9 @@ impl Merge<'_> {
         if replaced {
             return Ok(Directed::Replaced(rest.iter().map(plain).collect()));
         }
+        if !gone.is_empty() {
+            original.retain(|old| !key_of(self.rule.key, old).is_ok_and(|key| gone.contains(key)));
+        }
         Ok(Directed::Left { original, patch: rest })
     }
 
@@ -102,15 +110,25 @@ impl Merge<'_> {
     fn merge_items(&self, mut merged: Vec<Value>, patch: &[Value]) -> Result<Vec<Value>, StrategicPatchError> {
         let any = Shape::Any;
         let item_shape = if let Shape::List(item) = self.shape { item.as_ref() } else { &any };
+        let mut positions = self.positions(&merged);
         for item in patch {
             if item.is_array() {
                 return Err(StrategicPatchError::ListOfLists);
             }
-            match (self.index(&merged, item)?, item) {
-                (None, item) => merged.push(plain(item)),
+            match (positions.find(item)?, item) {
+                (None, item) => {
+                    let added = plain(item);
+                    positions.push(&added);
+                    merged.push(added);
+                }
                 (Some(i), Value::Object(new)) => {
                     let old = merged[i].as_object_mut().map(std::mem::take).unwrap_or_default();
-                    merged[i] = Value::Object(merge_map(self.schema, item_shape, old, new)?);
+                    merged[i] = Value::Object(merge_map(self.context, item_shape, old, new)?);
+                    // A null key, or one with directives, does not survive the merge.
+                    if key_of(self.rule.key, &merged[i]) != key_of(self.rule.key, item) {
+                        self.context.visit(merged.len())?;
+                        positions = self.positions(&merged);
+                    }
                 }
                 (Some(_), _) => {}
             }
@@ -118,56 +136,42 @@ impl Merge<'_> {
         Ok(merged)
     }
 
-    /// Sorts the items that `order` names. The others keep their position in `server` where possible.
-    fn arrange(
-        &self,
-        merged: Vec<Value>,
-        order: &[Value],
-        server: &[Value],
-    ) -> Result<Vec<Value>, StrategicPatchError> {
-        let (mut named, mut others) = (Vec::new(), Vec::new());
-        for item in merged {
-            let server_place = self.index(server, &item)?;
-            match self.index(order, &item)? {
-                Some(place) => named.push((place, server_place, item)),
-                None => others.push((server_place, item)),
-            }
-        }
-        named.sort_by_key(|(place, ..)| *place);
-        others.sort_by_key(|(place, _)| *place);
-        let mut result = Vec::with_capacity(named.len() + others.len());
-        let (mut named, mut others) = (named.into_iter().peekable(), others.into_iter().peekable());
-        loop {
-            let other_first = match (others.peek(), named.peek()) {
-                (None, None) => return Ok(result),
-                (Some(_), None) => true,
-                (None, Some(_)) => false,
-                // Two items can be ordered only if the server's list had both.
-                (Some((other, _)), Some((_, named, _))) => matches!((other, named), (Some(o), Some(n)) if o < n),
-            };
-            result.extend(if other_first { others.next().map(|o| o.1) } else { named.next().map(|n| n.2) });
+    fn positions(&self, items: &[Value]) -> Positions {
+        Positions::new(self.rule.key, items)
+    }
+}
+
+/// Applies `$deleteFromPrimitiveList`.
+pub fn remove(items: &mut Vec<Value>, removed: &[Value]) {
+    if !removed.is_empty() {
+        let removed: HashSet<&Value> = removed.iter().collect();
+        items.retain(|item| !removed.contains(item));
+    }
+}
+
+/// Sorts the items that `order` names. The others keep their position in `server` where possible.
+fn arrange(merged: Vec<Value>, order: &Positions, server: &Positions) -> Result<Vec<Value>, StrategicPatchError> {
+    let (mut named, mut others) = (Vec::new(), Vec::new());
+    for item in merged {
+        let server_place = server.find(&item)?;
+        match order.find(&item)? {
+            Some(place) => named.push((place, server_place, item)),
+            None => others.push((server_place, item)),
         }
     }
-
-    /// Finds the item with the same key as `item`.
-    fn index(&self, items: &[Value], item: &Value) -> Result<Option<usize>, StrategicPatchError> {
-        let key = self.key_of(item)?;
-        for (i, other) in items.iter().enumerate() {
-            if self.key_of(other)? == key {
-                return Ok(Some(i));
-            }
-        }
-        Ok(None)
-    }
-
-    /// An item's identity: its merge key, or the value of a scalar.
-    fn key_of<'v>(&self, item: &'v Value) -> Result<&'v Value, StrategicPatchError> {
-        match (self.rule.key, item) {
-            (Some(key), Value::Object(map)) => {
-                map.get(key).ok_or_else(|| StrategicPatchError::NoMergeKey(item.to_string(), key))
-            }
-            _ => Ok(item),
-        }
+    named.sort_by_key(|(place, ..)| *place);
+    others.sort_by_key(|(place, _)| *place);
+    let mut result = Vec::with_capacity(named.len() + others.len());
+    let (mut named, mut others) = (named.into_iter().peekable(), others.into_iter().peekable());
+    loop {
+        let other_first = match (others.peek(), named.peek()) {
+            (None, None) => return Ok(result),
+            (Some(_), None) => true,
+            (None, Some(_)) => false,
+            // Two items can be ordered only if the server's list had both.
+            (Some((other, _)), Some((_, named, _))) => matches!((other, named), (Some(o), Some(n)) if o < n),
+        };
+        result.extend(if other_first { others.next().map(|o| o.1) } else { named.next().map(|n| n.2) });
     }
 }
 

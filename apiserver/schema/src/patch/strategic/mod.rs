@@ -2,11 +2,14 @@
 //! <https://github.com/kubernetes/community/blob/master/contributors/devel/sig-api-machinery/strategic-merge-patch.md>
 
 mod lists;
+mod positions;
 
 use super::unprocessable;
 use crate::{MergeRule, Schema, Shape, merge_rule};
 use kubus_proto::{ApiError, Reason};
 use serde_json::{Map, Value};
+use std::cell::Cell;
+use std::collections::HashSet;
 
 /// `$patch: replace | delete | merge` in a map.
 const PATCH: &str = "$patch";
@@ -16,6 +19,10 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const SET_ELEMENT_ORDER: &str = "$setElementOrder/";
 /// `$deleteFromPrimitiveList/<field>`: values to remove from a merged list.
 const DELETE_FROM_LIST: &str = "$deleteFromPrimitiveList/";
+
+/// The most list items that one patch may go through. Only a patch that merges into the same long list again and again,
+/// by repeating a key, gets there.
+const VISITS_LIMIT: usize = 2_000_000;
 
 /// Why a strategic merge patch cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,6 +43,22 @@ enum StrategicPatchError {
     PatchType(String),
     #[error("map: {0} does not contain declared merge key: {1}")]
     NoMergeKey(String, &'static str),
+    #[error("the patch merges into the same long list too often; name each list item only once")]
+    TooManyVisits,
+}
+
+/// What all steps of one patch share.
+struct Context<'a> {
+    schema: &'a Schema,
+    visits: Cell<usize>,
+}
+
+impl Context<'_> {
+    /// Counts a pass over `items` list items.
+    fn visit(&self, items: usize) -> Result<(), StrategicPatchError> {
+        self.visits.set(self.visits.get() + items);
+        if self.visits.get() > VISITS_LIMIT { Err(StrategicPatchError::TooManyVisits) } else { Ok(()) }
+    }
 }
 
 impl From<StrategicPatchError> for ApiError {
@@ -49,6 +72,7 @@ impl From<StrategicPatchError> for ApiError {
             | StrategicPatchError::ListOfLists
             | StrategicPatchError::PatchType(_)
             | StrategicPatchError::NoMergeKey(..) => unprocessable(patch_error),
+            StrategicPatchError::TooManyVisits => ApiError::new(Reason::RequestEntityTooLarge, patch_error.to_string()),
         }
     }
 }
@@ -58,7 +82,8 @@ pub fn apply(schema: &Schema, original: &Value, patch: &Value) -> Result<Value, 
     let (Value::Object(original), Value::Object(patch)) = (original, patch) else {
         return Err(StrategicPatchError::NotAMap(if patch.is_array() { "array" } else { "string" }).into());
     };
-    let merged = merge_map(schema, &Shape::Struct(schema.root), original.clone(), patch)?;
+    let context = Context { schema, visits: Cell::new(0) };
+    let merged = merge_map(&context, &Shape::Struct(schema.root), original.clone(), patch)?;
     Ok(Value::Object(merged))
 }
 
@@ -72,7 +97,7 @@ fn field_of(schema: &Schema, shape: &Shape, field: &str) -> (Shape, MergeRule) {
 }
 
 fn merge_map(
-    schema: &Schema,
+    context: &Context<'_>,
     shape: &Shape,
     mut original: Map<String, Value>,
     patch: &Map<String, Value>,
@@ -84,37 +109,38 @@ fn merge_map(
         Some(other) => return Err(StrategicPatchError::PatchType(other.to_owned())),
     }
     retain_keys(&mut original, patch)?;
-    let mut ordered = Vec::new();
+    let mut ordered = HashSet::new();
     for (key, order) in patch {
         let Some(field) = key.strip_prefix(SET_ELEMENT_ORDER) else { continue };
         let order = order.as_array().ok_or(StrategicPatchError::SetElementOrder)?;
-        let (list, rule) = field_of(schema, shape, field);
-        let merge = lists::Merge { schema, shape: &list, rule };
+        let (list, rule) = field_of(context.schema, shape, field);
+        let merge = lists::Merge { context, shape: &list, rule };
         let removed = delete_list(patch, field)?;
         if let Some(merged) = merge.in_order(original.get(field), patch.get(field), removed, order)? {
             original.insert(field.to_owned(), Value::Array(merged));
         }
-        ordered.push(field);
+        ordered.insert(field);
     }
     for (key, value) in patch {
-        if key == PATCH || key == RETAIN_KEYS || key.starts_with(SET_ELEMENT_ORDER) || ordered.contains(&key.as_str()) {
+        if key == PATCH || key == RETAIN_KEYS || key.starts_with(SET_ELEMENT_ORDER) || ordered.contains(key.as_str()) {
             continue;
         }
         if let Some(field) = key.strip_prefix(DELETE_FROM_LIST) {
             let removed = value.as_array().ok_or(StrategicPatchError::PrimitiveList)?;
-            if let (false, Some(Value::Array(items))) = (ordered.contains(&field), original.get_mut(field)) {
-                items.retain(|item| !removed.contains(item));
+            if let (false, Some(Value::Array(items))) = (ordered.contains(field), original.get_mut(field)) {
+                context.visit(items.len())?;
+                lists::remove(items, removed);
             }
             continue;
         }
-        let (inner, rule) = field_of(schema, shape, key);
+        let (inner, rule) = field_of(context.schema, shape, key);
         let merged = match (original.remove(key), value) {
             (_, Value::Null) => continue,
             (Some(Value::Object(old)), Value::Object(new)) if !rule.replace => {
-                Value::Object(merge_map(schema, &inner, old, new)?)
+                Value::Object(merge_map(context, &inner, old, new)?)
             }
             (Some(Value::Array(old)), Value::Array(new)) if rule.merge => {
-                Value::Array(lists::Merge { schema, shape: &inner, rule }.merge(&old, new)?)
+                Value::Array(lists::Merge { context, shape: &inner, rule }.merge(old, new)?)
             }
             (_, new) => plain(new),
         };
@@ -134,16 +160,14 @@ fn delete_list<'a>(patch: &'a Map<String, Value>, field: &str) -> Result<&'a [Va
 fn retain_keys(original: &mut Map<String, Value>, patch: &Map<String, Value>) -> Result<(), StrategicPatchError> {
     let Some(retained) = patch.get(RETAIN_KEYS) else { return Ok(()) };
     let retained = retained.as_array().ok_or(StrategicPatchError::RetainKeys)?;
-    let names: Vec<&str> = retained.iter().filter_map(Value::as_str).collect();
-    if names.len() != retained.len() {
-        return Err(StrategicPatchError::RetainKeys);
-    }
+    let names: Option<HashSet<&str>> = retained.iter().map(Value::as_str).collect();
+    let names = names.ok_or(StrategicPatchError::RetainKeys)?;
     let stray =
-        |(key, value): (&String, &Value)| !value.is_null() && !key.starts_with('$') && !names.contains(&key.as_str());
+        |(key, value): (&String, &Value)| !value.is_null() && !key.starts_with('$') && !names.contains(key.as_str());
     if patch.iter().any(stray) {
         return Err(StrategicPatchError::RetainKeysContent);
     }
-    original.retain(|key, _| names.contains(&key.as_str()));
+    original.retain(|key, _| names.contains(key.as_str()));
     Ok(())
 }
 

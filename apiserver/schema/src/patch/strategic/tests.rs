@@ -267,3 +267,20 @@ proptest! {
         prop_assert_eq!(merged["spec"]["containers"].as_array().map_or(0, Vec::len), union.len());
     }
 }
+
+#[test]
+fn long_lists_merge_in_order_and_repeated_merges_are_refused() {
+    let schema = crate::learn::<k8s_openapi::api::core::v1::Pod>().expect("a schema");
+    let variable = |number: usize| json!({"name": format!("V{number}")});
+    let pod = |env: Vec<Value>| json!({"spec": {"containers": [{"name": "c", "env": env}]}});
+    let original = pod((0..20_000).map(variable).collect());
+    let deletions = (0..10_000).map(|number| json!({"name": format!("V{number}"), "$patch": "delete"}));
+    let patch = pod(deletions.chain((10_000..30_000).rev().map(variable)).collect());
+    assert!(apply(&schema, &original, &patch) == Ok(pod((10_000..30_000).rev().map(variable).collect())));
+
+    let context = Context { schema: &schema, visits: Cell::new(VISITS_LIMIT - 30_000) };
+    let twice = json!({"spec": {"containers": vec![json!({"name": "c", "env": []}); 2]}});
+    let [original, twice] = [original, twice].map(|value| value.as_object().cloned().expect("a map"));
+    let merged = merge_map(&context, &Shape::Struct(schema.root), original, &twice);
+    assert_eq!(merged.err(), Some(StrategicPatchError::TooManyVisits));
+}

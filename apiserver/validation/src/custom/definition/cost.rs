@@ -5,7 +5,7 @@ use super::versions::schema_path;
 use crate::cel::cost::{count_in_request, estimate};
 use crate::custom::schema::{Additional, Structural};
 use kubus_proto::status::Cause;
-use kubus_schema::causes::forbidden;
+use kubus_schema::causes::{Causes, forbidden};
 use serde_json::Value;
 
 /// Maximum estimated cost of one expression, for all values that it runs for.
@@ -14,17 +14,16 @@ const EXPRESSION_LIMIT: u64 = 10_000_000;
 const SCHEMA_LIMIT: u64 = 100_000_000;
 
 /// Checks the schemas of a CRD that `old`, which is null for a new one, does not have.
-pub(crate) fn check_costs(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub(crate) fn check_costs(new: &Value, old: &Value, causes: &mut Causes) {
     // The rules of an invalid CRD may be neither well-formed nor well-typed.
     if !causes.is_empty() {
         return;
     }
-    let mut checked: Vec<&Value> = schemas(old).collect();
+    let mut checked: std::collections::HashSet<&Value> = schemas(old).collect();
     for (i, schema) in schemas(new).enumerate() {
-        if checked.contains(&schema) {
+        if !checked.insert(schema) {
             continue;
         }
-        checked.push(schema);
         let total = walk(&schema_path(i), &Structural::parse(schema), Some(1), causes);
         let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
         causes.extend(exceeded(schema_path(i), what, total, SCHEMA_LIMIT));
@@ -36,7 +35,7 @@ fn schemas(definition: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Returns the cost of a node and its children. `count` is how often an object can have it, if the schema bounds that.
-fn walk(path: &str, shape: &Structural, count: Option<u64>, causes: &mut Vec<Cause>) -> u64 {
+fn walk(path: &str, shape: &Structural, count: Option<u64>, causes: &mut Causes) -> u64 {
     let mut costs = Vec::new();
     for (i, rule) in shape.rules.iter().enumerate() {
         let times = count.unwrap_or_else(|| count_in_request(shape));
@@ -85,7 +84,7 @@ mod tests {
         let schema = json!({"type": "array", "items": {"type": "string"}, "x-kubernetes-validations": rules});
         let definition = json!({"spec": {"versions": [{"schema": {"openAPIV3Schema": schema}}]}});
         for (old, count) in [(&Value::Null, 2), (&definition, 0)] {
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             check_costs(&definition, old, &mut causes);
             assert_eq!(causes.len(), count, "{causes:?}");
         }

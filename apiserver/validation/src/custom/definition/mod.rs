@@ -18,7 +18,7 @@ use crate::strategy::at::At;
 use kubus_proto::defaulting;
 use kubus_proto::internal::json::text;
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported, required};
+use kubus_schema::causes::{Causes, invalid, not_supported, required};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 
@@ -47,14 +47,14 @@ pub fn default(definition: &mut Value) {
 }
 
 /// Validates a new CRD.
-pub fn check(definition: &Value, causes: &mut Vec<Cause>) {
+pub fn check(definition: &Value, causes: &mut Causes) {
     check_stages(definition, Stages::UntilError, causes);
 }
 
 /// Like [`check`], but excuses the errors that `old` has too. An earlier release with fewer rules may have stored it.
-pub(crate) fn check_changed(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub(crate) fn check_changed(new: &Value, old: &Value, causes: &mut Causes) {
     let errors = |definition: &Value, stages: Stages| {
-        let mut found = Vec::new();
+        let mut found = stages.collector();
         check_stages(definition, stages, &mut found);
         found
     };
@@ -64,6 +64,10 @@ pub(crate) fn check_changed(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     }
     let excused: HashSet<String> = errors(old, Stages::All).iter().map(without_indices).collect();
     let found = if excused.is_empty() { found } else { errors(new, Stages::All) };
+    if found.is_full() {
+        // The errors that were dropped may be new ones.
+        return causes.extend(found);
+    }
     causes.extend(found.into_iter().filter(|cause| !excused.contains(&without_indices(cause))));
 }
 
@@ -73,7 +77,7 @@ fn without_indices(cause: &Cause) -> String {
     error.split_inclusive('[').map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit())).collect()
 }
 
-fn check_stages(definition: &Value, stages: Stages, causes: &mut Vec<Cause>) {
+fn check_stages(definition: &Value, stages: Stages, causes: &mut Causes) {
     let spec = &definition["spec"];
     let (group, plural) = (text(&spec["group"]), text(&spec["names"]["plural"]));
     if text(&definition["metadata"]["name"]) != format!("{plural}.{group}") {
@@ -105,7 +109,7 @@ pub fn warnings(definition: &Value) -> Vec<String> {
 }
 
 /// A CRD under `k8s.io` or `kubernetes.io` needs the approval annotation.
-fn check_approval(definition: &Value, group: &str, causes: &mut Vec<Cause>) {
+fn check_approval(definition: &Value, group: &str, causes: &mut Causes) {
     let protected = ["k8s.io", "kubernetes.io"].iter().any(|own| group == *own || group.ends_with(&format!(".{own}")));
     if !protected {
         return;
@@ -134,7 +138,7 @@ fn is_url_with_host(text: &str) -> bool {
 }
 
 /// Validates the immutable fields of a CRD update.
-pub fn check_update(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn check_update(new: &Value, old: &Value, causes: &mut Causes) {
     let mut frozen = vec!["group"];
     if is_established(old) {
         frozen.push("scope");
@@ -163,7 +167,7 @@ pub fn check_update(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// Every version in `status.storedVersions` must remain in `spec.versions`.
-pub fn check_stored(definition: &Value, status: &Value, causes: &mut Vec<Cause>) {
+pub fn check_stored(definition: &Value, status: &Value, causes: &mut Causes) {
     let versions = definition["spec"]["versions"].as_array();
     for (i, stored) in status["storedVersions"].as_array().into_iter().flatten().enumerate() {
         if !versions.is_some_and(|versions| versions.iter().any(|version| version["name"] == *stored)) {

@@ -2,12 +2,11 @@
 
 use crate::strategy::names::{dns_1035_label, dns_subdomain};
 use kubus_proto::internal::json::text;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{Causes, invalid, required};
 use serde_json::Value;
 
 /// Checks an API group.
-pub(super) fn check_group(group: &str, causes: &mut Vec<Cause>) {
+pub(super) fn check_group(group: &str, causes: &mut Causes) {
     if group.is_empty() {
         causes.push(required("spec.group", ""));
         return;
@@ -20,7 +19,7 @@ pub(super) fn check_group(group: &str, causes: &mut Vec<Cause>) {
 }
 
 /// Checks the names of a kind.
-pub(super) fn check(names: &Value, causes: &mut Vec<Cause>) {
+pub(super) fn check(names: &Value, causes: &mut Causes) {
     for (field, wanted) in [("plural", true), ("singular", false)] {
         match text(&names[field]) {
             "" if wanted => causes.push(required(format!("spec.names.{field}"), "")),

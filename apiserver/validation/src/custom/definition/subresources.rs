@@ -3,8 +3,7 @@
 use crate::custom::schema::{Structural, Type, resolve_field_path};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::jsonpath::Path;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{Causes, invalid, required};
 use serde_json::Value;
 
 /// Types a column may have.
@@ -34,7 +33,7 @@ const WHOLE_OBJECT_KEYWORDS: [&str; 15] = [
 ];
 
 /// Validates the root of the schema at `path` for the status subresource.
-pub(super) fn check_status(path: &str, version: &Value, causes: &mut Vec<Cause>) {
+pub(super) fn check_status(path: &str, version: &Value, causes: &mut Causes) {
     if !version["subresources"]["status"].is_object() {
         return;
     }
@@ -46,7 +45,7 @@ pub(super) fn check_status(path: &str, version: &Value, causes: &mut Vec<Cause>)
 }
 
 /// Validates the paths of the scale subresource.
-pub(super) fn check(path: &str, version: &Value, causes: &mut Vec<Cause>) {
+pub(super) fn check(path: &str, version: &Value, causes: &mut Causes) {
     let scale = &version["subresources"]["scale"];
     if !scale.is_object() {
         return;
@@ -75,7 +74,7 @@ pub(super) fn check(path: &str, version: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// Checks printer columns.
-pub(super) fn check_columns(path: &str, version: &Value, causes: &mut Vec<Cause>) {
+pub(super) fn check_columns(path: &str, version: &Value, causes: &mut Causes) {
     for (i, column) in version["additionalPrinterColumns"].as_array().into_iter().flatten().enumerate() {
         let path = format!("{path}.additionalPrinterColumns[{i}]");
         if text(&column["name"]).is_empty() {
@@ -131,7 +130,7 @@ fn selectable_problem(schema: &Structural, path: &str) -> Option<String> {
 }
 
 /// Validates selectable fields, which must be scalars in the schema.
-pub(super) fn check_selectable(path: &str, version: &Value, causes: &mut Vec<Cause>) {
+pub(super) fn check_selectable(path: &str, version: &Value, causes: &mut Causes) {
     let fields = version["selectableFields"].as_array().map(Vec::as_slice).unwrap_or_default();
     if fields.is_empty() {
         return;
@@ -141,6 +140,7 @@ pub(super) fn check_selectable(path: &str, version: &Value, causes: &mut Vec<Cau
         let at = format!("{path}.selectableFields");
         causes.push(kubus_schema::causes::too_many(at, fields.len(), SELECTABLE_LIMIT));
     }
+    let mut seen = std::collections::HashSet::new();
     for (i, field) in fields.iter().enumerate() {
         let at = format!("{path}.selectableFields[{i}].jsonPath");
         let found = text(&field["jsonPath"]);
@@ -151,7 +151,7 @@ pub(super) fn check_selectable(path: &str, version: &Value, causes: &mut Vec<Cau
         if let Some(problem) = selectable_problem(&schema, found) {
             causes.push(invalid(at, found, problem));
         }
-        if fields[..i].iter().any(|other| other["jsonPath"] == field["jsonPath"]) {
+        if !seen.insert(found) {
             causes.push(kubus_schema::causes::duplicate(format!("{path}.selectableFields[{i}].jsonPath"), found));
         }
     }

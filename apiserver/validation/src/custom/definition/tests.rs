@@ -2,6 +2,7 @@
 
 use super::*;
 use jiff::Timestamp;
+use kubus_schema::causes::Causes;
 
 fn render_farm() -> Value {
     json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
@@ -25,7 +26,7 @@ fn with(pointer: &str, value: Value) -> Value {
 }
 
 fn said(definition: &Value) -> Vec<String> {
-    let mut causes = Vec::new();
+    let mut causes = Causes::default();
     check(definition, &mut causes);
     causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect()
 }
@@ -199,7 +200,7 @@ fn established_crds_have_immutable_fields() {
     ] {
         let mut new = old.clone();
         *new.pointer_mut(pointer).expect(pointer) = value;
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         check_update(&new, &old, &mut causes);
         let found: Vec<String> = causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect();
         match expected {
@@ -242,7 +243,7 @@ fn an_invalid_ca_bundle_delays_establishment() {
     let mut good = definition.clone();
     good["spec"]["conversion"] = conversion("");
     let changed = |new: &Value, old: &Value| {
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         check_update(new, old, &mut causes);
         causes.into_iter().map(|cause| cause.field).collect::<Vec<_>>()
     };

@@ -7,7 +7,7 @@ use crate::strategy::names::dns_1035_label;
 use crate::strategy::webhook_configuration::validate_client;
 use kubus_proto::internal::json::{list, text};
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use serde_json::Value;
 use std::collections::HashSet;
 
@@ -21,17 +21,21 @@ pub(super) fn schema_path(index: usize) -> String {
 }
 
 /// Checks all versions of a spec.
-pub(super) fn check(spec: &Value, stages: Stages, causes: &mut Vec<Cause>) {
+pub(super) fn check(spec: &Value, stages: Stages, causes: &mut Causes) {
     let versions = spec["versions"].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut last_valid = None;
     let mut seen = HashSet::new();
+    let mut duplicated = None;
     for (i, version) in versions.iter().enumerate() {
+        if causes.is_full() {
+            return;
+        }
         let name = text(&version["name"]);
         let path = format!("spec.versions[{i}]");
         let problems = dns_1035_label(name);
         causes.extend(problems.iter().map(|problem| invalid(format!("{path}.name"), name, problem)));
         if !seen.insert(name) {
-            causes.push(invalid("spec.versions", spec["versions"].clone(), "must contain unique version names"));
+            causes.push(duplicated.get_or_insert_with(|| not_unique(spec)).clone());
         }
         check_version(&path, i, version, causes);
         // Versions often share a schema, and compiling its rules is slow.
@@ -48,6 +52,10 @@ pub(super) fn check(spec: &Value, stages: Stages, causes: &mut Vec<Cause>) {
     }
 }
 
+fn not_unique(spec: &Value) -> Cause {
+    invalid("spec.versions", spec["versions"].clone(), "must contain unique version names").shortened()
+}
+
 fn deprecation_problem(warning: &str, is_deprecated: bool) -> Option<String> {
     if !is_deprecated {
         Some("can only be set for deprecated versions".to_owned())
@@ -61,7 +69,7 @@ fn deprecation_problem(warning: &str, is_deprecated: bool) -> Option<String> {
     }
 }
 
-fn check_version(path: &str, index: usize, version: &Value, causes: &mut Vec<Cause>) {
+fn check_version(path: &str, index: usize, version: &Value, causes: &mut Causes) {
     if let Some(warning) = version["deprecationWarning"].as_str()
         && let Some(problem) = deprecation_problem(warning, version["deprecated"] == true)
     {
@@ -85,7 +93,7 @@ pub(super) fn warnings(spec: &Value) -> Vec<String> {
 }
 
 /// Validates `spec.conversion`.
-pub(super) fn check_conversion(spec: &At<'_>, causes: &mut Vec<Cause>) {
+pub(super) fn check_conversion(spec: &At<'_>, causes: &mut Causes) {
     let conversion = &spec.value["conversion"];
     let webhook = &conversion["webhook"];
     match text(&conversion["strategy"]) {

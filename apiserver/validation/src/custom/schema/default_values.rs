@@ -4,24 +4,18 @@ use super::prune::prune_part;
 use super::{Additional, OBJECT_FIELDS, Structural, check_embedded, check_values, coerce_embedded};
 use crate::custom::rules::Rules;
 use kubus_proto::status::Cause;
-use kubus_schema::causes::invalid;
+use kubus_schema::causes::{Causes, invalid};
 use serde_json::{Value, json};
 
 /// For a node in the `apiVersion`, `kind` or `metadata` of a resource: builds a resource around the node's value.
 type Surround<'a> = &'a dyn Fn(Value) -> Value;
 
-pub(super) fn check(path: &str, root: &Structural, rules: &Rules, causes: &mut Vec<Cause>) {
+pub(super) fn check(path: &str, root: &Structural, rules: &Rules, causes: &mut Causes) {
     walk(path, &Structural { embedded: true, ..root.clone() }, Some(rules), None, causes);
 }
 
 /// Like Kubernetes, this does not look below `additionalProperties`.
-fn walk(
-    path: &str,
-    shape: &Structural,
-    rules: Option<&Rules>,
-    surround: Option<Surround<'_>>,
-    causes: &mut Vec<Cause>,
-) {
+fn walk(path: &str, shape: &Structural, rules: Option<&Rules>, surround: Option<Surround<'_>>, causes: &mut Causes) {
     let surround = surround.filter(|_| !shape.embedded);
     if let Some(default) = &shape.default {
         check_one(&format!("{path}.default"), shape, rules, default, surround, causes);
@@ -53,9 +47,9 @@ fn check_one(
     rules: Option<&Rules>,
     default: &Value,
     surround: Option<Surround<'_>>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
-    let mut found = Vec::new();
+    let mut found = Causes::default();
     if let Some(surround) = surround {
         let resource = Structural { embedded: true, ..Structural::default() };
         for cause in resource_errors("resource", &resource, surround(default.clone())) {
@@ -65,7 +59,7 @@ fn check_one(
         if !prune_part(shape, &mut default.clone()).is_empty() {
             causes.push(invalid(path, default.clone(), "must not have unknown fields"));
         }
-        found = resource_errors(path, shape, default.clone());
+        found.extend(resource_errors(path, shape, default.clone()));
     }
     if found.is_empty() {
         let mut declared = shape.clone();
@@ -73,13 +67,15 @@ fn check_one(
         check_values(&declared, path, default, &mut found);
     }
     if let Some(rules) = rules.filter(|_| found.is_empty()) {
-        found = rules.check_default(path, shape, default);
+        found.extend(rules.check_default(path, shape, default));
     }
     // The errors of logical junctors have no field.
-    for cause in found.iter_mut().filter(|cause| !cause.field.starts_with(path)) {
-        cause.field = path.to_owned();
+    for mut cause in found {
+        if !cause.field.starts_with(path) {
+            cause.field = path.to_owned();
+        }
+        causes.push(cause);
     }
-    causes.extend(found);
 }
 
 /// A default must have the declared type, although an object's value need not.
@@ -93,10 +89,10 @@ fn ignore_int_or_string(shape: &mut Structural) {
 
 /// The errors of the embedded resources in a value.
 fn resource_errors(path: &str, shape: &Structural, mut value: Value) -> Vec<Cause> {
-    let mut causes = Vec::new();
+    let mut causes = Causes::default();
     match coerce_embedded(shape, path, &mut value, &mut Vec::new()) {
         Ok(()) => check_embedded(shape, path, &value, &mut causes),
         Err(error) => causes.push(invalid(path, value, error.to_string())),
     }
-    causes
+    causes.into()
 }

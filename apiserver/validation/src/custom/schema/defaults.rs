@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#defaulting-and-nullable>
 
 use super::{Additional, Structural};
+use kubus_proto::decoded_size::{self, ENTRY_BYTES, Meter, TooLarge};
 use serde_json::Value;
 
 /// Whether a value is a non-nullable null with a default, and so counts as unset.
@@ -13,6 +14,33 @@ fn is_absent(value: &Value, shape: &Structural) -> bool {
 pub fn fill_in(schema: &Structural, value: &mut Value) {
     drop_nulls(schema, value);
     fill(schema, value);
+}
+
+/// Adds the memory of the defaults that `value` would get to `meter`. A short list of empty items can ask for gigabytes.
+pub(crate) fn measure_defaults(schema: &Structural, value: &Value, meter: &Meter) -> Result<(), TooLarge> {
+    let add_default = |shape: &Structural| {
+        let Some(default) = &shape.default else { return Ok(()) };
+        meter.add(ENTRY_BYTES + decoded_size::of(default))?;
+        if default.is_null() { Ok(()) } else { measure_defaults(shape, default, meter) }
+    };
+    match value {
+        Value::Null if !schema.nullable => add_default(schema),
+        Value::Object(map) => {
+            for (name, shape) in &schema.properties {
+                if shape.default.is_some() && !map.contains_key(name) {
+                    meter.add(name.len())?;
+                    add_default(shape)?;
+                }
+            }
+            let mut fields = map.iter().filter_map(|(name, inner)| Some((schema.field(name)?, inner)));
+            fields.try_for_each(|(shape, inner)| measure_defaults(shape, inner, meter))
+        }
+        Value::Array(items) => match &schema.items {
+            Some(shape) => items.iter().try_for_each(|item| measure_defaults(shape, item, meter)),
+            None => Ok(()),
+        },
+        _ => Ok(()),
+    }
 }
 
 fn fill(schema: &Structural, value: &mut Value) {

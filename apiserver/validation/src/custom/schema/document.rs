@@ -5,11 +5,14 @@ use super::node::Node;
 use super::{Structural, default_values, is_known_format, keywords, structural};
 use crate::custom::rules::Rules;
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid};
+use kubus_schema::causes::{Causes, forbidden, invalid};
 use serde_json::Value;
 
 /// How deep schemas may nest.
 const DEPTH_LIMIT: usize = 64;
+
+/// The most errors of a stored CRD that an update may keep.
+const EXCUSABLE_LIMIT: usize = 5_000;
 
 /// The errors and warnings of a CRD schema.
 #[derive(Debug, Default)]
@@ -29,6 +32,16 @@ pub(crate) enum Stages {
     All,
 }
 
+impl Stages {
+    /// A collector for the errors of these stages.
+    pub(crate) fn collector(self) -> Causes {
+        match self {
+            Stages::UntilError => Causes::default(),
+            Stages::All => Causes::with_limit(EXCUSABLE_LIMIT),
+        }
+    }
+}
+
 /// Validates the schema at `path`.
 pub fn check_schema(path: &str, schema: &Value) -> Findings {
     Findings { causes: schema_errors(path, schema, Stages::UntilError), warnings: schema_warnings(path, schema) }
@@ -44,7 +57,7 @@ pub(crate) fn schema_errors(path: &str, schema: &Value, stages: Stages) -> Vec<C
     let is_supported = nodes.iter().all(keywords::is_supported);
     let shape = Structural::parse(schema);
     let (rules, rule_errors) = Rules::compile(path, &shape);
-    let mut causes = Vec::new();
+    let mut causes = stages.collector();
     if runs_all || is_supported {
         structural::check(&root, &mut causes);
         if runs_all || causes.is_empty() {
@@ -58,7 +71,7 @@ pub(crate) fn schema_errors(path: &str, schema: &Value, stages: Stages) -> Vec<C
     if runs_all || causes.is_empty() {
         causes.extend(rule_errors);
     }
-    causes
+    causes.into()
 }
 
 pub(crate) fn schema_warnings(path: &str, schema: &Value) -> Vec<String> {

@@ -4,8 +4,8 @@ use super::Structural;
 use crate::strategy::names::dns_1035_label;
 use crate::strategy::{NameRule, check_metadata};
 use k8s_openapi::api::core::v1::ConfigMap;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_proto::status::{CAUSES_LIMIT, Cause};
+use kubus_schema::causes::{Causes, invalid, required, short_path};
 use kubus_schema::{Schema, Shape, Unreadable, check, learn};
 use serde_json::{Value, json};
 use std::sync::LazyLock;
@@ -32,7 +32,8 @@ pub(crate) fn coerce_metadata(path: &str, object: &mut Value, unknown: &mut Vec<
     if let Some(shape) = METADATA.field(METADATA.root, "metadata").filter(|_| !found.is_empty()) {
         keep_known(shape, metadata);
     }
-    unknown.extend(found.into_iter().map(|field| child(path, &field.path)));
+    let room = (CAUSES_LIMIT + 1).saturating_sub(unknown.len());
+    unknown.extend(found.into_iter().take(room).map(|field| child(path, &field.path)));
     Ok(())
 }
 
@@ -95,16 +96,16 @@ fn coerce_one(path: &str, object: &mut Value, unknown: &mut Vec<String>) -> Resu
 }
 
 fn child(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+    short_path(if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") })
 }
 
 /// The path of a property or of a map's entry.
 fn step(schema: &Structural, path: &str, name: &str) -> String {
-    if schema.properties.contains_key(name) { child(path, name) } else { format!("{path}[{name}]") }
+    if schema.properties.contains_key(name) { child(path, name) } else { short_path(format!("{path}[{name}]")) }
 }
 
 /// Validates every embedded resource in the value at `path`.
-pub fn check_embedded(schema: &Structural, path: &str, value: &Value, causes: &mut Vec<Cause>) {
+pub fn check_embedded(schema: &Structural, path: &str, value: &Value, causes: &mut Causes) {
     if schema.embedded && value.is_object() {
         check_one(path, value, causes);
     }
@@ -126,7 +127,7 @@ pub fn check_embedded(schema: &Structural, path: &str, value: &Value, causes: &m
     }
 }
 
-fn check_one(path: &str, object: &Value, causes: &mut Vec<Cause>) {
+fn check_one(path: &str, object: &Value, causes: &mut Causes) {
     for key in ["apiVersion", "kind"] {
         let problem = match &object[key] {
             Value::Null => {

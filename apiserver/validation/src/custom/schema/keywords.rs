@@ -4,8 +4,7 @@ use super::node::{EMBEDDED, LIST_KEYS, LIST_TYPE, MAP_TYPE, Node, PRESERVE, RULE
 use super::{OBJECT_FIELDS, Structural, TYPES, Type, resolve_field_path};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kubus_proto::internal::json::{items, list, text};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use kubus_schema::{Schema, learn};
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -38,14 +37,14 @@ pub(super) fn is_supported(node: &Node<'_>) -> bool {
         && list(&node.schema["items"]).is_empty()
 }
 
-pub(super) fn check(root: &Node<'_>, causes: &mut Vec<Cause>) {
+pub(super) fn check(root: &Node<'_>, causes: &mut Causes) {
     if root.flag("nullable") {
         causes.push(forbidden(root.at("nullable"), "nullable cannot be true at the root"));
     }
     walk(root, true, Context::default(), causes);
 }
 
-fn walk(node: &Node<'_>, is_root: bool, context: Context<'_>, causes: &mut Vec<Cause>) {
+fn walk(node: &Node<'_>, is_root: bool, context: Context<'_>, causes: &mut Causes) {
     check_json_schema(node, causes);
     check_merge_types(node, causes);
     check_rule_fields(node, causes);
@@ -70,7 +69,7 @@ fn walk(node: &Node<'_>, is_root: bool, context: Context<'_>, causes: &mut Vec<C
     }
 }
 
-fn check_json_schema(node: &Node<'_>, causes: &mut Vec<Cause>) {
+fn check_json_schema(node: &Node<'_>, causes: &mut Causes) {
     for keyword in UNSUPPORTED.iter().filter(|keyword| node.has(keyword)) {
         causes.push(forbidden(node.at(keyword), format!("{keyword} is not supported")));
     }
@@ -107,7 +106,7 @@ fn check_json_schema(node: &Node<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Validates the extensions that say how maps and lists are merged.
-fn check_merge_types(node: &Node<'_>, causes: &mut Vec<Cause>) {
+fn check_merge_types(node: &Node<'_>, causes: &mut Causes) {
     let extensions =
         [(MAP_TYPE, "object", &["atomic", "granular"][..]), (LIST_TYPE, "array", &["atomic", "set", "map"])];
     for (keyword, kind, supported) in extensions.into_iter().filter(|(keyword, ..)| node.has(keyword)) {
@@ -131,7 +130,7 @@ fn check_merge_types(node: &Node<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Items of a set must be atomic. A list is by default, and an object is not.
-fn check_set(node: &Node<'_>, causes: &mut Vec<Cause>) {
+fn check_set(node: &Node<'_>, causes: &mut Causes) {
     let Some(item) = node.child("items").filter(|_| node.text("type") == "array") else { return };
     let keyword = match item.text("type") {
         "object" => MAP_TYPE,
@@ -145,7 +144,7 @@ fn check_set(node: &Node<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// The keys of a list of type `map` must be distinct scalars that every item has.
-fn check_keys(node: &Node<'_>, causes: &mut Vec<Cause>) {
+fn check_keys(node: &Node<'_>, causes: &mut Causes) {
     let keys = list(&node.schema[LIST_KEYS]);
     if keys.is_empty() {
         causes.push(required(node.at(LIST_KEYS), &format!("must not be empty if {LIST_TYPE} is map")));
@@ -184,7 +183,7 @@ fn check_keys(node: &Node<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// Validates the parts of CEL rules that need no compiler.
-fn check_rule_fields(node: &Node<'_>, causes: &mut Vec<Cause>) {
+fn check_rule_fields(node: &Node<'_>, causes: &mut Causes) {
     let shape = LazyLock::new(|| Structural::parse(node.schema));
     for (i, rule) in items(&node.schema[RULES]).enumerate() {
         let at = |field: &str| node.at(&format!("{RULES}[{i}].{field}"));

@@ -1,13 +1,12 @@
 //! Rejects duplicate items in lists of type `set` and `map`.
 
 use super::{ListType, Structural};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::duplicate;
+use kubus_schema::causes::{Causes, duplicate, short_path};
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 
 /// Validates every list in the value at `path`.
-pub fn check_lists(schema: &Structural, path: &str, value: &Value, causes: &mut Vec<Cause>) {
+pub fn check_lists(schema: &Structural, path: &str, value: &Value, causes: &mut Causes) {
     match value {
         Value::Object(map) => {
             for (name, inner) in map {
@@ -17,7 +16,7 @@ pub fn check_lists(schema: &Structural, path: &str, value: &Value, causes: &mut 
                 } else {
                     format!("{path}[{name}]")
                 };
-                check_lists(shape, &step, inner, causes);
+                check_lists(shape, &short_path(step), inner, causes);
             }
         }
         Value::Array(items) => {
@@ -32,7 +31,7 @@ pub fn check_lists(schema: &Structural, path: &str, value: &Value, causes: &mut 
     }
 }
 
-fn check_list(list: &ListType, shape: Option<&Structural>, path: &str, items: &[Value], causes: &mut Vec<Cause>) {
+fn check_list(list: &ListType, shape: Option<&Structural>, path: &str, items: &[Value], causes: &mut Causes) {
     let mut seen = HashSet::new();
     for (i, item) in items.iter().enumerate() {
         let identity = match list {

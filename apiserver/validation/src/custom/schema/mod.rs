@@ -28,6 +28,7 @@ pub use prune::prune;
 pub use values::check_values;
 
 pub use constraints::Constraints;
+pub(crate) use defaults::measure_defaults;
 pub(crate) use document::{Stages, schema_errors, schema_warnings};
 pub(crate) use embedded::{coerce_embedded, coerce_metadata};
 pub(crate) use field_path::resolve_field_path;

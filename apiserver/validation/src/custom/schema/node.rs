@@ -2,7 +2,7 @@
 
 use kubus_proto::internal::json::{entries, items, text};
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{invalid, required, short_path};
 use serde_json::Value;
 
 pub(super) const EMBEDDED: &str = "x-kubernetes-embedded-resource";
@@ -60,7 +60,7 @@ impl<'a> Node<'a> {
     }
 
     pub fn property_path(&self, name: &str) -> String {
-        format!("{}.properties[{name}]", self.path)
+        short_path(format!("{}.properties[{name}]", self.path))
     }
 
     pub fn property(&self, name: &str) -> Option<Self> {

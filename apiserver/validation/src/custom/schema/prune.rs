@@ -2,9 +2,11 @@
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#field-pruning>
 
 use super::{Additional, OBJECT_FIELDS, Structural};
+use kubus_proto::status::CAUSES_LIMIT;
+use kubus_schema::causes::short_path;
 use serde_json::Value;
 
-/// Prunes a whole object and returns the paths of the removed fields.
+/// Prunes a whole object and returns the paths of the removed fields, up to one more than a response lists.
 pub fn prune(schema: &Structural, object: &mut Value) -> Vec<String> {
     let mut gone = Vec::new();
     walk(schema, object, Position::Root, String::new(), &mut gone);
@@ -46,7 +48,7 @@ enum Position {
 }
 
 fn child(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+    short_path(if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") })
 }
 
 fn walk(schema: &Structural, value: &mut Value, position: Position, path: String, gone: &mut Vec<String>) {
@@ -65,7 +67,9 @@ fn walk(schema: &Structural, value: &mut Value, position: Position, path: String
                 (None, Some(Additional::Any)) => {}
                 (None, None) if preserves => {}
                 (None, None) => {
-                    gone.push(child(&path, name));
+                    if gone.len() <= CAUSES_LIMIT {
+                        gone.push(child(&path, name));
+                    }
                     return false;
                 }
             }

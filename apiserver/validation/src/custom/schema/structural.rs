@@ -3,8 +3,7 @@
 
 use super::Structural;
 use super::node::{EMBEDDED, INT_OR_STRING, LIST_KEYS, LIST_TYPE, MAP_TYPE, Node, PRESERVE, RULES};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, required};
 use serde_json::json;
 use std::collections::HashMap;
 
@@ -25,7 +24,7 @@ const STRUCTURE: [(&str, &str); 13] = [
     (RULES, "empty"),
 ];
 
-pub(super) fn check(root: &Node<'_>, causes: &mut Vec<Cause>) {
+pub(super) fn check(root: &Node<'_>, causes: &mut Causes) {
     walk(root, "at the root", causes);
     check_patterns(root, causes);
     if !matches!(root.text("type"), "" | "object") {
@@ -45,7 +44,7 @@ pub(super) fn check(root: &Node<'_>, causes: &mut Vec<Cause>) {
 }
 
 /// `position` completes the error for a missing type.
-fn walk(node: &Node<'_>, position: &str, causes: &mut Vec<Cause>) {
+fn walk(node: &Node<'_>, position: &str, causes: &mut Causes) {
     if node.flag(EMBEDDED) {
         check_embedded(node, causes);
     } else if node.text("type").is_empty() && !node.flag(INT_OR_STRING) && !node.flag(PRESERVE) {
@@ -77,7 +76,7 @@ fn walk(node: &Node<'_>, position: &str, causes: &mut Vec<Cause>) {
     }
 }
 
-fn check_embedded(node: &Node<'_>, causes: &mut Vec<Cause>) {
+fn check_embedded(node: &Node<'_>, causes: &mut Causes) {
     causes.extend(node.must_be("type", "object", &format!("{EMBEDDED} is true")));
     if node.has("additionalProperties") {
         causes.push(forbidden(node.at("additionalProperties"), format!("must not be used if {EMBEDDED} is set")));
@@ -88,7 +87,7 @@ fn check_embedded(node: &Node<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn check_patterns(root: &Node<'_>, causes: &mut Vec<Cause>) {
+fn check_patterns(root: &Node<'_>, causes: &mut Causes) {
     // A large CRD repeats a few patterns hundreds of times.
     let mut problems = HashMap::new();
     for node in root.with_descendants() {
@@ -112,7 +111,7 @@ fn int_or_string_clauses(node: &Node<'_>) -> Vec<String> {
 }
 
 /// Validates a schema inside a logical junctor.
-fn check_clause(clause: &Node<'_>, exempt: &[String], causes: &mut Vec<Cause>) {
+fn check_clause(clause: &Node<'_>, exempt: &[String], causes: &mut Causes) {
     if exempt.contains(&clause.path) {
         return;
     }
@@ -131,7 +130,7 @@ fn check_clause(clause: &Node<'_>, exempt: &[String], causes: &mut Vec<Cause>) {
 }
 
 /// Every field and item that `clause` constrains must be declared in `structure`.
-fn check_declared(clause: &Node<'_>, structure: &Node<'_>, causes: &mut Vec<Cause>) {
+fn check_declared(clause: &Node<'_>, structure: &Node<'_>, causes: &mut Causes) {
     let fields =
         clause.properties().map(|(name, field)| (field, structure.property(name), structure.property_path(name)));
     let items = clause.child("items").map(|items| (items, structure.child("items"), structure.at("items")));

@@ -2,6 +2,7 @@
 
 use super::*;
 use kubus_proto::status::Cause;
+use kubus_schema::causes::Causes;
 use serde_json::json;
 
 fn said(causes: &[Cause]) -> Vec<String> {
@@ -11,7 +12,7 @@ fn said(causes: &[Cause]) -> Vec<String> {
 /// The errors for `value` in a field `v` with the schema `shape`.
 fn check(shape: &Value, value: &Value) -> Vec<String> {
     let schema = Structural::parse(&json!({"type": "object", "properties": {"v": shape}}));
-    let mut causes = Vec::new();
+    let mut causes = Causes::default();
     check_values(&schema, "", &json!({"v": value}), &mut causes);
     check_lists(&schema, "", &json!({"v": value}), &mut causes);
     said(&causes)
@@ -270,7 +271,7 @@ fn unusual_field_schemas_are_accepted_and_enforced() {
         let root = json!({"type": "object", "properties": {"field": field}});
         assert_eq!(check_schema("s", &root).causes, Vec::new(), "{field}");
         for (value, is_valid) in [(valid, true), (invalid, false)] {
-            let mut causes = Vec::new();
+            let mut causes = Causes::default();
             check_values(&Structural::parse(&field), "field", &value, &mut causes);
             assert_eq!(causes.is_empty(), is_valid, "{field}: {value}");
         }
@@ -280,7 +281,7 @@ fn unusual_field_schemas_are_accepted_and_enforced() {
 #[test]
 fn embedded_resources_are_validated() {
     let check = |template: Value| {
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         check_embedded(&schema(), "", &json!({"spec": {"template": template}}), &mut causes);
         said(&causes)
     };

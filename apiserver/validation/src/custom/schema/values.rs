@@ -3,14 +3,12 @@
 
 use super::{Additional, Constraints, Structural, Type, formats, is_unchanged, old_items};
 use kubus_proto::status::Cause;
+use kubus_schema::causes::{Causes, short_path};
 use serde_json::Value;
 use std::collections::HashSet;
 
-/// Maximum number of field errors per object.
-const CAUSES_LIMIT: usize = 256;
-
 /// Validates the value at `path`, which is empty for the root.
-pub fn check_values(schema: &Structural, path: &str, value: &Value, causes: &mut Vec<Cause>) {
+pub fn check_values(schema: &Structural, path: &str, value: &Value, causes: &mut Causes) {
     check_changed_values(schema, path, value, None, causes);
 }
 
@@ -20,7 +18,7 @@ pub(crate) fn check_changed_values(
     path: &str,
     value: &Value,
     old: Option<&Value>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     let start = causes.len();
     check(View::Shape(schema), path, value, None, causes);
@@ -29,7 +27,6 @@ pub(crate) fn check_changed_values(
         causes.truncate(start);
         check(View::Shape(schema), path, value, old, causes);
     }
-    causes.truncate(CAUSES_LIMIT);
 }
 
 /// A structural schema, or one nested in a logical junctor.
@@ -100,7 +97,7 @@ fn place(path: &str) -> String {
 }
 
 fn child(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+    short_path(if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") })
 }
 
 /// What JSON calls the type of a value.
@@ -132,7 +129,7 @@ fn fits(kind: Type, value: &Value) -> bool {
 }
 
 /// Validates a value recursively, unless it equals `old`.
-fn check(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Vec<Cause>) {
+fn check(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Causes) {
     let start = causes.len();
     check_node(view, path, value, old, causes);
     if causes.len() > start && matches!(view, View::Shape(shape) if is_unchanged(shape, value, old)) {
@@ -140,8 +137,8 @@ fn check(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes:
     }
 }
 
-fn check_node(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Vec<Cause>) {
-    if value.is_null() && view.nullable() || causes.len() >= CAUSES_LIMIT {
+fn check_node(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Causes) {
+    if value.is_null() && view.nullable() || causes.is_full() {
         return;
     }
     let wanted = match (view.kind(), view.int_or_string()) {
@@ -180,7 +177,7 @@ fn same(a: &Value, b: &Value) -> bool {
     a == b || matches!((a.as_f64(), b.as_f64()), (Some(a), Some(b)) if a == b)
 }
 
-fn check_text(rules: &Constraints, path: &str, text: &str, causes: &mut Vec<Cause>) {
+fn check_text(rules: &Constraints, path: &str, text: &str, causes: &mut Causes) {
     let value = || Value::String(text.to_owned());
     let length = || text.chars().count() as u64;
     if let Some(limit) = rules.max_length.filter(|limit| length() > *limit) {
@@ -214,7 +211,7 @@ fn is_multiple(number: f64, factor: f64) -> bool {
     times.fract() == 0.0 || factor.fract() != 0.0 && (times - times.round()).abs() <= times.abs() * RELATIVE_ERROR
 }
 
-fn check_number(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec<Cause>) {
+fn check_number(rules: &Constraints, path: &str, value: &Value, causes: &mut Causes) {
     let Some(number) = value.as_f64() else { return };
     let bounds = [
         (rules.maximum, rules.exclusive_maximum, number > rules.maximum.unwrap_or(number), "less than"),
@@ -241,7 +238,7 @@ fn check_number(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec
     }
 }
 
-fn check_list(view: View<'_>, path: &str, items: &[Value], old: Option<&Value>, causes: &mut Vec<Cause>) {
+fn check_list(view: View<'_>, path: &str, items: &[Value], old: Option<&Value>, causes: &mut Causes) {
     let rules = view.constraints();
     let count = items.len() as u64;
     if let Some(inner) = view.items() {
@@ -267,7 +264,7 @@ fn check_list(view: View<'_>, path: &str, items: &[Value], old: Option<&Value>, 
     }
 }
 
-fn check_map(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Vec<Cause>) {
+fn check_map(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Causes) {
     let Some(map) = value.as_object() else { return };
     let rules = view.constraints();
     let count = map.len() as u64;
@@ -288,11 +285,11 @@ fn check_map(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, cau
 }
 
 /// Validates the logical junctors. Kubernetes reports their errors without a field.
-fn junctions(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec<Cause>) {
+fn junctions(rules: &Constraints, path: &str, value: &Value, causes: &mut Causes) {
     let holds = |nested: &Constraints| {
-        let mut own = Vec::new();
+        let mut own = Causes::default();
         check(View::Nested(nested), path, value, None, &mut own);
-        own
+        Vec::from(own)
     };
     let mut report =
         |text: &str| causes.push(cause("FieldValueInvalid", "<nil>", format!("Invalid value: \"\": {path:?} {text}")));

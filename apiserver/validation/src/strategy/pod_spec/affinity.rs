@@ -8,14 +8,13 @@ use k8s_openapi::api::core::v1::{
     Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm,
     WeightedPodAffinityTerm,
 };
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, required};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
 /// `affinity` of a pod.
-pub fn validate_affinity(affinity: &Affinity, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_affinity(affinity: &Affinity, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(node) = &affinity.node_affinity {
         validate_node_affinity(node, &path.field("nodeAffinity"), causes);
     }
@@ -44,13 +43,13 @@ pub fn validate_affinity(affinity: &Affinity, path: &FieldPath<'_>, causes: &mut
     }
 }
 
-fn validate_weight(weight: i32, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_weight(weight: i32, path: &FieldPath<'_>, causes: &mut Causes) {
     if !(1..=100).contains(&weight) {
         causes.push(invalid(path.field("weight"), weight, "must be in the range 1-100"));
     }
 }
 
-fn validate_node_affinity(affinity: &NodeAffinity, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_node_affinity(affinity: &NodeAffinity, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(selector) = &affinity.required_during_scheduling_ignored_during_execution {
         validate_node_selector(selector, &path.field(REQUIRED), causes);
     }
@@ -64,7 +63,7 @@ fn validate_node_affinity(affinity: &NodeAffinity, path: &FieldPath<'_>, causes:
 }
 
 /// Validates a node selector.
-pub fn validate_node_selector(selector: &NodeSelector, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_node_selector(selector: &NodeSelector, path: &FieldPath<'_>, causes: &mut Causes) {
     let path = path.field("nodeSelectorTerms");
     if selector.node_selector_terms.is_empty() {
         causes.push(required(path, "must have at least one node selector term"));
@@ -74,7 +73,7 @@ pub fn validate_node_selector(selector: &NodeSelector, path: &FieldPath<'_>, cau
     }
 }
 
-fn validate_node_term(term: &NodeSelectorTerm, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_node_term(term: &NodeSelectorTerm, path: &FieldPath<'_>, causes: &mut Causes) {
     for (i, requirement) in term.match_expressions.iter().flatten().enumerate() {
         validate_expression(requirement, &path.field("matchExpressions").index(i), causes);
     }
@@ -96,7 +95,7 @@ fn validate_node_term(term: &NodeSelectorTerm, path: &FieldPath<'_>, causes: &mu
     }
 }
 
-fn validate_expression(requirement: &NodeSelectorRequirement, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_expression(requirement: &NodeSelectorRequirement, path: &FieldPath<'_>, causes: &mut Causes) {
     let values = requirement.values.as_deref().unwrap_or_default();
     match requirement.operator.as_str() {
         "In" | "NotIn" if values.is_empty() => {
@@ -120,12 +119,12 @@ fn validate_expression(requirement: &NodeSelectorRequirement, path: &FieldPath<'
     }
 }
 
-fn validate_weighted_term(weighted: &WeightedPodAffinityTerm, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_weighted_term(weighted: &WeightedPodAffinityTerm, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_weight(weighted.weight, path, causes);
     validate_pod_term(&weighted.pod_affinity_term, &path.field("podAffinityTerm"), causes);
 }
 
-fn validate_pod_term(term: &PodAffinityTerm, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_pod_term(term: &PodAffinityTerm, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(selector) = &term.label_selector {
         validate_label_selector(selector, &path.field("labelSelector"), causes);
     }

@@ -4,8 +4,7 @@
 
 use kubus_proto::internal::json::items;
 use kubus_proto::pod_resources::{PodResources, amounts};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported};
+use kubus_schema::causes::{Causes, invalid, not_supported};
 use serde_json::{Value, json};
 
 /// Stores the requests that pod-level limits imply, so that a resize of the limits leaves them as they are.
@@ -21,7 +20,7 @@ pub fn default_pod_requests(spec: &mut Value) {
 }
 
 /// The containers must fit into the pod-level requests and limits.
-pub fn validate_pod_budget(spec: &Value, causes: &mut Vec<Cause>) {
+pub fn validate_pod_budget(spec: &Value, causes: &mut Causes) {
     let Some(resources) = spec.get("resources") else { return };
     let requests = amounts(&resources["requests"]);
     let limits = amounts(&resources["limits"]);

@@ -9,8 +9,7 @@ use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, PodSpec};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::pod::is_sidecar;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, invalid, not_found, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, not_found, required};
 use std::collections::BTreeSet;
 
 /// The pod-level context for validating a container.
@@ -29,7 +28,7 @@ const PULL_POLICIES: &[&str] = &["Always", "IfNotPresent", "Never"];
 const MESSAGE_POLICIES: &[&str] = &["FallbackToLogsOnError", "File"];
 
 /// App containers.
-pub fn validate_containers(all: &[Container], scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_containers(all: &[Container], scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     if all.is_empty() {
         causes.push(required(path, ""));
     }
@@ -47,7 +46,7 @@ pub fn validate_containers(all: &[Container], scope: &Scope<'_>, path: &FieldPat
 }
 
 /// Lifecycle and probes.
-fn validate_hooks(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_hooks(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(lifecycle) = &container.lifecycle {
         probes::validate_lifecycle(lifecycle, scope.grace_seconds, scope.os, &path.field("lifecycle"), causes);
     }
@@ -63,7 +62,7 @@ fn validate_hooks(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_>
 }
 
 /// Init containers; those with `restartPolicy: Always` are sidecars and may have what app containers have.
-pub fn validate_init_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_init_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     let mut names: BTreeSet<&str> = spec.containers.iter().map(|c| c.name.as_str()).collect_by_insert();
     for (i, container) in spec.init_containers.iter().flatten().enumerate() {
         let path = path.index(i);
@@ -93,9 +92,10 @@ pub fn validate_init_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldP
 }
 
 /// Ephemeral containers: no ports, probes, lifecycle or resources, and a target that is there.
-pub fn validate_ephemeral_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_ephemeral_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     let others = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let mut names: BTreeSet<&str> = others.map(|c| c.name.as_str()).collect_by_insert();
+    let targets: BTreeSet<&str> = spec.containers.iter().map(|c| c.name.as_str()).collect_by_insert();
     for (i, ephemeral) in spec.ephemeral_containers.iter().flatten().enumerate() {
         let path = path.index(i);
         validate_common(&as_container(ephemeral), scope, &path, causes);
@@ -103,7 +103,7 @@ pub fn validate_ephemeral_containers(spec: &PodSpec, scope: &Scope<'_>, path: &F
             causes.push(duplicate(path.field("name"), ephemeral.name.as_str()));
         }
         if let Some(target) = ephemeral.target_container_name.as_deref().filter(|target| !target.is_empty())
-            && !spec.containers.iter().any(|c| c.name == target)
+            && !targets.contains(target)
         {
             causes.push(not_found(path.field("targetContainerName"), target));
         }
@@ -139,7 +139,7 @@ fn as_container(ephemeral: &EphemeralContainer) -> Container {
 }
 
 /// The checks shared by all container types.
-fn validate_common(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_common(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     match container.name.as_str() {
         "" => causes.push(required(path.field("name"), "")),
         name => problems(&path.field("name"), name, dns_label(name), causes),
@@ -171,7 +171,7 @@ fn validate_common(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_
 }
 
 /// Image checks that apply to pods but not to templates.
-pub fn validate_images_of_pod(all: &[Container], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_images_of_pod(all: &[Container], path: &FieldPath<'_>, causes: &mut Causes) {
     for (i, container) in all.iter().enumerate() {
         let image = container.image.as_deref().unwrap_or_default();
         if image.trim() != image {

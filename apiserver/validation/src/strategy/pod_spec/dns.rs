@@ -5,8 +5,7 @@ use super::{problems, text};
 use crate::strategy::names::{dns_subdomain, ip_address};
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::PodSpec;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, required, too_long};
+use kubus_schema::causes::{Causes, forbidden, invalid, required, too_long};
 use serde_json::json;
 
 /// Every DNS policy.
@@ -18,7 +17,7 @@ const SEARCHES_LIMIT_BYTES: usize = 2048;
 const HOSTNAME_LIMIT_BYTES: usize = 64;
 
 /// `dnsConfig`, and that there is one where the policy is None.
-pub fn validate_dns_config(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_dns_config(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let none = spec.dns_policy.as_deref() == Some("None");
     let Some(config) = &spec.dns_config else {
         if none {
@@ -67,7 +66,7 @@ pub fn validate_dns_config(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Ve
 }
 
 /// `hostAliases`.
-pub fn validate_host_aliases(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_host_aliases(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     for (i, alias) in spec.host_aliases.iter().flatten().enumerate() {
         let path = path.index(i);
         problems(&path.field("ip"), &alias.ip, ip_address(&alias.ip), causes);
@@ -78,7 +77,7 @@ pub fn validate_host_aliases(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut 
 }
 
 /// `hostnameOverride`.
-pub fn validate_hostname_override(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_hostname_override(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let Some(name) = &spec.hostname_override else { return };
     for (field, value) in [("setHostnameAsFQDN", spec.set_hostname_as_fqdn), ("hostNetwork", spec.host_network)] {
         if value == Some(true) {

@@ -5,11 +5,10 @@ use super::{mounts, problems, references, text};
 use crate::strategy::names::environment_name;
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, FileKeySelector};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_found, required};
+use kubus_schema::causes::{Causes, invalid, not_found, required};
 
 /// `env` of a container.
-pub fn validate_env(env: &[EnvVar], volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_env(env: &[EnvVar], volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     for (i, variable) in env.iter().enumerate() {
         let path = path.index(i);
         match variable.name.as_str() {
@@ -20,7 +19,7 @@ pub fn validate_env(env: &[EnvVar], volumes: &Volumes<'_>, path: &FieldPath<'_>,
     }
 }
 
-fn validate_value_from(variable: &EnvVar, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_value_from(variable: &EnvVar, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     let Some(source) = &variable.value_from else { return };
     let mut count = 0;
     if let Some(field) = &source.field_ref {
@@ -54,7 +53,7 @@ fn validate_value_from(variable: &EnvVar, volumes: &Volumes<'_>, path: &FieldPat
     }
 }
 
-fn validate_file_key(file: &FileKeySelector, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_file_key(file: &FileKeySelector, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     for (field, value) in [("key", &file.key), ("volumeName", &file.volume_name), ("path", &file.path)] {
         if value.is_empty() {
             causes.push(required(path.field(field), ""));
@@ -75,7 +74,7 @@ fn validate_file_key(file: &FileKeySelector, volumes: &Volumes<'_>, path: &Field
 }
 
 /// `envFrom` of a container.
-pub fn validate_env_from(all: &[EnvFromSource], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_env_from(all: &[EnvFromSource], path: &FieldPath<'_>, causes: &mut Causes) {
     for (i, source) in all.iter().enumerate() {
         let item = path.index(i);
         if !text(&source.prefix).is_empty() {

@@ -35,8 +35,8 @@ use super::names::{dns_label, dns_subdomain, range};
 use super::path::FieldPath;
 use containers::Scope;
 use k8s_openapi::api::core::v1::PodSpec;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported, required};
+use kubus_schema::causes::{Causes, invalid, not_supported, required};
+use std::collections::HashSet;
 
 const RESTART_POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
 /// Allowed values of `preemptionPolicy`.
@@ -48,12 +48,12 @@ pub fn text(value: &Option<String>) -> &str {
 }
 
 /// Adds an `Invalid value` error for each of `problems`.
-pub fn problems(path: &FieldPath<'_>, value: &str, problems: Vec<String>, causes: &mut Vec<Cause>) {
+pub fn problems(path: &FieldPath<'_>, value: &str, problems: Vec<String>, causes: &mut Causes) {
     causes.extend(problems.iter().map(|problem| invalid(path, value, problem)));
 }
 
 /// A number that must not be below zero.
-fn not_negative(path: &FieldPath<'_>, value: impl Into<i64>, causes: &mut Vec<Cause>) {
+fn not_negative(path: &FieldPath<'_>, value: impl Into<i64>, causes: &mut Causes) {
     let value = value.into();
     if value < 0 {
         causes.push(invalid(path, value, "must be greater than or equal to 0"));
@@ -61,14 +61,14 @@ fn not_negative(path: &FieldPath<'_>, value: impl Into<i64>, causes: &mut Vec<Ca
 }
 
 /// Validates an optional enum.
-pub fn one_of(path: &FieldPath<'_>, value: &Option<String>, supported: &[&str], causes: &mut Vec<Cause>) {
+pub fn one_of(path: &FieldPath<'_>, value: &Option<String>, supported: &[&str], causes: &mut Causes) {
     if let Some(value) = value.as_deref().filter(|value| !supported.contains(value)) {
         causes.push(not_supported(path, value, supported));
     }
 }
 
 /// Validates a required enum.
-pub fn required_one_of(path: &FieldPath<'_>, value: &Option<String>, supported: &[&str], causes: &mut Vec<Cause>) {
+pub fn required_one_of(path: &FieldPath<'_>, value: &Option<String>, supported: &[&str], causes: &mut Causes) {
     match text(value) {
         "" => causes.push(required(path, "")),
         value if !supported.contains(&value) => causes.push(not_supported(path, value, supported)),
@@ -77,7 +77,7 @@ pub fn required_one_of(path: &FieldPath<'_>, value: &Option<String>, supported: 
 }
 
 /// Checks a pod's or a template's spec after defaulting, in Kubernetes' order.
-pub fn validate_pod_spec(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_pod_spec(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     if spec.termination_grace_period_seconds.is_none() {
         causes.push(required(path.field("terminationGracePeriodSeconds"), ""));
     }
@@ -112,10 +112,11 @@ pub fn validate_pod_spec(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<
             causes,
         );
     }
+    let mut gate_names = HashSet::new();
     for (i, gate) in spec.scheduling_gates.iter().flatten().enumerate() {
         let gates = path.field("schedulingGates");
         validate_label_name(&gate.name, &gates.index(i).field("name"), causes);
-        if spec.scheduling_gates.iter().flatten().take(i).any(|other| other.name == gate.name) {
+        if !gate_names.insert(&gate.name) {
             causes.push(kubus_schema::causes::duplicate(gates.index(i), gate.name.as_str()));
         }
     }
@@ -132,7 +133,7 @@ pub fn validate_pod_spec(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<
     validate_priority(spec, path, causes);
 }
 
-fn validate_names(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_names(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     type Rule = fn(&str) -> Vec<String>;
     let before: [(&str, &Option<String>, Rule); 2] = [
         ("serviceAccountName", &spec.service_account_name, dns_subdomain),
@@ -140,7 +141,7 @@ fn validate_names(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>)
     ];
     let after: [(&str, &Option<String>, Rule); 2] =
         [("hostname", &spec.hostname, dns_label), ("subdomain", &spec.subdomain, dns_label)];
-    let check = |(field, value, rule): (&str, &Option<String>, Rule), causes: &mut Vec<Cause>| {
+    let check = |(field, value, rule): (&str, &Option<String>, Rule), causes: &mut Causes| {
         if !text(value).is_empty() {
             problems(&path.field(field), text(value), rule(text(value)), causes);
         }
@@ -153,13 +154,14 @@ fn validate_names(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>)
 }
 
 /// Validates `resourceClaims`: each has a unique name and refers to either a claim or a template.
-fn validate_resource_claims(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_resource_claims(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
+    let mut names = HashSet::new();
     for (i, claim) in spec.resource_claims.iter().flatten().enumerate() {
         let path = path.index(i);
-        let earlier = spec.resource_claims.iter().flatten().take(i);
+        let is_new = names.insert(&claim.name);
         match claim.name.as_str() {
             "" => causes.push(required(path.field("name"), "")),
-            name if earlier.clone().any(|other| other.name == name) => {
+            name if !is_new => {
                 causes.push(kubus_schema::causes::duplicate(path.field("name"), name));
             }
             name => problems(&path.field("name"), name, dns_label(name), causes),
@@ -184,7 +186,7 @@ fn validate_resource_claims(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut V
     }
 }
 
-fn validate_priority(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_priority(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     for (field, value) in
         [("priorityClassName", &spec.priority_class_name), ("runtimeClassName", &spec.runtime_class_name)]
     {

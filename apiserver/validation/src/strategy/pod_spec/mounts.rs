@@ -4,13 +4,14 @@ use super::text;
 use super::volumes::Volumes;
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::Container;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_found, not_supported, required};
-use std::collections::BTreeSet;
+use kubus_schema::causes::{Causes, forbidden, invalid, not_found, not_supported, required};
+use std::collections::{BTreeSet, HashSet};
 
 /// `volumeMounts` of a container.
-pub fn validate_mounts(container: &Container, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_mounts(container: &Container, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     let devices = container.volume_devices.as_deref().unwrap_or_default();
+    let device_names: HashSet<&str> = devices.iter().map(|device| device.name.as_str()).collect();
+    let device_paths: HashSet<&str> = devices.iter().map(|device| device.device_path.as_str()).collect();
     let mut places = BTreeSet::new();
     for (i, mount) in container.volume_mounts.iter().flatten().enumerate() {
         let path = path.index(i);
@@ -26,11 +27,11 @@ pub fn validate_mounts(container: &Container, volumes: &Volumes<'_>, path: &Fiel
         if !places.insert(mount.mount_path.as_str()) {
             causes.push(invalid(path.field("mountPath"), mount.mount_path.as_str(), "must be unique"));
         }
-        if devices.iter().any(|d| d.name == mount.name) {
+        if device_names.contains(mount.name.as_str()) {
             let detail = "must not already exist in volumeDevices";
             causes.push(invalid(path.field("name"), mount.name.as_str(), detail));
         }
-        if devices.iter().any(|d| d.device_path == mount.mount_path) {
+        if device_paths.contains(mount.mount_path.as_str()) {
             let detail = "must not already exist as a path in volumeDevices";
             causes.push(invalid(path.field("mountPath"), mount.mount_path.as_str(), detail));
         }
@@ -54,7 +55,7 @@ pub fn validate_mounts(container: &Container, volumes: &Volumes<'_>, path: &Fiel
     }
 }
 
-fn validate_propagation(mode: &Option<String>, privileged: bool, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_propagation(mode: &Option<String>, privileged: bool, path: &FieldPath<'_>, causes: &mut Causes) {
     match mode.as_deref() {
         None | Some("HostToContainer" | "None") => {}
         Some("Bidirectional") if privileged => {}
@@ -66,7 +67,7 @@ fn validate_propagation(mode: &Option<String>, privileged: bool, path: &FieldPat
 }
 
 /// Requires a relative path without `..`.
-pub fn validate_descending(target: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_descending(target: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     if target.starts_with('/') {
         causes.push(invalid(path, target, "must be a relative path"));
     }
@@ -74,15 +75,17 @@ pub fn validate_descending(target: &str, path: &FieldPath<'_>, causes: &mut Vec<
 }
 
 /// Requires a path without `..`.
-pub fn validate_no_backsteps(target: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_no_backsteps(target: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     if target.split('/').any(|part| part == "..") {
         causes.push(invalid(path, target, "must not contain '..'"));
     }
 }
 
 /// `volumeDevices` of a container.
-pub fn validate_devices(container: &Container, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_devices(container: &Container, volumes: &Volumes<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     let mounts = container.volume_mounts.as_deref().unwrap_or_default();
+    let mount_names: HashSet<&str> = mounts.iter().map(|mount| mount.name.as_str()).collect();
+    let mount_paths: HashSet<&str> = mounts.iter().map(|mount| mount.mount_path.as_str()).collect();
     let (mut names, mut places) = (BTreeSet::new(), BTreeSet::new());
     for (i, device) in container.volume_devices.iter().flatten().enumerate() {
         let path = path.index(i);
@@ -109,10 +112,10 @@ pub fn validate_devices(container: &Container, volumes: &Volumes<'_>, path: &Fie
         if !places.insert(place) {
             causes.push(invalid(path.field("devicePath"), place, "must be unique"));
         }
-        if mounts.iter().any(|m| m.name == name) {
+        if mount_names.contains(name) {
             causes.push(invalid(path.field("name"), name, "must not already exist in volumeMounts"));
         }
-        if mounts.iter().any(|m| m.mount_path == place) {
+        if mount_paths.contains(place) {
             let detail = "must not already exist as a path in volumeMounts";
             causes.push(invalid(path.field("devicePath"), place, detail));
         }

@@ -4,15 +4,14 @@ use super::{problems, required_one_of, text};
 use crate::strategy::names::{ip_address, port_name, port_number};
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{Container, ContainerPort, PodSpec};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, invalid, required};
+use kubus_schema::causes::{Causes, duplicate, invalid, required};
 use std::collections::BTreeSet;
 
 /// Protocols of ports.
 pub const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 
 /// Ports of one container.
-pub fn validate_ports(ports: &[ContainerPort], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_ports(ports: &[ContainerPort], path: &FieldPath<'_>, causes: &mut Causes) {
     let mut names = BTreeSet::new();
     for (i, port) in ports.iter().enumerate() {
         let path = path.index(i);
@@ -24,7 +23,7 @@ pub fn validate_ports(ports: &[ContainerPort], path: &FieldPath<'_>, causes: &mu
             }
             problems(&path.field("name"), name, errors, causes);
         }
-        let number = |field: &str, value: i32, causes: &mut Vec<Cause>| {
+        let number = |field: &str, value: i32, causes: &mut Causes| {
             let errors = port_number(value.into());
             causes.extend(errors.iter().map(|problem| invalid(path.field(field), value, problem)));
         };
@@ -43,7 +42,7 @@ pub fn validate_ports(ports: &[ContainerPort], path: &FieldPath<'_>, causes: &mu
 }
 
 /// No two of these containers may take the same host port.
-pub fn validate_host_ports(containers: &[Container], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_host_ports(containers: &[Container], path: &FieldPath<'_>, causes: &mut Causes) {
     let mut taken = BTreeSet::new();
     for (i, container) in containers.iter().enumerate() {
         for (j, port) in container.ports.iter().flatten().enumerate() {
@@ -57,7 +56,7 @@ pub fn validate_host_ports(containers: &[Container], path: &FieldPath<'_>, cause
 }
 
 /// With `hostNetwork`, `hostPort` must equal `containerPort`.
-pub fn validate_host_network(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_host_network(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     if spec.host_network != Some(true) {
         return;
     }

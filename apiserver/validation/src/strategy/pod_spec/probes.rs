@@ -8,8 +8,7 @@ use k8s_openapi::api::core::v1::{
     ExecAction, GRPCAction, HTTPGetAction, Lifecycle, LifecycleHandler, Probe, SleepAction, TCPSocketAction,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, required};
 
 /// What a probe is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,10 +32,10 @@ struct Handler<'a> {
 }
 
 impl Handler<'_> {
-    fn validate(&self, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+    fn validate(&self, path: &FieldPath<'_>, causes: &mut Causes) {
         let mut count = 0;
         // Validate the first handler and forbid any others.
-        let mut first = |field: &'static str, causes: &mut Vec<Cause>| {
+        let mut first = |field: &'static str, causes: &mut Causes| {
             count += 1;
             if count > 1 {
                 causes.push(forbidden(path.field(field), "may not specify more than 1 handler type"));
@@ -77,7 +76,7 @@ impl Handler<'_> {
     }
 }
 
-fn validate_http(action: &HTTPGetAction, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_http(action: &HTTPGetAction, path: &FieldPath<'_>, causes: &mut Causes) {
     if text(&action.path).is_empty() {
         causes.push(required(path.field("path"), ""));
     }
@@ -89,7 +88,7 @@ fn validate_http(action: &HTTPGetAction, path: &FieldPath<'_>, causes: &mut Vec<
     }
 }
 
-fn validate_port(port: &IntOrString, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_port(port: &IntOrString, path: &FieldPath<'_>, causes: &mut Causes) {
     match port {
         IntOrString::Int(number) => {
             causes.extend(port_number((*number).into()).iter().map(|p| invalid(path, *number, p)));
@@ -99,7 +98,7 @@ fn validate_port(port: &IntOrString, path: &FieldPath<'_>, causes: &mut Vec<Caus
 }
 
 /// One probe.
-pub fn validate_probe(probe: &Probe, kind: Kind, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_probe(probe: &Probe, kind: Kind, path: &FieldPath<'_>, causes: &mut Causes) {
     let handler = Handler {
         exec: probe.exec.as_ref(),
         http_get: probe.http_get.as_ref(),
@@ -138,9 +137,9 @@ pub fn validate_lifecycle(
     grace_seconds: i64,
     os: &str,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
-    let hook = |hook: &Option<LifecycleHandler>, field: &str, causes: &mut Vec<Cause>| {
+    let hook = |hook: &Option<LifecycleHandler>, field: &str, causes: &mut Causes| {
         let Some(hook) = hook else { return };
         let handler = Handler {
             exec: hook.exec.as_ref(),

@@ -7,7 +7,7 @@ use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{ObjectFieldSelector, ResourceFieldSelector};
 use kubus_proto::quantity::Quantity;
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported, required};
+use kubus_schema::causes::{Causes, invalid, not_supported, required};
 
 /// Where a downward API reference is used, which decides the allowed fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ const CPU_DIVISORS: &[&str] = &["1m", "1"];
 const BYTE_DIVISORS: &[&str] = &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
 
 /// A `fieldRef`.
-pub fn validate_field(selector: &ObjectFieldSelector, place: Use, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_field(selector: &ObjectFieldSelector, place: Use, path: &FieldPath<'_>, causes: &mut Causes) {
     if text(&selector.api_version).is_empty() {
         return causes.push(required(path.field("apiVersion"), ""));
     }
@@ -105,7 +105,7 @@ pub fn validate_resource_field(
     selector: &ResourceFieldSelector,
     place: Use,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     if place == Use::Volume && text(&selector.container_name).is_empty() {
         return causes.push(required(path.field("containerName"), ""));
@@ -138,7 +138,7 @@ pub fn validate_resource_field(
 }
 
 /// A `configMapKeyRef` or `secretKeyRef`.
-pub fn validate_key(name: &str, key: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_key(name: &str, key: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_name(name, path, causes);
     if key.is_empty() {
         causes.push(required(path.field("key"), ""));
@@ -148,7 +148,7 @@ pub fn validate_key(name: &str, key: &str, path: &FieldPath<'_>, causes: &mut Ve
 }
 
 /// The `name` of the ConfigMap or Secret that variables come from.
-pub fn validate_name(name: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_name(name: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     match name {
         "" => causes.push(required(path.field("name"), "")),
         name => problems(&path.field("name"), name, dns_subdomain(name), causes),

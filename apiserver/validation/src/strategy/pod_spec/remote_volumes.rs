@@ -11,39 +11,38 @@ use k8s_openapi::api::core::v1::{
     AWSElasticBlockStoreVolumeSource, CSIVolumeSource, CephFSVolumeSource, EphemeralVolumeSource, FCVolumeSource,
     FlockerVolumeSource, GCEPersistentDiskVolumeSource, GitRepoVolumeSource, ISCSIVolumeSource, RBDVolumeSource,
 };
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, required};
 
 /// Maximum partition number or LUN.
 const NUMBER_LIMIT: i32 = 255;
 
-fn validate_number(number: Option<i32>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_number(number: Option<i32>, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(number) = number.filter(|number| !(0..=NUMBER_LIMIT).contains(number)) {
         causes.push(invalid(path, number, range(0, NUMBER_LIMIT.into())));
     }
 }
 
 /// A list of monitors that may not be empty.
-fn validate_monitors(monitors: &[String], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_monitors(monitors: &[String], path: &FieldPath<'_>, causes: &mut Causes) {
     if monitors.is_empty() {
         causes.push(required(path.field("monitors"), ""));
     }
 }
 
 /// `gcePersistentDisk`.
-pub fn gce(source: &GCEPersistentDiskVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn gce(source: &GCEPersistentDiskVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     must_have(path, &[("pdName", &source.pd_name)], causes);
     validate_number(source.partition, &path.field("partition"), causes);
 }
 
 /// `awsElasticBlockStore`.
-pub fn aws(source: &AWSElasticBlockStoreVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn aws(source: &AWSElasticBlockStoreVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     must_have(path, &[("volumeID", &source.volume_id)], causes);
     validate_number(source.partition, &path.field("partition"), causes);
 }
 
 /// `gitRepo`.
-pub fn git_repo(source: &GitRepoVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn git_repo(source: &GitRepoVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     must_have(path, &[("repository", &source.repository)], causes);
     if let Some(directory) = &source.directory {
         super::mounts::validate_descending(directory, &path.field("directory"), causes);
@@ -51,7 +50,7 @@ pub fn git_repo(source: &GitRepoVolumeSource, path: &FieldPath<'_>, causes: &mut
 }
 
 /// `iscsi`.
-pub fn iscsi(source: &ISCSIVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn iscsi(source: &ISCSIVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     must_have(path, &[("targetPortal", &source.target_portal)], causes);
     let name = source.iqn.as_str();
     match name {
@@ -70,18 +69,18 @@ pub fn iscsi(source: &ISCSIVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<
 }
 
 /// `rbd`.
-pub fn rbd(source: &RBDVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn rbd(source: &RBDVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_monitors(&source.monitors, path, causes);
     must_have(path, &[("image", &source.image)], causes);
 }
 
 /// `cephfs`.
-pub fn cephfs(source: &CephFSVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn cephfs(source: &CephFSVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_monitors(&source.monitors, path, causes);
 }
 
 /// `flocker`: a dataset by its name or its uuid.
-pub fn flocker(source: &FlockerVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn flocker(source: &FlockerVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     let (name, uuid) = (super::text(&source.dataset_name), super::text(&source.dataset_uuid));
     match (name.is_empty(), uuid.is_empty()) {
         (true, true) => {
@@ -99,7 +98,7 @@ pub fn flocker(source: &FlockerVolumeSource, path: &FieldPath<'_>, causes: &mut 
 }
 
 /// `fc`: either `targetWWNs` with a `lun`, or `wwids`.
-pub fn fc(source: &FCVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn fc(source: &FCVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     let given = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|list| !list.is_empty());
     let (targets, ids) = (given(&source.target_wwns), given(&source.wwids));
     if !targets && !ids {
@@ -118,7 +117,7 @@ pub fn fc(source: &FCVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>
 }
 
 /// `csi`.
-pub fn csi(source: &CSIVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn csi(source: &CSIVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_driver(&source.driver, &path.field("driver"), causes);
     if source.node_publish_secret_ref.as_ref().is_some_and(|secret| secret.name.is_empty()) {
         causes.push(required(path.field("nodePublishSecretRef").field("name"), ""));
@@ -126,7 +125,7 @@ pub fn csi(source: &CSIVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Caus
 }
 
 /// `ephemeral`: the claim template must be a valid PersistentVolumeClaim.
-pub fn ephemeral(source: &EphemeralVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn ephemeral(source: &EphemeralVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     let path = path.field("volumeClaimTemplate");
     let Some(template) = &source.volume_claim_template else { return causes.push(required(path, "")) };
     if let Some(metadata) = &template.metadata {

@@ -7,8 +7,7 @@ use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, invalid, not_found, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, not_found, required};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Standard container resource names.
@@ -42,7 +41,7 @@ pub fn validate_resources(
     resources: &ResourceRequirements,
     claims: &BTreeSet<&str>,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     let none = Amounts::new();
     let limits = resources.limits.as_ref().unwrap_or(&none);
@@ -86,13 +85,13 @@ pub fn validate_resources(
 }
 
 /// Names and amounts of resources.
-pub fn validate_amounts(amounts: &Amounts, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_amounts(amounts: &Amounts, path: &FieldPath<'_>, causes: &mut Causes) {
     for (name, amount) in amounts {
         validate_amount(name, amount, &path.key(name), causes);
     }
 }
 
-fn validate_amount(name: &str, amount: &resource::Quantity, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_amount(name: &str, amount: &resource::Quantity, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_container_resource(name, path, causes);
     let Ok(amount) = Quantity::parse(&amount.0) else { return };
     if amount.is_negative() {
@@ -104,7 +103,7 @@ fn validate_amount(name: &str, amount: &resource::Quantity, path: &FieldPath<'_>
 }
 
 /// The name of a resource of a container or a pod.
-pub fn validate_container_resource(name: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_container_resource(name: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     let before = causes.len();
     validate_any_resource(name, path, causes);
     if name.contains('/') {
@@ -117,7 +116,7 @@ pub fn validate_container_resource(name: &str, path: &FieldPath<'_>, causes: &mu
 }
 
 /// Validates any resource name.
-pub fn validate_any_resource(name: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_any_resource(name: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     let errors = qualified_name(name);
     causes.extend(errors.iter().map(|problem| invalid(path, name, problem)));
     if errors.is_empty() && !name.contains('/') && !is_of_containers(name) && !OTHER_RESOURCES.contains(&name) {

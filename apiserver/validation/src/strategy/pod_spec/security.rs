@@ -5,23 +5,23 @@ use super::one_of;
 use crate::strategy::names::range;
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{AppArmorProfile, PodSpec, SeccompProfile, SecurityContext, Sysctl};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, not_supported, required};
 use serde_json::json;
+use std::collections::HashSet;
 
 /// Largest user or group id.
 const ID_LIMIT: i64 = u32::MAX as i64;
 const SYSCTL_LIMIT: usize = 253;
 const PROFILE_TYPES: &[&str] = &["Localhost", "RuntimeDefault", "Unconfined"];
 
-fn validate_id(id: Option<i64>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_id(id: Option<i64>, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(id) = id.filter(|id| !(0..=ID_LIMIT).contains(id)) {
         causes.push(invalid(path, id, range(0, ID_LIMIT)));
     }
 }
 
 /// Validates a pod's security context and `shareProcessNamespace`.
-pub fn validate_pod_security(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_pod_security(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     if spec.share_process_namespace == Some(true) && spec.host_pid == Some(true) {
         let detail = "ShareProcessNamespace and HostPID cannot both be enabled";
         causes.push(invalid(path.field("shareProcessNamespace"), true, detail));
@@ -44,7 +44,7 @@ pub fn validate_pod_security(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut 
 }
 
 /// A pod with `hostUsers: false` may not use other host namespaces.
-pub fn validate_host_users(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_host_users(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     if spec.host_users == Some(false) {
         let shared = [("hostNetwork", spec.host_network), ("hostPID", spec.host_pid), ("hostIPC", spec.host_ipc)];
         for (field, _) in shared.into_iter().filter(|(_, shared)| *shared == Some(true)) {
@@ -53,7 +53,7 @@ pub fn validate_host_users(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Ve
     }
 }
 
-fn validate_sysctls(sysctls: &[Sysctl], spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_sysctls(sysctls: &[Sysctl], spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let good = |name: &str| {
         let edge = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
         let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
@@ -62,6 +62,7 @@ fn validate_sysctls(sysctls: &[Sysctl], spec: &PodSpec, path: &FieldPath<'_>, ca
                 .split(['.', '/'])
                 .all(|part| edge(part.as_bytes().first()) && edge(part.as_bytes().last()) && part.bytes().all(inner))
     };
+    let mut names = HashSet::new();
     for (i, sysctl) in sysctls.iter().enumerate() {
         let path = path.index(i);
         let name = sysctl.name.as_str();
@@ -73,7 +74,7 @@ fn validate_sysctls(sysctls: &[Sysctl], spec: &PodSpec, path: &FieldPath<'_>, ca
                  ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$"
             );
             causes.push(invalid(path.field("name"), name, detail));
-        } else if sysctls.iter().take(i).any(|other| other.name == name) {
+        } else if !names.insert(name) {
             causes.push(duplicate(path.field("name"), name));
         }
         let plain = name.replace('/', ".");
@@ -94,7 +95,7 @@ fn validate_profiles(
     seccomp: &Option<SeccompProfile>,
     app_armor: &Option<AppArmorProfile>,
     path: &FieldPath<'_>,
-    causes: &mut Vec<Cause>,
+    causes: &mut Causes,
 ) {
     let seccomp = seccomp.as_ref().map(|p| ("seccompProfile", "seccomp", &p.type_, &p.localhost_profile));
     let app_armor = app_armor.as_ref().map(|p| ("appArmorProfile", "AppArmor", &p.type_, &p.localhost_profile));
@@ -125,7 +126,7 @@ fn validate_profiles(
 }
 
 /// A container's security context.
-pub fn validate_container_security(context: &SecurityContext, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_container_security(context: &SecurityContext, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_id(context.run_as_user, &path.field("runAsUser"), causes);
     validate_id(context.run_as_group, &path.field("runAsGroup"), causes);
     one_of(&path.field("procMount"), &context.proc_mount, &["Default", "Unmasked"], causes);

@@ -5,15 +5,14 @@ use super::{one_of, required_one_of};
 use crate::strategy::labels::{validate_label_name, validate_label_selector};
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::PodSpec;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, invalid, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, required};
 use std::collections::BTreeSet;
 
 const ACTIONS: &[&str] = &["DoNotSchedule", "ScheduleAnyway"];
 const POLICIES: &[&str] = &["Honor", "Ignore"];
 
 /// Every topology spread constraint of a pod.
-pub fn validate_spread(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_spread(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let mut pairs = BTreeSet::new();
     for (i, constraint) in spec.topology_spread_constraints.iter().flatten().enumerate() {
         let path = path.index(i);

@@ -1,6 +1,7 @@
 //! Invalid pod specs and their Kubernetes error messages.
 
 use super::*;
+use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
 
 /// The errors of a pod with this spec, after defaulting.
@@ -8,7 +9,7 @@ fn said(mut spec: Value) -> Vec<String> {
     default_pod_spec(&mut spec);
     default_pod_only(&mut spec);
     let spec: PodSpec = serde_json::from_value(spec).expect("a spec");
-    let mut causes = Vec::new();
+    let mut causes = Causes::default();
     validate_pod_spec(&spec, &FieldPath::root("spec"), &mut causes);
     causes.into_iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect()
 }
@@ -239,7 +240,7 @@ fn only_some_fields_of_a_pod_may_change() {
         ),
     ] {
         let typed = |value: &Value| -> PodSpec { serde_json::from_value(value.clone()).expect("a spec") };
-        let mut causes = Vec::new();
+        let mut causes = Causes::default();
         validate_pod_update(&typed(&new), &typed(&old), &mut causes);
         let said = causes.first().map(|cause| format!("{}: {}", cause.field, cause.message));
         match expected {

@@ -6,14 +6,13 @@ use crate::strategy::labels::validate_label_name;
 use crate::strategy::names::label_value;
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::Toleration;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, not_supported};
+use kubus_schema::causes::{Causes, invalid, not_supported};
 
 /// Effects, in Kubernetes' order.
 const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
 /// Every toleration of a pod.
-pub fn validate_tolerations(tolerations: &[Toleration], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_tolerations(tolerations: &[Toleration], path: &FieldPath<'_>, causes: &mut Causes) {
     for (i, toleration) in tolerations.iter().enumerate() {
         let path = path.index(i);
         let (key, operator) = (text(&toleration.key), text(&toleration.operator));
@@ -50,7 +49,7 @@ pub fn validate_tolerations(tolerations: &[Toleration], path: &FieldPath<'_>, ca
 }
 
 /// The effect of a taint.
-pub fn validate_taint_effect(effect: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_taint_effect(effect: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     if !EFFECTS.contains(&effect) {
         causes.push(not_supported(path, effect, EFFECTS));
     }

@@ -5,9 +5,9 @@ use crate::strategy::names::range;
 use crate::strategy::path::FieldPath;
 use crate::strategy::workload::without_empties;
 use k8s_openapi::api::core::v1::{Container, PodSpec, Toleration};
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid};
+use kubus_schema::causes::{Causes, forbidden, invalid};
 use serde_json::{Value, json};
+use std::collections::HashSet;
 
 const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -16,7 +16,7 @@ const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.con
 const CHANGES_LIMIT: usize = 20;
 
 /// Checks the spec of a changed pod against the old.
-pub fn validate_pod_update(new: &PodSpec, old: &PodSpec, causes: &mut Vec<Cause>) {
+pub fn validate_pod_update(new: &PodSpec, old: &PodSpec, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let counts = |spec: &PodSpec| (spec.containers.len(), spec.init_containers.as_ref().map_or(0, Vec::len));
     let ((apps, inits), (old_apps, old_inits)) = (counts(new), counts(old));
@@ -66,7 +66,7 @@ fn set_back_images(new: &mut [Container], old: &[Container]) {
 }
 
 /// `activeDeadlineSeconds` may be set or reduced. Returns false if validation should stop.
-fn validate_deadline(new: &PodSpec, old: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) -> bool {
+fn validate_deadline(new: &PodSpec, old: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) -> bool {
     let path = path.field("activeDeadlineSeconds");
     let errors = match (new.active_deadline_seconds, old.active_deadline_seconds) {
         (Some(new), _) if !(0..=i64::from(i32::MAX)).contains(&new) => {
@@ -84,22 +84,20 @@ fn validate_deadline(new: &PodSpec, old: &PodSpec, path: &FieldPath<'_>, causes:
     fine
 }
 
-fn validate_added_tolerations(new: &PodSpec, old: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
-    let like = |a: &Toleration, b: &Toleration| {
-        let own =
-            |t: &Toleration| [text(&t.key), text(&t.operator), text(&t.value), text(&t.effect)].map(str::to_owned);
-        own(a) == own(b)
-    };
-    let now = new.tolerations.as_deref().unwrap_or_default();
-    if old.tolerations.iter().flatten().any(|old| !now.iter().any(|new| like(new, old))) {
+fn validate_added_tolerations(new: &PodSpec, old: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
+    fn identity(toleration: &Toleration) -> [&str; 4] {
+        [&toleration.key, &toleration.operator, &toleration.value, &toleration.effect].map(text)
+    }
+    let now: HashSet<_> = new.tolerations.iter().flatten().map(identity).collect();
+    if old.tolerations.iter().flatten().any(|old| !now.contains(&identity(old))) {
         causes.push(forbidden(path, "existing toleration can not be modified except its tolerationSeconds"));
     }
 }
 
-fn validate_removed_gates(new: &PodSpec, old: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
-    let before = old.scheduling_gates.as_deref().unwrap_or_default();
+fn validate_removed_gates(new: &PodSpec, old: &PodSpec, path: &FieldPath<'_>, causes: &mut Causes) {
+    let before: HashSet<&String> = old.scheduling_gates.iter().flatten().map(|gate| &gate.name).collect();
     for (i, gate) in new.scheduling_gates.iter().flatten().enumerate() {
-        if !before.iter().any(|old| old.name == gate.name) {
+        if !before.contains(&gate.name) {
             let detail = format!("only deletion is allowed, but found new scheduling gate '{}'", gate.name);
             causes.push(forbidden(path.index(i), detail));
         }

@@ -9,8 +9,7 @@ use k8s_openapi::api::core::v1::{
     ServiceAccountTokenProjection,
 };
 use kubus_proto::quantity::Quantity;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use std::collections::BTreeSet;
 
 const HOST_PATH_TYPES: &[&str] =
@@ -21,19 +20,19 @@ const SHORTEST_TOKEN_SECONDS: i64 = 600;
 const LONGEST_TOKEN_SECONDS: i64 = 1 << 32;
 
 /// Fields of a source that may not be empty.
-pub fn must_have(path: &FieldPath<'_>, fields: &[(&str, &String)], causes: &mut Vec<Cause>) {
+pub fn must_have(path: &FieldPath<'_>, fields: &[(&str, &String)], causes: &mut Causes) {
     let empty = fields.iter().filter(|(_, value)| value.is_empty());
     causes.extend(empty.map(|(field, _)| required(path.field(field), "")));
 }
 
-fn validate_mode(mode: Option<i32>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_mode(mode: Option<i32>, path: &FieldPath<'_>, causes: &mut Causes) {
     if let Some(mode) = mode.filter(|mode| !(0..=MODE_LIMIT).contains(mode)) {
         causes.push(invalid(path, mode, "must be a number between 0 and 0777 (octal), both inclusive"));
     }
 }
 
 /// A file path in a volume must be relative and have no `..`. Names that start with `..` are reserved.
-fn validate_file(file: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_file(file: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     if file.is_empty() {
         return causes.push(required(path, ""));
     }
@@ -43,7 +42,7 @@ fn validate_file(file: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-fn validate_items(items: &Option<Vec<KeyToPath>>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_items(items: &Option<Vec<KeyToPath>>, path: &FieldPath<'_>, causes: &mut Causes) {
     for (i, item) in items.iter().flatten().enumerate() {
         let path = path.field("items");
         let path = path.index(i);
@@ -53,7 +52,7 @@ fn validate_items(items: &Option<Vec<KeyToPath>>, path: &FieldPath<'_>, causes: 
     }
 }
 
-fn validate_downward_file(file: &DownwardAPIVolumeFile, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_downward_file(file: &DownwardAPIVolumeFile, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_file(&file.path, &path.field("path"), causes);
     if let Some(field) = &file.field_ref {
         references::validate_field(field, references::Use::Volume, &path.field("fieldRef"), causes);
@@ -70,7 +69,7 @@ fn validate_downward_file(file: &DownwardAPIVolumeFile, path: &FieldPath<'_>, ca
 }
 
 /// `emptyDir`.
-pub fn empty_dir(source: &EmptyDirVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn empty_dir(source: &EmptyDirVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     let limit = source.size_limit.as_ref().and_then(|limit| Quantity::parse(&limit.0).ok());
     if limit.is_some_and(Quantity::is_negative) {
         causes.push(forbidden(path.field("sizeLimit"), "SizeLimit field must be a valid resource quantity"));
@@ -78,7 +77,7 @@ pub fn empty_dir(source: &EmptyDirVolumeSource, path: &FieldPath<'_>, causes: &m
 }
 
 /// `hostPath`.
-pub fn host_path(source: &HostPathVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn host_path(source: &HostPathVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     if source.path.is_empty() {
         return causes.push(required(path.field("path"), ""));
     }
@@ -89,7 +88,7 @@ pub fn host_path(source: &HostPathVolumeSource, path: &FieldPath<'_>, causes: &m
 }
 
 /// `secret`.
-pub fn secret(source: &SecretVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn secret(source: &SecretVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     if text(&source.secret_name).is_empty() {
         causes.push(required(path.field("secretName"), ""));
     }
@@ -98,14 +97,14 @@ pub fn secret(source: &SecretVolumeSource, path: &FieldPath<'_>, causes: &mut Ve
 }
 
 /// `configMap`.
-pub fn config_map(source: &ConfigMapVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn config_map(source: &ConfigMapVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     must_have(path, &[("name", &source.name)], causes);
     validate_mode(source.default_mode, &path.field("defaultMode"), causes);
     validate_items(&source.items, path, causes);
 }
 
 /// `nfs`.
-pub fn nfs(source: &NFSVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn nfs(source: &NFSVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     must_have(path, &[("server", &source.server), ("path", &source.path)], causes);
     if !source.path.starts_with('/') {
         causes.push(invalid(path.field("path"), source.path.as_str(), "must be an absolute path"));
@@ -113,7 +112,7 @@ pub fn nfs(source: &NFSVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Caus
 }
 
 /// `downwardAPI`.
-pub fn downward_api(source: &DownwardAPIVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn downward_api(source: &DownwardAPIVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_mode(source.default_mode, &path.field("defaultMode"), causes);
     for file in source.items.iter().flatten() {
         validate_downward_file(file, path, causes);
@@ -121,7 +120,7 @@ pub fn downward_api(source: &DownwardAPIVolumeSource, path: &FieldPath<'_>, caus
 }
 
 /// `image`.
-pub fn image(source: &ImageVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn image(source: &ImageVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     if text(&source.reference).is_empty() {
         causes.push(required(path.field("reference"), ""));
     }
@@ -129,14 +128,14 @@ pub fn image(source: &ImageVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<
 }
 
 /// `projected`: each source has exactly one type, and file paths are unique.
-pub fn projected(source: &ProjectedVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn projected(source: &ProjectedVolumeSource, path: &FieldPath<'_>, causes: &mut Causes) {
     validate_mode(source.default_mode, &path.field("defaultMode"), causes);
     let mut files = BTreeSet::new();
     for (i, source) in source.sources.iter().flatten().enumerate() {
         let path = path.field("sources");
         let path = path.index(i);
         let (mut count, mut paths) = (0, Vec::new());
-        let mut one = |field: &'static str, causes: &mut Vec<Cause>| {
+        let mut one = |field: &'static str, causes: &mut Causes| {
             count += 1;
             if count > 1 {
                 causes.push(forbidden(path.field(field), "may not specify more than 1 volume type"));
@@ -188,7 +187,7 @@ pub fn projected(source: &ProjectedVolumeSource, path: &FieldPath<'_>, causes: &
     }
 }
 
-fn validate_token(token: &ServiceAccountTokenProjection, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_token(token: &ServiceAccountTokenProjection, path: &FieldPath<'_>, causes: &mut Causes) {
     let seconds = token.expiration_seconds.unwrap_or_default();
     if seconds < SHORTEST_TOKEN_SECONDS {
         let detail = "may not specify a duration less than 10 minutes";

@@ -5,15 +5,14 @@ use super::{problems, remote_volumes as remote, volume_sources as sources};
 use crate::strategy::names::dns_label;
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::Volume;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, required};
 use std::collections::BTreeMap;
 
 /// A pod's valid volumes, by name. Mounts of invalid ones are "not found", as in Kubernetes.
 pub type Volumes<'a> = BTreeMap<&'a str, &'a Volume>;
 
 /// Validates all volumes and returns the valid ones.
-pub fn validate_volumes<'a>(volumes: &'a [Volume], path: &FieldPath<'_>, causes: &mut Vec<Cause>) -> Volumes<'a> {
+pub fn validate_volumes<'a>(volumes: &'a [Volume], path: &FieldPath<'_>, causes: &mut Causes) -> Volumes<'a> {
     let mut good = Volumes::new();
     for (i, volume) in volumes.iter().enumerate() {
         let (path, before) = (path.index(i), causes.len());
@@ -33,9 +32,9 @@ pub fn validate_volumes<'a>(volumes: &'a [Volume], path: &FieldPath<'_>, causes:
 }
 
 /// Requires exactly one volume source. Only the first is validated.
-fn validate_source(volume: &Volume, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_source(volume: &Volume, path: &FieldPath<'_>, causes: &mut Causes) {
     let mut count = 0;
-    let mut one = |field: &'static str, check: &dyn Fn(&FieldPath<'_>, &mut Vec<Cause>)| {
+    let mut one = |field: &'static str, check: &dyn Fn(&FieldPath<'_>, &mut Causes)| {
         count += 1;
         if count > 1 {
             causes.push(forbidden(path.field(field), "may not specify more than 1 volume type"));

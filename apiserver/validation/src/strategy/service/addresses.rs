@@ -6,9 +6,9 @@ use crate::strategy::names::ip_address;
 use crate::strategy::path::FieldPath;
 use crate::strategy::pod_spec::{one_of, problems, text};
 use k8s_openapi::api::core::v1::ServiceSpec;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, invalid, not_supported};
+use kubus_schema::causes::{Causes, duplicate, invalid, not_supported};
 use serde_json::json;
+use std::collections::HashSet;
 
 const FAMILIES: &[&str] = &[IPV4, IPV6];
 const POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"];
@@ -16,7 +16,7 @@ const POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"
 const ADDRESSES_LIMIT: usize = 2;
 
 /// `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy`, which must fit each other.
-pub fn validate_addresses(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+pub fn validate_addresses(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     if text(&spec.type_) == "ExternalName" {
         return;
     }
@@ -31,11 +31,12 @@ pub fn validate_addresses(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut
     }
     let families = spec.ip_families.as_deref().unwrap_or_default();
     let families_path = path.field("ipFamilies");
+    let mut seen = HashSet::new();
     for (i, family) in families.iter().enumerate() {
         if !FAMILIES.contains(&family.as_str()) {
             causes.push(not_supported(families_path.index(i), family.as_str(), FAMILIES));
         }
-        if families[..i].contains(family) {
+        if !seen.insert(family) {
             causes.push(duplicate(families_path.index(i), family.as_str()));
         }
     }

@@ -9,8 +9,7 @@ use crate::strategy::path::FieldPath;
 use crate::strategy::pod_spec::{PROTOCOLS, one_of, problems, required_one_of, text};
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::{duplicate, forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, not_supported, required};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -24,7 +23,7 @@ const AGENT_PORT: i32 = 10_250;
 const AFFINITY_LIMIT_SECONDS: i32 = 86_400;
 
 /// Validates a Service after defaulting and preparation. Missing cluster IPs and node ports are allocated later.
-pub fn validate_service(service: &Service, causes: &mut Vec<Cause>) {
+pub fn validate_service(service: &Service, causes: &mut Causes) {
     let spec = service.spec.clone().unwrap_or_default();
     let path = FieldPath::root("spec");
     let kind = text(&spec.type_);
@@ -51,7 +50,7 @@ pub fn validate_service(service: &Service, causes: &mut Vec<Cause>) {
     validate_traffic(&spec, &path, causes);
 }
 
-fn validate_type(spec: &ServiceSpec, headless: bool, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_type(spec: &ServiceSpec, headless: bool, path: &FieldPath<'_>, causes: &mut Causes) {
     let kind = text(&spec.type_);
     if kind == "LoadBalancer" {
         for (i, port) in spec.ports.iter().flatten().enumerate().filter(|(_, port)| port.port == AGENT_PORT) {
@@ -83,7 +82,7 @@ fn validate_type(spec: &ServiceSpec, headless: bool, path: &FieldPath<'_>, cause
     }
 }
 
-fn validate_ports(ports: &[ServicePort], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_ports(ports: &[ServicePort], path: &FieldPath<'_>, causes: &mut Causes) {
     let mut names = BTreeSet::new();
     for (i, port) in ports.iter().enumerate() {
         let path = path.index(i);
@@ -116,7 +115,7 @@ fn validate_ports(ports: &[ServicePort], path: &FieldPath<'_>, causes: &mut Vec<
 }
 
 /// Ports and node ports must be unique, and a ClusterIP Service may not have node ports.
-fn validate_taken_ports(kind: &str, ports: &[ServicePort], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_taken_ports(kind: &str, ports: &[ServicePort], path: &FieldPath<'_>, causes: &mut Causes) {
     let node_ports = || ports.iter().enumerate().filter_map(|(i, p)| Some((i, p, p.node_port.filter(|n| *n != 0)?)));
     if kind == "ClusterIP" {
         for (i, _, _) in node_ports() {
@@ -140,7 +139,7 @@ fn validate_taken_ports(kind: &str, ports: &[ServicePort], path: &FieldPath<'_>,
     }
 }
 
-fn validate_affinity(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_affinity(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     required_one_of(&path.field("sessionAffinity"), &spec.session_affinity, AFFINITIES, causes);
     let path = path.field("sessionAffinityConfig");
     let config = &spec.session_affinity_config;
@@ -165,7 +164,7 @@ fn validate_affinity(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Vec<
     }
 }
 
-fn validate_balancer(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_balancer(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let balanced = text(&spec.type_) == "LoadBalancer";
     let detail = "may only be used when `type` is 'LoadBalancer'";
     let ranges = spec.load_balancer_source_ranges.as_deref().unwrap_or_default();
@@ -191,7 +190,7 @@ fn validate_balancer(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Vec<
     }
 }
 
-fn validate_traffic(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+fn validate_traffic(spec: &ServiceSpec, path: &FieldPath<'_>, causes: &mut Causes) {
     let kind = text(&spec.type_);
     let external = spec.external_ips.as_ref().is_some_and(|ips| !ips.is_empty());
     let outside = matches!(kind, "NodePort" | "LoadBalancer") || (kind == "ClusterIP" && external);

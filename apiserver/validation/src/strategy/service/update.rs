@@ -2,9 +2,9 @@
 
 use super::{is_headless, kind, needs_address, needs_health_port, needs_node_ports};
 use crate::strategy::path::FieldPath;
-use kubus_proto::status::Cause;
-use kubus_schema::causes::invalid;
+use kubus_schema::causes::{Causes, invalid};
 use serde_json::{Value, json};
+use std::collections::{HashMap, HashSet};
 
 fn ips(service: &Value) -> Vec<String> {
     let all = service["spec"]["clusterIPs"].as_array().into_iter().flatten();
@@ -62,14 +62,15 @@ pub fn keep_allocated(new: &mut Value, old: &Value) {
         }
     }
     if needs_node_ports(old) && needs_node_ports(new) {
-        let before: Vec<(Value, i64)> = ports(old).map(|port| (port["name"].clone(), node_port(port))).collect();
-        let mut used: Vec<i64> =
-            ports(new).map(node_port).filter(|number| before.iter().any(|(_, b)| b == number)).collect();
+        let mut before = HashMap::new();
+        for port in ports(old) {
+            before.entry(&port["name"]).or_insert(node_port(port));
+        }
+        let mut used: HashSet<i64> = ports(new).map(node_port).collect();
         for port in new["spec"]["ports"].as_array_mut().into_iter().flatten().filter(|port| node_port(port) == 0) {
-            let number = before.iter().find(|(name, _)| *name == port["name"]).map_or(0, |(_, number)| *number);
-            if number != 0 && !used.contains(&number) {
+            let number = before.get(&port["name"]).copied().unwrap_or(0);
+            if number != 0 && used.insert(number) {
                 port["nodePort"] = json!(number);
-                used.push(number);
             }
         }
     }
@@ -116,7 +117,7 @@ pub fn drop_type_dependent_fields(new: &mut Value, old: &Value) {
 }
 
 /// Cluster IPs and `loadBalancerClass` are immutable while the Service's type uses them.
-pub fn validate_update(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+pub fn validate_update(new: &Value, old: &Value, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let named = [new, old].iter().any(|service| kind(service) == "ExternalName");
     let stays_headless = is_headless(new) && is_headless(old);
@@ -138,7 +139,7 @@ pub fn validate_update(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// The primary family is immutable, and releasing the secondary one requires `SingleStack`.
-fn validate_release(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+fn validate_release(new: &Value, old: &Value, causes: &mut Causes) {
     let path = FieldPath::root("spec");
     let list = |service: &Value, key: &str| service["spec"][key].as_array().cloned().unwrap_or_default();
     let (is, was) = (list(new, "ipFamilies"), list(old, "ipFamilies"));
