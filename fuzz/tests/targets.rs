@@ -2,6 +2,8 @@
 //! inputs for a moment.
 
 use kubus_fuzz::{TARGETS, Target, campaign, corpus};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use regex::Regex;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -139,6 +141,23 @@ fn no_input_does_harm() {
         threads.into_iter().flat_map(|thread| thread.join().expect("a thread")).collect::<Vec<String>>()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+#[test]
+fn large_counts_and_long_lists_of_every_kind_stay_within_the_memory_cap() {
+    let target = kubus_fuzz::target("large-objects").expect("a target");
+    let mut random = StdRng::seed_from_u64(SEED);
+    for (kind, row) in (0..=u8::MAX).zip(kubus_proto::KIND_TABLE) {
+        for sample in 0..2 {
+            // An even filling selects the shorter lists. The first field, the annotations, leaves a workload valid.
+            let field = [random.random(), random.random(), random.random::<u8>() & !1];
+            for [high, low, filling, is_scaled] in [[0, 0, 4, 1], [field[0], field[1], field[2], 0]] {
+                let input = [kind, sample, high, low, filling, is_scaled];
+                let memory = allocation_counter::measure(|| (target.run)(&input));
+                assert!(memory.bytes_max <= target.memory_base_bytes, "{} with {input:?}: {memory:?}", row.kind);
+            }
+        }
+    }
 }
 
 fn attempt(target: &'static Target, seed: u64) -> Option<String> {

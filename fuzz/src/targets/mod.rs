@@ -5,6 +5,7 @@ mod backends;
 mod bodies;
 mod bus;
 mod custom;
+mod large;
 mod objects;
 mod patches;
 mod raft;
@@ -32,6 +33,7 @@ pub static TARGETS: &[&Target] = &[
     &custom::DEFINITIONS,
     &custom::EXPRESSIONS,
     &custom::SCHEMAS,
+    &large::LARGE,
     &objects::OBJECTS,
     &objects::APPLY,
     &patches::JSON,
