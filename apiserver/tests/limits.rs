@@ -1,6 +1,6 @@
 //! A request cannot reach beyond its permissions, the object that it names, or what its first attempt selected.
 
-use crate::common::{Cluster, Reply, pod};
+use crate::common::{Cluster, PODS, Reply, pod};
 use kubus_proto::codec;
 use kubus_proto::event::Changes;
 use kubus_proto::request::Method;
@@ -74,4 +74,21 @@ async fn a_repeated_deletion_of_many_takes_nothing_made_since() {
     let left: Vec<&str> =
         left["items"].as_array().expect("items").iter().filter_map(|o| o["metadata"]["name"].as_str()).collect();
     assert_eq!(left, ["b", "c"]);
+}
+
+#[tokio::test]
+async fn huge_lists_get_a_short_refusal() {
+    let server = Cluster::new().await;
+    for (count, code, end) in [
+        (1_000_000, 413, "split it into smaller objects"),
+        (50_000, 413, "spec.containers has too many items (50000); split the object"),
+        (500, 422, "further errors are not listed; correct these and try again]"),
+    ] {
+        let mut sent = pod("a");
+        sent["spec"]["containers"] = vec![json!({}); count].into();
+        let reply = server.post(PODS, sent).await;
+        assert!(reply.bytes.len() < 32 << 10, "{count}");
+        let message = reply.fails(code);
+        assert!(message.ends_with(end), "{message}");
+    }
 }

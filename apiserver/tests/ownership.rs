@@ -247,3 +247,15 @@ async fn what_kubectl_applied_on_its_side_it_applies_on_the_servers() {
     let request = cluster.ask(Method::Patch, &path).content_type("application/json-patch+json").body(&upgrade);
     assert_eq!(managers(&request.send().await.ok(200)), ["kubectl Apply"]);
 }
+
+#[tokio::test]
+async fn apply_counts_all_conflicts_and_lists_the_first_hundred() {
+    let cluster = Cluster::new().await;
+    let data = |value: &str| config((0..300).map(|number| (format!("k{number}"), value)).collect());
+    apply(&cluster, &format!("{CONFIG_MAPS}/a?fieldManager=alice"), data("a")).await.ok(201);
+    let refused = apply(&cluster, &format!("{CONFIG_MAPS}/a?fieldManager=bob"), data("b")).await;
+    assert_eq!(refused.body["details"]["causes"].as_array().map(Vec::len), Some(100));
+    let message = refused.fails(409);
+    assert!(message.starts_with("Apply failed with 300 conflicts"), "{message}");
+    assert!(message.ends_with("further conflicts are not listed"), "{message}");
+}
