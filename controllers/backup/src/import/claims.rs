@@ -1,9 +1,10 @@
 //! Decides where each claim's data comes from, and which node gets it. Pure.
 
-use super::compatibility::fits;
+use super::compatibility::{CSI_DRIVERS, fits};
+use super::locate::{Directories, locate, overlap, source_path};
 use super::plan::{is_imported_from, origin};
 use super::selection::{Selection, local_class};
-use super::{ImportArgs, full_name, namespace, reader, stop, title};
+use super::{ImportArgs, full_name, namespace, reader, sharing, stop, title};
 use crate::mapping::{Mapping, builtin_kind, name, pod_spec};
 use crate::offsite::restore::namespace::contents::{Item, is_bound};
 use crate::offsite::restore::namespace::marks::{self, RESTORED_FROM, RESTORING, STARTED};
@@ -17,7 +18,7 @@ use kubus_proto::quantity::Quantity;
 use kubus_proto::storage::HOSTNAME;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The most replicas of a StatefulSet whose claims are looked for.
 const REPLICA_LIMIT: u64 = 1000;
@@ -74,18 +75,20 @@ pub fn is_active_user(pod: &Value, claim: &Value) -> bool {
 pub struct ClaimPlanner<'a, 'b> {
     selection: &'a Selection,
     target: &'a Target,
-    directories: &'b [PathBuf],
+    host: &'b dyn Directories,
     args: &'a ImportArgs,
     placement: Placement<'a>,
     /// The node of each local claim, existing or planned, by `NAMESPACE/NAME`.
     nodes: BTreeMap<String, String>,
+    /// The directory on this host that each planned claim is copied from.
+    directories: Vec<(String, PathBuf)>,
 }
 
 impl<'a, 'b> ClaimPlanner<'a, 'b> {
-    pub fn new(selection: &'a Selection, target: &'a Target, directories: &'b [PathBuf], args: &'a ImportArgs) -> Self {
+    pub fn new(selection: &'a Selection, target: &'a Target, host: &'b dyn Directories, args: &'a ImportArgs) -> Self {
         let claimed = target.survey.volumes.iter().filter(|volume| volume.has_claim());
         let nodes = claimed.map(|volume| (volume.claim(), volume.node.clone())).collect();
-        Self { selection, target, directories, args, placement: Placement::new(target, None), nodes }
+        Self { selection, target, host, args, placement: Placement::new(target, None), nodes, directories: Vec::new() }
     }
 
     /// An error refuses the whole import.
@@ -144,8 +147,10 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
         step.mapped["spec"]["storageClassName"] = json!(class);
         step.mapped["metadata"]["annotations"][RESTORING] = json!(STARTED);
         let volume = self.selection.find("PersistentVolume", "", volume_name).unwrap_or(&Value::Null);
-        if volume["spec"]["nfs"].is_object() {
-            step.note = format!("its data stays on the NFS server {}", text(&volume["spec"]["nfs"]["server"]));
+        let may_be_shared = !self.args.copy_claim.contains(&full_name(claim));
+        if may_be_shared && let Some(server) = sharing::server(volume) {
+            self.check_driver(claim, volume, &server)?;
+            step.note = format!("its data stays on {server}");
             step.mapped["spec"]["volumeName"] = json!(volume_name);
             step.data = Data::Shared(shared_volume(volume, &step.mapped));
             return Ok(step);
@@ -153,6 +158,16 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
         step.data = self
             .data(claim, volume)
             .map_err(|error| anyhow::anyhow!("{error}, or pass --empty-claim {}", full_name(claim)))?;
+        if may_be_shared && let Some(cause) = self.other_user(volume, &step.data) {
+            bail!(
+                "{cause}, and a copy would no longer be shared; let the workloads use one claim or an nfs volume, or \
+                 pass --copy-claim {} for a separate copy",
+                full_name(claim)
+            );
+        }
+        if let Data::Directory(path) = &step.data {
+            self.directories.push((full_name(claim), path.clone()));
+        }
         if !existing.is_some_and(|existing| self.target.survey.volumes.iter().any(|volume| is_bound(volume, existing)))
         {
             step.volume = Some(self.place(existing.unwrap_or(&step.mapped), volume)?);
@@ -172,6 +187,38 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
             _ => format!("on {node}, with its data, which a temporary pod in the source reads"),
         };
         Ok(step)
+    }
+
+    /// Fails if this cluster cannot mount a volume on a file server.
+    fn check_driver(&self, claim: &Value, volume: &Value, server: &str) -> anyhow::Result<()> {
+        let driver = text(&volume["spec"]["csi"]["driver"]);
+        let installed = self.target.get(CSI_DRIVERS, driver).or(self.selection.item("CSIDriver", "", driver));
+        ensure!(
+            volume["spec"]["nfs"].is_object() || installed.is_some(),
+            "its data is on {server}, which others may write to; {}, or pass --copy-claim {} for a separate copy",
+            if driver.is_empty() {
+                "create the claim here and --exclude it"
+            } else {
+                "install that driver here to keep it"
+            },
+            full_name(claim)
+        );
+        Ok(())
+    }
+
+    /// What else uses the storage that would be copied.
+    fn other_user(&self, volume: &Value, data: &Data) -> Option<String> {
+        let on_this_host = || {
+            let Data::Directory(path) = data else { return None };
+            if let Some((other, _)) = self.directories.iter().find(|(_, other)| overlap(path, other)) {
+                return Some(format!("it shares the directory {} with the claim {other}", path.display()));
+            }
+            // At another path, the mount only brings the source's directory to this host.
+            let is_in_place = source_path(volume).and_then(|path| self.host.resolve(path)).as_ref() == Some(path);
+            let kind = self.host.network_file_system(path).filter(|_| is_in_place)?;
+            Some(format!("its directory {} is on a share of the type {kind}", path.display()))
+        };
+        sharing::other_user(volume, self.selection).or_else(on_this_host)
     }
 
     /// The pods of an export may have stopped since.
@@ -222,24 +269,7 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
             let resources = self.selection.of_kind("ResourceQuota").any(is_local).then(|| reader::resources(&ranges));
             return Ok(Data::Pod(reader::pod(claim, &self.args.copy_image, node, resources.as_ref())));
         }
-        let wanted = directory_name(volume).map_or_else(
-            || format!("{}_{}_{}", text(&claim["spec"]["volumeName"]), namespace(claim), name(claim)),
-            str::to_owned,
-        );
-        let mut found: Vec<&PathBuf> = self.directories.iter().filter(|path| path.ends_with(&wanted)).collect();
-        // Names such as `data` repeat, and then only the whole path tells whose a directory is.
-        let namesakes =
-            self.selection.of_kind("PersistentVolume").filter(|other| directory_name(other) == Some(&wanted));
-        if namesakes.count() > 1 {
-            found.retain(|path| Some(path.as_path()) == directory(volume));
-        }
-        match found[..] {
-            [path] => Ok(Data::Directory(path.clone())),
-            [] => {
-                bail!("its directory {wanted} was not found; name its parent with --data-directory")
-            }
-            _ => bail!("several directories are named {wanted}; give --data-directory only the right one"),
-        }
+        locate(claim, volume, self.selection, &self.args.data_directory, self.host).map(Data::Directory)
     }
 
     /// The claims that must be on one node with this one, and the workloads that use them.
@@ -295,14 +325,6 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
             "persistentVolumeReclaimPolicy": policy, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
         Ok((place, spec))
     }
-}
-
-fn directory(volume: &Value) -> Option<&Path> {
-    ["local", "hostPath"].iter().find_map(|source| volume["spec"][source]["path"].as_str()).map(Path::new)
-}
-
-fn directory_name(volume: &Value) -> Option<&str> {
-    directory(volume)?.file_name()?.to_str()
 }
 
 /// The source still has the same data, so this cluster must never delete it.

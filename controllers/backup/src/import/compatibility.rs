@@ -13,6 +13,7 @@ use serde_json::Value;
 
 pub const INGRESS_CLASSES: &str = "/apis/networking.k8s.io/v1/ingressclasses";
 pub const GATEWAY_CLASSES: &str = "/apis/gateway.networking.k8s.io/v1/gatewayclasses";
+pub const CSI_DRIVERS: &str = "/apis/storage.k8s.io/v1/csidrivers";
 const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// The types of Traefik's middlewares, and the Ingress annotations that do their work.

@@ -1,5 +1,6 @@
 //! The directories of the source's volumes on this host.
 
+use super::locate::Directories;
 use anyhow::{Context, ensure};
 use kubus_lifecycle::internal::import::shell;
 use kubus_lifecycle::internal::pipe;
@@ -9,15 +10,28 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-/// The entries of each `--data-directory`.
-pub fn list(parents: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for parent in parents {
-        for entry in fs::read_dir(parent).with_context(|| format!("--data-directory {}", parent.display()))? {
-            found.push(entry?.path());
-        }
+/// The types of file systems that other machines write to as well.
+const NETWORK_FILE_SYSTEMS: [&str; 9] =
+    ["nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.glusterfs", "fuse.rclone", "fuse.s3fs", "fuse.sshfs"];
+
+pub struct ThisHost;
+
+impl Directories for ThisHost {
+    fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        path.canonicalize().ok().filter(|path| path.is_dir())
     }
-    Ok(found)
+
+    fn network_file_system(&self, path: &Path) -> Option<String> {
+        let mounts = fs::read("/proc/self/mounts").ok()?;
+        let mounts = String::from_utf8_lossy(&mounts);
+        let containing = mounts.lines().filter_map(|line| {
+            let mut fields = line.split(' ').skip(1);
+            let point = fields.next()?.replace("\\040", " ");
+            path.starts_with(&point).then_some((point.len(), fields.next()?))
+        });
+        let (_, kind) = containing.max_by_key(|(length, _)| *length)?;
+        NETWORK_FILE_SYSTEMS.contains(&kind).then(|| kind.to_owned())
+    }
 }
 
 /// Fails if the directory may not have the claim's final data.

@@ -7,10 +7,13 @@ mod completeness;
 mod data;
 mod directory;
 mod export;
+mod exposure;
+mod locate;
 mod objects;
 mod plan;
 mod reader;
 mod selection;
+mod sharing;
 mod source;
 mod stop;
 #[cfg(test)]
@@ -25,6 +28,7 @@ use kubus_lifecycle::Home;
 use kubus_lifecycle::internal::{Admin, Progress};
 use kubus_proto::internal::json::text;
 use kubus_proto::selector::is_dns_label;
+use locate::DataDirectory;
 use plan::Plan;
 use selection::Selection;
 use serde_json::Value;
@@ -47,9 +51,10 @@ pub struct ImportArgs {
     /// An export instead: a YAML or JSON file from `kubectl get`, a directory of them, or - for stdin; can be repeated
     #[arg(short = 'f', long, value_name = "PATH")]
     filename: Vec<PathBuf>,
-    /// With an export: where this host has the volumes' directories, such as /var/lib/rancher/k3s/storage; can be repeated
-    #[arg(long, value_name = "DIR", conflicts_with = "from")]
-    data_directory: Vec<PathBuf>,
+    /// With an export: where this host has the volumes' directories, such as /var/lib/rancher/k3s/storage. For
+    /// directories that have moved, write /SOURCE-PATH=DIR or NAMESPACE/CLAIM=DIR; can be repeated
+    #[arg(long, value_name = "DIR", conflicts_with = "from", value_parser = DataDirectory::parse)]
+    data_directory: Vec<DataDirectory>,
     /// Print the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -58,7 +63,7 @@ pub struct ImportArgs {
     stop_source: bool,
     /// Import nothing, and start the workloads that --stop-source has stopped
     #[arg(long, conflicts_with_all = ["filename", "stop_source", "allow_unsupported", "exclude", "empty_claim",
-        "storage_class", "ingress_class", "to_node", "copy_image"])]
+        "copy_claim", "storage_class", "ingress_class", "to_node", "copy_image"])]
     pub restart_source: bool,
     /// Import although the plan lists objects that cannot work
     #[arg(long)]
@@ -69,10 +74,14 @@ pub struct ImportArgs {
     /// Create this claim without data; can be repeated
     #[arg(long, value_name = "NAMESPACE/NAME")]
     empty_claim: Vec<String>,
+    /// Give this claim a copy of its own, although its storage is shared in the source; can be repeated
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    copy_claim: Vec<String>,
     /// Replace a StorageClass; can be repeated [default: create a local class of the same name]
     #[arg(long, value_name = "OLD=NEW", value_parser = class_pair)]
     storage_class: Vec<(String, String)>,
-    /// Replace an IngressClass; can be repeated [default: serve it with the built-in controller]
+    /// Publish the Ingresses of a class under the class NEW. OLD=OLD keeps the name, for the built-in controller; can be
+    /// repeated [default: only if the source has a single, public class]
     #[arg(long, value_name = "OLD=NEW", value_parser = class_pair)]
     ingress_class: Vec<(String, String)>,
     /// Put new claims on this node [default: the node of the same name, or else the one with the fewest claims]
@@ -154,7 +163,7 @@ fn run(admin: &Admin, author: &Author, source: Option<&SourceCluster>, args: &Im
     let target = objects::read_target(admin, author, &selection, args)?;
 
     // 2. Plan, and refuse before the first change.
-    let mut plan = Plan::new(&selection, &target, &directory::list(&args.data_directory)?, args);
+    let mut plan = Plan::new(&selection, &target, &directory::ThisHost, args);
     plan.refusals.extend(objects::check(author, &plan));
     plan.refusals.extend(data::check(source, &plan));
     plan.preview().iter().for_each(|line| eprintln!("{line}"));

@@ -1,7 +1,7 @@
 //! Reads this cluster for the planner, and checks and writes a plan's objects as the command's user.
 
 use super::claims::Data;
-use super::compatibility::{GATEWAY_CLASSES, INGRESS_CLASSES};
+use super::compatibility::{CSI_DRIVERS, GATEWAY_CLASSES, INGRESS_CLASSES};
 use super::plan::{Phase, Plan, origin, phase};
 use super::selection::{Selection, defines};
 use super::{ImportArgs, completeness, namespace, title};
@@ -34,7 +34,7 @@ pub fn fail_with(failures: &[String]) -> anyhow::Result<()> {
 pub fn read_target(admin: &Admin, author: &Author, selection: &Selection, args: &ImportArgs) -> anyhow::Result<Target> {
     let _progress = step("Comparing the source with this cluster");
     let mut collections =
-        BTreeSet::from([NAMESPACES, NODES, CLASSES, INGRESS_CLASSES, GATEWAY_CLASSES].map(str::to_owned));
+        BTreeSet::from([NAMESPACES, NODES, CLASSES, INGRESS_CLASSES, GATEWAY_CLASSES, CSI_DRIVERS].map(str::to_owned));
     let served = selection.items.iter().filter(|item| !item.plural.is_empty());
     collections.extend(served.map(|item| item.collection(namespace(&item.object))));
     collections.extend(args.namespaces.iter().map(|namespace| claims_path(namespace)));

@@ -2,8 +2,9 @@
 
 use super::claims::{ClaimPlanner, ClaimStep, Data, uses};
 use super::compatibility::{INGRESS_CLASSES, Verdict, replacement};
+use super::locate::{Content, Directories};
 use super::selection::{DEFINITION, Selection, defines, is_imported_subject, is_of_imported_release, pattern_matches};
-use super::{IMPORTER, ImportArgs, completeness, full_name, namespace, stop, title};
+use super::{IMPORTER, ImportArgs, completeness, exposure, full_name, namespace, stop, title};
 use crate::mapping::selection::{Stage, stage};
 use crate::mapping::{CLAIM, Mapped, Mapping, builtin_kind, differs, helm, hold, name, pod_spec};
 use crate::offsite::restore::namespace::contents::Item;
@@ -15,7 +16,6 @@ use kubus_api::internal::recreate::{is_terminating, remove};
 use kubus_proto::internal::json::{entries, items, text};
 use kubus_proto::{ingress, kinds};
 use serde_json::Value;
-use std::path::PathBuf;
 
 /// An import does not change this cluster's defaults.
 const DEFAULT_CLASS_ANNOTATIONS: [&str; 3] = [
@@ -71,7 +71,7 @@ pub struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    pub fn new(selection: &'a Selection, target: &'a Target, directories: &[PathBuf], args: &'a ImportArgs) -> Self {
+    pub fn new(selection: &'a Selection, target: &'a Target, host: &dyn Directories, args: &'a ImportArgs) -> Self {
         let mut plan = Self {
             selection,
             target,
@@ -88,11 +88,11 @@ impl<'a> Plan<'a> {
         let mut mapping = Mapping {
             is_other_cluster: true,
             storage_classes: args.storage_class.iter().cloned().collect(),
-            ingress_classes: args.ingress_class.iter().cloned().collect(),
+            ingress_classes: args.ingress_class.iter().filter(|(old, new)| old != new).cloned().collect(),
             allocated: target.allocated.clone(),
             ..Mapping::default()
         };
-        let mut planner = ClaimPlanner::new(selection, target, directories, args);
+        let mut planner = ClaimPlanner::new(selection, target, host, args);
         let mut ordered: Vec<&Item> = selection.items.iter().collect();
         ordered.sort_by_cached_key(|item| (namespace(&item.object).to_owned(), title(&item.object)));
         for item in ordered {
@@ -109,7 +109,7 @@ impl<'a> Plan<'a> {
         plan.steps.sort_by_key(|step| (phase(&step.mapped), lacks_ports(&step.mapped)));
         selection.skipped.iter().for_each(|(object, reason)| plan.skip(object, reason));
         plan.check_completeness();
-        plan.check_flags(&mapping);
+        plan.check_flags(&mapping, host);
         if !plan.problems.is_empty() && !args.allow_unsupported {
             plan.refusals
                 .push("some objects cannot work here; fix or --exclude them, or pass --allow-unsupported".to_owned());
@@ -199,7 +199,9 @@ impl<'a> Plan<'a> {
                 self.skip(original, "it still runs in the source");
                 return Ok(());
             }
-            let verdict = Verdict::new(&mapped, self.selection, self.target, self.args);
+            exposure::check(original, &mapped, self.selection, self.target, self.args)?;
+            let mut verdict = Verdict::new(&mapped, self.selection, self.target, self.args);
+            verdict.problems.extend(exposure::service_problem(original, self.target));
             let titled = |text: &String| format!("{}: {text}", title(original));
             self.problems.extend(verdict.problems.iter().map(titled));
             self.replacements.extend(replacement(&mapped, self.selection).iter().map(titled));
@@ -317,19 +319,38 @@ impl<'a> Plan<'a> {
     }
 
     /// Refuses the flags that name nothing, since they may be misspelled.
-    fn check_flags(&mut self, mapping: &Mapping) {
+    fn check_flags(&mut self, mapping: &Mapping, host: &dyn Directories) {
         let Self { selection, target, args, .. } = *self;
-        for claim in &args.empty_claim {
+        let mut claims = Vec::from_iter(args.empty_claim.iter().map(|claim| ("--empty-claim", claim)));
+        claims.extend(args.copy_claim.iter().map(|claim| ("--copy-claim", claim)));
+        for directory in &args.data_directory {
+            if host.resolve(&directory.path).is_none() {
+                self.refusals.push(format!("--data-directory {} is no directory here", directory.path.display()));
+            }
+            if let Content::Claim(claim) = &directory.content {
+                claims.push(("--data-directory", claim));
+            }
+        }
+        for (flag, claim) in claims {
             if claim.split_once('/').and_then(|(namespace, name)| selection.item(CLAIM, namespace, name)).is_none() {
-                self.refusals.push(format!("--empty-claim {claim} matches no claim; write it as NAMESPACE/NAME"));
+                self.refusals.push(format!("{flag} {claim} matches no claim; write it as NAMESPACE/NAME"));
+            }
+        }
+        for (class, _) in args.ingress_class.iter().filter(|(old, new)| old == new) {
+            let has_it = |object: &Value| {
+                exposure::gateway_class(object) == Some(class)
+                    || (builtin_kind(object) == "Ingress" && Mapping::classes(object).contains(&class.as_str()))
+            };
+            if !selection.objects().any(has_it) {
+                self.refusals.push(format!("the class {class:?} cannot be published, since no imported object has it"));
             }
         }
         for class in mapping.unused_classes(selection.objects()) {
             self.refusals.push(format!("the class {class:?} cannot be replaced, since no imported object has it"));
         }
-        for (collection, pairs) in [(CLASSES, &args.storage_class), (INGRESS_CLASSES, &args.ingress_class)] {
-            for (_, class) in
-                pairs.iter().filter(|(_, class)| class != ingress::CLASS && target.get(collection, class).is_none())
+        for (collection, pairs) in [(CLASSES, &mapping.storage_classes), (INGRESS_CLASSES, &mapping.ingress_classes)] {
+            for class in
+                pairs.values().filter(|class| *class != ingress::CLASS && target.get(collection, class).is_none())
             {
                 self.refusals.push(format!("this cluster has no class {class:?}; create it first"));
             }

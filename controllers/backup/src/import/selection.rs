@@ -159,6 +159,11 @@ impl Selection {
         if let Some(reason) = reason {
             return self.skipped.push((object, reason));
         }
+        // With an empty class instead of none, `--ingress-class =NEW` replaces it like any other.
+        let is_classless = builtin_kind(&object) == "Ingress" && Mapping::classes(&object).is_empty();
+        if is_classless && args.ingress_class.iter().any(|(old, _)| old.is_empty()) {
+            object["spec"]["ingressClassName"] = json!("");
+        }
         // Without any manager, the next server-side apply would conflict with `before-first-apply` on every field.
         if items(&object["metadata"]["managedFields"]).len() == 0 {
             object["metadata"]["managedFields"] = json!([{"manager": IMPORTER, "operation": "Update", "fieldsType": "FieldsV1",
@@ -173,8 +178,8 @@ impl Selection {
         for Item { object, .. } in &self.items {
             let is_ingress = builtin_kind(object) == "Ingress";
             let replaced = if is_ingress { &args.ingress_class } else { &args.storage_class };
-            let kept =
-                Mapping::classes(object).into_iter().filter(|class| replaced.iter().all(|(old, _)| old != class));
+            let is_kept = |class: &&str| replaced.iter().all(|(old, new)| old != class || (is_ingress && old == new));
+            let kept = Mapping::classes(object).into_iter().filter(is_kept);
             named
                 .extend(kept.map(|class| (if is_ingress { "IngressClass" } else { "StorageClass" }, class.to_owned())));
         }

@@ -7,9 +7,32 @@ use clap::{Args, FromArgMatches};
 use kubus_proto::internal::json::text;
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 const EXPORT: &str = include_str!("export.yaml");
-const OFFLINE: &str = "-f export --allow-unsupported";
+const OFFLINE: &str = "-f export --data-directory /storage --allow-unsupported";
+/// The directories of the importing host, with their parents. `/nas` is a mounted share.
+const DIRECTORIES: [&str; 7] = [
+    "/storage/pvc-1_shop_data-db-0",
+    "/storage/shop/shop",
+    "/storage/media/films",
+    "/storage/media-2",
+    "/copy/shop/shop",
+    "/copy/pvc-a/data",
+    "/nas/inbox",
+];
+
+struct Host;
+
+impl locate::Directories for Host {
+    fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        DIRECTORIES.iter().any(|known| Path::new(known).starts_with(path)).then(|| path.components().collect())
+    }
+
+    fn network_file_system(&self, path: &Path) -> Option<String> {
+        path.starts_with("/nas").then(|| "cifs".to_owned())
+    }
+}
 
 fn exported() -> Vec<Value> {
     export::objects_in(EXPORT.as_bytes()).expect("a valid export")
@@ -22,13 +45,17 @@ fn planned(objects: Vec<Value>, flags: &str, claims: &[Value]) -> (String, Strin
         ImportArgs::augment_args(clap::Command::new("import")).try_get_matches_from(words).expect("valid flags");
     let args = ImportArgs::from_arg_matches(&matches).expect("valid flags");
     let mut target = Target::default();
-    let node = json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+    let node = json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "Ready", "status": "True"}],
+        "addresses": [{"address": "203.0.113.1"}]}});
+    let gateway_class = json!({"metadata": {"name": "edge"}, "spec": {"controllerName": "kubus.io/gateway"}});
+    target.add(compatibility::GATEWAY_CLASSES, json!({"items": [gateway_class]}));
+    target.add(compatibility::CSI_DRIVERS, json!({"items": [{"metadata": {"name": "nfs.csi.k8s.io"}}]}));
     target.add(NODES, json!({"items": [node]}));
     target.add(&claims_path("shop"), json!({"items": claims}));
     let listing = serde_json::from_value(json!({"directory": "/v", "names": [], "deleted": []}));
     target.survey.listings.insert("a".to_owned(), listing.ok());
     let selection = Selection::new(objects, &[], &args);
-    let plan = Plan::new(&selection, &target, &["/storage/pvc-1_shop_data-db-0".into()], &args);
+    let plan = Plan::new(&selection, &target, &Host, &args);
     (plan.preview().join("\n"), plan.refusals.join("\n"))
 }
 
@@ -135,8 +162,11 @@ fn missing_or_misspelled_flags_are_refused() {
         ("-f export --exclude persistentvolumeclaim", "statefulset/db in shop uses it"),
         ("-f export --exclude secret/pasword", "matches nothing"),
         ("-f export --empty-claim data-db-0", "matches no claim"),
+        ("-f export --copy-claim shop/db", "matches no claim"),
+        ("-f export --data-directory /absent", "is no directory"),
+        ("-f export --ingress-class lan=lan", "no imported object has it"),
         ("-f export --storage-class local-path=fast", "no class \"fast\""),
-        ("-f export --to-node b", "no host with the node b"),
+        ("-f export --data-directory /storage --to-node b", "no host with the node b"),
     ] {
         let (_, refusals) = planned(exported(), flags, &[]);
         assert!(refusals.contains(expected), "{flags}: {refusals}");
@@ -172,4 +202,118 @@ fn stopped_statefulset_keeps_its_claims_and_is_imported_as_it_was() {
     assert_eq!(stop::restarting_patch(&stopped).expect("it is stopped")["spec"]["replicas"], 1);
     stop::undo(&mut stopped);
     assert_eq!(stopped, original);
+}
+
+/// Plans an export of `objects` with their namespace. `expected` is in the refusals if it starts with `!`, and otherwise in
+/// a preview without any.
+fn assert_plan(objects: &[Value], flags: &str, expected: &str) {
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
+    let (preview, refusals) = planned([&[namespace], objects].concat(), format!("-f export {flags}").trim(), &[]);
+    let holds = match expected.strip_prefix('!') {
+        Some(refusal) => refusals.contains(refusal),
+        None => refusals.is_empty() && preview.contains(expected),
+    };
+    assert!(holds, "{flags}: {expected}\n{preview}\n{refusals}");
+}
+
+/// A bound claim, and its volume `pvc-NAME` with this spec.
+fn bound(name: &str, mut spec: Value) -> Vec<Value> {
+    let volume = format!("pvc-{name}");
+    spec["claimRef"] = json!({"namespace": "shop", "name": name});
+    vec![
+        json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": volume}, "spec": spec}),
+        json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name, "namespace": "shop"},
+            "spec": {"volumeName": volume}, "status": {"phase": "Bound"}}),
+    ]
+}
+
+fn local(name: &str, path: &str, node: &str) -> Vec<Value> {
+    let term = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]});
+    bound(name, json!({"local": {"path": path}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}))
+}
+
+#[test]
+fn claim_gets_its_own_directory_or_is_refused() {
+    for (path, directory, expected) in [
+        ("/storage/shop/shop", "/storage", "data of /storage/shop/shop"),
+        ("/storage/shop/shop", "/copy", "!was not found"),
+        ("/storage/other/shop", "/storage", "!was not found"),
+        ("/storage/shop/shop", "/storage=/copy", "data of /copy/shop/shop"),
+        ("/storage/shop/shop", "shop/a=/storage/media", "data of /storage/media"),
+        ("/old/pvc-a/data", "/copy", "data of /copy/pvc-a/data"),
+    ] {
+        assert_plan(&local("a", path, "n"), &format!("--data-directory {directory}"), expected);
+    }
+    let replicas = [local("a", "/storage/media", "n"), local("b", "/storage/media", "m")].concat();
+    assert_plan(&replicas, "--data-directory /storage", "!several nodes");
+    assert_plan(&replicas, "--data-directory shop/a=/copy --data-directory shop/b=/copy", "!with the claim shop/a");
+    assert_plan(&replicas, "--data-directory shop/a=/storage/media --data-directory shop/b=/copy", "data of /copy");
+}
+
+#[test]
+fn shared_storage_stays_shared_or_is_refused() {
+    let beside = |path| [local("a", "/storage/media", "n"), local("b", path, "n")].concat();
+    let csi =
+        |driver, attributes: Value| bound("a", json!({"csi": {"driver": driver, "volumeAttributes": attributes}}));
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "scanner", "namespace": "shop"},
+        "spec": {"volumes": [{"hostPath": {"path": "/storage/media/films"}}]}});
+    let for_many = json!({"hostPath": {"path": "/storage/media"}, "accessModes": ["ReadWriteMany"]});
+    for (objects, flags, expected) in [
+        (beside("/storage/media/"), "", "!with the claim shop/b"),
+        (beside("/storage/media/films"), "", "!with the claim shop/a"),
+        (beside("/storage/media-2"), "", "data of /storage/media-2"),
+        (beside("/storage/media"), "--copy-claim shop/a --copy-claim shop/b", "data of /storage/media"),
+        ([local("a", "/storage/media", "n"), vec![pod]].concat(), "", "!pod/scanner in shop mounts"),
+        (bound("a", for_many), "", "!made by hand"),
+        (local("a", "/nas/inbox", "n"), "--data-directory /nas", "!cifs"),
+        (csi("smb.csi.k8s.io", json!({"source": "//nas/inbox"})), "", "!//nas/inbox"),
+        (csi("efs.csi.aws.com", json!({})), "", "!install that driver"),
+        (csi("nfs.csi.k8s.io", json!({"server": "nas"})), "", "stays on the share nas"),
+    ] {
+        assert_plan(&objects, &format!("--data-directory /storage {flags}"), expected);
+    }
+}
+
+#[test]
+fn ingress_that_may_have_been_private_needs_a_flag() {
+    const TRAEFIK: &str = "traefik.io/ingress-controller";
+    const VPN: (&str, &str) = ("ts", "tailscale.com/ts-ingress");
+    for (class, classes, address, flags, expected) in [
+        (Some("traefik"), &[("traefik", TRAEFIK)][..], "192.0.2.1", "", "create    ingress/web"),
+        (Some("nginx"), &[], "192.0.2.1", "", "create    ingress/web"),
+        (Some("traefik"), &[("traefik", TRAEFIK)], "10.0.0.7", "", "!its address was 10.0.0.7"),
+        (Some("traefik"), &[("traefik", TRAEFIK), ("b", TRAEFIK)], "192.0.2.1", "", "!separate classes"),
+        (Some("lan"), &[("lan", TRAEFIK)], "192.0.2.1", "", "!is named lan"),
+        (Some("other"), &[], "192.0.2.1", "", "!is unknown"),
+        (Some("ts"), &[VPN], "192.0.2.1", "--allow-unsupported", "!--ingress-class ts=ts"),
+        (Some("ts"), &[VPN], "192.0.2.1", "--ingress-class ts=ts", "create    ingressclass/ts"),
+        (Some("ts"), &[VPN], "192.0.2.1", "--exclude ingressclass/ts", "skip      ingressclass/ts"),
+        (None, &[VPN], "192.0.2.1", "", "!--ingress-class =kubus"),
+        (None, &[VPN], "192.0.2.1", "--ingress-class =nginx", "becomes nginx"),
+    ] {
+        let mut objects = vec![json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+            "metadata": {"name": "web", "namespace": "shop"}, "spec": {"ingressClassName": class},
+            "status": {"loadBalancer": {"ingress": [{"ip": address}]}}})];
+        objects.extend(classes.iter().map(|(name, controller)| {
+            json!({"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": name},
+                "spec": {"controller": controller}})
+        }));
+        assert_plan(&objects, flags, expected);
+    }
+}
+
+#[test]
+fn private_gateway_and_load_balancer_are_not_published() {
+    let gateway = json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway",
+        "metadata": {"name": "web", "namespace": "shop"}, "spec": {"gatewayClassName": "edge"}});
+    assert_plan(&[gateway], "", "!--ingress-class edge=edge");
+    for (key, value, expected) in [
+        ("metallb.io/address-pool", "internal", "!cannot work here"),
+        ("service.beta.kubernetes.io/azure-load-balancer-internal", "true", "!cannot work here"),
+        ("service.beta.kubernetes.io/azure-load-balancer-internal", "false", "create    service/db"),
+    ] {
+        let service = json!({"apiVersion": "v1", "kind": "Service", "spec": {"type": "LoadBalancer"},
+            "metadata": {"name": "db", "namespace": "shop", "annotations": {key: value}}});
+        assert_plan(&[service], "", expected);
+    }
 }
