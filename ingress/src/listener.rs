@@ -4,7 +4,7 @@
 use crate::client_stream::ClientStream;
 use crate::filters::client_certificate::Presented;
 use crate::passthrough::Pods;
-use crate::proxy::{Connection, Peer, Proxy};
+use crate::proxy::{Connection, HTTPS_PORT, Peer, Proxy};
 use crate::proxy_protocol::{self, TrustedProxies};
 use crate::{certificates, passthrough};
 use k8s_openapi::api::core::v1::Service;
@@ -124,9 +124,14 @@ impl Listener {
         purpose: Purpose,
         is_proxied: bool,
     ) {
+        let mut came_to_https_port = false;
         if is_proxied {
-            match Box::pin(proxy_protocol::client_address(&mut stream)).await {
-                Ok(client) => address = client.unwrap_or(address),
+            match Box::pin(proxy_protocol::read_client(&mut stream)).await {
+                Ok(Some(client)) => {
+                    address = client.address;
+                    came_to_https_port = client.port == HTTPS_PORT;
+                }
+                Ok(None) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::Other => {
                     return tracing::warn!(%address, %error, "refused a connection that must use the PROXY protocol");
                 }
@@ -137,6 +142,7 @@ impl Listener {
         let (port, is_tls) = (self.address.port(), self.tls.is_some());
         let mut connection =
             Connection::new(Arc::new(Peer { address: address.ip().to_canonical(), port, is_tls, place }));
+        connection.has_tls_in_front = came_to_https_port && !is_tls;
         connection.serves_ingresses = purpose == Purpose::Ingresses;
         connection.own_address = (purpose == Purpose::OneGateway).then_some(self.address.ip());
         let proxy = self.proxy.clone();

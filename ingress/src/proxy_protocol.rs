@@ -26,8 +26,16 @@ impl TrustedProxies {
     }
 }
 
+/// A client's connection to the load balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Client {
+    pub address: SocketAddr,
+    /// The load balancer's.
+    pub port: u16,
+}
+
 /// Reads a header, and no byte after it. `None` is a connection of the load balancer itself, such as a health check.
-pub async fn client_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
+pub async fn read_client(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Client>> {
     tokio::time::timeout(HEADER_TIMEOUT, read_header(stream)).await?.and_then(|header| source(&header))
 }
 
@@ -53,19 +61,27 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8
     Ok(header)
 }
 
-fn source(header: &[u8]) -> io::Result<Option<SocketAddr>> {
+fn source(header: &[u8]) -> io::Result<Option<Client>> {
     if header.starts_with(v2::PROTOCOL_PREFIX) {
         let header = v2::Header::try_from(header).map_err(io::Error::other)?;
         return Ok(match header.addresses {
             _ if header.command == v2::Command::Local => None,
-            v2::Addresses::IPv4(ends) => Some((ends.source_address, ends.source_port).into()),
-            v2::Addresses::IPv6(ends) => Some((ends.source_address, ends.source_port).into()),
+            v2::Addresses::IPv4(ends) => {
+                Some(Client { address: (ends.source_address, ends.source_port).into(), port: ends.destination_port })
+            }
+            v2::Addresses::IPv6(ends) => {
+                Some(Client { address: (ends.source_address, ends.source_port).into(), port: ends.destination_port })
+            }
             v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
         });
     }
     Ok(match v1::Header::try_from(header).map_err(io::Error::other)?.addresses {
-        v1::Addresses::Tcp4(ends) => Some((ends.source_address, ends.source_port).into()),
-        v1::Addresses::Tcp6(ends) => Some((ends.source_address, ends.source_port).into()),
+        v1::Addresses::Tcp4(ends) => {
+            Some(Client { address: (ends.source_address, ends.source_port).into(), port: ends.destination_port })
+        }
+        v1::Addresses::Tcp6(ends) => {
+            Some(Client { address: (ends.source_address, ends.source_port).into(), port: ends.destination_port })
+        }
         v1::Addresses::Unknown => None,
     })
 }
@@ -83,17 +99,17 @@ mod tests {
             builder.write_tlv(v2::Type::NoOp, &[0; 9]).and_then(v2::Builder::build).expect("a header")
         };
         for (header, expected) in [
-            (b"PROXY TCP4 192.0.2.1 192.0.2.2 5000 80\r\n".to_vec(), Some(client)),
+            (b"PROXY TCP4 192.0.2.1 192.0.2.2 5000 80\r\n".to_vec(), Some(Client { address: client, port: 80 })),
             (b"PROXY UNKNOWN\r\n".to_vec(), None),
-            (binary(v2::Command::Proxy), Some(client)),
+            (binary(v2::Command::Proxy), Some(Client { address: client, port: 5000 })),
             (binary(v2::Command::Local), None),
         ] {
             let connection = [&header[..], b"GET"].concat();
             let mut rest = &connection[..];
-            assert_eq!(client_address(&mut rest).await.expect("valid"), expected);
+            assert_eq!(read_client(&mut rest).await.expect("valid"), expected);
             assert_eq!(rest, b"GET");
             for length in 0..header.len() {
-                assert!(client_address(&mut &header[..length]).await.is_err());
+                assert!(read_client(&mut &header[..length]).await.is_err());
             }
         }
     }
@@ -108,7 +124,7 @@ mod tests {
             "\r\n\r\n\0\r\nQUIT\n",
         ] {
             let connection = format!("{start}{}", "x".repeat(70_000));
-            assert!(client_address(&mut connection.as_bytes()).await.is_err(), "{start:?}");
+            assert!(read_client(&mut connection.as_bytes()).await.is_err(), "{start:?}");
         }
     }
 }

@@ -31,7 +31,7 @@ impl BackendProtocol {
     }
 }
 
-/// When HTTP requests are redirected to HTTPS.
+/// When an Ingress's annotations redirect HTTP requests to HTTPS. `proxy::front` has the redirects that need none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TlsRedirect {
     /// Never.

@@ -16,7 +16,7 @@ pub struct Front {
     /// HTTP proxies, such as a CDN, whose X-Forwarded-For, -Proto and -Port describe the client; may be repeated
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     pub trusted_proxies: Vec<IpNet>,
-    /// Redirect HTTP requests to HTTPS wherever that serves them
+    /// Redirect HTTP requests to HTTPS wherever that serves them, not only on the TLS hosts of Ingresses
     #[arg(long)]
     pub https_redirect: bool,
 }
@@ -69,13 +69,18 @@ impl Front {
         visitor
     }
 
-    /// Whether the setting redirects this request, whose rule over HTTP is `rule`.
+    /// Whether this request, whose rule over HTTP is `rule`, is redirected although no annotation asks for that.
     pub fn redirects(&self, table: &Table, exchange: &Exchange<'_>, rule: Option<&Rule>, tls_port: u16) -> bool {
-        if !self.https_redirect || exchange.visitor.is_tls || !exchange.connection.serves_ingresses {
+        if exchange.visitor.is_tls || !exchange.connection.serves_ingresses {
             return false;
         }
+        // The rule of an ACME solver has no authentication, so this keeps no challenge from its CA.
+        let authenticates = rule.is_some_and(Rule::authenticates);
+        let is_ingress = rule.is_some_and(|rule| rule.conditions.is_none());
+        // As in ingress-nginx, a certificate for all hosts does not count, since it is valid for few of them.
+        let is_https_site = self.https_redirect || (is_ingress && table.has_named_certificate(exchange.host));
         let query = Query { entrance: Entrance { address: None, port: tls_port }, ..exchange.query() };
-        !is_acme_challenge(exchange.uri.path())
+        (authenticates || (is_https_site && !is_acme_challenge(exchange.uri.path())))
             && rule.is_none_or(|rule| !table.anywhere.allowing_http.contains(&rule.route.ingress))
             && (table.certificate(exchange.host).is_some() || table.termination(&query).is_some())
             && table.find(&query, exchange.uri.path(), exchange.path).is_ok()

@@ -82,9 +82,13 @@ pub struct Peer {
     pub place: Option<OwnedSemaphorePermit>,
 }
 
+pub(crate) const HTTPS_PORT: u16 = 443;
+
 /// A client's connection, with the results of its TLS handshake.
 pub(crate) struct Connection {
     pub peer: Arc<Peer>,
+    /// Whether a load balancer has ended TLS. As in ingress-nginx, the port 443 in its PROXY header says so.
+    pub has_tls_in_front: bool,
     /// `None` if the client was not asked for a certificate.
     pub presented: Option<Presented>,
     /// The name in the handshake, if the client sent one.
@@ -104,6 +108,7 @@ impl Connection {
         let (forwarding, series) = (Forwarding::new(peer.address, peer.port, peer.is_tls), Arc::default());
         Self {
             peer,
+            has_tls_in_front: false,
             presented: None,
             server_name: None,
             serves_ingresses: true,
@@ -208,7 +213,10 @@ impl Proxy {
     }
 
     pub(crate) async fn serve(&self, connection: &Connection, mut request: Request<Incoming>) -> Response<Body> {
-        let visitor = self.inner.front.visitor(&connection.peer, request.headers());
+        let mut visitor = self.inner.front.visitor(&connection.peer, request.headers());
+        if connection.has_tls_in_front {
+            visitor = Visitor { port: HTTPS_PORT, is_tls: true, is_proxied: true, ..visitor };
+        }
         let mut record = self.inner.records.begin(visitor.address, &request);
         record.set_series(connection.series.clone());
         let client = hyper::upgrade::on(&mut request);

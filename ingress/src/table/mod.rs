@@ -183,6 +183,11 @@ impl Table {
         self.certificate_entry(host).map(|(_, secret)| secret)
     }
 
+    /// Whether a TLS entry has this host's name, or a wildcard for it.
+    pub(crate) fn has_named_certificate(&self, host: &str) -> bool {
+        self.certificate_entry(host).is_some_and(|(name, _)| !name.is_empty())
+    }
+
     /// The certificate of that Secret, or the host's previous one.
     pub(crate) fn served_certificate(&self, host: &str) -> Option<&Arc<CertifiedKey>> {
         self.anywhere.served.get(host).or_else(|| self.anywhere.served.get(self.certificate_entry(host)?.0))

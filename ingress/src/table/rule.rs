@@ -37,6 +37,13 @@ impl Rule {
         self.filters.as_ref()?.access.as_ref()
     }
 
+    /// Whether it or its canary asks clients for a password or a session.
+    pub fn authenticates(&self) -> bool {
+        let others = self.filters.iter().flat_map(|filters| &filters.split).flat_map(|split| split.rules());
+        let mut all = others.filter_map(|rule| rule.access()).chain(self.access());
+        all.any(|access| access.settings.basic.is_some() || access.settings.external.is_some())
+    }
+
     /// Whether some clients may not use it.
     pub fn is_restricted(&self) -> bool {
         self.refusal().is_some() || self.access().is_some()

@@ -80,7 +80,8 @@ host_config! {
     /// Addresses of a CDN or other HTTP proxies, as CIDRs, whose X-Forwarded-For, -Proto and -Port the Ingress controller
     /// trusts. A worker with an Ingress controller needs it too
     ingress_trusted_proxies: Vec<IpNet> = cluster("CIDRS").on_worker(OnWorker::Accept);
-    /// Redirect HTTP to HTTPS for every host with TLS. A worker with an Ingress controller needs it too
+    /// Redirect HTTP to HTTPS also for Gateways and for certificates without a host, as for an Ingress's TLS hosts.
+    /// A worker with an Ingress controller needs it too
     ingress_https_redirect: bool = cluster("BOOL").switch().default("false").on_worker(OnWorker::Accept);
     /// Addresses for LoadBalancer Services, as CIDRs or as ranges such as 192.0.2.200-192.0.2.250. A Service whose
     /// address leaves the pool gets another. Without a pool, Services get the nodes' addresses

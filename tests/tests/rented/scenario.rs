@@ -179,6 +179,9 @@ impl Scenario {
             r"PROXY TCP4 192.0.2.77 192.0.2.1 5000 80\r\nGET /cgi-bin/env HTTP/1.0\r\nHost: plain.test\r\n\r\n";
         let balancer = format!("printf '{request}' | curl -sS --interface {INTERNET} telnet://203.0.113.2:80");
         self.expect(Self::laptop, &balancer, "X_FORWARDED_FOR=192.0.2.77");
+        // A balancer that has ended TLS gets no redirect.
+        let balancer = balancer.replace("5000 80", "5000 443").replace("plain.test", "shop.example.test");
+        self.expect(Self::laptop, &balancer, "X_FORWARDED_PROTO=https");
         self.admin("kubus up --ingress-proxy-protocol-from ''").unwrap();
     }
 
