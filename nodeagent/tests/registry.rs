@@ -111,9 +111,10 @@ async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
 
     // The image is on the node now, but only for pods with its credentials. Docker would serve a digest from its cache.
     let digest = id.split_once('@').unwrap().1;
+    let server = format!("localhost:{}", registry.port);
     let logins = |password: &str| {
         let entry = json!({"username": "user", "password": password});
-        let config = json!({"auths": {format!("localhost:{}", registry.port): entry}});
+        let config = json!({"auths": {server.as_str(): entry}});
         let secret = json!({"data": {".dockerconfigjson": auth.encode(config.to_string())}});
         let mut logins = Logins::default();
         assert!(logins.add(&serde_json::from_value(secret).unwrap()));
@@ -125,12 +126,15 @@ async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
     for policy in ["IfNotPresent", "Always", "Never"] {
         for name in [&by_digest, &format!("{image}@{digest}"), &image] {
             for refused in [Logins::default(), logins("wrong")] {
-                assert!(images.fetch(name, policy, &refused, || ()).await.is_err(), "{name} {policy} {refused:?}");
+                assert!(
+                    images.fetch(name, policy, None, &refused, || ()).await.is_err(),
+                    "{name} {policy} {refused:?}"
+                );
             }
-            images.fetch(name, policy, &logins(PASSWORD), || ()).await.unwrap();
+            images.fetch(name, policy, None, &logins(PASSWORD), || ()).await.unwrap();
         }
     }
-    assert!(images.fetch(&image_id, "Never", &Logins::default(), || ()).await.is_err());
+    assert!(images.fetch(&image_id, "Never", None, &Logins::default(), || ()).await.is_err());
     let typo = format!("{repository}:typo");
     let unknown_tag = if host.has_containerd_images().await { ":typo: not found" } else { "manifest unknown" };
     for (name, image, secrets, message) in [
@@ -154,7 +158,13 @@ async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
     host.cluster.gone("with-host-login").await;
 
     // What the node pulled goes when no container has it; the name that the image had before is not the node's.
-    images.fetch(&second_name, "Always", &logins(PASSWORD), || ()).await.unwrap();
+    let pulled = images.fetch(&second_name, "Always", None, &logins(PASSWORD), || ()).await.unwrap().image;
+    // Without its registry, a container restarts, but no new one starts with what may be an old build.
+    drop(registry);
+    for previous in [Some(&pulled), None] {
+        let result = images.fetch(&second_name, "Always", previous, &logins(PASSWORD), || ()).await;
+        assert_eq!(result.is_ok(), previous.is_some(), "{result:?}");
+    }
     let at_once = Policy { min_age_s: 0, ..Policy::default() };
     let is_there = async |name: &str| host.runtime.image(name).await.unwrap().is_some();
     collector::free_all(agent.context(), at_once).await.unwrap();

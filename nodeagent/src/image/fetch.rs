@@ -3,14 +3,14 @@
 //! A name that `kubus image load` provides is never pulled. There are two more deliberate deviations. An image that was built
 //! on the host is used although a registry refuses its name.
 //!
-//! And with policy `Always`, an image that is on the host is used when its registry cannot be
-//! reached at all (no name, no connection). Kubernetes would not start the container; a cluster that was running when
-//! its registry or its way there failed should go on running. The event says that the registry was not asked.
+//! And with policy `Always`, a container that restarts uses the host's image when its registry cannot be reached, so that
+//! an outage stops nothing that was running. A first start waits, unless the image never came from that registry.
 
 use super::access::{Access, Intent, fingerprint};
 use super::host_logins;
 use super::loaded::LoadedImages;
 use super::login::{Login, Logins};
+use super::origin::{self, Served};
 use super::pulled::PulledImages;
 use super::reference::{self, Reference};
 use super::registries::{self, RegistrySettings};
@@ -51,6 +51,8 @@ struct Local {
     usable: Option<ImageInfo>,
     /// Whether every pod may.
     is_public: bool,
+    /// Whether it stands in for a pull while the registry cannot be reached.
+    is_fallback: bool,
 }
 
 impl ImageFetcher {
@@ -97,6 +99,18 @@ impl ImageFetcher {
             && !self.pulled.all().contains_key(&image.id)
     }
 
+    /// Whether the image came from the registry of this name, which may have a newer one.
+    fn may_be_stale(&self, reference: &Reference, image: &ImageInfo) -> bool {
+        let pulled = self.pulled.all().remove(&image.id);
+        origin::looks_published(reference, image)
+            || pulled.is_some_and(|pulled| origin::is_same_repository(reference, &pulled.reference))
+            || self.served().is_some_and(|served| served.contains(&image.id, reference))
+    }
+
+    fn served(&self) -> Option<Served> {
+        self.node_dir.as_deref().map(Served::new)
+    }
+
     fn access(&self) -> Option<Access> {
         self.node_dir.as_deref().map(Access::new)
     }
@@ -104,8 +118,9 @@ impl ImageFetcher {
     /// Stops collecting an image. Its access records stay while the daemon still has it under another name.
     pub(super) async fn forget(&self, id: &str) {
         self.pulled.forget(id);
-        if let (Some(access), Ok(None)) = (self.access(), self.runtime.image(id).await) {
-            access.forget(id);
+        if let (Some(directory), Ok(None)) = (&self.node_dir, self.runtime.image(id).await) {
+            Access::new(directory).forget(id);
+            Served::new(directory).forget(id);
         }
     }
 
@@ -130,11 +145,12 @@ impl ImageFetcher {
     }
 
     /// The image `name` under `policy` (empty is the policy Kubernetes would choose), asked for as one of `logins`.
-    /// `pulling` is called when a pull begins.
+    /// `previous` is the image of the container's last run, if it had one. `pulling` is called when a pull begins.
     pub async fn fetch(
         &self,
         name: &str,
         policy: &str,
+        previous: Option<&ImageInfo>,
         logins: &Logins,
         pulling: impl FnOnce(),
     ) -> Result<Fetched, ImageFailure> {
@@ -169,9 +185,12 @@ impl ImageFetcher {
             }
         }
         let logins = logins.of(&reference);
-        let mut found = Local { is_present: local.is_some(), usable: None, is_public: false };
+        let mut found = Local { is_present: local.is_some(), usable: None, is_public: false, is_fallback: false };
         if let Some(image) = local {
             found.is_public = !self.is_restricted(&image.id, &reference).await.map_err(|e| inspect_failed(name, &e))?;
+            found.is_fallback = policy == "Always"
+                && (previous.is_some_and(|previous| origin::is_restart(&reference, &image, previous))
+                    || !self.may_be_stale(&reference, &image));
             let is_granted = |access: Access| access.is_granted(&image.id, &reference, &logins);
             found.usable = (found.is_public || self.access().is_some_and(is_granted)).then_some(image);
         }
@@ -181,11 +200,11 @@ impl ImageFetcher {
                 let message = format!("Container image {name:?} is not present with pull policy of Never");
                 Err(ImageFailure { reason: "ErrImageNeverPull", message })
             }
-            (Some(image), _) => match self.known_unreachable(&reference.registry) {
+            (Some(image), _) if found.is_fallback => match self.known_unreachable(&reference.registry) {
                 Some(why) => Ok(unreachable(name, image, &why)),
                 None => self.pull(name, &reference, found, &logins, pulling).await,
             },
-            (None, _) => self.pull(name, &reference, found, &logins, pulling).await,
+            _ => self.pull(name, &reference, found, &logins, pulling).await,
         }
     }
 
@@ -211,9 +230,12 @@ impl ImageFetcher {
             (self.pull_and_record(reference, logins, &local).await, began.elapsed())
         };
         let (result, elapsed) = shared.get_or_init(|| pull).await.clone();
-        let is_public = local.is_public;
-        match (result, local.usable) {
+        let Local { usable, is_public, is_fallback, .. } = local;
+        match (result, usable) {
             (Ok(image), local) => {
+                if let Some(Err(error)) = self.served().map(|served| served.record(&image.id, reference)) {
+                    tracing::warn!(image = name, %error, "cannot record that the image came from its registry");
+                }
                 self.pulled.pulled(&image, &reference.text, local.as_ref(), Timestamp::now());
                 let message = format!(
                     "Successfully pulled image {name:?} in {} ({} including waiting). Image size: {} bytes.",
@@ -223,7 +245,7 @@ impl ImageFetcher {
                 );
                 Ok(Fetched { image, message })
             }
-            (Err(PullError::RegistryUnreachable(why)), Some(image)) => {
+            (Err(PullError::RegistryUnreachable(why)), Some(image)) if is_fallback => {
                 let mut known = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
                 known.insert(reference.registry.clone(), (Instant::now(), why.clone()));
                 Ok(unreachable(name, image, &why))
@@ -355,9 +377,9 @@ mod tests {
         let fetcher = ImageFetcher::new(Arc::new(SimRuntime::new(SimConfig::default())), PulledImages::default());
         let (logins, name) = (Logins::default(), "slow.example/app:1");
         let permits = fetcher.permits.get("slow.example", || Semaphore::new(0));
-        let mut pulls = [0, 1].map(|_| fetcher.fetch(name, "Always", &logins, || ()).boxed_local());
+        let mut pulls = [0, 1].map(|_| fetcher.fetch(name, "Always", None, &logins, || ()).boxed_local());
         assert!(pulls.iter_mut().all(|pull| pull.now_or_never().is_none()));
-        assert!(fetcher.fetch("other.example/app:1", "Always", &logins, || ()).await.is_ok());
+        assert!(fetcher.fetch("other.example/app:1", "Always", None, &logins, || ()).await.is_ok());
         permits.add_permits(1);
         let [first, second] = pulls;
         assert!(first.await.is_ok());
@@ -372,7 +394,7 @@ mod tests {
             .with_node_dir(directory.path());
         let access = Access::new(directory.path());
         let logins = Logins::default();
-        let fetch = async || fetcher.fetch("app:1", "Never", &logins, || ()).await;
+        let fetch = async || fetcher.fetch("app:1", "Never", None, &logins, || ()).await;
         let id = fetch().await.expect("it is public").image.id;
         let reference = reference::parse("app:1").expect("a name");
         access.intend(&reference, Some(&id)).expect("recorded");
@@ -384,6 +406,23 @@ mod tests {
         intent.finish();
         fetcher.forget(&id).await;
         assert!(fetch().await.is_err());
+    }
+
+    #[tokio::test]
+    async fn outage_falls_back_only_for_a_restart_or_a_local_build() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let fetcher = ImageFetcher::new(Arc::new(SimRuntime::new(SimConfig::default())), PulledImages::default())
+            .with_node_dir(directory.path());
+        let logins = Logins::default();
+        let pulled = fetcher.fetch("pulled", "Always", None, &logins, || ()).await.expect("a pull").image;
+        fetcher.unreachable.lock().expect("a lock").insert("docker.io".to_owned(), (Instant::now(), String::new()));
+        for (name, previous, expected) in
+            [("pulled", None, true), ("pulled", Some(&pulled), false), ("built", None, false)]
+        {
+            let mut needs_registry = false;
+            fetcher.fetch(name, "Always", previous, &logins, || needs_registry = true).await.expect(name);
+            assert_eq!(needs_registry, expected, "{name} {previous:?}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub mod fetch;
 mod host_logins;
 pub(crate) mod loaded;
 pub mod login;
+mod origin;
 pub mod pulled;
 pub mod reference;
 pub(crate) mod registries;

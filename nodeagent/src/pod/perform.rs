@@ -164,8 +164,8 @@ pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, draine
     Event::Tick
 }
 
-/// Finds or pulls the image of a container.
-pub async fn fetch_image(context: &Context, pod: &Pod, index: usize) -> Event {
+/// Finds or pulls the image of a container, whose last run had the image `previous`.
+pub async fn fetch_image(context: &Context, pod: &Pod, index: usize, previous: Option<ImageInfo>) -> Event {
     let Some(container) = container_at(pod, index) else { return Event::Tick };
     let name = container.image.as_deref().unwrap_or_default();
     let logins = logins(context, pod).await;
@@ -182,7 +182,7 @@ pub async fn fetch_image(context: &Context, pod: &Pod, index: usize) -> Event {
         );
     };
     let policy = container.image_pull_policy.as_deref().unwrap_or_default();
-    let result = context.images.fetch(name, policy, &logins, pulling).await;
+    let result = context.images.fetch(name, policy, previous.as_ref(), &logins, pulling).await;
     Event::Image { index, name: name.to_owned(), result }
 }
 

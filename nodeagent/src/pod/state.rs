@@ -368,6 +368,14 @@ impl ContainerState {
         .filter(|id| !id.is_empty())
     }
 
+    /// The image of its latest run that has ended.
+    pub fn last_image(&self) -> Option<&ImageInfo> {
+        match &self.run {
+            Run::Ended(ended) => Some(&ended.image),
+            Run::Idle | Run::Starting | Run::Running(_) => self.last.as_ref().map(|last| &last.image),
+        }
+    }
+
     /// Whether a process of it may run.
     pub fn is_live(&self) -> bool {
         matches!(self.run, Run::Starting | Run::Running(_))

@@ -330,7 +330,10 @@ impl Task {
             Command::RemoveSandbox { id, is_last } => {
                 async move { perform::tear_down_sandbox(&context, &pod, &id, is_last).await }.boxed()
             }
-            Command::FetchImage { index } => async move { perform::fetch_image(&context, &pod, index).await }.boxed(),
+            Command::FetchImage { index } => {
+                let previous = self.state.containers[index].last_image().cloned();
+                async move { perform::fetch_image(&context, &pod, index, previous).await }.boxed()
+            }
             Command::StartContainer { index, attempt, sandbox, image, processes_of } => {
                 let start = ContainerStart { index, attempt, sandbox, image, processes_of };
                 let identities = self.identities.clone();

@@ -348,8 +348,10 @@ impl Setup<'_> {
         };
         let (logins, policy) =
             (perform::logins(context, self.pod).await, image.pull_policy.as_deref().unwrap_or_default());
-        let fetched =
-            context.images.fetch(name, policy, &logins, || record("Pulling", format!("Pulling image {name:?}"))).await;
+        let fetched = context
+            .images
+            .fetch(name, policy, None, &logins, || record("Pulling", format!("Pulling image {name:?}")))
+            .await;
         let fetched = fetched.map_err(|failure| Cause::Pull { reason: failure.reason, message: failure.message })?;
         record("Pulled", fetched.message);
         let partial = directory.with_extension("partial");
