@@ -4,6 +4,7 @@ use super::HostConfig;
 use super::oidc::read_ca;
 use super::value::Clearable;
 use crate::Home;
+use anyhow::ensure;
 use kubus_acme_types::internal::{DomainOwners, Settings};
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +73,21 @@ impl AcmeSettings {
         DomainOwners::new(self.flags.owners())
     }
 
+    /// Fails if this list of owners leaves out a domain that was reserved `before`. An empty list releases all on purpose.
+    pub fn check_reservations(&self, before: &Self) -> anyhow::Result<()> {
+        let owners = before.owners();
+        let is_listed = |domain: &str| self.flags.owners().any(|(other, _)| other == domain);
+        let dropped =
+            before.flags.owners().filter(|(domain, _)| !is_listed(domain) && owners.reservation(domain).is_some());
+        let flags = Vec::from_iter(dropped.map(|(domain, owner)| format!("--acme-domain-owners {domain}={owner}")));
+        ensure!(
+            flags.is_empty() || self.flags.domain_owners.is_empty(),
+            "--acme-domain-owners replaces the whole list, and would end a reservation; add `{}`, or release a domain with DOMAIN=*",
+            flags.join(" ")
+        );
+        Ok(())
+    }
+
     /// The controller manager's arguments.
     pub fn arguments(&self, home: &Home) -> Vec<String> {
         if !self.is_on() {
@@ -80,5 +96,24 @@ impl AcmeSettings {
         }
         let ca = self.ca.as_ref().map(|_| format!("--acme-ca-file={}", home.pki(CA_FILE).display()));
         self.flags.arguments().into_iter().chain(ca).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_list_of_owners_ends_no_reservation_in_passing() {
+        let settings = |entries: &str| {
+            let domain_owners = entries.split_whitespace().map(str::to_owned).collect();
+            AcmeSettings { flags: Settings { domain_owners, ..Settings::default() }, ca: None }
+        };
+        let before = settings("a.test=shop open.test=*");
+        for (entries, expected) in
+            [("b.test=blog", false), ("a.test=shop b.test=blog", true), ("a.test=*", true), ("", true)]
+        {
+            assert_eq!(settings(entries).check_reservations(&before).is_ok(), expected, "{entries}");
+        }
     }
 }
