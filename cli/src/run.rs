@@ -191,7 +191,7 @@ async fn dispatch(cli: Grammar, context: &Context) -> Result<()> {
         Operation::Get(args) => commands::get::run(args, context).await,
         Operation::History(args) => commands::history::run(args, context).await,
         Operation::Host(command) => run_on_host(command, &global, context).await,
-        Operation::Image(command) => commands::image::run(command, &global, context).await,
+        Operation::Image(command) => commands::image::run(command, context).await,
         Operation::Import(args) => commands::import::run(args, &global, context).await,
         Operation::Kustomize(args) => commands::kustomize::run(args, context),
         Operation::Label(args) => commands::label::run(args, context).await,

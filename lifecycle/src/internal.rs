@@ -26,7 +26,6 @@ pub use crate::extension::Extension;
 pub use crate::health::overview::Overview;
 pub use crate::health::status::is_overdue;
 pub use crate::home::OFFSITE_DIRECTORY;
-pub use crate::image::load_whole_archives;
 pub use crate::installation::release::{FLAG as RELEASE_FLAG, Release};
 pub use crate::membership::hosts;
 pub use crate::processes::process;

@@ -32,7 +32,6 @@ mod file_lock;
 mod health;
 #[warn(missing_docs)]
 mod home;
-mod image;
 mod installation;
 #[doc(hidden)]
 pub mod internal;

@@ -24,7 +24,6 @@ const ORDER: &[&str] = &[
     "cluster_settings",
     "health",
     "supervisor",
-    "image",
     "upgrade",
     "commands",
     "compat",

@@ -4,7 +4,6 @@
 pub mod architecture;
 mod conversation;
 mod guard;
-mod images;
 mod names;
 mod replay;
 mod serve;
@@ -61,8 +60,6 @@ pub enum Request {
     Stage { sha256: String },
     /// Starts to install it.
     Install { sha256: String },
-    /// Loads the images that follow.
-    LoadImages,
     /// Returns a tar archive of a node's local volumes.
     ReadVolumes { node: String },
     /// Unpacks such an archive.
@@ -131,7 +128,6 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::Install { sha256 } => {
             serde_json::json!(installation::host::install(&spec, home, &sha256).map(|()| true)?)
         }
-        Request::LoadImages => images::load_here(&spec, input)?.into(),
         Request::ReadVolumes { node } => return archive::read(&spec, home, &node, output),
         Request::WriteVolumes { node } => serde_json::json!(archive::write(&spec, home, &node, input)?),
         Request::ListVolumes { node } => serde_json::json!(archive::list(&spec, home, &node)?),

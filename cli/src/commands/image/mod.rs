@@ -4,23 +4,21 @@ mod plan;
 mod source;
 mod transfer;
 
-use crate::connection::{self, Client};
 use crate::context::{Context, PatchKind, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::grammar::GlobalArgs;
 use clap::builder::NonEmptyStringValueParser;
 use futures::stream::{self, StreamExt};
 use kubus_api::internal::gate;
 use kubus_api::internal::image::{ClusterImage, ClusterImageSpec, ImageNode, canonical_name};
-use kubus_lifecycle::Home;
-use kubus_lifecycle::internal::{load_whole_archives, step};
+use kubus_lifecycle::internal::step;
+use kubus_proto::internal::json::entries;
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use plan::{object_name, plan};
 use serde_json::json;
-use std::io::ErrorKind;
+use std::collections::BTreeSet;
 
 const ROLE: &str = "system:kubus:image-loader";
 /// Nodes that copy from the upload's node at the same time.
@@ -33,6 +31,9 @@ pub(crate) enum Command {
         /// An image of this machine's Docker daemon, a file that `docker save` wrote, or - for standard input
         #[arg(value_name = "IMAGE|FILE", required = true, value_parser = NonEmptyStringValueParser::new())]
         images: Vec<String>,
+        /// Also give nodes an image for another platform, because they have an emulator or a CPU that runs it
+        #[arg(long)]
+        any_platform: bool,
     },
     /// Stop providing loaded images, so that pulls of their names go to the registry again
     Remove {
@@ -42,9 +43,9 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context) -> Result<()> {
+pub(crate) async fn run(command: Command, context: &Context) -> Result<()> {
     let result = match command {
-        Command::Load { images } => Box::pin(load(images, global, context)).await,
+        Command::Load { images, any_platform } => Box::pin(load(images, any_platform, context)).await,
         Command::Remove { images } => remove(&images, context).await,
     };
     match result {
@@ -55,26 +56,24 @@ pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context
     }
 }
 
-async fn load(arguments: Vec<String>, global: &GlobalArgs, context: &Context) -> Result<()> {
+async fn load(arguments: Vec<String>, any_platform: bool, context: &Context) -> Result<()> {
     let list = context.list(&node::ROW, "", Query::new()).await?["items"].take();
     let nodes = ImageNode::select(serde_json::from_value(list).map_err(|error| CliError::message(error.to_string()))?);
     let Some(first) = nodes.first() else { fail!("no node of this cluster runs containers") };
     if !is_upgraded(context).await? {
-        return load_whole("not every host is upgraded yet; run `kubus upgrade`", arguments, global, context).await;
+        fail!("not every host is upgraded yet; run `kubus upgrade`");
     }
     transfer::check_permission(first, context).await?;
 
-    let sources = arguments.clone();
-    let read = tokio::task::spawn_blocking(move || source::read_all(&sources)).await;
-    let (archives, spool) = match read.unwrap_or_else(|error| Err(error.into())) {
-        Ok(read) => read,
-        Err(error) if error.kind() == ErrorKind::Unsupported => {
-            return load_whole(&error.to_string(), arguments, global, context).await;
-        }
-        Err(error) => fail!("{error}"),
-    };
-    let plan = plan(archives, &nodes.iter().map(|node| node.architecture.clone()).collect())?;
-    plan.warnings.iter().for_each(|warning| context.console.warn(warning));
+    let architectures: BTreeSet<String> = nodes.iter().map(|node| node.architecture.clone()).collect();
+    let wanted = architectures.clone();
+    let read = tokio::task::spawn_blocking(move || source::read_all(&arguments, &wanted)).await;
+    let (archives, spool) =
+        read.unwrap_or_else(|error| Err(error.into())).map_err(|error| CliError::message(error.to_string()))?;
+    let plan = plan(archives, &architectures, any_platform)?;
+    for (image, platforms) in &plan.images {
+        plan::check_replacement(image, platforms, &loaded_architectures(image, context).await?, &architectures)?;
+    }
     let loaded_at = context.now().to_string();
     let spec =
         |(image, platforms)| ClusterImageSpec { image, platforms, loaded_at: loaded_at.clone(), node: String::new() };
@@ -106,17 +105,12 @@ async fn is_upgraded(context: &Context) -> Result<bool> {
     }
 }
 
-/// Loads as 0.4.0 did, which only the administrator on a control plane can.
-async fn load_whole(reason: &str, arguments: Vec<String>, global: &GlobalArgs, context: &Context) -> Result<()> {
-    let is_administrator = global.credentials.is_none()
-        && matches!(connection::client(context)?, Some(Client::Nats { caller, .. }) if caller.on_behalf.is_none());
-    if !is_administrator || arguments.iter().any(|argument| argument == source::STANDARD_INPUT) {
-        fail!("{reason}");
+/// The architectures for which a name is loaded now.
+async fn loaded_architectures(image: &str, context: &Context) -> Result<BTreeSet<String>> {
+    match context.get_path(&ClusterImage::path_of("", &object_name(image)), Query::new(), codec::JSON).await {
+        Err(error) if error.is(Reason::NotFound) => Ok(BTreeSet::new()),
+        object => Ok(entries(&object?["spec"]["platforms"]).map(|(name, _)| name.to_owned()).collect()),
     }
-    context.console.warn(&format!("{reason}. Sending whole archives, and only to the present nodes"));
-    load_whole_archives(arguments, &Home::at(global.home()?))
-        .await
-        .map_err(|error| CliError::message(format!("{error:#}")))
 }
 
 async fn apply(spec: &ClusterImageSpec, query: Query, context: &Context) -> Result<()> {

@@ -2,17 +2,18 @@
 
 use kubus_lifecycle::internal::step;
 use kubus_registry::internal::loaded::{SavedImage, Spool, read_archive};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-pub const STANDARD_INPUT: &str = "-";
+const STANDARD_INPUT: &str = "-";
 /// `/tmp` is often in memory.
 const LARGE_FILES: &str = "/var/tmp";
 
-/// The images of each argument, and their chunks. Blocks.
-pub fn read_all(arguments: &[String]) -> io::Result<(Vec<Vec<SavedImage>>, Spool)> {
+/// The images of each argument, and their chunks. `architectures` are those of the nodes. Blocks.
+pub fn read_all(arguments: &[String], architectures: &BTreeSet<String>) -> io::Result<(Vec<Vec<SavedImage>>, Spool)> {
     let file = match std::env::var_os("TMPDIR") {
         Some(_) => tempfile::tempfile(),
         None => tempfile::tempfile_in(LARGE_FILES).or_else(|_| tempfile::tempfile()),
@@ -23,7 +24,7 @@ pub fn read_all(arguments: &[String]) -> io::Result<(Vec<Vec<SavedImage>>, Spool
     let mut archives = Vec::new();
     for argument in arguments {
         let _progress = step(format!("Reading {argument}"));
-        let images = read(argument, &mut spool);
+        let images = read(argument, architectures, &mut spool);
         archives.push(images.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => io::Error::other(format!("{argument} is truncated; save it again")),
             kind => io::Error::new(kind, format!("{argument}: {error}")),
@@ -32,25 +33,77 @@ pub fn read_all(arguments: &[String]) -> io::Result<(Vec<Vec<SavedImage>>, Spool
     Ok((archives, spool))
 }
 
-fn read(argument: &str, spool: &mut Spool) -> io::Result<Vec<SavedImage>> {
+fn read(argument: &str, architectures: &BTreeSet<String>, spool: &mut Spool) -> io::Result<Vec<SavedImage>> {
     if argument == STANDARD_INPUT {
         return read_archive(&mut io::stdin().lock(), spool);
     }
     if Path::new(argument).metadata().is_ok_and(|metadata| !metadata.is_dir()) {
         return read_archive(&mut File::open(argument)?, spool);
     }
-    let save = Command::new("docker").args(["save", "--", argument]).stdout(Stdio::piped()).spawn();
+    let name = tagged(argument)?;
+    let refusal = match save(&["--", &name], spool)? {
+        Saved::Images(images) => return Ok(images),
+        Saved::Refused(reason) => reason,
+    };
+    // The containerd image store saves an index that lacks this machine's platform only if another is named.
+    let mut found = Vec::new();
+    for architecture in architectures {
+        if let Saved::Images(images) = save(&["--platform", &format!("linux/{architecture}"), "--", &name], spool)? {
+            found.extend(images);
+        }
+    }
+    if found.is_empty() {
+        return Err(io::Error::other(format!("it is no file, and `docker save {name}` failed: {refusal}")));
+    }
+    Ok(found)
+}
+
+/// The name as a pod reads it. Without a tag, `docker save` would write every tag of the repository.
+fn tagged(name: &str) -> io::Result<String> {
+    if name.contains('@') {
+        return Err(io::Error::other(
+            "a loaded image keeps no digest; give it a tag with `docker tag`, and use that name",
+        ));
+    }
+    let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    Ok(if has_tag { name.to_owned() } else { format!("{name}:latest") })
+}
+
+enum Saved {
+    Images(Vec<SavedImage>),
+    /// Docker wrote nothing, for this reason.
+    Refused(String),
+}
+
+fn save(arguments: &[&str], spool: &mut Spool) -> io::Result<Saved> {
+    let save = Command::new("docker").arg("save").args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut save =
         save.map_err(|error| io::Error::other(format!("it is no file, and docker cannot be run: {error}")))?;
     let images = save.stdout.take().ok_or_else(|| io::ErrorKind::BrokenPipe.into()).and_then(|output| {
         let mut output = BufReader::new(output);
-        // Docker has printed its reason.
         if output.fill_buf()?.is_empty() {
-            return Err(io::Error::other("it is neither a file nor a local image"));
+            return Ok(None);
         }
-        read_archive(&mut output, spool)
+        read_archive(&mut output, spool).map(Some)
     });
     // Its exit code adds nothing, since every layer is checked against its digest.
-    save.wait()?;
-    images
+    let messages = save.wait_with_output()?.stderr;
+    Ok(images?.map_or_else(|| Saved::Refused(String::from_utf8_lossy(&messages).trim().to_owned()), Saved::Images))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_without_a_tag_means_latest() {
+        for (name, expected) in [
+            ("shop", Some("shop:latest")),
+            ("host:5000/shop", Some("host:5000/shop:latest")),
+            ("host:5000/shop:1", Some("host:5000/shop:1")),
+            ("shop@sha256:00", None),
+        ] {
+            assert_eq!(tagged(name).ok().as_deref(), expected);
+        }
+    }
 }

@@ -109,7 +109,10 @@ async fn upload_to(node: &ImageNode, chunks: &[String], spool: &Spool, context: 
 pub async fn load_on(node: &ImageNode, spec: &ClusterImageSpec, context: &Context) -> Result<()> {
     if !spec.platforms.contains_key(&node.architecture) {
         let built_for = Vec::from_iter(spec.platforms.keys().cloned()).join(" and ");
-        fail!("it is for {built_for}; add a file with the image for {}", node.architecture);
+        fail!(
+            "it is for {built_for}; add a file with the image of `docker build --platform linux/{}`",
+            node.architecture
+        );
     }
     let query = ImageQuery::Load { image: spec.image.clone(), loaded_at: spec.loaded_at.clone() };
     // The node delays each response, and has deadlines for its transfers and for Docker.

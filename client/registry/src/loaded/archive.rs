@@ -4,7 +4,7 @@ use super::manifest::{Blob, Manifest};
 use super::spool::Spool;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
 /// A larger file is not read as JSON.
 const DOCUMENT_LIMIT_BYTES: u64 = 4 << 20;
@@ -16,13 +16,15 @@ const UNSUPPORTED_MAGIC: [&[u8]; 2] = [b"\xfd7zXZ\0", b"BZh"];
 /// Either annotation in an index may have an image's name. The second often has only its tag.
 const NAME_ANNOTATIONS: [&str; 2] = ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
 
-/// One name of an image for one architecture, with all its layers.
+/// One name of an image for one platform, with all its layers.
 #[derive(Clone, Debug, Default)]
 pub struct SavedImage {
     /// As the archive spells it.
     pub name: String,
     /// As in `amd64`.
     pub architecture: String,
+    /// As in `v3`; mostly empty.
+    pub variant: String,
     /// The digest of its configuration, then that of its entry in the index, if any.
     pub ids: Vec<String>,
     /// The chunks of its [`Manifest`].
@@ -31,13 +33,13 @@ pub struct SavedImage {
     pub chunks: BTreeSet<String>,
 }
 
-/// Reads `input` into `spool`. The error's kind is `Unsupported` for an archive that a Docker daemon may still accept.
+/// Reads `input` into `spool`.
 pub fn read_archive(input: &mut dyn Read, spool: &mut Spool) -> io::Result<Vec<SavedImage>> {
     let mut files = Files { spool, digests: BTreeMap::new(), blobs: BTreeMap::new() };
     let mut input = BufReader::new(input);
     let start = input.fill_buf()?;
     if UNSUPPORTED_MAGIC.iter().any(|magic| start.starts_with(magic)) {
-        return Err(io::Error::new(ErrorKind::Unsupported, "it is compressed with xz or bzip2; decompress it first"));
+        return Err(io::Error::other("it is compressed with xz or bzip2; decompress it first"));
     }
     let mut archive = tar::Archive::new(decompressed(&mut input)?);
     // The library's errors quote the file's bytes.
@@ -104,12 +106,8 @@ impl Files<'_> {
     fn images(&mut self) -> io::Result<Vec<SavedImage>> {
         let list = self.document(&self.digest_at("manifest.json"))?;
         let index = self.document(&self.digest_at("index.json"))?;
-        let unnamed = || {
-            io::Error::new(
-                ErrorKind::Unsupported,
-                "an image in it has no tag; give it one with `docker tag`, and use that name",
-            )
-        };
+        let unnamed =
+            || io::Error::other("an image in it has no tag; give it one with `docker tag`, and use that name");
         let incomplete = |name: &str| {
             io::Error::other(format!("a layer of {name} is missing or damaged, or it is not for Linux; save it again"))
         };
@@ -167,6 +165,7 @@ impl Files<'_> {
         Ok(Some(SavedImage {
             name: name.to_owned(),
             architecture: text(&document["architecture"]).to_owned(),
+            variant: text(&document["variant"]).to_owned(),
             ids: vec![id.to_owned()],
             chunks: manifest.chunks().chain(&stored.chunks).cloned().collect(),
             manifest: stored.chunks,

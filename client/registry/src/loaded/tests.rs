@@ -107,10 +107,9 @@ fn damaged_or_unnamed_archives_are_refused() {
     let mut flipped = whole.clone();
     flipped[512] ^= 1;
     let kind = |archive: &[u8]| read(archive).err().map(|error| error.kind());
-    for archive in [&flipped[..], &whole[..1_200], b"", &noise(2_048)] {
+    for archive in [&flipped[..], &whole[..1_200], b"", &noise(2_048), &saved(&[], b"layer")] {
         assert_eq!(kind(archive), Some(ErrorKind::Other));
     }
-    assert_eq!(kind(&saved(&[], b"layer")), Some(ErrorKind::Unsupported));
 }
 
 #[test]
