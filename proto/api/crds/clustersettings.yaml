@@ -62,7 +62,7 @@ spec:
                   maxItems: 4096
                   items: {type: string, maxLength: 4096}
                 ingress-https-redirect:
-                  description: "Redirect HTTP to HTTPS for every host with TLS. A worker with an Ingress controller needs it too."
+                  description: "Redirect HTTP to HTTPS also for Gateways and for certificates without a host, as for an Ingress's TLS hosts. A worker with an Ingress controller needs it too."
                   type: boolean
                 load-balancer-pool:
                   description: "Addresses for LoadBalancer Services, as CIDRs or as ranges such as 192.0.2.200-192.0.2.250. A Service whose address leaves the pool gets another. Without a pool, Services get the nodes' addresses."
