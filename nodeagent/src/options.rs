@@ -26,7 +26,7 @@ pub struct NodeOptions {
     /// Log files to keep for each container
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(2..))]
     pub container_log_max_files: u32,
-    /// How long the data of a deleted local volume is kept for `kubus undo`; 0 keeps none [default: 1d]
+    /// How long the data of a deleted local volume is kept for `kubus undo`; 0 keeps none [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = time_span::unsigned)]
     pub deleted_volume_retention: Option<std::time::Duration>,
     /// How long an image pull may make no progress

@@ -5,6 +5,7 @@ use super::memory::{self, Memory};
 use super::values::{self, BUCKET};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
+use crate::config::value::Clearable;
 use crate::config::{HostConfig, ports};
 use crate::membership::api_address;
 use crate::volumes::restic;
@@ -51,9 +52,13 @@ impl Adoption {
         for (name, value) in group {
             // This host's own CA file may be one that cannot be shared.
             let is_current = saved.get(name).map_or(value == "", |own| own == value);
-            if !is_current && !values::switch_of(name).is_some_and(is_off) {
+            // A bucket that is off keeps its other settings, so any host can turn it on again.
+            if !is_current && !values::switch_of(name).is_some_and(|switch| switch != BUCKET && is_off(switch)) {
                 set(&mut config, name, value, home)?;
             }
+        }
+        if is_off(BUCKET) && crate::config::offsite::is_given(&config) {
+            config.backup_bucket = Some(Clearable(None));
         }
         let has_bucket = group.contains_key(BUCKET) && !is_off(BUCKET);
         if has_bucket && let Some(lines) = self.new_credentials(config.backup_bucket.is_some(), secret)? {
@@ -124,7 +129,7 @@ fn check(planned: &ClusterSpec, config: &HostConfig) -> anyhow::Result<()> {
         api_address::check_unused(planned)?;
     }
     if let Some(offsite) = planned.offsite.as_ref().filter(|_| crate::config::offsite::is_given(config)) {
-        if offsite.is_incremental && offsite.has_volumes {
+        if offsite.is_incremental && offsite.has_volumes() {
             restic::program::find().context("backup-incremental")?;
         }
         let tested = offsite.bucket().and_then(|bucket| bucket.test());

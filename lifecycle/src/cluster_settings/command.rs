@@ -46,8 +46,14 @@ pub fn drop_repeated(request: &mut Request, spec: &ClusterSpec, home: &Home) {
     let saved = effective::config(spec, home).or(&HostConfig::defaults());
     let current = fingerprints(&saved);
     let empty = values::digest("");
+    // The file shows that the `false` which an earlier release has saved is the owner's choice.
+    let confirms_choice = request.config.backup_volumes == Some(false)
+        && spec.offsite.as_ref().is_some_and(|offsite| offsite.may_lack_volumes_by_default());
     for field in repeated(request, &memory) {
         let name = &field.name;
+        if confirms_choice && field.id == "backup_volumes" {
+            continue;
+        }
         if memory.standing.get(name) != current.get(name).or(Some(&empty)) {
             eprintln!(
                 "Warning: {name} keeps the cluster's value, which is newer than this host's configuration; to change it, \

@@ -85,7 +85,7 @@ pub fn is_copy(home: &Home, file: &Path) -> bool {
 
 /// Removes the copies that none of `specs` uses.
 pub fn remove_unused_copies(specs: [&ClusterSpec; 2], home: &Home) -> anyhow::Result<()> {
-    let configs = specs.into_iter().filter_map(|spec| Some(spec.offsite.as_ref()?.config()));
+    let configs = specs.into_iter().filter_map(|spec| Some(spec.bucket_settings()?.config()));
     let files = configs.flat_map(|config| [config.backup_credentials, config.backup_ca_file.and_then(|file| file.0)]);
     let used: Vec<PathBuf> = files.flatten().collect();
     let directory = home.root().join(DIRECTORY);

@@ -116,3 +116,22 @@ fn a_joining_host_takes_the_changes_that_all_control_planes_have() {
     joining.change(&changes, |port| port).expect("valid");
     assert_eq!(report(joining).settings, others[0].settings);
 }
+
+#[test]
+fn upgraded_host_replaces_the_stored_defaults_of_the_bucket() {
+    let saved = values::saved(&spec_of("").expect("valid"), &Home::at("/home".into()));
+    let mut released = saved.clone();
+    released.extend(map(json!({"backup-volumes": false, "backup-keep-daily": 0, "backup-keep-weekly": 0})));
+    let memory =
+        Memory { epoch: Some(0), exchanged: released.clone(), accepted: released.clone(), ..Memory::default() };
+    let expected = map(json!({"backup-volumes": true, "backup-keep-daily": 7, "backup-keep-weekly": 4}));
+    assert_eq!(changes(&memory, &saved, &released, &[]), expected);
+}
+
+#[test]
+fn host_adopts_the_settings_of_a_paused_bucket() {
+    let wanted = map(json!({"backup-bucket": "", "backup-keep-daily": 30}));
+    let adoption =
+        Adoption::new(spec_of("").expect("valid"), Memory::default(), &wanted, None, &Home::at("/home".into()));
+    assert_eq!(adoption.spec.paused_offsite.map(|paused| paused.days_kept()), Some(30), "{:?}", adoption.failures);
+}

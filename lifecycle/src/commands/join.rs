@@ -279,6 +279,7 @@ async fn take_current_settings(
     spec.settings = changed.settings;
     spec.network = changed.network;
     spec.offsite = changed.offsite;
+    spec.paused_offsite = changed.paused_offsite;
     spec.node_grace_ms = changed.node_grace_ms;
     Ok(())
 }

@@ -8,7 +8,6 @@ use super::spec::{
 };
 use super::value::Clearable;
 use crate::Runtime;
-use crate::config::offsite::Offsite;
 use anyhow::{bail, ensure};
 
 /// Supported numbers of API servers. An even number tolerates no more failures than the odd number below it.
@@ -42,7 +41,7 @@ impl ClusterSpec {
         self.check_scope(config)?;
         self.settings.change(config)?;
         Clearable::apply(&config.manifests_dir, &mut self.manifests_dir);
-        self.offsite = Offsite::changed(self.offsite.clone(), config)?;
+        self.change_offsite(config)?;
         if let Some(is_merged) = config.merge_kubeconfig {
             let saved = self.merged_kubeconfig.take();
             self.merged_kubeconfig = is_merged.then(|| super::kubeconfig::user_file(saved)).transpose()?;

@@ -6,6 +6,8 @@ use super::spec::ClusterSpec;
 use super::value::{Bytes, Clearable, Milliseconds, Quota, Seconds};
 use super::{FIELDS, HostConfig};
 use crate::Home;
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 use std::num::NonZeroU16;
 
@@ -19,6 +21,12 @@ pub fn file(spec: &ClusterSpec, home: &Home) -> String {
         (None, None) => format!("# {}:\n", field.name),
     };
     FIELDS.iter().map(line).collect()
+}
+
+/// Converts the fields of a [`file`] that release 0.5.0 or an earlier one has printed.
+pub fn convert_released(fields: &mut BTreeMap<String, Value>) {
+    // `false` was printed as a default, and `true` is the default now.
+    fields.remove("backup-volumes");
 }
 
 /// The settings that would change nothing about `spec`. A worker has only those that it uses.
@@ -54,7 +62,7 @@ pub fn config(spec: &ClusterSpec, home: &Home) -> HostConfig {
         config = config.or(&of_control_plane(spec));
         config = config.or(&settings.oidc.as_ref().map(|oidc| oidc.config(home)).unwrap_or_default());
         config = config.or(&settings.acme.config(home));
-        config = config.or(&spec.offsite.as_ref().map(|offsite| offsite.config()).unwrap_or_default());
+        config = config.or(&spec.bucket_settings().map(|offsite| offsite.config()).unwrap_or_default());
     }
     config
 }

@@ -154,13 +154,13 @@ host_config! {
     /// Public key that uploads are encrypted to, from `kubus backup key`
     backup_recipient: String = cluster("KEY"), check recipient;
     /// Whether uploads include the contents of all nodes' local volumes
-    backup_volumes: bool = cluster("BOOL").default("false");
+    backup_volumes: bool = cluster("BOOL").default("true");
     /// Whether volumes are uploaded incrementally, in restic's format; every host needs the restic program
     backup_incremental: bool = cluster("BOOL").default("false");
     /// Number of days for which the bucket also keeps the last backup of the day
-    backup_keep_daily: u16 = cluster("N").default("0");
+    backup_keep_daily: u16 = cluster("N").default("7");
     /// Number of weeks for which it keeps the last backup of the week
-    backup_keep_weekly: u16 = cluster("N").default("0");
+    backup_keep_weekly: u16 = cluster("N").default("4");
 
     /// Number of API servers on one machine (1, 3 or 5), each with its own NATS server; can be increased later
     control_planes: u8 = control_plane("N").of_first_host().default("1");
@@ -260,7 +260,7 @@ host_config! {
     /// URL of static pod manifests
     manifest_url: String = agent("URL");
     /// How long the data of a deleted local volume is kept for `kubus undo`; 0 keeps none
-    deleted_volume_retention: Retention = agent("DURATION").default("1d");
+    deleted_volume_retention: Retention = agent("DURATION").default("7d");
     /// Time between heartbeats; keep it below a quarter of --node-grace-ms
     heartbeat_interval: Period = agent("DURATION").default("1s");
     /// Port of the kubelet API for monitoring; 0 turns it off

@@ -2,6 +2,7 @@
 
 use crate::bucket::{Bucket, Location};
 use crate::config::HostConfig;
+use crate::config::spec::ClusterSpec;
 use crate::config::value::Clearable;
 use crate::progress::step;
 use anyhow::{Context, anyhow, ensure};
@@ -9,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 pub const DEFAULT_REGION: &str = "us-east-1";
+const DEFAULT_KEEP_DAILY: u16 = 7;
+const DEFAULT_KEEP_WEEKLY: u16 = 4;
 
 /// Where backups are uploaded. A joining host gets it from the cluster, not from its token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +20,11 @@ pub struct Offsite {
     region: String,
     credentials: PathBuf,
     recipient: String,
-    pub has_volumes: bool,
+    /// Up to release 0.5.0, `false` was the default. See [`Self::has_volumes`].
+    has_volumes: bool,
+    /// Whether that `false` is the owner's choice.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    declines_volumes: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_virtual_hosted: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,35 +53,77 @@ pub fn turns_off(config: &HostConfig) -> bool {
     config.backup_bucket == Some(Clearable(None))
 }
 
+impl ClusterSpec {
+    /// The bucket's settings, also while it is turned off.
+    pub(crate) fn bucket_settings(&self) -> Option<&Offsite> {
+        self.offsite.as_ref().or(self.paused_offsite.as_ref())
+    }
+
+    /// Applies the settings of the bucket. Turning it off keeps the others for its return.
+    pub(super) fn change_offsite(&mut self, config: &HostConfig) -> anyhow::Result<()> {
+        let details = HostConfig { backup_bucket: None, ..config.clone() };
+        let has_nothing_to_keep = turns_off(config) && self.bucket_settings().is_none() && !is_given(&details);
+        if !is_given(config) || has_nothing_to_keep {
+            return Ok(());
+        }
+        let changed = Offsite::changed(self.bucket_settings().cloned(), config)?;
+        if turns_off(config) || (changed.url.is_empty() && self.paused_offsite.is_some()) {
+            self.offsite = None;
+            self.paused_offsite = Some(changed);
+            return Ok(());
+        }
+        let lacks_one =
+            changed.url.is_empty() || changed.recipient.is_empty() || changed.credentials.as_os_str().is_empty();
+        ensure!(!lacks_one, "off-site backups need --backup-bucket, --backup-credentials and --backup-recipient");
+        self.offsite = Some(changed);
+        self.paused_offsite = None;
+        Ok(())
+    }
+}
+
 impl Offsite {
     /// The `saved` settings with those that were given.
-    pub fn changed(saved: Option<Self>, config: &HostConfig) -> anyhow::Result<Option<Self>> {
-        if turns_off(config) {
-            return Ok(None);
-        } else if !is_given(config) {
-            return Ok(saved);
-        }
+    fn changed(saved: Option<Self>, config: &HostConfig) -> anyhow::Result<Self> {
         let saved = saved.unwrap_or(Self { region: DEFAULT_REGION.to_owned(), ..Self::default() });
-        let changed = Self {
-            url: config.backup_bucket.clone().and_then(|url| url.0).unwrap_or(saved.url),
+        let has_volumes = config.backup_volumes.unwrap_or(saved.has_volumes());
+        ensure!(
+            has_volumes || config.backup_incremental != Some(true),
+            "--backup-incremental applies to volumes; add --backup-volumes=true"
+        );
+        Ok(Self {
+            url: config.backup_bucket.clone().map_or(saved.url, |url| url.0.unwrap_or_default()),
             region: config.backup_region.clone().unwrap_or(saved.region),
             credentials: config.backup_credentials.clone().unwrap_or(saved.credentials),
             recipient: config.backup_recipient.clone().unwrap_or(saved.recipient),
-            has_volumes: config.backup_volumes.unwrap_or(saved.has_volumes),
+            has_volumes,
+            declines_volumes: !has_volumes,
             is_virtual_hosted: config.backup_virtual_hosted.unwrap_or(saved.is_virtual_hosted),
             ca_file: config.backup_ca_file.clone().map_or(saved.ca_file, |file| file.0),
             is_incremental: config.backup_incremental.unwrap_or(saved.is_incremental),
             keep_daily: config.backup_keep_daily.or(saved.keep_daily),
             keep_weekly: config.backup_keep_weekly.or(saved.keep_weekly),
-        };
-        ensure!(
-            changed.has_volumes || config.backup_incremental != Some(true),
-            "--backup-incremental applies to volumes; add --backup-volumes=true"
-        );
-        let lacks_one =
-            changed.url.is_empty() || changed.recipient.is_empty() || changed.credentials.as_os_str().is_empty();
-        ensure!(!lacks_one, "off-site backups need --backup-bucket, --backup-credentials and --backup-recipient");
-        Ok(Some(changed))
+        })
+    }
+
+    /// Whether uploads include the volumes.
+    pub fn has_volumes(&self) -> bool {
+        self.has_volumes || self.may_lack_volumes_by_default()
+    }
+
+    /// Whether an earlier release has saved a `false` that the owner may never have chosen. Incremental backups could
+    /// only be turned on with volumes, so beside them it is a choice.
+    pub fn may_lack_volumes_by_default(&self) -> bool {
+        !self.has_volumes && !self.declines_volumes && !self.is_incremental
+    }
+
+    /// For how many days the last backup of each stays.
+    pub fn days_kept(&self) -> u16 {
+        self.keep_daily.unwrap_or(DEFAULT_KEEP_DAILY)
+    }
+
+    /// The same for weeks.
+    pub fn weeks_kept(&self) -> u16 {
+        self.keep_weekly.unwrap_or(DEFAULT_KEEP_WEEKLY)
     }
 
     pub fn bucket(&self) -> anyhow::Result<Bucket> {
@@ -101,11 +150,11 @@ impl Offsite {
 
     pub fn config(&self) -> HostConfig {
         HostConfig {
-            backup_bucket: Some(Clearable(Some(self.url.clone()))),
+            backup_bucket: Some(Clearable(Some(self.url.clone()).filter(|url| !url.is_empty()))),
             backup_region: Some(self.region.clone()),
-            backup_credentials: Some(self.credentials.clone()),
-            backup_recipient: Some(self.recipient.clone()),
-            backup_volumes: Some(self.has_volumes),
+            backup_credentials: Some(self.credentials.clone()).filter(|file| !file.as_os_str().is_empty()),
+            backup_recipient: Some(self.recipient.clone()).filter(|key| !key.is_empty()),
+            backup_volumes: Some(self.has_volumes()),
             backup_virtual_hosted: self.is_virtual_hosted.then_some(true),
             backup_ca_file: Clearable::from_saved(&self.ca_file),
             backup_incremental: (self.is_incremental && self.has_volumes).then_some(true),
@@ -113,5 +162,54 @@ impl Offsite {
             backup_keep_weekly: self.keep_weekly,
             ..HostConfig::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Home;
+    use crate::config::effective;
+    use crate::config::tests::{from_flags, spec_of};
+    use serde_json::json;
+
+    fn with_bucket(more: &str) -> ClusterSpec {
+        let key = age::pq::Identity::generate().to_public();
+        spec_of(&format!(
+            "{{backup-bucket: 'https://s3.test/b', backup-credentials: c, backup-recipient: {key}, {more}}}"
+        ))
+        .expect("valid")
+    }
+
+    #[test]
+    fn bucket_has_the_documented_defaults() {
+        let offsite = with_bucket("").offsite.expect("a bucket");
+        let defaults = HostConfig::defaults();
+        assert!(offsite.has_volumes() && defaults.backup_volumes == Some(true));
+        assert_eq!(Some(offsite.days_kept()), defaults.backup_keep_daily);
+        assert_eq!(Some(offsite.weeks_kept()), defaults.backup_keep_weekly);
+    }
+
+    #[test]
+    fn stored_false_excludes_volumes_only_if_it_was_chosen() {
+        let mut released =
+            json!({"url": "u", "region": "r", "credentials": "c", "recipient": "k", "has_volumes": false});
+        let has_volumes = |stored: &serde_json::Value| Offsite::deserialize(stored).expect("opens").has_volumes();
+        assert!(has_volumes(&released));
+        released["is_incremental"] = json!(true);
+        assert!(!has_volumes(&released));
+        assert!(!has_volumes(&json!(with_bucket("backup-volumes: false").offsite)));
+    }
+
+    #[test]
+    fn paused_bucket_keeps_its_settings() {
+        let original = with_bucket("backup-volumes: false, backup-keep-daily: 30, backup-region: north");
+        let mut spec = original.clone();
+        spec.change(&from_flags("--backup-bucket=").expect("valid"), |port| port).expect("pauses");
+        assert_eq!(spec.offsite, None);
+        let printed = effective::file(&spec, &Home::at("/home".into()));
+        assert_eq!(spec_of(&printed).expect(&printed).paused_offsite, spec.paused_offsite);
+        spec.change(&from_flags("--backup-bucket=https://s3.test/b").expect("valid"), |port| port).expect("resumes");
+        assert_eq!(spec, original);
     }
 }

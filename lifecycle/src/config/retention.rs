@@ -119,7 +119,7 @@ mod tests {
             ("", "--history-size 8Mi", Some("from 256Mi to 8Mi")),
             ("", "--backup-retention 3", Some("beyond the newest 3")),
             ("", "--backup-interval 6s", Some("reach back only 2m24s")),
-            ("", "--node-arguments=--deleted-volume-retention=0", Some("from 1d to 0s")),
+            ("", "--node-arguments=--deleted-volume-retention=0", Some("from 7d to 0s")),
             ("log-retention: 2w", "--log-retention=", Some("from 14d to 7d")),
             ("node-arguments: --log-disk-limit 2Gi", "--node-arguments=", Some("from 2048Mi to 1024Mi")),
             ("node-arguments: --usage-retention=9d", "--usage-retention=1d", None),

@@ -141,6 +141,9 @@ pub struct ClusterSpec {
     /// Where this host uploads backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offsite: Option<crate::config::offsite::Offsite>,
+    /// The bucket's other settings while it is turned off. It has no URL, and `offsite` is `None`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_offsite: Option<crate::config::offsite::Offsite>,
     /// The kubeconfig context, if it is not `name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
@@ -215,6 +218,7 @@ impl ClusterSpec {
             settings: Settings::default(),
             manifests_dir: None,
             offsite: None,
+            paused_offsite: None,
             context: None,
             merged_kubeconfig: None,
             is_hub: false,

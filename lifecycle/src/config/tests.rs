@@ -24,7 +24,7 @@ const EVERY_SETTING: &str = "{address: 10.0.0.1, dual-stack: true, supervise: fa
     service-cidr: 10.43.0.0/16, network-backend: host-gw, remote-upgrade: false, merge-kubeconfig: true,
     backup-bucket: 'https://s3.test/b', backup-region: r, backup-credentials: s3.env, backup-volumes: true,
     backup-recipient: RECIPIENT, backup-virtual-hosted: true, backup-ca-file: ca.pem,
-    backup-incremental: true, backup-keep-daily: 7, backup-keep-weekly: 4,
+    backup-incremental: true, backup-keep-daily: 8, backup-keep-weekly: 5,
     backup-interval: 0, backup-retention: 3, history-retention: 1d, history-size: 8Mi,
     store-quota: 1Gi, credential-lifetime: 24h, auto-restart: no, provider-id: 'aws:///i', disable: [metrics],
     seccomp-default: false, manifests-dir: manifests, oidc-issuer-url: 'https://id.test', oidc-client-id: c,

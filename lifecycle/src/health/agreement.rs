@@ -68,7 +68,12 @@ fn disagreements(reports: &[Report]) -> Vec<String> {
             hosts_by_value.entry(name).or_default().entry(value.to_string()).or_default().push(report.host.clone());
         }
     }
-    hosts_by_value.retain(|_, sides| sides.len() > 1);
+    // Releases have different defaults for the details of what is turned off.
+    let is_off = |switch: &str| {
+        let mut reported = reports.iter().filter_map(|report| report.settings.get(switch)).peekable();
+        reported.peek().is_some() && reported.all(|value| value == "")
+    };
+    hosts_by_value.retain(|name, sides| sides.len() > 1 && !values::switch_of(name).is_some_and(is_off));
     let mut problems = Vec::new();
     for (name, sides) in &hosts_by_value {
         let is_detail = values::switch_of(name).is_some_and(|switch| hosts_by_value.contains_key(switch));

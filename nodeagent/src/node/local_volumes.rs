@@ -34,7 +34,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// How long a deleted volume is kept, unless `--deleted-volume-retention` is set.
-const DEFAULT_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
 /// How often failed steps are retried, and kept volumes checked.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How soon the data that the supervisor or the snapshot task sets aside is noticed.

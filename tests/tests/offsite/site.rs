@@ -49,7 +49,8 @@ impl Site {
         let Host { address, name, .. } = site.control();
         site.kubus(&format!(
             "up --runtime=sim --address={address} --node-name={name} --node-grace-ms=4000 --disable=ingress \
-             --backup-bucket={} --backup-credentials={} --backup-volumes=true --backup-interval=0 --backup-retention=2 \
+             --backup-bucket={} --backup-credentials={} --backup-interval=0 --backup-retention=2 \
+             --backup-keep-daily=0 --backup-keep-weekly=0 \
              --backup-recipient={recipient} {}",
             site.bucket.url,
             site.file("s3.env"),

@@ -57,7 +57,7 @@ impl<'a> Run<'a> {
         self.begin(&format!("{number}: {step:?}"), may_fail_requests, causes);
         self.executor(step).execute(number)?;
         self.finish(step.next_database)?;
-        // Nodes keep the old copies of moves and restores for a day, which is no leak.
+        // Nodes keep the old copies of moves and restores for a week, which is no leak.
         self.site.kubus("volume purge --all")?;
         let backups = || self.site.field("clusterbackups", ".items[*].status.phase");
         self.resources.add(eventually("a sample between backups", || {

@@ -137,13 +137,13 @@ fn upload(attempt: &Attempt<'_>, spec: &ClusterSpec, offsite: &Offsite) -> anyho
     // An earlier attempt may have been interrupted after its last transfer.
     if attempt.request.status.backup.is_none() {
         Record::update(controller, |record| _ = record.since.get_or_insert_with(Timestamp::now))?;
-        if offsite.has_volumes {
+        if offsite.has_volumes() {
             attempt.wait_for_operations()?;
         }
         let Need::Upload(earlier) = schedule::need(attempt.job, offsite, Duration::ZERO)? else { return Ok(()) };
         let record = controller.wait(Record::read(&controller.bus))?;
         let interval = Duration::from_secs(spec.settings.backup_interval_s);
-        let partial = schedule::recent(&record, &earlier, offsite.has_volumes, interval, Timestamp::now());
+        let partial = schedule::recent(&record, &earlier, offsite.has_volumes(), interval, Timestamp::now());
         let partial = partial.filter(|_| attempt.request.spec.scheduled && record.lacks.is_some());
         let Some(name) = Uploader::new(attempt, spec, offsite)?.upload(&earlier, partial)? else {
             attempt.note("Kept the last backup, since a new one would lack the same claims".to_owned());

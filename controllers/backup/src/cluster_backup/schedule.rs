@@ -77,11 +77,11 @@ pub fn need(job: &Job, offsite: &Offsite, max_age: Duration) -> anyhow::Result<N
     let record = job.admin.wait(Record::read(&job.admin.bus))?;
     ensure_own_bucket(&record, offsite)?;
     let all = catalog::backups(&offsite.bucket()?.list()?);
-    let recent = recent(&record, &all, offsite.has_volumes, max_age, Timestamp::now());
+    let recent = recent(&record, &all, offsite.has_volumes(), max_age, Timestamp::now());
     if let Some(backup) = recent.filter(|_| record.lacks.is_none()) {
         return Ok(Need::Satisfied(backup.time));
     }
-    if offsite.has_volumes && (recent.is_some() || record.restored_from.is_some()) {
+    if offsite.has_volumes() && (recent.is_some() || record.restored_from.is_some()) {
         let survey = Survey::take(&job.admin)?;
         let is_in_bucket = |name: &str| all.iter().any(|backup| backup.name() == name);
         let waiting = survey.missing().filter(|volume| volume.last_backup().is_some_and(is_in_bucket));

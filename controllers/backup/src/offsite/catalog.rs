@@ -99,6 +99,8 @@ pub struct Retention<'a> {
     pub holds: &'a [Hold],
     /// The names of the backups that have the last copy of some volume.
     pub needed: &'a BTreeSet<String>,
+    /// The names of the last backups of deleted volumes. The newest `count` of them stay for `daily` days.
+    pub of_deleted: &'a BTreeSet<String>,
     /// For each claim, the names of the partial backups that have it. For that claim, these are as good as complete ones.
     pub claims: &'a [BTreeSet<String>],
 }
@@ -119,6 +121,10 @@ pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp)
         kept.extend(last_of_periods(&times, "%F", retention.daily));
         kept.extend(last_of_periods(&times, "%G-%V", retention.weekly));
     }
+    // The last backup of a day lacks a claim that was deleted on that day.
+    let is_recent = |time: &Timestamp| now.duration_since(*time).as_hours() / 24 < retention.daily as i64;
+    let of_deleted = own.iter().filter(|backup| retention.of_deleted.contains(&backup.name()));
+    kept.extend(of_deleted.map(|backup| backup.time).filter(is_recent).take(retention.count));
     for state in [State::Complete, State::Partial] {
         let times: Vec<Timestamp> =
             own.iter().filter(|backup| backup.state == state).map(|backup| backup.time).collect();
@@ -199,6 +205,7 @@ mod tests {
             daily: 0,
             weekly: 0,
             holds: &[],
+            of_deleted: &[].into(),
             claims: &[],
             needed: &[all[1].name()].into(),
         };
@@ -220,6 +227,7 @@ mod tests {
             daily: 2,
             weekly: 3,
             holds: &[],
+            of_deleted: &[].into(),
             claims: &[],
             needed: &[].into(),
         };
@@ -242,6 +250,7 @@ mod tests {
             daily: 0,
             weekly: 2,
             holds: &[],
+            of_deleted: &[].into(),
             claims,
             needed: &[].into(),
         };
@@ -260,6 +269,7 @@ mod tests {
             daily: 0,
             weekly: 0,
             holds,
+            of_deleted: &[].into(),
             claims: &[],
             needed: &[].into(),
         };
@@ -278,5 +288,25 @@ mod tests {
         ]);
         let rivals = [1, 2, 3].map(|epoch| rival(&all, "own", epoch).and_then(|backup| backup.epoch));
         assert_eq!(rivals, [Some(2), None, None]);
+    }
+
+    #[test]
+    fn last_backup_of_a_deleted_claim_stays_as_long_as_the_daily_ones() {
+        let at = |hour: i64| Timestamp::constant(hour * 3_600, 0);
+        let all = [1, 2, 3].map(|hour| Backup { state: State::Complete, ..Backup::new(at(hour), "own") });
+        let retention = Retention {
+            cluster: "own",
+            epoch: 0,
+            count: 1,
+            daily: 7,
+            weekly: 0,
+            holds: &[],
+            of_deleted: &[all[0].name()].into(),
+            claims: &[],
+            needed: &[].into(),
+        };
+        let expired_at = |hour| Vec::from_iter(expired(&all, &retention, at(hour)).iter().map(|backup| backup.time));
+        assert_eq!(expired_at(7 * 24), [at(2)]);
+        assert_eq!(expired_at(7 * 24 + 1), [at(2), at(1)]);
     }
 }

@@ -24,6 +24,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 pub const CONFIG_FILE: &str = "config.yaml";
+/// The first line of that file. Up to release 0.5.0 it had none.
+pub const CONFIG_HEADER: &str = "# format 2\n";
 pub const HOSTS_FILE: &str = "hosts.json";
 const ZSTD_LEVEL: i32 = 3;
 /// An upload holds one part in memory, and S3 allows 10,000. So a node's volumes can have 440 GB.
@@ -66,7 +68,7 @@ impl<'a> Uploader<'a> {
         drop(progress);
         // After the objects, so that it has every volume that they have.
         let mut survey =
-            if self.offsite.has_volumes { Survey::take(self.admin)? } else { Survey::of_objects(self.admin)? };
+            if self.offsite.has_volumes() { Survey::take(self.admin)? } else { Survey::of_objects(self.admin)? };
         let mut manifest = Manifest {
             format: manifest::FORMAT,
             backup: backup.name(),
@@ -74,8 +76,8 @@ impl<'a> Uploader<'a> {
             revision: survey.revision,
             ..Manifest::default()
         };
-        let skipped = if self.offsite.has_volumes { Skipped::report(self)? } else { Skipped::default() };
-        let incremental = self.offsite.has_volumes && self.offsite.is_incremental;
+        let skipped = if self.offsite.has_volumes() { Skipped::report(self)? } else { Skipped::default() };
+        let incremental = self.offsite.has_volumes() && self.offsite.is_incremental;
         let incremental = incremental.then(|| Incremental::new(self, &key, earlier)).transpose()?;
         let is_lacking = |volume: &LocalVolume| match &incremental {
             Some(incremental) => incremental.is_lacking(volume),
@@ -90,7 +92,7 @@ impl<'a> Uploader<'a> {
                 let Some(results) = incremental.back_up_all(&survey, partial.is_some())? else { return Ok(None) };
                 self.upload_contents(results, &backup, &survey, &mut manifest)
             }
-            None if self.offsite.has_volumes => self.upload_volumes(&backup, &mut survey, &mut manifest)?,
+            None if self.offsite.has_volumes() => self.upload_volumes(&backup, &mut survey, &mut manifest)?,
             None => Vec::new(),
         };
         gaps.extend(skipped.gaps);
@@ -130,7 +132,7 @@ impl<'a> Uploader<'a> {
         };
         Record::update(self.controller, |record| {
             record.last_backup = Some(backup.name());
-            record.with_volumes = Some(self.offsite.has_volumes);
+            record.with_volumes = Some(self.offsite.has_volumes());
             record.lacks = (!gaps.is_empty()).then(|| summary(&gaps));
             record.skipped = (!skipped.claims.is_empty()).then(|| summary(&skipped.claims));
             record.error = None;
@@ -290,7 +292,8 @@ impl<'a> Uploader<'a> {
             nodes: survey.nodes.iter().filter_map(|(name, node)| Some((name.clone(), node.address?))).collect(),
         };
         home::write_private(&directory.join(HOSTS_FILE), &serde_json::to_vec(&hosts)?)?;
-        home::write_private(&directory.join(CONFIG_FILE), effective::file(self.spec, home).as_bytes())?;
+        let config = format!("{CONFIG_HEADER}{}", effective::file(self.spec, home));
+        home::write_private(&directory.join(CONFIG_FILE), config.as_bytes())?;
         let write = |output: &mut dyn Write| {
             let mut archive = tar::Builder::new(output);
             for name in [CONFIG_FILE, HOSTS_FILE, OBJECTS_FILE] {
@@ -387,13 +390,17 @@ impl<'a> Uploader<'a> {
     fn delete_expired(&self, survey: &Survey, needed: &BTreeSet<String>) -> anyhow::Result<()> {
         let all = catalog::backups(&self.bucket.list()?);
         let count = self.spec.settings.backup_retention.into();
-        let daily = self.offsite.keep_daily.unwrap_or(0).into();
-        let weekly = self.offsite.keep_weekly.unwrap_or(0).into();
+        let daily = self.offsite.days_kept().into();
+        let weekly = self.offsite.weeks_kept().into();
+        let mut entries = volume_ledger::read(self.admin)?;
+        entries.retain(|name, _| survey.volumes.iter().all(|volume| volume.name() != name));
+        let of_deleted = &entries.into_values().filter_map(|entry| entry.newest_backup).collect();
         let record = self.admin.wait(Record::read(&self.admin.bus))?;
         let holds = &record.share_holds(self.controller, &self.spec.settings)?;
         let claims = &self.partial_backups_by_claim(&all, survey)?;
-        let retention =
-            Retention { cluster: &self.spec.id, epoch: self.spec.epoch, count, daily, weekly, holds, needed, claims };
+        let cluster = &self.spec.id;
+        let epoch = self.spec.epoch;
+        let retention = Retention { cluster, epoch, count, daily, weekly, holds, needed, of_deleted, claims };
         for backup in catalog::expired(&all, &retention, Timestamp::now()) {
             anyhow::ensure!(self.attempt.job.has_lease(), "this control plane has lost the Lease");
             // First, so that what an interruption leaves counts as unfinished.

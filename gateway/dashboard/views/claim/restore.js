@@ -126,7 +126,7 @@ function askToRestore({ metadata: { namespace, name, uid } }, point) {
       const isInPlace = target.value === "same";
       const mode = isInPlace ? { overwrite: overwrite.checked } : { into: newName.value };
       const restore = { backup: point.backup, claimUID: uid, toNode: node.value || undefined, ...mode };
-      const loss = `${name} loses everything that was written after ${time}. Its node keeps any present data for a day.`;
+      const loss = `${name} loses everything that was written after ${time}. Its node keeps any present data for a week.`;
       return { spec: { type: "Restore", claims: [name], restore }, warning: isInPlace && loss };
     },
   });

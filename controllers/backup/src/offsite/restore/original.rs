@@ -1,6 +1,6 @@
 //! What a backup says about the cluster that it is from, and how much of that a restored cluster takes. Pure.
 
-use crate::offsite::upload::Hosts;
+use crate::offsite::upload::{CONFIG_HEADER, Hosts};
 use anyhow::{Context, ensure};
 use kubus_lifecycle::internal::{GATEWAY_PORT, Purpose};
 use kubus_proto::internal::collect::CollectByInsert;
@@ -100,7 +100,11 @@ impl Original {
     pub fn parse(config: &str, hosts: Hosts) -> anyhow::Result<Self> {
         let lines = config.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(':'));
         let fields = lines.map(|(name, value)| Ok((name.to_owned(), serde_json::from_str(value)?)));
-        Ok(Self { fields: fields.collect::<anyhow::Result<_>>().context("the backup's settings are damaged")?, hosts })
+        let mut fields: Fields = fields.collect::<anyhow::Result<_>>().context("the backup's settings are damaged")?;
+        if !config.starts_with(CONFIG_HEADER) {
+            kubus_lifecycle::internal::effective::convert_released(&mut fields);
+        }
+        Ok(Self { fields, hosts })
     }
 
     pub fn has(&self, name: &str) -> bool {
