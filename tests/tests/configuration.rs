@@ -51,6 +51,7 @@ fn a_file_configures_the_host_and_its_manifests_stay_applied() {
         ("up", "nodes: 2\nbackup-retension: 1\n", "line 2: unknown field \"backup-retension\"; did you mean"),
         ("up", "node-arguments: [--max-pod=50]\n", "--max-pod'"),
         ("up", "manifests-dir: missing\n", "--manifests-dir: cannot read"),
+        ("up", "history-retention: 7\n", "needs a unit"),
         ("up", "token: x\n", "run: kubus join --config"),
         ("join", "node-name: a\n", "has no field \"token\""),
         ("join", "token: x\npod-cidr: 10.1.0.0/16\n", "line 2: pod-cidr is set on the first host"),
@@ -67,12 +68,12 @@ fn shorter_interval_is_announced_and_spares_earlier_backups(cluster: &Cluster) {
     let backups = || kubus_client::backups::list(&cluster.home().join("backups"));
     cluster.manifest("backups/scheduled-20200101T000000Z.backup", "");
     let earliest = backups().remove(0);
-    let file = cluster.manifest("shorter.yaml", "backup-interval: 1\nbackup-retention: 2\n");
+    let file = cluster.manifest("shorter.yaml", "backup-interval: 1s\nbackup-retention: 2\n");
     // The second command would announce nothing if the preview had saved the settings.
     for preview in ["--print-config=true", "--print-config=false"] {
         let output = cluster.kubus(&["up", "--config", &file, preview]);
         let warnings = String::from_utf8_lossy(&output.stderr);
-        for expected in ["backup-interval: 1 has no unit", "from 1h to 1s", "backup-retention goes from 5 to 2"] {
+        for expected in ["from 1h to 1s", "backup-retention goes from 5 to 2"] {
             assert!(output.status.success() && warnings.contains(expected), "{warnings}");
         }
     }

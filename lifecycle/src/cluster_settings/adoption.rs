@@ -118,8 +118,7 @@ fn set(config: &mut HostConfig, name: &str, value: &Value, home: &Home) -> anyho
         value.clone()
     };
     field.set_from_file(config, &value, Path::new("/"))?;
-    ensure!(field.unit_warning(&text).is_none(), "{name}: {text} has no unit; add one, as in {text}h");
-    Ok(())
+    field.require_unit(&text).context(name.to_owned())
 }
 
 /// The checks of `kubus up` that concern cluster settings.

@@ -63,7 +63,7 @@ fn invalid_value_is_reported_and_holds_back_no_other() {
     let spec = spec_of("").expect("valid");
     for (name, value, expected) in [
         ("history-retention", "soon", "invalid value"),
-        ("backup-interval", "6", "has no unit"),
+        ("backup-interval", "6", "needs a unit"),
         ("acme-ca", "ca.pem", "expected certificates"),
         ("acme-dns-provider", "exec", "runs a program"),
         ("api-name", "a\0", "control character"),

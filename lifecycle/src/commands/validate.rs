@@ -47,10 +47,8 @@ pub fn announce_deletions(before: &ClusterSpec, planned: &ClusterSpec, home: &Ho
 
 /// Has the node agent and the scheduler check the settings that only they can parse.
 pub fn components(before: &ClusterSpec, planned: &ClusterSpec, config: &HostConfig, home: &Home) -> anyhow::Result<()> {
-    for warning in node_arguments::warnings(config.node_arguments.as_deref().unwrap_or_default()) {
-        eprintln!("Warning: {warning}");
-    }
     if planned.settings.node_config() != before.settings.node_config() {
+        node_arguments::require_units(config.node_arguments.as_deref().unwrap_or_default())?;
         check(&components::any_node_agent(planned, home), "the node settings are invalid")?;
     }
     // The file may have changed, even if its path has not.

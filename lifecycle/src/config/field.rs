@@ -3,7 +3,7 @@
 use super::value::Syntax;
 use super::{FIELDS, HostConfig};
 use anyhow::{Context, anyhow, bail, ensure};
-use kubus_proto::internal::time_span::Unit;
+use kubus_proto::internal::time_span::{TimeSpan, TimeSpanError};
 use serde_json::Value;
 use std::path::Path;
 
@@ -145,9 +145,12 @@ impl Field {
         (self.load)(config).is_some()
     }
 
-    /// The warning for a valid value that is a duration without a unit.
-    pub fn unit_warning(&self, text: &str) -> Option<String> {
-        Unit::SECONDS.warning(&self.name, text).filter(|_| self.definition.value_name == "DURATION")
+    /// Refuses a duration that a user gives without a unit. The parsers accept one, because releases have saved such.
+    pub fn require_unit(&self, text: &str) -> anyhow::Result<()> {
+        match text.parse::<TimeSpan>() {
+            Err(error @ TimeSpanError::NoUnit(_)) if self.definition.value_name == "DURATION" => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Its default, for people.

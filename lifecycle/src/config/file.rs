@@ -37,7 +37,6 @@ pub struct ConfigFile {
     pub token: Option<String>,
     pub no_node: bool,
     pub supervise: bool,
-    pub warnings: Vec<String>,
 }
 
 impl ConfigFile {
@@ -46,10 +45,7 @@ impl ConfigFile {
         let Some(path) = path else { return Ok(Self::default()) };
         let bytes = kubus_manifest::read_bytes(path, SMALL_FILE_LIMIT_BYTES)
             .with_context(|| format!("--config: cannot read {}", path.display()))?;
-        let file =
-            Self::parse(&bytes, path.parent().unwrap_or(path), reader).with_context(|| path.display().to_string())?;
-        file.warnings.iter().for_each(|warning| eprintln!("Warning: {}: {warning}", path.display()));
-        Ok(file)
+        Self::parse(&bytes, path.parent().unwrap_or(path), reader).with_context(|| path.display().to_string())
     }
 
     /// Paths are relative to `directory`.
@@ -68,6 +64,7 @@ impl ConfigFile {
             let place = || line_of(&text, name).map_or(name.clone(), |line| format!("line {line}"));
             file.set(name, value, directory, reader).with_context(place)?;
         }
+        super::octal::refuse(&String::from_utf8_lossy(bytes).replace(['\0', '\u{fffd}'], ""))?;
         Ok(file)
     }
 
@@ -87,7 +84,7 @@ impl ConfigFile {
                 let is_refused = reader == Reader::Join && field.definition.is_of_first_host;
                 ensure!(!is_refused, "{name} is set on the first host, with kubus up; remove it here");
                 field.set_from_file(&mut self.config, value, directory)?;
-                self.warnings.extend(field.unit_warning(&field.word(value)));
+                field.require_unit(&field.word(value)).context(name.to_owned())?;
             }
         }
         Ok(())

@@ -28,7 +28,10 @@ fn flag(field: &'static Field) -> Arg {
     let definition = field.definition;
     let default = field.default_text().map(|text| format!(" [default: {text}]")).unwrap_or_default();
     // Clap runs the field's check, so that its error names the flag.
-    let check = move |text: &str| field.set(&mut HostConfig::default(), &[text.to_owned()]).map(|()| text.to_owned());
+    let check = move |text: &str| {
+        field.require_unit(text)?;
+        field.set(&mut HostConfig::default(), &[text.to_owned()]).map(|()| text.to_owned())
+    };
     let flag = Arg::new(field.id)
         .long(field.name.as_str())
         .value_name(definition.value_name)

@@ -7,9 +7,7 @@ use super::network::{
 };
 use super::oidc::{check_algorithms, check_claims, check_issuer};
 use super::settings::{BuiltIn, check_history_size, check_lifetime};
-use super::value::{
-    Amount, Bytes, Clearable, Milliseconds, Period, Quota, Retention, SecondCount, Seconds, Setting, SignalPeriod,
-};
+use super::value::{Amount, Bytes, Clearable, Milliseconds, Period, Quota, Retention, Seconds, Setting, SignalPeriod};
 use crate::Runtime;
 use crate::config::offsite::{DEFAULT_REGION, recipient};
 use anyhow::ensure;
@@ -240,7 +238,7 @@ host_config! {
     /// How long each soft threshold must be met before pods are evicted
     eviction_soft_grace_period: Vec<SignalPeriod> = agent("SIGNAL=DURATION,…");
     /// Maximum termination grace period of pods that a soft threshold evicts
-    eviction_max_pod_grace_period: Clearable<SecondCount> = agent("DURATION").default("0");
+    eviction_max_pod_grace_period: Clearable<Seconds> = agent("DURATION").default("0");
     /// How long a pressure condition stays set after the pressure ends
     eviction_pressure_transition_period: Period = agent("DURATION").default("5m");
     /// Disk usage at which unused images are removed; 100 disables image garbage collection

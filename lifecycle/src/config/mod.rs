@@ -17,6 +17,7 @@ pub mod ingress;
 pub mod kubeconfig;
 pub mod network;
 pub mod node_arguments;
+mod octal;
 pub mod offsite;
 pub mod oidc;
 pub mod options;

@@ -2,6 +2,7 @@
 
 use super::HostConfig;
 use super::field::Field;
+use anyhow::Context;
 use kubus_proto::internal::time_span::Unit;
 
 /// A flag as `--name=value` or `--name value`.
@@ -48,10 +49,14 @@ pub fn overrides(words: &[String]) -> HostConfig {
     config
 }
 
-/// The warnings about durations without a unit.
-pub fn warnings(words: &[String]) -> impl Iterator<Item = String> {
-    let warnings = flags(words).filter_map(|flag| flag.store(&mut HostConfig::default())?.unit_warning(flag.value));
-    warnings.map(|warning| format!("node-arguments: --{warning}"))
+/// Refuses a duration without a unit.
+pub fn require_units(words: &[String]) -> anyhow::Result<()> {
+    for flag in flags(words) {
+        if let Some(field) = Field::find(flag.name) {
+            field.require_unit(flag.value).with_context(|| format!("node-arguments: --{}", flag.name))?;
+        }
+    }
+    Ok(())
 }
 
 /// `words`, with durations that the node agent also reads after a rollback.

@@ -5,7 +5,7 @@ use super::file::{ConfigFile, Reader};
 use super::flags::Flags;
 use super::options::OfUp;
 use super::spec::{ClusterSpec, ControlPlane, NodeSpec};
-use super::{FIELDS, HostConfig, effective};
+use super::{FIELDS, HostConfig, effective, node_arguments};
 use crate::Home;
 use crate::cluster_settings::values;
 use crate::commands::validate;
@@ -36,7 +36,7 @@ const EVERY_SETTING: &str = "{address: 10.0.0.1, dual-stack: true, supervise: fa
     kubelet-dir: /k, pod-logs-dir: /l, api-address: 10.0.0.9, cgroup-root: /c, labels: [a=b, c=d], max-pods: 8, cpus: 2,
     memory-bytes: 9, system-reserved: [cpu=1], kube-reserved: cpu=2, allowed-unsafe-sysctls: [a.b],
     eviction-soft: [memory.available<1Gi], eviction-soft-grace-period: [memory.available=1m],
-    eviction-max-pod-grace-period: 5, eviction-pressure-transition-period: 1m, image-gc-high-threshold: 90,
+    eviction-max-pod-grace-period: 5s, eviction-pressure-transition-period: 1m, image-gc-high-threshold: 90,
     image-gc-low-threshold: 70, minimum-image-ttl-duration: 1m, image-pull-progress-deadline: 1m,
     shutdown-grace-period: 9s, shutdown-grace-period-critical-pods: 3s, static-pods-dir: pods,
     manifest-url: 'http://pods.test', deleted-volume-retention: 0, heartbeat-interval: 2s, kubelet-port: 0,
@@ -95,6 +95,9 @@ fn an_error_names_the_line_and_the_remedy() {
         ("heartbeat-interval: 1m", "must be well below --node-grace-ms (10000)"),
         ("node-grace-ms: 0", "--heartbeat-interval (1000 ms)"),
         ("log-retention: 6", "line 1: log-retention: invalid value \"6\": the duration 6 needs a unit"),
+        ("history-retention: 7", "line 1: history-retention: the duration 7 needs a unit"),
+        ("backup-retention: 024", "backup-retention: YAML reads a number such as 024 as octal"),
+        ("{max-pods: +0110}", "remove the leading zero"),
         ("history-retention: 1d ago", "must not be negative"),
         ("nodes: [1]", "expected a single value"),
         ("address:", "has no value"),
@@ -139,12 +142,29 @@ fn every_duration_has_one_grammar_and_no_silent_unit() {
     for name in FIELDS.iter().filter(|field| field.definition.value_name == "DURATION").map(|field| &field.name) {
         let read = |text| ConfigFile::parse(format!("{name}: {text}").as_bytes(), Path::new("/"), Reader::Up);
         for text in ["2w", "1.5d", "30m1h", "2 hours", "PT90S"] {
-            assert!(read(text).expect(name).warnings.is_empty());
+            read(text).expect(name);
         }
-        if let Ok(file) = read("60") {
-            assert!(file.warnings.concat().starts_with(&format!("{name}: 60 has no unit and means 60 seconds")));
+        for text in ["60", "1d12"] {
+            let errors = [read(text).expect_err(name), from_flags(&format!("--{name}={text}")).expect_err(name)];
+            assert!(errors.iter().all(|error| format!("{error:#}").contains("needs a unit")), "{errors:?}");
+            assert!(node_arguments::require_units(&[format!("--{name}={text}")]).is_err());
         }
     }
+}
+
+#[test]
+fn durations_that_releases_stored_without_a_unit_get_one() {
+    let name = "eviction-max-pod-grace-period";
+    let stored =
+        serde_json::json!({"node_agent": {name: 5}, "variables": {"KUBUS_NODE_ARGUMENTS": format!("--{name} 6")}});
+    let spec = ClusterSpec { settings: serde_json::from_value(stored).expect("opens"), ..spec_of("").expect("valid") };
+    let printed = effective::file(&spec, &home());
+    assert!(printed.contains(&format!("{name}: \"5s\"")) && printed.contains(&format!("--{name} 6s")), "{printed}");
+
+    let backed_up = serde_json::json!({name: 5, "node-arguments": format!("--{name}=6"), "backup-volumes": false});
+    let mut fields = serde_json::from_value(backed_up).expect("fields");
+    effective::convert_released(&mut fields);
+    assert_eq!(serde_json::json!(fields), serde_json::json!({name: "5s", "node-arguments": format!("--{name}=6s")}));
 }
 
 #[test]
@@ -153,7 +173,7 @@ fn durations_are_saved_as_the_previous_node_agent_reads_them() {
         shutdown-grace-period: 0, node-arguments: --minimum-image-ttl-duration 1d --usage-retention=1.5d}";
     assert_eq!(
         spec_of(file).expect("valid").settings.node_arguments().join(" "),
-        "--eviction-max-pod-grace-period=60 --eviction-soft-grace-period=a=24h --log-retention=2w \
+        "--eviction-max-pod-grace-period=60s --eviction-soft-grace-period=a=24h --log-retention=2w \
          --shutdown-grace-period=0s --minimum-image-ttl-duration 24h --usage-retention=36h"
     );
 }

@@ -120,23 +120,7 @@ impl Scalar for Seconds {
     }
 }
 
-/// A duration that earlier releases read only as a number of seconds, and that is therefore printed as one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SecondCount(u64);
-
-impl Scalar for SecondCount {
-    const SYNTAX: Syntax = Syntax::Literal;
-
-    fn parse(text: &str) -> anyhow::Result<Self> {
-        Ok(Self(Unit::SECONDS.count(text)?))
-    }
-
-    fn print(&self) -> Value {
-        json!(self.0)
-    }
-}
-
-/// The same for milliseconds.
+/// A duration that earlier releases read only as a number of milliseconds, and that is therefore printed as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Milliseconds(pub u64);
 

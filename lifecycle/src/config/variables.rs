@@ -55,8 +55,10 @@ impl Variables {
     /// The saved settings of the nodes.
     pub fn node_config(&self) -> HostConfig {
         let items = |text: &String| text.split_terminator(',').map(str::to_owned).collect();
+        // Releases have saved durations without their units.
+        let arguments: Vec<String> = self.free_arguments().collect();
         HostConfig {
-            node_arguments: self.node_arguments.is_some().then(|| self.free_arguments().collect()),
+            node_arguments: self.node_arguments.is_some().then(|| with_released_durations(&arguments)),
             eviction_hard: self.eviction_hard.as_ref().map(items),
             kubelet_dir: Clearable::from_saved(&self.kubelet_dir),
             pod_logs_dir: Clearable::from_saved(&self.pod_logs_dir),
