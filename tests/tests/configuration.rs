@@ -23,7 +23,7 @@ fn a_file_configures_the_host_and_its_manifests_stay_applied() {
     cluster.manifest("manifests/b,c.yaml", NAMESPACE);
     cluster.manifest("manifests/.a.yaml", "an editor's file");
     let file = cluster.manifest("config.yaml", "nodes: 3\nbackup-retention: 5\nmanifests-dir: manifests\n");
-    cluster.run(&format!("kubus up --config {file} --nodes 2"));
+    cluster.run(&format!("kubus up --config {file} --nodes 2 --delete-data"));
     assert_eq!(cluster.run("kubus get nodes -o name").lines().count(), 2, "the flag overrides the file");
     let value = "kubus get configmap -n shop m -o jsonpath={.data.k}";
     assert_eq!(cluster.run(value), "one");
@@ -69,9 +69,12 @@ fn shorter_interval_is_announced_and_spares_earlier_backups(cluster: &Cluster) {
     cluster.manifest("backups/scheduled-20200101T000000Z.backup", "");
     let earliest = backups().remove(0);
     let file = cluster.manifest("shorter.yaml", "backup-interval: 1s\nbackup-retention: 2\n");
+    assert!(cluster.fails(&format!("kubus up --config {file}")).contains("add --delete-data"));
+    let patch = r#"kubus patch clustersettings cluster --type=merge -p {"spec":{"backup-retention":2}}"#;
+    assert!(cluster.fails(patch).contains("kubus up --backup-retention 2 --delete-data"));
     // The second command would announce nothing if the preview had saved the settings.
     for preview in ["--print-config=true", "--print-config=false"] {
-        let output = cluster.kubus(&["up", "--config", &file, preview]);
+        let output = cluster.kubus(&["up", "--config", &file, "--delete-data", preview]);
         let warnings = String::from_utf8_lossy(&output.stderr);
         for expected in ["from 1h to 1s", "backup-retention goes from 5 to 2"] {
             assert!(output.status.success() && warnings.contains(expected), "{warnings}");

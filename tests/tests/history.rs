@@ -106,7 +106,7 @@ async fn changes_are_listed_undone_and_kept_through_failures() {
     );
     assert_eq!(cluster.run("kubus undo secret/key -o jsonpath={.data.k}"), "c2Vjb25kLXZhbHVl");
 
-    cluster.run("kubus up --history-retention=0");
+    cluster.run("kubus up --history-retention=0 --delete-data");
     cluster.run("kubus create configmap unrecorded");
     assert!(cluster.fails("kubus history").contains("turned off"));
 }

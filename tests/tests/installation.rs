@@ -110,7 +110,7 @@ fn the_script_reports_bad_settings_and_status_names_hosts_that_disagree() {
 
     // The setting changes after the token is created.
     let token = first.kubus(&["token", "create", "--control-plane"]).unwrap();
-    first.kubus(&["up", "--history-retention=1d"]).unwrap();
+    first.kubus(&["up", "--history-retention=1d", "--delete-data"]).unwrap();
     second.deploy(&["join", token.trim(), "--node-name", &second.name]).unwrap();
     testbed.join(worker, first, false).unwrap();
     // A provisioning script may run again.

@@ -1,4 +1,5 @@
-//! Refuses a duration, size or address in the ClusterSettings that no host could apply. The hosts check the rest.
+//! Refuses a duration, size or address in the ClusterSettings that no host could apply, and a user's change that would
+//! delete data. The hosts check the rest.
 
 use ipnet::IpNet;
 use kubus_api::internal::settings::{HISTORY_BYTES, LIFETIMES_S, SMALLEST_QUOTA_BYTES};
@@ -10,14 +11,47 @@ use kubus_schema::causes;
 use serde_json::Value;
 use std::net::Ipv4Addr;
 
+/// The settings that delete data when they are lowered.
+const LIMITS: [&str; 5] =
+    ["history-retention", "history-size", "backup-retention", "backup-keep-daily", "backup-keep-weekly"];
+
+/// The limits that a write lowers. Only `kubus up` can ask for consent, and a host then writes the value as a component.
+pub(crate) fn lowered_limits(new: &Value, old: &Value) -> Vec<Cause> {
+    let mut found = Vec::new();
+    for name in LIMITS {
+        let amount = |object: &Value| {
+            let text = text_of(&object["spec"][name]);
+            if name == "history-retention" { seconds(&text).ok() } else { bytes(&text) }
+        };
+        let Some(wanted) = amount(new) else { continue };
+        // A bucket that is turned off still has its recipient.
+        if name.starts_with("backup-keep-") && old["spec"]["backup-recipient"] == "" {
+            continue;
+        }
+        // While a field or the object is deleted, the hosts keep a value that is unknown here.
+        if amount(old).is_none_or(|current| wanted < current) {
+            let value = &new["spec"][name];
+            let detail = format!(
+                "this may delete data; to accept that, run on a control plane: kubus up --{name} {} --delete-data",
+                text_of(value)
+            );
+            found.push(causes::invalid(format!("spec.{name}"), value.clone(), detail));
+        }
+    }
+    found
+}
+
+fn text_of(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
 /// What is invalid about the changed settings. An invalid one that is stored already must not block the others.
 pub(crate) fn validate(new: &Value, old: &Value) -> Vec<Cause> {
     let mut found = Vec::new();
     let settings = new["spec"].as_object().into_iter().flatten();
     for (name, value) in settings.filter(|(name, value)| old["spec"][name] != **value) {
         for item in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
-            let text = item.as_str().map_or_else(|| item.to_string(), str::to_owned);
-            if let Err(detail) = check(name, &text) {
+            if let Err(detail) = check(name, &text_of(item)) {
                 found.push(causes::invalid(format!("spec.{name}"), item.clone(), detail));
             }
         }
@@ -78,5 +112,22 @@ mod tests {
             "pod-access-from": ["10.0.0.0/8", "10.0.0.0/80"], "load-balancer-pool": ["lan"]}});
         assert_eq!(validate(&invalid, &valid).len(), 9);
         assert!(validate(&invalid, &invalid).is_empty());
+    }
+
+    #[test]
+    fn limit_is_not_lowered_directly_or_after_its_removal() {
+        let old = json!({"spec": {"history-retention": "604800s", "history-size": 268_435_456, "backup-retention": 24,
+            "backup-keep-daily": 7, "backup-keep-weekly": 4, "backup-recipient": "key"}});
+        let raised = json!({"spec": {"history-retention": "7d", "history-size": "1Gi", "backup-retention": 48}});
+        let lowered = json!({"spec": {"history-retention": 0, "history-size": "8Mi", "backup-retention": 3,
+            "backup-keep-daily": 6, "backup-keep-weekly": 0}});
+        assert!(lowered_limits(&raised, &old).is_empty());
+        assert_eq!(lowered_limits(&lowered, &old).len(), LIMITS.len());
+        assert_eq!(lowered_limits(&lowered, &Value::Null).len(), LIMITS.len());
+        let first_bucket = json!({"spec": {"backup-keep-daily": 3}});
+        assert!(
+            lowered_limits(&first_bucket, &json!({"spec": {"backup-keep-daily": 7, "backup-recipient": ""}}))
+                .is_empty()
+        );
     }
 }

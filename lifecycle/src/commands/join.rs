@@ -2,6 +2,7 @@
 
 use crate::cluster_settings::command;
 use crate::commands::{down, up, validate};
+use crate::config::field::{Field, Scope};
 use crate::config::network::PodBackend;
 use crate::config::options::{JoinOptions, Joining, Request};
 use crate::config::spec::{ClusterSpec, ControlPlane, NodeSpec};
@@ -130,6 +131,13 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
     }
     preflight::run(&spec, home, &start)?;
     // A new worker has no data, but a control plane's limits apply to the cluster's history and bucket.
+    let has_data =
+        |field: &Field| if field.definition.scope == Scope::Cluster { is_control_plane } else { existing.is_some() };
+    if !start.supervise {
+        // The cluster's current settings override those of the file.
+        let applies = |field: &Field| field.definition.scope != Scope::Cluster || start.typed.contains(&field.id);
+        validate::require_consent(&spec, &planned, &start, home, |field| has_data(field) && applies(field))?;
+    }
     if is_control_plane || existing.is_some() {
         validate::announce_deletions(&spec, &planned, home);
     }
@@ -217,6 +225,7 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
         }
     }
     command::drop_repeated(&mut start, &spec, home);
+    validate::keep_limits(&mut start, &spec, home, has_data);
     let inherited = spec.clone();
     spec.change(&start.config, ports::chooser())?;
     if inherited.settings != of_token {

@@ -82,6 +82,7 @@ impl Plan {
             self.check_files(request, home)?;
         }
         if let Some(before) = &self.data_kept_by {
+            validate::require_consent(before, spec, request, home, |_| true)?;
             validate::announce_deletions(before, spec, home);
         }
         Ok(())

@@ -50,6 +50,7 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     let mut spec = saved.clone();
     let mut request = Request::from_environment()?;
     command::drop_repeated(&mut request, &saved, home);
+    validate::keep_limits(&mut request, &saved, home, |_| true);
     spec.settings.variables.change(&request.config);
     validate::components(&saved, &spec, &request.config, home)?;
     validate::announce_deletions(&saved, &spec, home);

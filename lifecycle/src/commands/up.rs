@@ -51,6 +51,9 @@ pub async fn run(options: UpOptions, home: Home, extension: Option<Extension>) -
 pub async fn reconfigure(mut request: Request, home: Home, extension: Option<Extension>) -> anyhow::Result<()> {
     if let Some(saved) = ClusterSpec::load(&home)? {
         command::drop_repeated(&mut request, &saved, &home);
+        if request.supervise {
+            super::validate::keep_limits(&mut request, &saved, &home, |_| true);
+        }
     }
     loop {
         let mut plan = Plan::new(&request, &home)?;

@@ -2,7 +2,8 @@
 
 use crate::Home;
 use crate::backup::takeover;
-use crate::config::field::OnWorker;
+use crate::config::field::{Field, OnWorker};
+use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
 use crate::config::{HostConfig, node_arguments, offsite, retention};
 use crate::health::exposure;
@@ -38,6 +39,34 @@ pub fn run(before: &ClusterSpec, planned: &ClusterSpec, config: &HostConfig, hom
         api_address::check(planned)?;
     }
     Ok(())
+}
+
+/// Refuses to lower a limit of existing data, unless the request accepts the loss. A preview only names the flag.
+pub fn require_consent(
+    before: &ClusterSpec,
+    planned: &ClusterSpec,
+    request: &Request,
+    home: &Home,
+    has_data: impl Fn(&Field) -> bool,
+) -> anyhow::Result<()> {
+    let mut lowered = retention::lowered(before, planned, home);
+    lowered.retain(|limit| has_data(limit.field));
+    if request.may_delete_data || lowered.is_empty() {
+        return Ok(());
+    }
+    if request.is_preview {
+        eprintln!("Warning: these settings delete data, so applying them needs --delete-data");
+        return Ok(());
+    }
+    retention::refuse(&lowered)
+}
+
+/// The same for a start that a refusal would leave without its processes: it keeps the `saved` limits.
+pub fn keep_limits(request: &mut Request, saved: &ClusterSpec, home: &Home, has_data: impl Fn(&Field) -> bool) {
+    if !request.may_delete_data {
+        let warnings = retention::withhold(&mut request.config, saved, home, has_data);
+        warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    }
 }
 
 /// Prints what the `planned` settings delete. It follows the checks, so that it is not printed for a refused change.
@@ -80,6 +109,10 @@ pub(crate) fn warnings(planned: &ClusterSpec, config: &HostConfig) -> Vec<String
         let is_used = |name: &str| matches!(name, "acme-email" | "acme-domain-owners");
         let unused = config.given().filter(|field| field.name.starts_with("acme-") && !is_used(&field.name));
         warnings.extend(unused.map(|field| format!("--{} has no effect until --acme-email is set", field.name)));
+    }
+    if planned.paused_offsite.is_some() && offsite::is_given(config) && !offsite::turns_off(config) {
+        warnings
+            .push("the bucket is turned off, so its settings have no effect until --backup-bucket is set".to_owned());
     }
     // A host that has joined does not know whether its cluster is dual-stack.
     let has_ipv6_range = config.load_balancer_pool.iter().flatten().any(|range| range.first().is_ipv6());

@@ -10,7 +10,8 @@ use serde_json::Value;
 use std::path::Path;
 
 /// The flags that do something once, and so do not belong in a file.
-const ACTIONS: [&str; 8] = [
+const ACTIONS: [&str; 9] = [
+    "delete-data",
     "in-docker",
     "docker-arg",
     "install-nats-server",

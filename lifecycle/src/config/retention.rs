@@ -6,6 +6,7 @@ use super::spec::ClusterSpec;
 use super::value::{Bytes, Scalar};
 use super::{HostConfig, effective, node_arguments};
 use crate::Home;
+use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_client::internal::backup_hold::Hold;
 use kubus_proto::internal::time_span::TimeSpan;
@@ -59,20 +60,72 @@ pub fn before_restore(planned: &ClusterSpec, original: &HostConfig) -> ClusterSp
     before
 }
 
-/// Names the data that the `planned` settings delete sooner than those `before`.
-pub fn warnings(before: &ClusterSpec, planned: &ClusterSpec, home: &Home) -> Vec<String> {
+/// A limit that a change lowers.
+pub struct Lowered {
+    pub field: &'static Field,
+    /// What that deletes.
+    pub consequence: String,
+}
+
+/// The limits under which the `planned` settings delete data sooner than those `before`.
+pub fn lowered(before: &ClusterSpec, planned: &ClusterSpec, home: &Home) -> Vec<Lowered> {
     let old_limits = limits(before, home);
     let new_limits = limits(planned, home);
-    let lowered = |(name, consequence): (&str, &str)| {
+    let compare = |(name, consequence): (&str, &str)| {
         let field = Field::find(name)?;
         let (old, old_text) = amount(field, &old_limits)?;
         let (new, new_text) = amount(field, &new_limits)?;
-        // A bucket that is turned off keeps everything.
-        let applies = planned.offsite.is_some() || !name.starts_with("backup-keep-");
-        let consequence = consequence.replace("{}", &new_text);
-        (applies && new < old).then(|| format!("{name} goes from {old_text} to {new_text}: {consequence}"))
+        // A first bucket has no backups to lose. One that is turned off loses them when it returns.
+        let applies = before.bucket_settings().is_some() || !name.starts_with("backup-keep-");
+        let consequence =
+            format!("{name} goes from {old_text} to {new_text}: {}", consequence.replace("{}", &new_text));
+        (applies && new < old).then_some(Lowered { field, consequence })
     };
-    let mut warnings: Vec<String> = LIMITS.into_iter().filter_map(lowered).collect();
+    LIMITS.into_iter().filter_map(compare).collect()
+}
+
+/// Fails with what would be deleted, unless that is nothing.
+pub fn refuse(lowered: &[Lowered]) -> anyhow::Result<()> {
+    let consequences: Vec<&str> = lowered.iter().map(|limit| limit.consequence.as_str()).collect();
+    ensure!(lowered.is_empty(), "{}\nNothing was changed; to accept that, add --delete-data", consequences.join("\n"));
+    Ok(())
+}
+
+/// For a start that must not fail: takes the settings that would lower a limit of existing data out of `config`.
+/// Returns a warning for each.
+pub fn withhold(
+    config: &mut HostConfig,
+    saved: &ClusterSpec,
+    home: &Home,
+    has_data: impl Fn(&Field) -> bool,
+) -> Vec<String> {
+    let lowered_by = |config: &HostConfig| {
+        let mut planned = saved.clone();
+        // The start itself reports an invalid setting.
+        _ = planned.settings.change(config);
+        _ = planned.change_offsite(config);
+        let mut found = lowered(saved, &planned, home);
+        found.retain(|limit| has_data(limit.field));
+        found
+    };
+    let withheld = lowered_by(config);
+    for limit in &withheld {
+        (limit.field.copy)(config, &HostConfig::default());
+    }
+    let mut warnings: Vec<String> = withheld
+        .iter()
+        .map(|limit| format!("not applied without `kubus up --delete-data`: {}", limit.consequence))
+        .collect();
+    if !lowered_by(config).is_empty() {
+        config.node_arguments = None;
+        warnings.push("node-arguments stays as it was, because it would lower that limit".to_owned());
+    }
+    warnings
+}
+
+/// Names the data that the `planned` settings delete sooner than those `before`, and the effect of a shorter interval.
+pub fn warnings(before: &ClusterSpec, planned: &ClusterSpec, home: &Home) -> Vec<String> {
+    let mut warnings: Vec<String> = lowered(before, planned, home).into_iter().map(|limit| limit.consequence).collect();
     if let Some(old_s) = shortened_from(&before.settings, &planned.settings) {
         let span = |seconds| TimeSpan::from(Duration::from_secs(seconds));
         let Settings { backup_interval_s, backup_retention, .. } = planned.settings;
@@ -115,7 +168,7 @@ mod tests {
     #[test]
     fn lower_limit_is_announced_however_it_is_set() {
         for (file, flags, expected) in [
-            ("", "--history-retention 30", Some("history-retention goes from 7d to 30s")),
+            ("", "--history-retention 30s", Some("history-retention goes from 7d to 30s")),
             ("", "--history-size 8Mi", Some("from 256Mi to 8Mi")),
             ("", "--backup-retention 3", Some("beyond the newest 3")),
             ("", "--backup-interval 6s", Some("reach back only 2m24s")),
@@ -130,6 +183,24 @@ mod tests {
             planned.change(&from_flags(flags).expect(flags), |port| port).expect(flags);
             let printed = warnings(&before, &planned, &Home::at("/home".into())).concat();
             assert!(expected.map_or(printed.is_empty(), |text| printed.contains(text)), "{flags}: {printed}");
+        }
+    }
+
+    #[test]
+    fn start_without_consent_keeps_each_limit_and_applies_the_rest() {
+        let home = Home::at("/home".into());
+        let saved =
+            spec_of("{backup-bucket: '', backup-keep-daily: 30, node-arguments: --usage-retention=9d}").expect("valid");
+        for (flags, expected) in [
+            ("--history-retention=1d --max-pods=9", "--max-pods=9"),
+            ("--backup-keep-daily=7 --log-retention=8d", "--log-retention=8d"),
+            ("--node-arguments= --cpus=1", "--cpus=1"),
+            ("--node-arguments= --usage-retention=9d", "--node-arguments= --usage-retention=9d"),
+        ] {
+            let mut config = from_flags(flags).expect(flags);
+            let warnings = withhold(&mut config, &saved, &home, |_| true);
+            assert_eq!(config, from_flags(expected).expect(expected));
+            assert_eq!(warnings.is_empty(), flags == expected, "{warnings:?}");
         }
     }
 

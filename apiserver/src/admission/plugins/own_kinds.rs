@@ -67,6 +67,9 @@ fn protect_object(request: &Request<'_>, object: &Value, _: &mut Output) -> Resu
         Purpose::Operation if request.operation == Operation::Update => {
             operations::validate_update(object, request.old)
         }
+        Purpose::Settings if request.caller.part.is_none() => {
+            [settings::validate(object, request.old), settings::lowered_limits(object, request.old)].concat()
+        }
         Purpose::Settings => settings::validate(object, request.old),
         _ => Vec::new(),
     };

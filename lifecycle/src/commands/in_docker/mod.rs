@@ -34,7 +34,7 @@ pub fn up(options: UpOptions, home: &Home) -> anyhow::Result<()> {
     // A refusal must create no home.
     let checked = plan(&request.config, &docker_arguments, home, &mut clusters::ports(home))?;
     if request.is_preview {
-        return print_config(&checked, &request.config);
+        return print_config(&checked, &request.config, request.may_delete_data);
     }
     let root = home.root().display();
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(home.root());
@@ -43,7 +43,7 @@ pub fn up(options: UpOptions, home: &Home) -> anyhow::Result<()> {
     let old = ContainerSpec::load(home)?;
     let mut ports = clusters::ports(home);
     let spec = plan(&request.config, &docker_arguments, home, &mut ports)?;
-    let outcome = start(spec.clone(), old.as_ref(), request.config, home);
+    let outcome = start(spec.clone(), old.as_ref(), request.config, request.may_delete_data, home);
     // A first start that got no container leaves the home free. A running one stays, with its logs, for another try.
     if outcome.is_err()
         && old.is_none()
@@ -106,6 +106,7 @@ fn start(
     mut spec: ContainerSpec,
     old: Option<&ContainerSpec>,
     mut config: HostConfig,
+    may_delete_data: bool,
     home: &Home,
 ) -> anyhow::Result<()> {
     if old.is_none() {
@@ -124,7 +125,8 @@ fn start(
         config.eviction_hard.get_or_insert_with(|| vec![EVICTION_HARD.to_owned()]);
         config.node_name = config.node_name.or(clusters::name_of(home).map(str::to_owned));
     }
-    let status = inner_up(&spec, &config)?.args(["--address", &address]).stdin(Stdio::null()).status()?;
+    let status =
+        inner_up(&spec, &config, may_delete_data)?.args(["--address", &address]).stdin(Stdio::null()).status()?;
     ensure!(
         status.success(),
         "the cluster is not up; repeat the command, or look with: docker exec -it {} sh",
@@ -147,7 +149,7 @@ fn start(
 }
 
 /// `kubus up` in the container, which must have the files that the settings name.
-fn inner_up(spec: &ContainerSpec, config: &HostConfig) -> anyhow::Result<Command> {
+fn inner_up(spec: &ContainerSpec, config: &HostConfig, may_delete_data: bool) -> anyhow::Result<Command> {
     for field in config.given().filter(|field| field.syntax == Syntax::Path) {
         let path = field.word(&field.value(config).unwrap_or_default());
         ensure!(
@@ -158,12 +160,15 @@ fn inner_up(spec: &ContainerSpec, config: &HostConfig) -> anyhow::Result<Command
     }
     let mut command = docker::command(spec, &["exec", &spec.name, "kubus", "up"]);
     command.args(container::inner_flags(config));
+    if may_delete_data {
+        command.arg("--delete-data");
+    }
     Ok(command)
 }
 
-fn print_config(spec: &ContainerSpec, config: &HostConfig) -> anyhow::Result<()> {
+fn print_config(spec: &ContainerSpec, config: &HostConfig, may_delete_data: bool) -> anyhow::Result<()> {
     ensure!(is_running(spec)?, "--print-config: the settings are in the cluster's container; start it first");
-    let mut command = inner_up(spec, config)?;
+    let mut command = inner_up(spec, config, may_delete_data)?;
     command.arg("--print-config");
     for line in process::output(command)?.lines() {
         if line.trim_start_matches("# ").split(':').next().is_some_and(container::is_passed_on) {
