@@ -25,10 +25,16 @@ pub async fn run(namespace: Option<&str>, context: &Context) -> Result<()> {
     let mut nodes = BTreeSet::new();
     for volume in list(&persistent_volume::ROW, context).await? {
         let claim = claim_of(&volume["spec"]["claimRef"]);
-        if is_provisioned(&volume) && volume["status"]["phase"] == "Bound" && namespace.is_none_or(|own| own == claim.0)
-        {
+        if !is_provisioned(&volume) || namespace.is_some_and(|own| own != claim.0) {
+            continue;
+        }
+        let is_retained = volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
+        if volume["status"]["phase"] == "Bound" {
             nodes.insert((persistent_volume::ROW.scope)(&volume));
             volumes.insert(claim, volume);
+        } else if volume["status"]["phase"] == "Released" && is_retained {
+            // Another claim may have the name of its former one.
+            volumes.insert((claim.0, format!("persistentvolume/{}", text(&volume["metadata"]["name"]))), volume);
         }
     }
     if volumes.is_empty() {

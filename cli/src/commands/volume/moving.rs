@@ -112,7 +112,8 @@ pub async fn move_claims_of(node: &str, pods: &[Value], destination: Destination
     }
     let stays = |volume: &Value| {
         let claim = &volume["spec"]["claimRef"];
-        is_on_node(volume) && !groups.contains(text(&claim["namespace"]), text(&claim["name"]))
+        let is_bound = volume["status"]["phase"] == "Bound";
+        is_on_node(volume) && !(is_bound && groups.contains(text(&claim["namespace"]), text(&claim["name"])))
     };
     let left = list(&persistent_volume::ROW, context).await?.into_iter().filter(stays).count();
     if left > 0 {

@@ -84,7 +84,8 @@ pub fn need(job: &Job, offsite: &Offsite, max_age: Duration) -> anyhow::Result<N
     if offsite.has_volumes() && (recent.is_some() || record.restored_from.is_some()) {
         let survey = Survey::take(&job.admin)?;
         let is_in_bucket = |name: &str| all.iter().any(|backup| backup.name() == name);
-        let waiting = survey.missing().filter(|volume| volume.last_backup().is_some_and(is_in_bucket));
+        let waiting =
+            survey.missing().filter(|volume| volume.has_claim() && volume.last_backup().is_some_and(is_in_bucket));
         let waiting: Vec<String> = waiting.map(|volume| volume.claim()).collect();
         if record.restored_from.is_some() && !waiting.is_empty() {
             let warning = format!(

@@ -34,8 +34,8 @@ pub fn group_of<'a>(first: &'a LocalVolume, all: &[&'a LocalVolume], pods: &[Val
     let mut visited = 0;
     while let Some(&member) = group.get(visited) {
         for pod in pods.iter().filter(|pod| uses_claim(pod, member)) {
-            for &volume in all.iter().filter(|volume| volume.has_claim() && uses_claim(pod, volume)) {
-                if member.has_claim() && group.iter().all(|other| other.directory() != volume.directory()) {
+            for &volume in all.iter().filter(|volume| uses_claim(pod, volume)) {
+                if group.iter().all(|other| other.directory() != volume.directory()) {
                     group.push(volume);
                 }
             }

@@ -130,9 +130,18 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Vec<String>> {
     };
     let has_no_copy = |volume: &&LocalVolume| copies::holders(&survey, volume).is_empty();
     let missing = survey.missing().filter(|volume| !unfinished.claims.contains(&volume.claim()));
-    let lost: Vec<String> = missing.filter(is_lost).filter(has_no_copy).map(describe).collect();
+    let (lost, released): (Vec<_>, Vec<_>) =
+        missing.filter(is_lost).filter(has_no_copy).partition(|volume| volume.has_claim());
+    let [lost, released] = [lost, released].map(|volumes| Vec::from_iter(volumes.into_iter().map(describe)));
+    let released = (!released.is_empty()).then(|| {
+        format!(
+            "these released volumes, which no claim uses, have lost their data: {}; give one up with `kubus delete \
+             persistentvolume/NAME`, or restore it with `kubus backup restore --key FILE --claim persistentvolume/NAME`",
+            summary(&released)
+        )
+    });
     let advice = "restore it with `kubus backup restore --key FILE --claim NAMESPACE/NAME`, give it up with \
         `kubus volume start-empty`, or delete the claim";
     let lost = (!lost.is_empty()).then(|| format!("the data of these claims is missing: {}; {advice}", summary(&lost)));
-    Ok(lost.into_iter().chain(unfinished.problems).chain(copies::problem(admin, &survey)?).collect())
+    Ok(lost.into_iter().chain(released).chain(unfinished.problems).chain(copies::problem(admin, &survey)?).collect())
 }

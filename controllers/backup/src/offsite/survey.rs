@@ -67,15 +67,41 @@ impl LocalVolume {
         self.path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
     }
 
-    /// `NAMESPACE/NAME` of the claim that it has or had.
+    /// `NAMESPACE/NAME` of its claim. Another claim may have the name of a deleted one, so a volume without a claim is
+    /// `persistentvolume/NAME`.
     pub fn claim(&self) -> String {
+        if !self.has_claim() {
+            return format!("persistentvolume/{}", self.name());
+        }
         let claim = &self.object["spec"]["claimRef"];
         format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]))
     }
 
-    /// Whether its claim exists. Another claim may have the name of a deleted one.
+    /// Its name in a sentence.
+    pub fn label(&self) -> String {
+        format!("the {} {}", if self.has_claim() { "claim" } else { "released" }, self.claim())
+    }
+
+    /// Whether its claim exists.
     pub fn has_claim(&self) -> bool {
-        self.object["status"]["phase"] != "Released"
+        let is_released = matches!(text(&self.object["status"]["phase"]), "Released" | "Failed");
+        !is_released && self.object["spec"]["claimRef"]["name"].is_string()
+    }
+
+    /// Whether a backup that lacks it is partial. A released volume is backed up if it can be.
+    pub fn is_required(&self) -> bool {
+        self.has_claim() && !self.policy.is_excluded
+    }
+
+    /// Takes the policy of its claim. `claims` are by UID, and were read after the volume.
+    fn read_policy(&mut self, claims: &BTreeMap<&str, &Value>) {
+        let uid = self.object["spec"]["claimRef"]["uid"].as_str();
+        let claim = uid.and_then(|uid| claims.get(uid)).copied();
+        if uid.is_some() && claim.is_none() {
+            // The volume controller has yet to notice.
+            self.object["status"]["phase"] = json!("Released");
+        }
+        self.policy = Policy::from_claim(claim.unwrap_or(&self.object));
     }
 
     pub fn last_backup(&self) -> Option<&str> {
@@ -94,6 +120,9 @@ impl LocalVolume {
 
     /// The same, whatever claims they use.
     pub fn pods_of_namespace(&self, admin: &Admin) -> anyhow::Result<Vec<Value>> {
+        if !self.has_claim() {
+            return Ok(Vec::new());
+        }
         let namespace = text(&self.object["spec"]["claimRef"]["namespace"]);
         let pods = admin.api(Method::Get, &format!("/api/v1/namespaces/{namespace}/pods"), &Value::Null)?;
         let is_active = |pod: &&Value| {
@@ -113,27 +142,37 @@ impl LocalVolume {
         unless(Reason::NotFound, admin.api(Method::Patch, &format!("{VOLUMES_PATH}/{}", self.name()), &patch)).map(drop)
     }
 
-    /// Records an event on its claim, in place of an earlier one with this reason.
+    /// Records an event on its claim or else on itself, in place of an earlier one with this reason.
     pub fn warn(&self, admin: &Admin, reason: &str, message: &str) {
-        warn_claim(admin, &self.object, reason, message);
+        if self.has_claim() {
+            return warn_claim(admin, &self.object, reason, message);
+        }
+        let uid = &self.object["metadata"]["uid"];
+        let subject = json!({"apiVersion": "v1", "kind": "PersistentVolume", "name": self.name(), "uid": uid});
+        record_warning(admin, self.name(), &subject, reason, message);
     }
 }
 
 /// [`LocalVolume::warn`] for any PersistentVolume.
 pub fn warn_claim(admin: &Admin, volume: &Value, reason: &str, message: &str) {
     let claim = &volume["spec"]["claimRef"];
-    let events = format!("/api/v1/namespaces/{}/events", text(&claim["namespace"]));
-    let name = format!("{}.{}", text(&volume["metadata"]["name"]), reason.to_lowercase());
+    let subject = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": claim["namespace"],
+        "name": claim["name"], "uid": claim["uid"]});
+    record_warning(admin, text(&volume["metadata"]["name"]), &subject, reason, message);
+}
+
+fn record_warning(admin: &Admin, volume: &str, subject: &Value, reason: &str, message: &str) {
+    let events = format!("/api/v1/namespaces/{}/events", subject["namespace"].as_str().unwrap_or("default"));
+    let name = format!("{volume}.{}", reason.to_lowercase());
     let event = json!({"metadata": {"name": name}, "type": "Warning", "reason": reason, "message": message,
-            "involvedObject": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": claim["namespace"],
-                "name": claim["name"], "uid": claim["uid"]},
-            "source": {"component": "kubus-backup"}, "lastTimestamp": timestamp(jiff::Timestamp::now())});
+        "involvedObject": subject, "source": {"component": "kubus-backup"},
+        "lastTimestamp": timestamp(jiff::Timestamp::now())});
     let recorded = match unless(Reason::AlreadyExists, admin.api(Method::Post, &events, &event)) {
         Ok(None) => admin.api(Method::Patch, &format!("{events}/{name}"), &event).map(drop),
         created => created.map(drop),
     };
     if let Err(error) = recorded {
-        eprintln!("Warning: {}/{}: {message} (no event: {error:#})", text(&claim["namespace"]), text(&claim["name"]));
+        eprintln!("Warning: persistentvolume/{volume}: {message} (no event: {error:#})");
     }
 }
 
@@ -145,7 +184,9 @@ pub fn uses_claim(pod: &Value, volume: &LocalVolume) -> bool {
         source["persistentVolumeClaim"]["claimName"] == text(&claim["name"])
             || (source["ephemeral"].is_object() && claim["name"] == ephemeral(source))
     };
-    pod["metadata"]["namespace"] == claim["namespace"] && items(&pod["spec"]["volumes"]).any(is_claim)
+    volume.has_claim()
+        && pod["metadata"]["namespace"] == claim["namespace"]
+        && items(&pod["spec"]["volumes"]).any(is_claim)
 }
 
 #[derive(Clone, Debug)]
@@ -212,10 +253,7 @@ impl Survey {
         let claims = admin.api(Method::Get, "/api/v1/persistentvolumeclaims", &Value::Null)?;
         let claims: BTreeMap<&str, &Value> =
             items(&claims["items"]).map(|claim| (text(&claim["metadata"]["uid"]), claim)).collect_by_insert();
-        for volume in &mut survey.volumes {
-            let claim = claims.get(text(&volume.object["spec"]["claimRef"]["uid"]));
-            volume.policy = claim.map(|claim| Policy::from_claim(claim)).unwrap_or_default();
-        }
+        survey.volumes.iter_mut().for_each(|volume| volume.read_policy(&claims));
         let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect_by_insert();
         survey.listings =
             nodes.into_iter().filter_map(|node| Some((node.clone(), survey.list(admin, &node)?))).collect();
@@ -284,6 +322,11 @@ impl Survey {
         self.volumes.iter().filter(move |volume| volume.node == node)
     }
 
+    /// The node's volumes whose owners have not declined backups.
+    pub fn included_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a LocalVolume> {
+        self.volumes_of(node).filter(|volume| !volume.policy.is_excluded)
+    }
+
     pub fn presence(&self, volume: &LocalVolume) -> Presence {
         match self.listings.get(&volume.node) {
             None => Presence::Unreachable,
@@ -306,7 +349,7 @@ impl Survey {
 
     /// What a backup would lack now. The text changes only with the facts.
     pub fn gaps(&self) -> Vec<String> {
-        let wanted = || self.missing().filter(|volume| !volume.policy.is_excluded);
+        let wanted = || self.missing().filter(|volume| volume.is_required());
         let silent = || self.hosts.iter().filter(|host| host.description.is_err());
         let of_hosts = silent().filter(|host| wanted().any(|volume| host.has_name(&volume.node)));
         let of_hosts = of_hosts.map(|host| format!("the volumes of {}, whose supervisor does not respond", host.name));
@@ -364,5 +407,28 @@ mod tests {
             kubus_lifecycle::internal::summary(&survey.gaps()),
             "the claim shop/lost, which is missing on a; the claim shop/of-deleted-node, which is missing on c"
         );
+    }
+
+    #[test]
+    fn volume_of_a_deleted_claim_is_not_the_new_claim_of_that_name() {
+        let claim = json!({"metadata": {"uid": "new"}});
+        let volumes = ["old", "new"].map(|uid| {
+            let mut volume = LocalVolume {
+                object: json!({"metadata": {"name": format!("pvc-{uid}")}, "status": {"phase": "Bound"},
+                    "spec": {"claimRef": {"namespace": "shop", "name": "data", "uid": uid}}}),
+                node: uid.to_owned(),
+                path: uid.into(),
+                policy: Policy::default(),
+                backups: VolumeEntry::default(),
+            };
+            volume.read_policy(&[("new", &claim)].into());
+            volume
+        });
+        assert_eq!(volumes.each_ref().map(LocalVolume::claim), ["persistentvolume/pvc-old", "shop/data"]);
+        let pod = json!({"metadata": {"namespace": "shop"},
+            "spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]}});
+        assert_eq!(volumes.each_ref().map(|volume| uses_claim(&pod, volume)), [false, true]);
+        let survey = Survey { volumes: volumes.into(), ..Survey::default() };
+        assert_eq!(survey.gaps(), ["the claim shop/data, which is missing on new"]);
     }
 }

@@ -81,7 +81,7 @@ impl<'a> Uploader<'a> {
         let incremental = incremental.then(|| Incremental::new(self, &key, earlier)).transpose()?;
         let is_lacking = |volume: &LocalVolume| match &incremental {
             Some(incremental) => incremental.is_lacking(volume),
-            None => volume.last_backup() != partial.map(Backup::name).as_deref(),
+            None => volume.is_required() && volume.last_backup() != partial.map(Backup::name).as_deref(),
         };
         let can_gain = survey.volumes.iter().any(|volume| is_lacking(volume) && survey.is_readable(volume));
         if partial.is_some() && !can_gain && !(skipped.gaps.is_empty() && survey.gaps().is_empty()) {
@@ -158,6 +158,15 @@ impl<'a> Uploader<'a> {
         }
     }
 
+    /// Returns `lack` if a backup without these volumes is partial, and otherwise only warns of it.
+    fn gap(&self, volumes: &[&LocalVolume], lack: String) -> Option<String> {
+        if volumes.is_empty() || volumes.iter().any(|volume| volume.is_required()) {
+            return Some(lack);
+        }
+        self.attempt.note(format!("Warning: skipped {lack}"));
+        None
+    }
+
     /// Adds a volume of a node's archive to the manifest, and reports how it was read.
     fn add_archived(&self, survey: &Survey, volume: &LocalVolume, manifest: &mut Manifest) {
         let id = fingerprint(volume.directory());
@@ -210,18 +219,18 @@ impl<'a> Uploader<'a> {
                 match self.admin.retrying(|| self.put_archive(&name, VOLUMES_PART_BYTES, read, |_| Ok(()))) {
                     Ok(sha256) => manifest.archives.insert(name, sha256),
                     Err(error) => {
-                        failures.push(format!("the volumes of {node}: {error:#}"));
+                        failures.extend(self.gap(&volumes, format!("the volumes of {node}: {error:#}")));
                         continue;
                     }
                 };
                 // Only a directory that was there before and after is certainly in the archive.
                 let mut unreadable = survey.drop_vanished(self.admin, node);
                 unreadable.extend(busy);
-                for volume in survey.volumes_of(node) {
-                    let cause = unreadable.get(volume.directory());
-                    failures.extend(
-                        cause.map(|cause| format!("the claim {}, which cannot be read: {cause}", volume.claim())),
-                    );
+                for volume in survey.included_on(node) {
+                    if let Some(cause) = unreadable.get(volume.directory()) {
+                        let lack = format!("{}, which cannot be read: {cause}", volume.label());
+                        failures.extend(self.gap(&[volume], lack));
+                    }
                 }
                 let is_archived =
                     |volume: &&LocalVolume| survey.is_readable(volume) && !unreadable.contains_key(volume.directory());
@@ -253,7 +262,9 @@ impl<'a> Uploader<'a> {
                             .point_in_time
                             .extend(is_point_in_time.map(|value| (fingerprint(volume.directory()), value)));
                     }
-                    Some(Err(cause)) => failures.push(format!("the claim {} on {node}: {cause}", volume.claim())),
+                    Some(Err(cause)) => {
+                        failures.extend(self.gap(&[volume], format!("{} on {node}: {cause}", volume.label())))
+                    }
                     None => {}
                 }
             }
@@ -265,7 +276,8 @@ impl<'a> Uploader<'a> {
             match self.put_archive(&name, PART_BYTES, write, |_| Ok(())) {
                 Ok(sha256) => _ = manifest.archives.insert(name, sha256),
                 Err(error) => {
-                    failures.push(format!("the volumes of {node}: {error:#}"));
+                    let volumes = Vec::from_iter(survey.volumes_of(node));
+                    failures.extend(self.gap(&volumes, format!("the volumes of {node}: {error:#}")));
                     continue;
                 }
             }

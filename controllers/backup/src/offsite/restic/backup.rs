@@ -61,7 +61,7 @@ impl<'a> Incremental<'a> {
     /// Whether the last backup should have the volume, and does not.
     pub fn is_lacking(&self, volume: &LocalVolume) -> bool {
         let id = fingerprint(volume.directory());
-        !volume.policy.is_excluded && self.earlier.first().is_none_or(|last| !last.volumes.contains_key(&id))
+        volume.is_required() && self.earlier.first().is_none_or(|last| !last.volumes.contains_key(&id))
     }
 
     /// Backs up every volume that can be read. A retry begins with those that the last backup lacks, and returns `None`

@@ -69,9 +69,7 @@ impl Group<'_> {
 
     fn hooks(&self) -> anyhow::Result<Vec<Hooks>> {
         let pods = self.members[0].volume.pods_of_namespace(self.uploader.admin)?;
-        let is_user = |pod: &&Value| {
-            self.members.iter().any(|member| member.volume.has_claim() && uses_claim(pod, member.volume))
-        };
+        let is_user = |pod: &&Value| self.members.iter().any(|member| uses_claim(pod, member.volume));
         Ok(pods.iter().filter(is_user).filter_map(Hooks::from_pod).collect())
     }
 

@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 /// A volume's data in the bucket, and how to read it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stored {
-    /// `NAMESPACE/NAME`, for an operator who reads this without Kubus.
+    /// [`LocalVolume::claim`], for an operator who reads this without Kubus.
     pub claim: String,
     #[serde(flatten)]
     pub snapshot: Snapshot,

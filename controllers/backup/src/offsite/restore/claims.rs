@@ -148,12 +148,10 @@ fn selected<'a>(survey: &'a Survey, args: &'a RestoreArgs) -> anyhow::Result<Vec
         return Ok(volumes);
     }
     let find = |claim: &String| {
-        let is_bound =
-            |volume: &&LocalVolume| volume.claim() == *claim && volume.object["status"]["phase"] != "Released";
         survey
             .volumes
             .iter()
-            .find(is_bound)
+            .find(|volume| volume.claim() == *claim)
             .with_context(|| format!("--claim: {claim} has no local volume{}", choice::IF_RECREATED))
     };
     args.claim.iter().collect_by_insert::<BTreeSet<_>>().into_iter().map(find).collect()

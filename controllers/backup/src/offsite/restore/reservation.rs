@@ -32,7 +32,7 @@ const CLAIM_LIMIT: usize = 64;
 /// Splits volumes into the groups that can be reserved at once.
 pub fn batches<'a>(volumes: &[&'a LocalVolume]) -> Vec<Vec<&'a LocalVolume>> {
     let mut sorted = volumes.to_vec();
-    sorted.sort_by_key(|volume| volume.claim());
+    sorted.sort_by_key(|volume| claim_of(volume));
     let namespaces: Vec<_> = sorted.chunk_by(|one, other| claim_of(one).0 == claim_of(other).0).collect();
     let groups: Vec<Vec<_>> = namespaces.chunks(NAMESPACE_LIMIT).map(<[_]>::concat).collect();
     groups.iter().flat_map(|group| group.chunks(CLAIM_LIMIT)).map(<[_]>::to_vec).collect()
@@ -48,7 +48,9 @@ pub fn claim_of(volume: &LocalVolume) -> (&str, &str) {
 pub fn is_reserved(volume: &LocalVolume, operations: &[VolumeOperation]) -> bool {
     let (namespace, name) = claim_of(volume);
     let mut unfinished = operations.iter().filter(|operation| !operation.status.phase.is_finished());
-    unfinished.any(|other| other.namespace() == namespace && other.spec.locked_claims().any(|claim| claim == name))
+    volume.has_claim()
+        && unfinished
+            .any(|other| other.namespace() == namespace && other.spec.locked_claims().any(|claim| claim == name))
 }
 
 /// Runs `work` while no other operation has the claims. Its transfers fail once that is no longer certain.
@@ -58,7 +60,7 @@ pub fn during(
     work: impl FnOnce(&Admin) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut claims: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for volume in volumes.iter().filter(|volume| volume.object["status"]["phase"] != "Released") {
+    for volume in volumes.iter().filter(|volume| volume.has_claim()) {
         let (namespace, name) = claim_of(volume);
         claims.entry(namespace).or_default().push(name.to_owned());
     }
