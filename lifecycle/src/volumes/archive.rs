@@ -177,14 +177,18 @@ pub fn resume_pods(home: &Home) -> anyhow::Result<()> {
 }
 
 /// Opens the sized volumes, those of each application together, and records which volumes have one point in time.
-fn capture_sized(directory: &Path, users: &Users) -> anyhow::Result<Vec<(String, std::io::Result<View>)>> {
+fn capture_sized(
+    directory: &Path,
+    included: Vec<Volume>,
+    users: &Users,
+) -> anyhow::Result<Vec<(String, std::io::Result<View>)>> {
     let name = |volume: &Volume| volume.directory().file_name().unwrap_or_default().to_string_lossy().into_owned();
     // The name becomes part of a pattern and of a replacement.
     let is_literal =
         |volume: &Volume| name(volume).bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     let mut views = Vec::new();
     let mut point_in_time = BTreeMap::new();
-    for group in Capture::groups(volumes(directory)?, users) {
+    for group in Capture::groups(included, users) {
         let sized: Vec<Volume> =
             group.iter().filter(|volume| !volume.is_plain() && is_literal(volume)).cloned().collect();
         match Capture::take(&sized, users, false) {
@@ -207,13 +211,26 @@ fn capture_sized(directory: &Path, users: &Users) -> anyhow::Result<Vec<(String,
 }
 
 /// A sized volume is archived as `NAME/files/` or `NAME/block.img`, from one point in time where its format has one.
-pub fn read(spec: &ClusterSpec, home: &Home, node: &str, output: &mut dyn Write) -> anyhow::Result<()> {
+/// `input` has the names of the volumes to leave out.
+pub fn read(
+    spec: &ClusterSpec,
+    home: &Home,
+    node: &str,
+    input: &mut dyn Read,
+    output: &mut dyn Write,
+) -> anyhow::Result<()> {
     let directory = directory(spec, home, node)?;
-    let mut tar = tar(&directory, &["--create", "--sparse", "--anchored", "--exclude=./.*"]);
+    let mut list = Vec::new();
+    input.take(SELECTION_LIMIT_BYTES).read_to_end(&mut list)?;
+    let excluded: BTreeSet<String> = if list.is_empty() { BTreeSet::new() } else { serde_json::from_slice(&list)? };
+    let names = volume_names(&directory)?;
+    let included = names.difference(&excluded).map(|name| Volume::at(&directory.join(name))).collect();
+    let mut tar = tar(&directory, &["--create", "--sparse", "--anchored", "--exclude=./.*", "--no-wildcards"]);
+    tar.args(excluded.iter().map(|name| format!("--exclude=./{name}")));
     let _waiting = pipe::waiting();
     let mut views = BTreeMap::new();
     let mut unreadable = BTreeMap::new();
-    for (name, view) in capture_sized(&directory, &Users::new(&data_directory(spec, home, node)))? {
+    for (name, view) in capture_sized(&directory, included, &Users::new(&data_directory(spec, home, node)))? {
         tar.arg(format!("--exclude=./{name}"));
         match view {
             Ok(view) => {
@@ -236,13 +253,17 @@ pub fn read(spec: &ClusterSpec, home: &Home, node: &str, output: &mut dyn Write)
     }
     tar.args(views.values().map(|view| Path::new(&view.descriptor().to_string()).join(view.name())));
     pipe::drain(tar, output, &[0, CHANGED])?;
-    record_omissions(&directory, views)
+    record_omissions(&directory, &excluded, views)
 }
 
 /// `views` are those of the sized volumes that the archive has.
-fn record_omissions(directory: &Path, mut views: BTreeMap<String, View>) -> anyhow::Result<()> {
+fn record_omissions(
+    directory: &Path,
+    excluded: &BTreeSet<String>,
+    mut views: BTreeMap<String, View>,
+) -> anyhow::Result<()> {
     let mut omissions = BTreeMap::new();
-    for name in volume_names(directory)? {
+    for name in &volume_names(directory)? - excluded {
         let volume = Volume::at(&directory.join(&name));
         let Some(view) = (if volume.is_plain() { volume.view().ok() } else { views.remove(&name) }) else { continue };
         omissions.insert(name, Inspection::new(&volume, &view, Archiver::Tar).omissions);
@@ -334,16 +355,16 @@ mod tests {
     use crate::config::spec::NodeSpec;
 
     #[test]
-    fn a_sized_volume_is_archived_by_its_files_or_listed_as_unreadable() {
+    fn a_volume_is_archived_by_its_files_unless_it_is_excluded_or_unreadable() {
         let root = tempfile::tempdir().expect("a directory");
         let home = Home::at(root.path().to_owned());
         let spec = ClusterSpec { nodes: vec![NodeSpec::new("n")], ..ClusterSpec::new("c".to_owned()) };
         let volumes = directory(&spec, &home, "n").expect("creates");
-        for name in ["restored.sized/files/inner", "damaged.sized", "plain/inner.sized"] {
+        for name in ["restored.sized/files/inner", "damaged.sized", "plain/inner.sized", "pl", "no.sized"] {
             std::fs::create_dir_all(volumes.join(name)).expect("creates");
         }
         let mut archive = Vec::new();
-        read(&spec, &home, "n", &mut archive).expect("archives");
+        read(&spec, &home, "n", &mut r#"["pl", "no.sized"]"#.as_bytes(), &mut archive).expect("archives");
         assert_eq!(Vec::from_iter(list(&spec, &home, "n").expect("lists").unreadable.into_keys()), ["damaged.sized"]);
         home::remove(&volumes).expect("removes");
         assert_eq!(
@@ -366,7 +387,7 @@ mod tests {
         let content = |path: PathBuf| std::fs::read_to_string(path.join(".file")).unwrap_or_default();
         ["a", "b", "c", ".deleted"].iter().for_each(|name| set(name, "old"));
         let mut archive = Vec::new();
-        read(&spec, &home, "n", &mut archive).expect("archives");
+        read(&spec, &home, "n", &mut std::io::empty(), &mut archive).expect("archives");
         assert!(!String::from_utf8_lossy(&archive).contains(".deleted"));
 
         let (abandoned, _lock) = staging_directory(&volumes).expect("creates");

@@ -1,6 +1,6 @@
 //! Reports the claims with data that a backup leaves out.
 
-use super::restic::Policy;
+use super::restic::{ENABLED, Policy};
 use super::survey::{LocalVolume, VOLUMES_PATH, warn_claim};
 use super::upload::Uploader;
 use kubus_proto::internal::json::{items, text};
@@ -25,11 +25,22 @@ impl Skipped {
         let mut skipped = Self::default();
         for claim in items(&claims["items"]).filter(|claim| claim["metadata"]["deletionTimestamp"].is_null()) {
             let metadata = &claim["metadata"];
-            let is_its_volume = |volume: &&Value| volume["metadata"]["name"] == claim["spec"]["volumeName"];
+            let is_its_volume = |volume: &&Value| {
+                volume["metadata"]["name"] == claim["spec"]["volumeName"]
+                    && volume["spec"]["claimRef"]["uid"] == metadata["uid"]
+            };
             let Some(volume) = items(&volumes["items"]).find(is_its_volume) else { continue };
             let name = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"]));
-            let is_local = LocalVolume::from_object(volume, &Default::default()).is_some();
-            if Policy::from_claim(claim).is_excluded && (uploader.offsite.is_incremental || !is_local) {
+            let local = LocalVolume::from_object(volume, &Default::default());
+            let is_local = local.is_some();
+            let is_excluded = Policy::from_claim(claim).is_excluded;
+            // A retained volume outlives its claim, and so must the owner's choice.
+            if let Some(local) = local
+                && Policy::from_claim(volume).is_excluded != is_excluded
+            {
+                local.annotate(uploader.controller, ENABLED, is_excluded.then_some("false"))?;
+            }
+            if is_excluded {
                 uploader.attempt.note(format!("Skipped {name}: its annotation kubus.io/backup is false"));
             } else if is_local {
                 continue;

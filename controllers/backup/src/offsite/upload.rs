@@ -210,11 +210,18 @@ impl<'a> Uploader<'a> {
                     continue;
                 }
                 let volumes: Vec<_> = survey.volumes_of(node).collect();
+                let excluded = volumes.iter().filter(|volume| volume.policy.is_excluded);
+                let excluded = serde_json::to_vec(&Vec::from_iter(excluded.map(|volume| volume.directory())))?;
                 let (progress, busy) =
                     self.attempt.begin_reading(&format!("Uploading the volumes of {node}"), &volumes)?;
                 let name = backup.volumes_object(node);
                 let read = |output: &mut dyn Write| {
-                    self.admin.stream(&host, Request::ReadVolumes { node: node.clone() }, &mut std::io::empty(), output)
+                    self.admin.stream(
+                        &host,
+                        Request::ReadVolumes { node: node.clone() },
+                        &mut excluded.as_slice(),
+                        output,
+                    )
                 };
                 match self.admin.retrying(|| self.put_archive(&name, VOLUMES_PART_BYTES, read, |_| Ok(()))) {
                     Ok(sha256) => manifest.archives.insert(name, sha256),
@@ -234,7 +241,7 @@ impl<'a> Uploader<'a> {
                 }
                 let is_archived =
                     |volume: &&LocalVolume| survey.is_readable(volume) && !unreadable.contains_key(volume.directory());
-                for volume in survey.volumes_of(node).filter(is_archived) {
+                for volume in survey.included_on(node).filter(is_archived) {
                     self.add_archived(survey, volume, manifest);
                 }
                 self.attempt.done(progress, format!("Uploaded the volumes of {node}"));
@@ -385,8 +392,7 @@ impl<'a> Uploader<'a> {
             partial.push((backup, manifest));
         }
         let mut claims: Vec<BTreeSet<String>> = vec![partial.iter().map(|(backup, _)| backup.name()).collect()];
-        for volume in survey.volumes.iter().filter(|volume| !(volume.policy.is_excluded && self.offsite.is_incremental))
-        {
+        for volume in survey.volumes.iter().filter(|volume| !volume.policy.is_excluded) {
             let having = partial.iter().filter(|(backup, manifest)| match manifest {
                 Some(manifest) => manifest.volumes.contains_key(&fingerprint(volume.directory())),
                 None => backup.nodes.contains(&volume.node),

@@ -85,7 +85,7 @@ impl<'a> Incremental<'a> {
             return Ok(());
         }
         let pods = first.pods_of_namespace(self.uploader.admin)?;
-        let included: Vec<_> = survey.volumes_of(&first.node).filter(|volume| !volume.policy.is_excluded).collect();
+        let included: Vec<_> = survey.included_on(&first.node).collect();
         let volumes = group_of(first, &included, &pods);
         let mut own = Results::new();
         let failure = self.back_up_group(survey, &volumes, &pods, &mut own).err().map(|error| format!("{error:#}"));

@@ -14,7 +14,7 @@ mod repository;
 
 pub use backup::{Incremental, Saved};
 pub use maintenance::{DAMAGED, Depth, maintain};
-pub use policy::{Hooks, Policy};
+pub use policy::{ENABLED, Hooks, Policy};
 
 use super::manifest::{Snapshot, fingerprint};
 use super::survey::LocalVolume;

@@ -6,7 +6,7 @@ use kubus_proto::internal::time_span::Unit;
 use serde_json::Value;
 use std::time::Duration;
 
-const ENABLED: &str = "kubus.io/backup";
+pub const ENABLED: &str = "kubus.io/backup";
 const INTERVAL: &str = "kubus.io/backup-interval";
 const BEFORE: &str = "kubus.io/backup-before";
 const AFTER: &str = "kubus.io/backup-after";
