@@ -343,7 +343,7 @@ fn cancelled_backup_unlocks_although_its_controller_dies(cluster: &Cluster) {
     };
     cluster.run(
         "kubus annotate pod -l app=bank --overwrite 'kubus.io/backup-after=rm -f /v/locked' \
-         'kubus.io/backup-before=touch /v/locked; while [ -e /v/locked ]; do sleep 1; done'",
+         'kubus.io/backup-before=touch /v/locked; while sleep 0.1; do touch /v/locked; done'",
     );
     create(cluster, &json!({"apiVersion": "kubus.io/v1alpha1", "kind": "ClusterBackup", "metadata": {"name": "b"}}));
     wait_for_lock(true);
@@ -352,6 +352,8 @@ fn cancelled_backup_unlocks_although_its_controller_dies(cluster: &Cluster) {
     cluster.run("kubus up");
     wait_for_lock(false);
     cluster.wait_for("kubus get clusterbackup b", timeout, |row| row.contains("Cancelled"));
+    let processes = cluster.run("kubus exec deployment/bank -- sh -c 'cat /proc/[0-9]*/cmdline; true'");
+    assert!(!processes.contains("touch /v/locked"), "{processes}");
 }
 
 fn overfull_claim_is_restored_only_after_its_expansion(cluster: &Cluster, key: &str) {
@@ -406,7 +408,8 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
 
     let before_incremental = jiff::Timestamp::now();
     cluster.run("kubus up --backup-incremental=true");
-    cluster.run("kubus annotate pod -l app=bank 'kubus.io/backup-before=echo broken >&2; exit 3'");
+    cluster
+        .run("kubus annotate pod -l app=bank 'kubus.io/backup-before=busybox seq 9999 >&2; echo broken >&2; exit 3'");
     cluster.run("kubus annotate pod -l app=bank 'kubus.io/backup-after=echo after >>/v/hooks'");
     assert!(cluster.fails("kubus backup upload").contains("broken"));
     cluster.run("kubus annotate pod -l app=bank --overwrite 'kubus.io/backup-before=echo before >>/v/hooks'");

@@ -1,18 +1,17 @@
 //! Runs the pods' commands around the backup of their claims. A second command runs at least once: it is saved as owed before the
-//! first one starts, and stays until it has run or its pod has ended.
+//! first one starts, and stays until it has run or its pod has ended. A first command whose exit was not seen is killed before it.
 
 use super::Attempt;
+use super::exec::{self, Container, Outcome};
 use crate::offsite::restic::Hooks;
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::internal::backups::OwedCommand;
-use kubus_host::internal::subprocess;
-use kubus_lifecycle::internal::{pipe, process, unless};
+use kubus_lifecycle::internal::unless;
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;
 use kubus_proto::request::Method;
 use serde_json::Value;
-use std::process::Command;
 
 const COMMAND_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 const FIRST_RETRY: SignedDuration = SignedDuration::from_secs(5);
@@ -22,22 +21,27 @@ const OWED_TIMEOUT: SignedDuration = SignedDuration::from_hours(24);
 /// With the next limit, this keeps one pod from filling the status and so failing the other claims.
 const OWED_LIMIT: usize = 50;
 const COMMAND_LIMIT_BYTES: usize = 16 << 10;
-/// How much of a failed command's messages an error has.
-const MESSAGE_LIMIT_CHARS: usize = 300;
-/// How the last line of `kubus exec` tells a command's failure from its own.
-const EXIT_MESSAGE: &str = "command terminated with exit code";
 
-struct Outcome {
-    /// Whether the command is known to have run to its end.
-    has_exited: bool,
-    result: anyhow::Result<()>,
+/// Names one run of a pod's first command. Both parts are saved with the second command.
+fn run_id(pod_uid: &str, since: Timestamp) -> String {
+    format!("{pod_uid}-{}", since.as_second())
+}
+
+fn succeeded(outcome: &Outcome) -> anyhow::Result<()> {
+    match outcome {
+        Outcome::Exited { code: 0, .. } => Ok(()),
+        Outcome::Exited { code, stderr } if stderr.is_empty() => bail!("exit code {code}"),
+        Outcome::Exited { code, stderr } => bail!("exit code {code}: {stderr}"),
+        Outcome::TimedOut => bail!("it did not end within {COMMAND_TIMEOUT:#}"),
+        Outcome::Unknown(cause) => Err(anyhow!("{cause}")),
+    }
 }
 
 /// What is still owed after a try.
 fn remainder(owed: &OwedCommand, has_exited: bool, now: Timestamp) -> Option<OwedCommand> {
     let age = now.duration_since(owed.since).abs();
     let delay = match has_exited {
-        // The first command can still take its lock after this run.
+        // A request for the first command may still be on its way to the container.
         true if owed.first_may_run && age < COMMAND_TIMEOUT => COMMAND_TIMEOUT - age,
         false if age < OWED_TIMEOUT => (age / 2).clamp(FIRST_RETRY, LONGEST_RETRY),
         _ => return None,
@@ -102,7 +106,8 @@ impl Attempt<'_> {
 
     fn run_first(&self, hooks: &Hooks, owed: &mut Vec<OwedCommand>) -> anyhow::Result<()> {
         self.job.check()?;
-        let second = second_command(hooks, Timestamp::now());
+        let since = Timestamp::now();
+        let second = second_command(hooks, since);
         if let Some(second) = &second {
             ensure!(
                 second.command.len() <= COMMAND_LIMIT_BYTES,
@@ -116,22 +121,39 @@ impl Attempt<'_> {
             );
             self.save_owed(&second.uid, Some(second))?;
         }
-        let first = hooks
-            .before
-            .as_ref()
-            .map(|script| self.execute(&hooks.namespace, &hooks.pod, &hooks.container, script, "before"));
-        let first_may_run = first.as_ref().is_some_and(|first| !first.has_exited);
+        let Some(script) = &hooks.before else {
+            owed.extend(second);
+            return Ok(());
+        };
+        let container = Container { namespace: &hooks.namespace, pod: &hooks.pod, name: &hooks.container };
+        let id = run_id(&hooks.uid, since);
+        let outcome = self.execute(&container, &exec::stoppable(script, &id));
+        let first_may_run = !matches!(outcome, Outcome::Exited { .. });
+        if first_may_run && second.is_none() {
+            // Otherwise each backup would leave one more behind. The backup fails anyway.
+            self.execute(&container, &exec::stop(&id));
+        }
         owed.extend(second.map(|second| OwedCommand { first_may_run, ..second }));
-        first.map_or(Ok(()), |first| first.result)
+        succeeded(&outcome).with_context(|| format!("the command before the backup failed in the pod {}", hooks.pod))
     }
 
     /// The inner result is the command's.
     fn run_second(&self, owed: &OwedCommand) -> anyhow::Result<anyhow::Result<()>> {
         // The next holder runs it, and may already have locked the application again.
         ensure!(self.job.has_lease(), "this control plane has lost the Lease");
-        let outcome = self.execute(&owed.namespace, &owed.pod, &owed.container, &owed.command, "after");
-        self.save_owed(&owed.uid, remainder(owed, outcome.has_exited, Timestamp::now()).as_ref())?;
-        Ok(outcome.result)
+        let pod = &owed.pod;
+        let container = Container { namespace: &owed.namespace, pod, name: &owed.container };
+        if owed.first_may_run
+            && let Err(error) = succeeded(&self.execute(&container, &exec::stop(&run_id(&owed.uid, owed.since))))
+        {
+            self.save_owed(&owed.uid, remainder(owed, false, Timestamp::now()).as_ref())?;
+            return Ok(Err(error.context(format!("cannot end the command before the backup in the pod {pod}"))));
+        }
+        let outcome = self.execute(&container, &exec::shell(&owed.command));
+        // Repeating a second command that hangs would hold up all backups.
+        let has_run = !matches!(outcome, Outcome::Unknown(_));
+        self.save_owed(&owed.uid, remainder(owed, has_run, Timestamp::now()).as_ref())?;
+        Ok(succeeded(&outcome).with_context(|| format!("the command after the backup failed in the pod {pod}")))
     }
 
     fn save_owed(&self, pod_uid: &str, owed: Option<&OwedCommand>) -> anyhow::Result<()> {
@@ -149,23 +171,9 @@ impl Attempt<'_> {
     }
 
     /// A cancellation does not interrupt it, since the command would go on in the container.
-    fn execute(&self, namespace: &str, pod: &str, container: &str, script: &str, when: &str) -> Outcome {
-        let mut kubus = Command::new(process::binary_path("kubus"));
-        kubus.arg("--home").arg(self.job.admin.home.root()).env_remove("KUBECONFIG");
-        kubus.args(["exec", &format!("--namespace={namespace}"), &format!("--container={container}")]);
-        kubus.args([pod, "--", "sh", "-c", script]);
-        let _waiting = pipe::waiting();
-        let (has_exited, message) = match subprocess::output(kubus, COMMAND_TIMEOUT.unsigned_abs()) {
-            Ok(output) if output.status.success() => return Outcome { has_exited: true, result: Ok(()) },
-            Ok(output) => {
-                let message = String::from_utf8_lossy(&output.stderr).into_owned();
-                (message.lines().next_back().is_some_and(|line| line.contains(EXIT_MESSAGE)), message)
-            }
-            // Repeating a second command that hangs would hold up all backups.
-            Err(error) => (error.kind() == std::io::ErrorKind::TimedOut, error.to_string()),
-        };
-        let message: String = message.trim().replace(char::is_control, " ").chars().take(MESSAGE_LIMIT_CHARS).collect();
-        Outcome { has_exited, result: Err(anyhow!("the command {when} the backup failed in the pod {pod}: {message}")) }
+    fn execute(&self, container: &Container<'_>, command: &[String]) -> Outcome {
+        let admin = &self.job.releaser;
+        admin.wait(exec::run(&admin.bus, container, command, COMMAND_TIMEOUT.unsigned_abs()))
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod claims;
 mod commands;
+mod exec;
 
 pub use claims::wait_for_claims;
 pub use commands::is_overdue;
