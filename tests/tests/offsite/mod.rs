@@ -112,3 +112,30 @@ fn failures_stay_reported_and_forged_backups_are_not_restored() {
     assert!(site.kubus(&list).unwrap().contains("Damaged"));
     assert!(!site.control().home().exists());
 }
+
+#[test]
+fn excluded_claim_stays_out_of_full_backups_and_a_lost_released_volume_is_no_gap() {
+    let site = Site::start(&[]).unwrap();
+    let upload = || {
+        site.kubus("backup upload").unwrap();
+        let list = site.kubus("backup list").unwrap();
+        let name = list.lines().last().unwrap().split_whitespace().next().unwrap();
+        [0, 1].map(|application| site.read_backup(name, application).unwrap())
+    };
+    (0..2).for_each(|application| site.write(application, 1).unwrap());
+    site.kubus("annotate pvc data-db-0 -n app1 kubus.io/backup=false").unwrap();
+    assert_eq!(upload(), [vec![1], vec![]]);
+
+    let directory = site.volume(site.control(), 0).unwrap();
+    for volume in site.kubus("get pv -o name").unwrap().lines() {
+        site.kubus(&format!(r#"patch {volume} -p {{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}"#)).unwrap();
+    }
+    site.kubus("delete namespace app0 app1").unwrap();
+    site.wait("the release", || Ok(site.kubus("get pv")?.matches("Released").count() == 2)).unwrap();
+    assert_eq!(site.kubus("volume list -A").unwrap().matches("persistentvolume/pvc-").count(), 2);
+    assert_eq!(upload(), [vec![1], vec![]]);
+
+    std::fs::remove_dir_all(directory).unwrap();
+    site.kubus("backup upload").unwrap();
+    assert_fails(site.kubus("status"), "have lost their data: persistentvolume/pvc-");
+}

@@ -136,7 +136,7 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Vec<String>> {
     let released = (!released.is_empty()).then(|| {
         format!(
             "these released volumes, which no claim uses, have lost their data: {}; give one up with `kubus delete \
-             persistentvolume/NAME`, or restore it with `kubus backup restore --key FILE --claim persistentvolume/NAME`",
+             persistentvolume/NAME`, or restore it with `kubus backup restore --key FILE --volumes-of NODE`",
             summary(&released)
         )
     });

@@ -116,7 +116,7 @@ impl Host {
     /// Returns the restored files, and all that the backup and the restore have reported.
     pub fn archive_and_restore(&self, name: &str, into: &str) -> anyhow::Result<(PathBuf, String)> {
         let mut stream = Vec::new();
-        archive::read(&self.spec, &self.home, SOURCE, &mut stream)?;
+        archive::read(&self.spec, &self.home, SOURCE, &mut std::io::empty(), &mut stream)?;
         let omissions = archive::list(&self.spec, &self.home, SOURCE)?.omissions;
         let line = format!("{}\n", json!({"names": [into], "is_listed": true, "sources": {into: name}}));
         let written = archive::write_selected(&self.spec, &self.home, TARGET, &mut line.as_bytes().chain(&stream[..]))?;
