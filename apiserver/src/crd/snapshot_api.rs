@@ -27,7 +27,9 @@ fn definitions() -> [Value; 3] {
             "additionalPrinterColumns": part["columns"], "schema": {"openAPIV3Schema": part["schema"]}});
         let scope = if is_namespaced { "Namespaced" } else { "Cluster" };
         json!({"metadata": {"name": format!("{plural}.{GROUP}")},
-            "spec": {"group": GROUP, "scope": scope, "names": names, "versions": [version]}})
+            "spec": {"group": GROUP, "scope": scope, "names": names, "versions": [version]},
+            // A deleted CRD of external-snapshotter 4.0 leaves objects of the earlier version.
+            "status": {"storedVersions": ["v1beta1", VERSION]}})
     })
 }
 
@@ -48,6 +50,11 @@ fn is_enabled(state: &State) -> bool {
 pub(super) fn served(state: &State) -> impl Iterator<Item = Arc<CustomKind>> {
     let kinds = if is_enabled(state) { PARSED.as_slice() } else { &[] };
     kinds.iter().filter(|kind| state.get(&Key::new(ROW.resource_key(), "", kind.name.as_str())).is_none()).cloned()
+}
+
+/// Whether one of them takes over when the CRD with this name is deleted.
+pub(crate) fn replaces(state: &State, name: &str) -> bool {
+    PARSED.iter().any(|kind| kind.name == name) && is_enabled(state)
 }
 
 /// The one that stands in for the CRD with this name.

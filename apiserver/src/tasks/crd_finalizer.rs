@@ -1,5 +1,6 @@
 //! Finalizes terminating CRDs by deleting their objects, and retries CRDs whose names were in conflict.
 
+use crate::crd::snapshot_api;
 use crate::pipeline::Api;
 use kubus_proto::kinds::{custom_resource_definition, namespace};
 use kubus_proto::path::ResourcePath;
@@ -68,7 +69,8 @@ async fn finalize(api: &Api, name: &str, crd: &Value, state: &State, attempts: &
     let spec = &crd["spec"];
     let (group, plural) = (text(&spec["group"]), text(&spec["names"]["plural"]));
     let resource = format!("{group}/{plural}");
-    if state.list(&resource, None, None).next().is_none() {
+    // Snapshots need no CRD, and may be older than the chart that is being uninstalled.
+    if snapshot_api::replaces(state, name) || state.list(&resource, None, None).next().is_none() {
         let others = crd["metadata"]["finalizers"].as_array().into_iter().flatten();
         let left: Vec<&Value> = others.filter(|finalizer| *finalizer != FINALIZER).collect();
         attempts.remove(name);

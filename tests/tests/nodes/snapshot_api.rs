@@ -7,7 +7,7 @@ use kubus_tests::tools;
 use std::process::Command;
 
 #[test]
-fn snapshots_need_no_crds_and_survive_their_installation_by_helm() {
+fn snapshots_need_no_crds_and_survive_their_installation_and_removal_by_helm() {
     let cluster = Cluster::up(&["--runtime=sim"]);
     std::fs::create_dir_all(cluster.home().join("chart/templates")).unwrap();
     cluster.manifest("chart/Chart.yaml", "{apiVersion: v2, name: crds, version: 1.0.0}");
@@ -36,5 +36,8 @@ fn snapshots_need_no_crds_and_survive_their_installation_by_helm() {
         is_reconciled("after");
         helm(&["uninstall", "crds"]);
         cluster.wait_for("kubus get crds", LIMIT, |list| !list.contains("volumesnapshot"));
+        is_reconciled("later");
+        cluster.run("kubus delete volumesnapshot before after later");
+        cluster.run("kubus delete volumesnapshotclass --all");
     }
 }
