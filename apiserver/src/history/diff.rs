@@ -1,5 +1,6 @@
 //! Compares two versions of an object field by field, and takes such a change back out of a later version.
 
+use kubus_api::internal::schedule::SCHEDULED_SINCE;
 use kubus_proto::history::FieldChange;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::merge_keys::{self, MergeType, PLAIN, Rule};
@@ -10,12 +11,13 @@ pub use kubus_api::internal::recreate::remove;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Fields that change along with others and say nothing of their own.
-const DERIVED: [&[&str]; 5] = [
+const DERIVED: [&[&str]; 6] = [
     &["apiVersion"],
     &["metadata", "resourceVersion"],
     &["metadata", "generation"],
     &["metadata", "managedFields"],
     &["metadata", "annotations", LAST_APPLIED],
+    &["metadata", "annotations", SCHEDULED_SINCE],
 ];
 /// The fields of a Secret whose values are masked. Deployment tools copy the whole Secret into annotations.
 const SECRET_FIELDS: [&str; 3] = ["data", "stringData", "metadata.annotations"];

@@ -73,6 +73,7 @@ impl Api {
             let mut warnings = admission::mutate(&request, &mut object)?;
             admission::prepare_create(&request, &mut object)?;
             (storage.set_requester)(&mut object, &call.caller.user);
+            (storage.stamp)(&mut object, &Value::Null, inputs.now);
             strategy.canonicalize(&mut object);
 
             // 5. Validate.

@@ -13,7 +13,7 @@ use crate::objects::{decode_except, encode_for_response, encode_for_store, encod
 use crate::webhook::cache::Stop;
 use bytes::Bytes;
 use kubus_proto::decoded_size::{self, DECODED_LIMIT_BYTES, TooLarge};
-use kubus_proto::{ApiError, ApiResponse, Reason, Verb};
+use kubus_proto::{ApiError, ApiResponse, Reason, Verb, clock};
 use kubus_schema::causes::{self, Causes};
 use kubus_schema::managed_fields;
 use kubus_storage::internal::Verbatim;
@@ -117,6 +117,7 @@ impl Api {
             let owners =
                 if part != Part::Whole && matches!(owners, Owners::Sent(_)) { Owners::Sent(None) } else { owners };
             let managed = options.ownership.updated(&old, &new, old_managed, owners);
+            (storage.stamp)(&mut new, &old, clock::now());
 
             // 5. Validate.
             causes.extend(metadata::validate_update(&new, &old));

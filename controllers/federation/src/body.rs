@@ -6,6 +6,7 @@ use crate::objects::{Key, Object};
 use crate::views::Service;
 use kubus_api::internal::references;
 use kubus_api::internal::release_guard::{MAX_ERROR_RATE, UNDO_ON_FAILURE};
+use kubus_api::internal::schedule::SCHEDULED_SINCE;
 use kubus_proto::internal::PLACEMENT;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -13,7 +14,7 @@ use sha2::{Digest, Sha256};
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Annotations that describe one cluster's object only.
-const LOCAL_ANNOTATIONS: [&str; 14] = [
+const LOCAL_ANNOTATIONS: [&str; 15] = [
     PLACEMENT,
     POLICY,
     REMOVE_WITH_POLICY,
@@ -26,6 +27,7 @@ const LOCAL_ANNOTATIONS: [&str; 14] = [
     REVISION,
     "deprecated.daemonset.template.generation",
     LAST_APPLIED,
+    SCHEDULED_SINCE,
     // The hub guards the release. It would overwrite the undo of a member's guard.
     UNDO_ON_FAILURE,
     MAX_ERROR_RATE,

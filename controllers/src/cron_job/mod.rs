@@ -15,6 +15,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
+use kubus_api::internal::schedule::SCHEDULED_SINCE;
 use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{cron_job, job};
 use schedule::{Schedule, ScheduleError};
@@ -93,6 +94,16 @@ fn scheduled_time(job: &Job) -> Option<Timestamp> {
     job.metadata.annotations.as_ref()?.get(SCHEDULED_TIME)?.parse().ok()
 }
 
+/// The scheduled time of the last run, or the CronJob's creation before its first.
+fn last_scheduled(cron_job: &CronJob, status: &CronJobStatus) -> Timestamp {
+    status.last_schedule_time.as_ref().map_or_else(|| object::created(&cron_job.metadata), |t| t.0)
+}
+
+/// The time before which an edit has left no missed runs; `None` if there was no such edit.
+fn scheduled_since(cron_job: &CronJob) -> Option<Timestamp> {
+    cron_job.metadata.annotations.as_ref()?.get(SCHEDULED_SINCE)?.parse().ok()
+}
+
 /// The status for these Jobs; `None` while an uncached active Job is being looked up.
 fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -> Option<CronJobStatus> {
     let mut status = cron_job.status.clone().unwrap_or_default();
@@ -118,7 +129,8 @@ fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -
         if succeeded.as_ref().map(|t| t.0) > status.last_successful_time.as_ref().map(|t| t.0) {
             status.last_successful_time = succeeded;
         }
-        if scheduled_time(job) > status.last_schedule_time.as_ref().map(|t| t.0) {
+        // A Job of an earlier CronJob, which an undo has restored, must not make the time since count as missed.
+        if scheduled_time(job) > Some(last_scheduled(cron_job, &status)) {
             status.last_schedule_time = scheduled_time(job).map(object::time);
         }
     }
@@ -207,7 +219,7 @@ fn start(
             return;
         }
     };
-    let last = status.last_schedule_time.as_ref().map_or_else(|| object::created(&cron_job.metadata), |t| t.0);
+    let last = last_scheduled(cron_job, status).max(scheduled_since(cron_job).unwrap_or(Timestamp::MIN));
     let deadline = spec.starting_deadline_seconds.map(SignedDuration::from_secs);
     let since = deadline.and_then(|d| now.checked_sub(d).ok()).map_or(last, |earliest| earliest.max(last));
     let due = schedule.last(since, now);

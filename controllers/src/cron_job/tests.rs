@@ -112,6 +112,21 @@ fn jobs_start_when_they_should() {
 }
 
 #[test]
+fn times_before_an_edit_or_a_restore_are_not_missed() {
+    let creates = |cron_job: &CronJob, jobs: Vec<Arc<Job>>, now: &str| {
+        let now = Now { wall: at(now), monotonic: Duration::ZERO };
+        let plan = plan(now, cron_job, jobs, &InFlight::default(), &Live::default());
+        plan.steps.iter().any(|step| matches!(step.action, Action::Create { .. }))
+    };
+    let mut edited = cron_job(json!({}), json!({"lastScheduleTime": at("10:10:00")}));
+    edited.metadata.annotations = Some([(SCHEDULED_SINCE.to_owned(), at("10:34:00").to_string())].into());
+    assert!(!creates(&edited, vec![], "10:35:00"));
+    assert!(creates(&edited, vec![], "10:45:00"));
+    let restored = cron_job(json!({}), json!({}));
+    assert!(!creates(&restored, vec![job_at("09:00:00", "Complete")], "10:06:00"));
+}
+
+#[test]
 fn a_job_says_its_moment_in_the_time_of_its_schedule() {
     for (zone, expected) in [
         (None, "2026-03-01T10:10:00Z"),

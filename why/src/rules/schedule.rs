@@ -6,7 +6,7 @@ use crate::phrase::{Name, phrase};
 use crate::typed::{CronJob, time};
 use crate::view::View;
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::internal::schedule::Schedule;
+use kubus_api::internal::schedule::{SCHEDULED_SINCE, Schedule};
 
 /// How late a run may start, in seconds.
 const START_TIMEOUT_S: i64 = 300;
@@ -26,7 +26,8 @@ pub fn overdue(view: &View, cron_job: CronJob, newest: Option<&Object>) -> Optio
     let mut changes = view.optional(|| view.changes(&cron_job.reference()));
     let timing = ["spec.schedule", "spec.suspend", "spec.timeZone"];
     changes.retain(|change| change.diff.iter().any(|field| timing.contains(&field.path.as_str())));
-    let edited = changes.iter().filter_map(|change| change.time.parse::<Timestamp>().ok()).max();
+    let edits = changes.iter().map(|change| change.time.as_str()).chain(cron_job.object.annotation(SCHEDULED_SINCE));
+    let edited = edits.filter_map(|time| time.parse::<Timestamp>().ok()).max();
     // A success with such a schedule shows that its Jobs are started by hand.
     if is_never_due && time(&cron_job.status.last_successful_time) <= edited {
         let summary = phrase!("never runs: no date matches its schedule {}", Name(&cron_job.spec.schedule));

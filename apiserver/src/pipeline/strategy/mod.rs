@@ -3,6 +3,7 @@
 
 mod admission_policy;
 mod crd;
+mod cron_job;
 mod part;
 mod secret;
 pub(crate) mod service;
@@ -27,6 +28,8 @@ pub type Complete = fn(&Api, &State, &Value) -> Result<Option<Value>, ApiError>;
 pub struct StorageStrategy {
     /// Records the requester in a new object, before validation.
     pub set_requester: fn(&mut Value, &UserInfo),
+    /// Records the time of a write in the object, before validation. `old` is null for a create.
+    pub stamp: fn(new: &mut Value, old: &Value, Timestamp),
     /// Whether a PUT must carry a `resourceVersion`.
     pub requires_resource_version: bool,
     /// Whether a PUT creates an object that does not exist.
@@ -47,6 +50,7 @@ pub struct StorageStrategy {
 
 const DEFAULT: StorageStrategy = StorageStrategy {
     set_requester: |_, _| {},
+    stamp: |_, _, _| {},
     requires_resource_version: false,
     creates_on_update: false,
     complete: None,
@@ -65,6 +69,7 @@ static STRATEGIES: &[(&KindRow, StorageStrategy)] = &[
         &kinds::certificate_signing_request::ROW,
         StorageStrategy { set_requester: certificate_signing_request::ask_as, ..DEFAULT },
     ),
+    (&kinds::cron_job::ROW, cron_job::STRATEGY),
     (&kinds::custom_resource_definition::ROW, crd::STRATEGY),
     // A Lease is a lock, so its writer must have read it.
     (&kinds::lease::ROW, StorageStrategy { requires_resource_version: true, ..CREATED_BY_PUT }),

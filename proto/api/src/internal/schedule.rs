@@ -7,6 +7,8 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 use kubus_proto::internal::cron::{self, Values};
 
+/// The annotation of a CronJob with the time before which no run counts as missed. Only the API server writes it.
+pub const SCHEDULED_SINCE: &str = "kubus.io/scheduled-since";
 /// Shortest time between two moments.
 const SHORTEST: SignedDuration = SignedDuration::from_secs(1);
 /// An expression for a day that does not exist.
