@@ -156,6 +156,9 @@ spec:
                 x-kubernetes-list-type: set
                 items: {type: string, enum: [Divide, Move]}
               adopt: {type: boolean, description: Whether a member's own object with the same name becomes the copy.}
+              failOverCronJobs:
+                description: Whether a CronJob starts elsewhere when its member has failed. That member may still run it too.
+                type: boolean
               author:
                 description: The user who last changed the spec, and whose rights limit the policy. The hub sets it.
                 type: object

@@ -160,6 +160,7 @@ pub struct PolicySpec {
     pub remove_on_delete: bool,
     pub allow_stateful: Vec<Stateful>,
     pub adopt: bool,
+    pub fail_over_cron_jobs: bool,
     /// Admission sets it. `None` if the spec was last written under release 0.3.0.
     pub author: Option<std::sync::Arc<Author>>,
 }

@@ -75,6 +75,21 @@ pub fn choose<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, key: &Key, source: &
     })
 }
 
+/// Why a CronJob must not start in a new cluster. Its status cannot record where it is, and a member that is not Ready may
+/// only be partitioned. `policy` is `None` if that was deleted.
+pub fn failover_obstacle(plan: &Plan<'_>, policy: Option<&Policy<'_>>) -> Option<String> {
+    if policy.is_some_and(|policy| policy.spec.fail_over_cron_jobs) {
+        return None;
+    }
+    // By draining or deselecting a failed member, the owner has given it up.
+    let is_selected = |cluster: &Cluster<'_>| match policy {
+        Some(policy) => policy.selects_cluster(cluster.name),
+        None => !cluster.spec.drained,
+    };
+    let name = plan.view.clusters.iter().find(|cluster| !cluster.is_ready() && is_selected(cluster))?.name;
+    Some(format!("{name} is not Ready, but may still run it; to run it elsewhere, run kubus federation drain {name}"))
+}
+
 fn beside<'a>(plan: &Plan<'a>, policy: &Policy<'a>, job: &Object, cron_job: &Object) -> Choice<'a> {
     let key = cron_job.key();
     // An owner reference alone must not take any pod into a member.
@@ -113,6 +128,12 @@ fn one<'a>(plan: &Plan<'a>, policy: &Policy<'a>, key: &Key, source: &Object) -> 
         if let Some(cluster) = unknown.filter(|_| key.kind == Kind::CronJob) {
             return Err(format!("{} may run it, so it waits until that member is Ready or has failed", cluster.name));
         }
+    }
+    if key.kind == Kind::CronJob
+        && !ready().any(holds)
+        && let Some(why) = failover_obstacle(plan, Some(policy))
+    {
+        return Err(why);
     }
     let rank = |cluster: &&Cluster<'a>| {
         let weight = policy.weight(cluster.name);

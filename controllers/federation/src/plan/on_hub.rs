@@ -3,7 +3,7 @@
 use super::policies::Policy;
 use super::status::{self, PLACED, Share};
 use super::summary::Summary;
-use super::{Blocked, Cluster, Operation, Plan, copies, history, stateful};
+use super::{Blocked, Cluster, Operation, Plan, batch, copies, history, stateful};
 use crate::api::{HUB, POLICY, REMOVE_WITH_POLICY, Replicas};
 use crate::client::Propagation;
 use crate::health::State;
@@ -122,6 +122,14 @@ pub fn unplaced<'a>(plan: &mut Plan<'a>, policy: Option<&Policy<'a>>, key: &Key,
     let has_lost_policy = policy.is_none() && source.placement().is_some();
     if key.kind == Kind::CronJob && has_lost_policy && plan.view.clusters.iter().any(may_keep_copy) {
         return hold(plan, None, key, source, "a member runs its released copy");
+    }
+    // If a Ready member has it, it moves from there.
+    if key.kind == Kind::CronJob
+        && source.placement().is_some()
+        && !plan.view.clusters.iter().any(|cluster| plan.may_hold(cluster, key, source))
+        && let Some(why) = batch::failover_obstacle(plan, policy)
+    {
+        return hold(plan, policy, key, source, &why);
     }
     let is_elsewhere = |cluster| {
         let copy = plan.copy_in(cluster, key);

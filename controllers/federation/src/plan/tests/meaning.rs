@@ -86,9 +86,33 @@ fn labels_reach_the_namespaces_that_the_hub_created() {
 }
 
 #[test]
-fn divided_cron_job_runs_in_one_member_and_fails_over() {
+fn divided_cron_job_waits_for_its_failed_member_until_that_is_drained() {
     let cron_job = key(Kind::CronJob, "invoices");
     let mut world = divided("CronJob");
+    world.add(HUB, &cron_job, marked(json!({"spec": {"jobTemplate": job()}})));
+    world.settle().site("east").state = State::Failed;
+    assert_eq!(world.settle().has(&cron_job), [true, false]);
+    world.assert_reports("east is not Ready, but may still run it");
+    world.site("east").spec.drained = true;
+    assert_eq!(world.settle().has(&cron_job), [true, true]);
+}
+
+#[test]
+fn hub_does_not_take_back_the_cron_job_of_a_failed_member() {
+    let cron_job = key(Kind::CronJob, "invoices");
+    let mut world = divided("CronJob");
+    world.add(HUB, &cron_job, marked(json!({"spec": {"jobTemplate": job()}})));
+    world.settle().site("east").state = State::Failed;
+    world.set_policy(&json!({"resources": [{"kind": "Deployment"}]}));
+    assert!(world.settle().source(&cron_job).placement().is_some());
+    assert!(world.remove(HUB, &policy_key()).settle().source(&cron_job).placement().is_some());
+}
+
+#[test]
+fn divided_cron_job_runs_in_one_member_and_fails_over_if_its_policy_says_so() {
+    let cron_job = key(Kind::CronJob, "invoices");
+    let mut world = divided("CronJob");
+    world.set_policy(&json!({"failOverCronJobs": true}));
     world.add(HUB, &cron_job, marked(json!({"spec": {"jobTemplate": job()}})));
     for (state, is_in_west) in
         [(State::Ready, false), (State::Unreachable, false), (State::Failed, true), (State::Ready, false)]
