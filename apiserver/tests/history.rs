@@ -2,6 +2,7 @@
 
 mod claims;
 mod data;
+mod secrets;
 mod sets;
 
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, Reply, deployment};

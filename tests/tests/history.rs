@@ -70,12 +70,12 @@ async fn changes_are_listed_undone_and_kept_through_failures() {
     undo_change_sets(&cluster);
 
     // Over HTTPS, as a user with nothing but a Role.
+    cluster.run("kubus create role keeper --verb=get,update --resource=secrets");
+    cluster.run("kubus create rolebinding keeper --role=keeper --user=jane");
     for value in ["first-value", "second-value"] {
         let secret = format!("{{apiVersion: v1, kind: Secret, metadata: {{name: key}}, stringData: {{k: {value}}}}}");
         cluster.run(&format!("kubus apply -f {}", cluster.manifest("secret.yaml", &secret)));
     }
-    cluster.run("kubus create role keeper --verb=get,update --resource=secrets");
-    cluster.run("kubus create rolebinding keeper --role=keeper --user=jane");
     let (https, jane) = (cluster.https(1), ["impersonate-user: jane"]);
     let undo = "/kubus/v1/undo?namespace=default&resource=secrets&name=key";
     assert_eq!(https.ask("POST", undo, &["impersonate-user: joe"], "").await.code, 403);

@@ -64,6 +64,11 @@ impl Api {
         };
         let state = self.state(freshness).await?;
         call.authorize(&state)?;
+        if let Freshness::Exact(revision) = freshness
+            && self.precedes_grant(call, revision).await?
+        {
+            return Ok(expired(position));
+        }
         let (row, namespace, late) = (call.row(), call.path.namespace.clone(), call.take_late_selector(&mut options));
         let is_plain =
             call.accept == Accept::Objects && call.path.served.is_none() && call.custom.is_none() && position.is_none();

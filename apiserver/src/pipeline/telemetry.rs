@@ -3,7 +3,7 @@
 
 use super::blocking::run_blocking;
 use super::call::{Call, PathCall, not_allowed};
-use super::history::Visible;
+use super::history::Reach;
 use super::options::Freshness;
 use super::{Api, response};
 use crate::audit::Trail;
@@ -251,12 +251,12 @@ impl Api {
         verb: Verb,
         resource: &ResourcePath,
     ) -> Result<Option<NamespaceStart>, ApiError> {
-        match Visible::of(&path.caller, &path.access, attributes(verb, resource), &self.store.history())? {
-            Visible::Everything => Ok(None),
-            Visible::Since(_, since, certain_revision) => {
+        match Reach::of(&path.caller, &path.access, attributes(verb, resource), &self.store.history())? {
+            Reach::Everything => Ok(None),
+            Reach::Since(_, since, certain_revision) => {
                 Ok(Some(NamespaceStart { at_ms: since.at_ms, revision: since.revision, certain_revision }))
             }
-            Visible::Nothing => Err(ApiError::new(Reason::Forbidden, "the namespace or the permission is gone")),
+            Reach::Nothing => Err(ApiError::new(Reason::Forbidden, "the namespace or the permission is gone")),
         }
     }
 

@@ -25,6 +25,9 @@ impl Api {
         let filter = Filter::of(call, &options);
         let scope = row.scope_field().and_then(|field| options.fields.required(field)).map(str::to_owned);
         if let Freshness::NotOlderThan(after @ 1..) | Freshness::Exact(after @ 1..) = options.freshness {
+            if self.precedes_grant(call, after).await? {
+                return Err(too_old(after, &state));
+            }
             let work = move || {
                 let changes = state.changes(&row.resource_key(), scope.as_deref(), after, CATCH_UP_BYTES);
                 changes.map_err(|_| too_old(after, &state)).map(|changes| (changes, state))

@@ -5,6 +5,7 @@ mod author;
 mod claims;
 mod clocks;
 mod data_loss;
+mod grant;
 mod list;
 mod missing;
 mod object;
@@ -15,7 +16,7 @@ mod stage;
 mod undo;
 mod visible;
 
-pub(super) use visible::Visible;
+pub(super) use visible::Reach;
 
 use super::call::{Call, Parsed, PathCall, not_allowed, unknown_path};
 use super::options::Query;

@@ -1,7 +1,7 @@
 //! Returns an object as it was at a resourceVersion or a time.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, unreadable};
+use super::{UNREADABLE, bad, grant, unreadable};
 use crate::history::past::{self, Evidence, Past, Point};
 use crate::history::time;
 use crate::pipeline::blocking::run_blocking;
@@ -81,6 +81,9 @@ pub(super) fn find(read: &Call, point: Point, reader: &Reader) -> Result<Past, A
     let mut scan = reader.scan(&filter, u64::MAX, i64::MIN);
     for found in scan.by_ref() {
         let (_, record) = found.map_err(unreadable)?;
+        if visible.precedes_grant(&record) && !point.includes(record.revision, record.at_ms) {
+            return Err(grant::too_early(&read.caller.user));
+        }
         if !visible.includes(&record) {
             break;
         }

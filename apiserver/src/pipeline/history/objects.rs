@@ -1,7 +1,7 @@
 //! Returns the objects of one resource as they were at a resourceVersion or a time.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, object, unreadable};
+use super::{UNREADABLE, bad, grant, object, unreadable};
 use crate::history::past::{self, Evidence, Past, Point};
 use crate::history::time;
 use crate::pipeline::blocking::run_blocking;
@@ -83,6 +83,9 @@ fn find(read: &Call, point: Point, reader: &Reader) -> Result<(Vec<Bytes>, Vec<S
     let (mut scan, mut bytes) = (reader.scan(&filter, u64::MAX, i64::MIN), 0);
     for found in scan.by_ref() {
         let (_, record) = found.map_err(unreadable)?;
+        if visible.precedes_grant(&record) && !point.includes(record.revision, record.at_ms) {
+            return Err(grant::too_early(&read.caller.user));
+        }
         if !visible.includes(&record) {
             break;
         }

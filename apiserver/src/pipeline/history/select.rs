@@ -1,7 +1,7 @@
 //! Finds the changes that make up a change set, and checks that the caller may take them back. It blocks on the disk.
 
 use super::visible::Visible;
-use super::{bad, is_by_controller, object, unreadable};
+use super::{bad, grant, is_by_controller, object, unreadable};
 use crate::authenticate::Caller;
 use crate::authorize::Access;
 use crate::history::past::Point;
@@ -343,6 +343,10 @@ impl Selector {
         let visible = self.visible(key)?;
         if records.iter().all(|record| visible.includes(record)) {
             return Ok(());
+        }
+        if records.iter().any(|record| visible.precedes_grant(record)) {
+            let error = grant::too_early(&self.caller.user);
+            return Err(ApiError { message: format!("nothing was undone because {}", error.message), ..error });
         }
         let (user, resource) = (&self.caller.user.name, resource_of(key));
         let message = format!("nothing was undone because User {user:?} cannot get all of the {resource} that changed");

@@ -1,7 +1,7 @@
 //! Undo: works out the object to write from history, and hands it to the ordinary update or create.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, call_of, data_loss, is_by_controller, missing, object, unreadable};
+use super::{UNREADABLE, bad, call_of, data_loss, grant, is_by_controller, missing, object, unreadable};
 use crate::history::data_loss::Change;
 use crate::history::managers::{self, Tool, UNDO_MANAGER};
 use crate::history::past::Point;
@@ -200,6 +200,9 @@ fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u6
     let (mut seen, mut terminating) = (0, None);
     for found in scan.by_ref() {
         let (class, record) = found.map_err(unreadable)?;
+        if to.is_none() && visible.precedes_grant(&record) {
+            return Err(grant::too_early(&read.caller.user));
+        }
         if !visible.includes(&record) {
             break;
         }

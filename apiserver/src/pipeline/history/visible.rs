@@ -1,6 +1,7 @@
-//! Hides the history of a deleted namespace from the users of a later one with the same name.
+//! Hides the history of a deleted namespace from the users of a later one with the same name, and that of Secrets from users
+//! who got their permission later.
 
-use super::unreadable;
+use super::{grant, unreadable};
 use crate::authenticate::Caller;
 use crate::authorize::{self, Access, Attributes};
 use crate::history::past::created_ms;
@@ -12,7 +13,14 @@ use kubus_storage::state::{Key, State};
 use kubus_telemetry::internal::NamespaceStart;
 
 /// Which records of some objects a caller may read.
-pub(in crate::pipeline) enum Visible {
+pub(super) struct Visible {
+    reach: Reach,
+    /// The changes up to this revision replaced values that the caller never had access to.
+    granted: u64,
+}
+
+/// How far back a caller's permission reaches in the namespaces of one name.
+pub(in crate::pipeline) enum Reach {
     /// None.
     Nothing,
     /// Those since this namespace was created. The permission comes from a RoleBinding in it.
@@ -25,6 +33,38 @@ pub(in crate::pipeline) enum Visible {
 }
 
 impl Visible {
+    /// What `attributes` give `caller` access to.
+    pub fn of(caller: &Caller, access: &Access, attributes: Attributes<'_>, reader: &Reader) -> Result<Self, ApiError> {
+        let reach = Reach::of(caller, access, attributes, reader)?;
+        Ok(Self { reach, granted: grant::start(caller, access, &attributes, reader)? })
+    }
+
+    /// What the permission to get the object `key` gives `caller` access to.
+    pub fn of_object(caller: &Caller, access: &Access, key: &Key, reader: &Reader) -> Result<Self, ApiError> {
+        let (group, resource) = key.resource.split_once('/').unwrap_or_default();
+        // A Namespace counts as being in itself.
+        let namespace = if key.resource == NAMESPACES { &key.name } else { &key.namespace };
+        let get = Attributes { verb: "get", group, resource, namespace, name: &key.name, ..Attributes::default() };
+        Self::of(caller, access, get, reader)
+    }
+
+    /// Whether the caller may read `record`.
+    pub fn includes(&self, record: &Record) -> bool {
+        self.reach.includes(record) && record.revision > self.granted
+    }
+
+    /// Whether `record` is hidden only because the caller's permission is newer.
+    pub fn precedes_grant(&self, record: &Record) -> bool {
+        self.reach.includes(record) && record.revision <= self.granted
+    }
+
+    /// Whether the caller may read what the change log has for `revision`.
+    pub fn includes_revision(&self, revision: u64, state: &State) -> bool {
+        self.reach.includes_revision(revision, state) && revision >= self.granted
+    }
+}
+
+impl Reach {
     /// What `attributes` give `caller` access to.
     pub fn of(caller: &Caller, access: &Access, attributes: Attributes<'_>, reader: &Reader) -> Result<Self, ApiError> {
         let state = reader.state();
@@ -54,17 +94,7 @@ impl Visible {
         Ok(Self::Since(key, since, certain))
     }
 
-    /// What the permission to get the object `key` gives `caller` access to.
-    pub fn of_object(caller: &Caller, access: &Access, key: &Key, reader: &Reader) -> Result<Self, ApiError> {
-        let (group, resource) = key.resource.split_once('/').unwrap_or_default();
-        // A Namespace counts as being in itself.
-        let namespace = if key.resource == NAMESPACES { &key.name } else { &key.namespace };
-        let get = Attributes { verb: "get", group, resource, namespace, name: &key.name, ..Attributes::default() };
-        Self::of(caller, access, get, reader)
-    }
-
-    /// Whether the caller may read `record`.
-    pub fn includes(&self, record: &Record) -> bool {
+    fn includes(&self, record: &Record) -> bool {
         match self {
             Self::Nothing => false,
             Self::Since(_, since, certain) => {
@@ -75,8 +105,7 @@ impl Visible {
         }
     }
 
-    /// Whether the caller may read what the change log has for `revision`.
-    pub fn includes_revision(&self, revision: u64, state: &State) -> bool {
+    fn includes_revision(&self, revision: u64, state: &State) -> bool {
         match self {
             Self::Nothing => false,
             Self::Since(key, ..) => {

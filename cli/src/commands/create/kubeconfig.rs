@@ -11,6 +11,7 @@ use crate::watching::wait_until;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use kubus_api::internal::KUBECONFIG_GROUP_PREFIX;
 use kubus_client::credentials::write_private;
 use kubus_formats::yaml::to_yaml;
 use kubus_proto::KindRow;
@@ -81,7 +82,7 @@ pub(super) async fn run(args: &KubeconfigArgs, context: &Context) -> Result<()> 
     context.get(role_row, &context.namespace_of(role_row), role_name).await?;
 
     let id = uuid::Uuid::new_v4().simple().to_string()[..16].to_owned();
-    let (name, group) = (format!("kubeconfig-{user}-{id}"), format!("kubus:kubeconfig:{id}"));
+    let (name, group) = (format!("kubeconfig-{user}-{id}"), format!("{KUBECONFIG_GROUP_PREFIX}{id}"));
     let (certificate, key) = issue_certificate(&format!("kubeconfig-{id}"), args, &group, context).await?;
     let expires = format!("{:.0}", context.now() + args.duration);
     let row: &KindRow = if args.all_namespaces { &cluster_role_binding::ROW } else { &role_binding::ROW };

@@ -20,17 +20,31 @@ static RESOURCE_KEYS: LazyLock<[String; 4]> = LazyLock::new(|| RESOURCES.map(key
 type ObjectKey = (String, String);
 
 #[derive(Debug, Default, Deserialize)]
-struct Role {
+pub(crate) struct Role {
     #[serde(default)]
-    rules: Option<Vec<PolicyRule>>,
+    pub rules: Option<Vec<PolicyRule>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Binding {
+pub(crate) struct Binding {
     #[serde(default)]
     subjects: Option<Vec<Subject>>,
-    role_ref: RoleRef,
+    pub role_ref: RoleRef,
+}
+
+impl Binding {
+    /// The users and groups that it names. `namespace` is the binding's own.
+    pub fn holders(&self, namespace: &str) -> Vec<Holder> {
+        self.subjects.iter().flatten().filter_map(|subject| subject.holder(namespace)).collect()
+    }
+}
+
+/// The name that a subject has in requests.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Holder {
+    User(String),
+    Group(String),
 }
 
 /// A subject of a binding.
@@ -40,6 +54,20 @@ struct Subject {
     name: String,
     #[serde(default)]
     namespace: Option<String>,
+}
+
+impl Subject {
+    fn holder(&self, namespace: &str) -> Option<Holder> {
+        match self.kind.as_str() {
+            "User" => Some(Holder::User(self.name.clone())),
+            "Group" => Some(Holder::Group(self.name.clone())),
+            "ServiceAccount" => {
+                let home = self.namespace.as_deref().unwrap_or(namespace);
+                Some(Holder::User(format!("{SERVICE_ACCOUNT_PREFIX}{home}:{}", self.name)))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// The role that a binding grants.
@@ -123,14 +151,10 @@ impl Index {
         for ((namespace, name), Cached(_, binding)) in &self.bindings {
             let rules = self.rules(&binding.role_ref, namespace);
             for subject in binding.subjects.iter().flatten() {
-                let (holders, holder) = match subject.kind.as_str() {
-                    "User" => (&mut users, subject.name.clone()),
-                    "Group" => (&mut groups, subject.name.clone()),
-                    "ServiceAccount" => {
-                        let home = subject.namespace.as_deref().unwrap_or(namespace);
-                        (&mut users, format!("{SERVICE_ACCOUNT_PREFIX}{home}:{}", subject.name))
-                    }
-                    _ => continue,
+                let (holders, holder) = match subject.holder(namespace) {
+                    Some(Holder::User(name)) => (&mut users, name),
+                    Some(Holder::Group(name)) => (&mut groups, name),
+                    None => continue,
                 };
                 let grant = Grant {
                     rules: rules.clone(),
