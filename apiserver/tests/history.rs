@@ -306,6 +306,61 @@ async fn custom_resources_have_history_and_undo_is_validated() {
 }
 
 #[tokio::test]
+async fn undo_needs_force_to_drop_fields_that_the_crd_has_lost() {
+    let cluster = Cluster::new().await;
+    let crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let mut crd = cluster.post(crds, crate::custom::render_farm()).await.ok(201);
+    let farms = "/apis/studio.example.com/v1/namespaces/default/renderfarms";
+    let farm = format!("{farms}/nightly");
+    let query = "namespace=default&group=studio.example.com&resource=renderfarms&name=nightly";
+    cluster.post(farms, crate::custom::nightly()).await.ok(201);
+    let since = format!("namespace=default&since={}", cluster.mark().await);
+    cluster.merge(&farm, json!({"spec": {"image": "renderer:5"}})).await.ok(200);
+    cluster.merge(&farm, json!({"spec": {"replicas": 9}})).await.ok(200);
+    let lose_image = json!({"selectableFields": null,
+        "schema": {"openAPIV3Schema": {"properties": {"spec": {"properties": {"image": null}}}}}});
+    json_patch::merge(&mut crd["spec"]["versions"][0], &lose_image);
+    cluster.put(&format!("{crds}/renderfarms.studio.example.com"), crd).await.ok(200);
+
+    // The last change was to another field.
+    cluster.undo(&format!("{query}&dryRun=All")).await.ok(200);
+    assert!(cluster.undo_set(&since).await.fails(409).contains("spec.image"));
+    cluster.undo_set(&format!("{since}&force=true&dryRun=All")).await.ok(200);
+    cluster.delete(&farm, Value::Null).await.ok(200);
+    assert!(cluster.undo(query).await.fails(409).contains("spec.image"));
+    let forced = cluster.undo(&format!("{query}&force=true")).await;
+    assert!(forced.warnings.concat().contains("spec.image"), "{:?}", forced.warnings);
+    assert_eq!(forced.ok(201)["spec"]["replicas"], 9);
+}
+
+#[tokio::test]
+async fn finished_jobs_and_pods_are_restored_as_finished() {
+    let cluster = Cluster::new().await;
+    let spec = json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]});
+    let complete = json!({"succeeded": 1, "conditions": [{"type": "Complete", "status": "True"}]});
+    let jobs = "/apis/batch/v1/namespaces/default/jobs";
+    for (collection, resource, spec, status, outcome) in [
+        (jobs, "group=batch&resource=jobs", json!({"template": {"spec": spec}}), complete, "conditions"),
+        (PODS, "resource=pods", spec.clone(), json!({"phase": "Failed"}), "phase"),
+    ] {
+        let path = format!("{collection}/once");
+        let query = format!("namespace=default&{resource}&name=once");
+        let created = cluster.post(collection, json!({"metadata": {"name": "once"}, "spec": spec})).await.ok(201);
+        // These undos go back to versions from before it had finished.
+        let since = format!("namespace=default&since={}", cluster.mark().await);
+        cluster.merge(&path, json!({"metadata": {"labels": {"a": "b"}}})).await.ok(200);
+        let finished = cluster.merge(&format!("{path}/status"), json!({"status": status})).await.ok(200);
+        cluster.delete(&path, json!({"propagationPolicy": "Background"})).await.ok(200);
+        for to in ["", version(&created)] {
+            let restored = cluster.undo(&format!("{query}&to={to}&dryRun=All")).await.ok(201);
+            assert_eq!(restored["status"][outcome], finished["status"][outcome], "{resource} {to}");
+        }
+        cluster.undo_set(&since).await.ok(200);
+        assert_eq!(cluster.get(&path).await.ok(200)["status"][outcome], finished["status"][outcome], "{resource}");
+    }
+}
+
+#[tokio::test]
 async fn history_obeys_rbac_and_masks_secrets() {
     let cluster = Cluster::new().await;
     let secrets = "/api/v1/namespaces/default/secrets";

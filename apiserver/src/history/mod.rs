@@ -3,6 +3,7 @@
 
 pub(crate) mod data_loss;
 pub(crate) mod diff;
+pub(crate) mod finished;
 pub(crate) mod managers;
 pub(crate) mod past;
 pub(crate) mod references;

@@ -42,15 +42,13 @@ pub fn keep_assigned(row: &KindRow, wanted: &mut Value, current: &Value) {
     }
 }
 
-/// Makes the last version of a deleted object fit for a create. Returns warnings.
-pub fn forget_assigned(row: &KindRow, wanted: &mut Value) -> Vec<String> {
+/// Makes the last version of a deleted object fit for a create.
+pub fn forget_assigned(row: &KindRow, wanted: &mut Value) {
     recreate::forget_assigned(row, wanted);
     if is(row, &kinds::persistent_volume::ROW) {
         volumes::undelete(wanted);
     }
     keep_snapshot_content(row, wanted);
-    let note = is(row, &kinds::job::ROW).then_some("a restored Job runs again");
-    note.into_iter().map(str::to_owned).collect()
 }
 
 /// Points a VolumeSnapshot at the content that it had. With its claim as the source, it would get today's data under the old
@@ -91,7 +89,7 @@ pub fn refresh(row: &KindRow, wanted: &mut Value, current: &Value, state: &State
     warnings
 }
 
-fn is(row: &KindRow, other: &KindRow) -> bool {
+pub(super) fn is(row: &KindRow, other: &KindRow) -> bool {
     row.group == other.group && row.plural == other.plural
 }
 

@@ -34,15 +34,16 @@ impl Api {
         new: New,
         ownership: &'a Ownership,
     ) -> impl Future<Output = Result<ApiResponse, ApiError>> + 'a {
-        self.create_with(call, new, ownership, &|_, _| Ok(Vec::new()))
+        self.create_with(call, new, ownership, None, &|_, _| Ok(Vec::new()))
     }
 
-    /// The same with writes to other objects in the same commit.
+    /// The same for an undo: with the `status` of finished work, and with writes to other objects in the same commit.
     pub(super) async fn create_with(
         &self,
         call: &Call,
         New { object: mut sent, owners }: New,
         ownership: &Ownership,
+        status: Option<&Value>,
         side_effects: &SideEffects<'_>,
     ) -> Result<ApiResponse, ApiError> {
         let (row, strategy, storage) = (call.row(), call.strategy(), StorageStrategy::of(call.row()));
@@ -72,6 +73,9 @@ impl Api {
             // 4. Mutate.
             let mut warnings = admission::mutate(&request, &mut object)?;
             admission::prepare_create(&request, &mut object)?;
+            if let Some(status) = status {
+                object["status"] = status.clone();
+            }
             (storage.set_requester)(&mut object, &call.caller.user);
             (storage.stamp)(&mut object, &Value::Null, inputs.now);
             strategy.canonicalize(&mut object);

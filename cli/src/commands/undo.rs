@@ -29,8 +29,8 @@ pub struct UndoArgs {
     /// Take back all changes in the namespace since this resourceVersion or time, or this long ago, such as 1h
     #[arg(long, value_name = "WHEN", conflicts_with_all = ["resources", "to", "contents"])]
     since: Option<String>,
-    /// With --commit: proceed even if its objects were changed later
-    #[arg(long, conflicts_with_all = ["resources", "since"])]
+    /// Proceed even if a CRD no longer has some of the fields or, with --commit, if its objects were changed later
+    #[arg(long)]
     force: bool,
     /// Restore a deleted namespace with its objects; with =false, restore it empty [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with = "to")]
@@ -54,6 +54,7 @@ impl UndoArgs {
         query
             .with("dryRun", if self.change.dry_run.is_dry() { "All" } else { "" })
             .with("deleteData", if self.delete_data { "true" } else { "" })
+            .with("force", if self.force { "true" } else { "" })
             .with("fieldManager", self.change.field_manager.as_deref().unwrap_or_default())
             .into_string()
     }

@@ -7,6 +7,7 @@ mod clocks;
 mod data_loss;
 mod grant;
 mod list;
+mod lost_fields;
 mod missing;
 mod object;
 mod objects;

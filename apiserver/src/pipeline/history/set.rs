@@ -210,7 +210,6 @@ fn scope(query: &Query) -> Result<Scope, ApiError> {
     let (namespace, force) = (query.text("namespace").to_owned(), query.flag("force"));
     match (revision(query, "commit")?, namespace.is_empty(), query.text("since"), query.flag("deleted")) {
         (Some(revision), true, "", false) => Ok(Scope::Commit { revision, force }),
-        (None, ..) if force => Err(bad("force applies only to a commit")),
         (None, false, "", true) => Ok(Scope::Deleted(namespace)),
         (None, false, since, false) if !since.is_empty() => {
             // Like a list of changes, it includes the change at that point.

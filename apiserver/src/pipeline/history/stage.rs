@@ -148,7 +148,7 @@ impl Writer<'_> {
     }
 
     async fn put_back(&mut self, method: Method, source: Source) -> Result<Vec<String>, ApiError> {
-        let wanted = self.api.wanted(&self.read, source, &self.api.current()).await?;
+        let wanted = self.api.wanted(&self.read, source, self.query, &self.api.current()).await?;
         self.write(method, Some(wanted)).await
     }
 

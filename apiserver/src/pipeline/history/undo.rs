@@ -1,8 +1,9 @@
 //! Undo: works out the object to write from history, and hands it to the ordinary update or create.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, call_of, data_loss, grant, is_by_controller, missing, object, unreadable};
+use super::{UNREADABLE, bad, call_of, data_loss, grant, is_by_controller, lost_fields, missing, object, unreadable};
 use crate::history::data_loss::Change;
+use crate::history::finished::{self, Work};
 use crate::history::managers::{self, Tool, UNDO_MANAGER};
 use crate::history::past::Point;
 use crate::history::restore::{Source, is_terminating};
@@ -38,6 +39,8 @@ pub(super) struct Wanted {
     earlier: Arc<Value>,
     /// The version that it replaces; null if there is none.
     current: Value,
+    /// The status that a restored Job or pod keeps, so that it does not repeat its work.
+    status: Option<Value>,
     warnings: Vec<String>,
     rebinding: Rebinding,
 }
@@ -101,7 +104,7 @@ impl Api {
             if *first_seen.get_or_insert(seen) != seen || is_update != (write.verb == Verb::Update) {
                 break;
             }
-            let wanted = self.wanted(read, source, &state).await?;
+            let wanted = self.wanted(read, source, query, &state).await?;
             let mut after = wanted.object.clone();
             after["metadata"]["uid"] = wanted.current["metadata"]["uid"].clone();
             let changes = [(read.key(), Change { before: wanted.current.clone(), after })].into();
@@ -121,13 +124,22 @@ impl Api {
     }
 
     /// Works out the object that takes `source` back in `state`.
-    pub(super) async fn wanted(&self, read: &Call, source: Source, state: &State) -> Result<Wanted, ApiError> {
+    pub(super) async fn wanted(
+        &self,
+        read: &Call,
+        source: Source,
+        query: &Query,
+        state: &State,
+    ) -> Result<Wanted, ApiError> {
         let row = read.row();
         let current = match state.get(&read.key()) {
             Some(current) => self.in_request_version(read, &current.bytes).await?,
             None => Value::Null,
         };
-        let (mut object, mut earlier, mut warnings) = (current.clone(), Value::Null, Vec::new());
+        let lost = self.lost_fields(read, &source, &current).await?;
+        let mut warnings = Vec::from_iter(lost_fields::require_force(&subject(read), &lost, query)?);
+        let mut object = current.clone();
+        let mut earlier = Value::Null;
         match source {
             Source::Changes(changes) => {
                 for (before, after) in changes {
@@ -140,7 +152,7 @@ impl Api {
                 object.clone_from(&earlier);
                 warnings.extend(warning);
                 if current.is_null() {
-                    warnings.extend(restore::forget_assigned(row, &mut object));
+                    restore::forget_assigned(row, &mut object);
                 } else {
                     restore::keep_assigned(row, &mut object, &current);
                 }
@@ -151,7 +163,22 @@ impl Api {
         warnings.extend(managers::replaced_warning(&object).filter(|_| current.is_null()));
         let rebinding = self.rebinding(row, &mut object, &earlier, &current).await?;
         warnings.extend(rebinding.warning.clone());
-        Ok(Wanted { object, earlier: Arc::new(earlier), current, warnings, rebinding })
+        let earlier = Arc::new(earlier);
+        let work = if current.is_null() { self.finished_work(read, &earlier).await? } else { Work::default() };
+        warnings.extend(work.warning.map(str::to_owned));
+        Ok(Wanted { object, earlier, current, status: work.status, warnings, rebinding })
+    }
+
+    /// What the deleted object had done, of which `earlier` is a version.
+    async fn finished_work(&self, read: &Call, earlier: &Arc<Value>) -> Result<Work, ApiError> {
+        let row = read.row();
+        if !finished::runs_once(row) {
+            return Ok(Work::default());
+        }
+        let key = read.key();
+        let earlier = earlier.clone();
+        let reader = self.store.history();
+        run_blocking(UNREADABLE, move || Work::find(row, &key, &earlier, &reader)).await?
     }
 
     /// Returns `None` if the object has changed since `wanted` was worked out.
@@ -159,12 +186,13 @@ impl Api {
         &self,
         read: &Call,
         write: &Call,
-        Wanted { object, earlier, current, warnings, rebinding }: &Wanted,
+        Wanted { object, earlier, current, status, warnings, rebinding }: &Wanted,
     ) -> Result<Option<ApiResponse>, ApiError> {
         let new = || New::restored(object.clone(), earlier);
         let mut response = if current.is_null() {
             let ownership = write.ownership(Part::Whole, false)?;
-            self.create_with(write, new(), &ownership, &|claim, state| rebinding.ops(claim, state)).await?
+            self.create_with(write, new(), &ownership, status.as_ref(), &|claim, state| rebinding.ops(claim, state))
+                .await?
         } else {
             let (options, mut is_stale) = (UpdateOptions::parse(write, Part::Whole, false)?, false);
             // This runs on the version that the commit replaces. Only a newer status is no conflict.

@@ -38,10 +38,7 @@ struct Undone {
 /// Takes back the set, or previews that.
 pub(super) async fn run(scope: Scope<'_>, args: &UndoArgs, context: &Context) -> Result<()> {
     let (mut query, mut arguments) = match &scope {
-        Scope::Commit(revision) => (
-            Query::new().with("commit", revision).with("force", args.force),
-            format!("--commit {revision}{}", if args.force { " --force" } else { "" }),
-        ),
+        Scope::Commit(revision) => (Query::new().with("commit", revision), format!("--commit {revision}")),
         // A duration would mean a later time when the preview is confirmed.
         Scope::Since(since) => (
             Query::new().with("namespace", context.namespace()).with("since", since),
@@ -52,6 +49,9 @@ pub(super) async fn run(scope: Scope<'_>, args: &UndoArgs, context: &Context) ->
         }
     };
     let unchanged_since = args.unchanged_since.map(|revision| revision.to_string()).unwrap_or_default();
+    if args.force {
+        arguments.push_str(" --force");
+    }
     if args.keep_data {
         query = query.with("keepData", true);
         arguments.push_str(" --keep-data");
