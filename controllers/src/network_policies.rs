@@ -1,5 +1,5 @@
 //! Resolves each NetworkPolicy's peers to addresses and stores them in its snapshot, because nodes see only their own
-//! pods. <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
+//! pods. A held namespace gets a snapshot too. <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
@@ -9,6 +9,7 @@ use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Plan, Severity, Step, Target};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kubus_api::internal::hold;
 use kubus_proto::internal::policy_snapshot as snapshot;
 use kubus_proto::kinds::{namespace, network_policy, node, pod};
 use kubus_proto::network_policy::{ANNOTATION, Member, Namespaces, Rules, concerns};
@@ -41,11 +42,23 @@ fn namespaces(caches: &Caches) -> Namespaces {
     labels.collect()
 }
 
-/// The policies that users wrote.
+/// The policies that users wrote, and those of the holds that have a snapshot.
 fn policies(caches: &Caches) -> Vec<Arc<NetworkPolicy>> {
-    let mut all = caches.network_policies.all();
-    all.retain(|policy| snapshot::source(policy).is_none());
-    all
+    let policy = |stored: Arc<NetworkPolicy>| match snapshot::source(&stored) {
+        Some((namespace, hold::POLICY_NAME)) => Some(Arc::new(hold::policy(namespace))),
+        Some(_) => None,
+        None => Some(stored),
+    };
+    caches.network_policies.all().into_iter().filter_map(policy).collect()
+}
+
+/// A stored policy or snapshot, or the policy of a hold.
+fn get(caches: &Caches, key: &Key) -> Option<Arc<NetworkPolicy>> {
+    if key.name != hold::POLICY_NAME {
+        return caches.network_policies.get(key);
+    }
+    let namespace = caches.namespaces.get(&Key::new("", &key.namespace))?;
+    hold::is_held(&namespace.metadata).then(|| Arc::new(hold::policy(&key.namespace)))
 }
 
 fn all_keys(caches: &Caches) -> Vec<Key> {
@@ -102,20 +115,23 @@ fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
     policies.iter().filter(|policy| is_concerned(policy)).map(|policy| Key::of(&policy.metadata)).collect()
 }
 
-/// All policies, where labels have changed.
+/// Its hold if it has or had one, and all policies if its labels have changed.
 fn keys_of_namespace(caches: &Caches, change: &Change) -> Vec<Key> {
+    let held = change.before.iter().chain(&change.after).map(Object::metadata).filter(|own| hold::is_held(own));
+    let policies = held.map(|own| hold::policy(object::name(own)));
+    let mut keys: Vec<Key> = policies.flat_map(|policy| [Key::of(&policy.metadata), snapshot_key(&policy)]).collect();
     let labels = |object: &Option<Object>| object.as_ref().and_then(|object| object.metadata().labels.clone());
-    if labels(&change.before) == labels(&change.after) {
-        return Vec::new();
+    if labels(&change.before) != labels(&change.after) {
+        keys.extend(all_keys(caches));
     }
-    all_keys(caches)
+    keys
 }
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let mut plan = Plan::nothing();
-    let Some(policy) = o.caches.network_policies.get(key) else { return plan };
+    let Some(policy) = get(o.caches, key) else { return plan };
     if let Some((namespace, name)) = snapshot::source(&policy) {
-        let source = o.caches.network_policies.get(&Key::new(namespace, name));
+        let source = get(o.caches, &Key::new(namespace, name));
         if source.is_none_or(|source| snapshot_key(&source) != *key) {
             let target = Target::any_version(&network_policy::ROW, &policy.metadata);
             plan.act(Action::Delete { target, grace_seconds: None, propagation: None });
@@ -216,6 +232,23 @@ mod tests {
         assert_eq!(simulation.take_actions(), Vec::<String>::new());
         assert_eq!(stored(&simulation, "ns", "p").expect("a policy").metadata.annotations, None);
         simulation.delete(&network_policy::ROW, "ns", "p", None);
+        simulation.settle();
+        assert_eq!(simulation.list(&network_policy::ROW), Vec::<Value>::new());
+    }
+
+    #[test]
+    fn held_namespace_has_a_snapshot_of_its_own_pods_until_the_hold_ends() {
+        let mut simulation = Simulation::new(&["networkpolicy"]);
+        let marked = |value: &str| json!({"metadata": {"name": "copy", "annotations": {hold::HELD: value}}});
+        simulation.create(&namespace::ROW, marked("true"));
+        simulation.settle();
+        add_pod(&simulation, "copy", "a", "10.0.0.1");
+        add_pod(&simulation, "shop", "b", "10.0.0.5");
+        simulation.settle();
+        let (namespace, name) = hold::snapshot_key("copy");
+        let rules = Rules::of(&stored(&simulation, &namespace, &name).expect("a snapshot"));
+        assert_eq!(json!(rules.egress), json!([{"to": [{"ipBlock": {"cidr": "10.0.0.1/32"}}]}]));
+        simulation.patch(&namespace::ROW, "", "copy", marked("false"));
         simulation.settle();
         assert_eq!(simulation.list(&network_policy::ROW), Vec::<Value>::new());
     }

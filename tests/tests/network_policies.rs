@@ -169,6 +169,23 @@ fn policies_say_who_reaches_whom() {
     story.cluster.run("kubus annotate namespace kube-system network.kubus.io/dns-egress-");
     resolves("DNS is exempt, as in an upgraded cluster", true);
 
+    // No policy widens the hold of a restored copy.
+    egress("{}");
+    story.cluster.run("kubus annotate namespace here kubus.io/held=true");
+    story.holds("a copy reaches only itself", |from, to, _| from.0 != "here" || to.0 == "here");
+    resolves("a copy has DNS", true);
+    let reaches_api = |what: &str, expected: bool| {
+        let script = "nc -w 1 10.96.0.1 443 </dev/null && echo open";
+        story.cluster.wait(what, SOON, || (story.shell(0, script).contains("open") == expected).then_some(()));
+    };
+    reaches_api("a copy does not reach its host", false);
+    story.cluster.run(r#"kubus run host -n here --image=nginx:1.14.2 --overrides='{"spec":{"hostNetwork":true}}'"#);
+    story.cluster.wait_for("kubus get events -n here", SOON, |events| events.contains("a hold cannot confine"));
+    story.cluster.run("kubus delete pod host -n here");
+    story.cluster.run("kubus annotate namespace kube-system kubus.io/held=true");
+    story.cluster.run("kubus annotate namespace here kubus.io/held-");
+    reaches_api("a drill reaches its API", true);
+
     story.cluster.run("kubus delete networkpolicies -n here --all");
-    story.holds("no policy again", |_, _, _| true);
+    story.holds("no policy again, and a drill's pods reach each other", |_, _, _| true);
 }

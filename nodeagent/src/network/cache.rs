@@ -6,6 +6,7 @@ use super::frontend::{NodeLocation, Port, local_health, ports};
 use super::health::Health;
 use super::policy::{self, PolicyChains};
 use super::slices::Slices;
+use super::subnet::Layout;
 use super::{NetworkConfig, Services, rules};
 use crate::api::Change;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
@@ -14,7 +15,7 @@ use kube::ResourceExt;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::network_policy::Member;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// Namespace and name.
 pub type Key = (String, String);
@@ -26,6 +27,13 @@ pub struct Joined {
     pub uid: String,
     /// The pod when it got the address; `None` if a previous agent started it.
     pub pod: Option<Member>,
+}
+
+impl Joined {
+    /// Its namespace, for which `pods` are the node's pods by uid. Empty if it is unknown.
+    pub fn namespace<'a>(&'a self, pods: &'a BTreeMap<String, Member>) -> &'a str {
+        self.pod.as_ref().or(pods.get(&self.uid)).map_or("", |member| &member.namespace)
+    }
 }
 
 /// The cached objects.
@@ -130,8 +138,15 @@ impl Cache {
         }
     }
 
-    /// The NetworkPolicy rules of the node's pods.
-    pub fn policy_rules(&self, dns_address: Ipv4Addr) -> Content {
+    /// The cluster IP of the API.
+    fn api_address(&self) -> Option<IpAddr> {
+        let services = self.services.read();
+        let service = services.get(&("default".to_owned(), "kubernetes".to_owned()))?;
+        service.spec.as_ref()?.cluster_ip.as_ref()?.parse().ok()
+    }
+
+    /// The rules for the NetworkPolicies and holds of the node's pods.
+    pub fn policy_rules(&self, dns_address: Ipv4Addr, layout: &Layout) -> Content {
         let newest = |(address, joined): (&Ipv4Addr, &'_ Joined)| {
             // Use the pod's current labels, or those it started with if the API does not show this address yet.
             let known = self.pods.get(&joined.uid).filter(|known| known.address == Some(*address));
@@ -141,7 +156,10 @@ impl Cache {
         let policies = policy::enforced(&self.policies, own.values());
         let policies: Vec<_> = policies.iter().map(AsRef::as_ref).collect();
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
-        let mut content = rules::policies(&PolicyChains::new(&own, &policies));
+        let mut chains = PolicyChains::new(&own, &policies);
+        let namespaces = self.own.iter().map(|(address, joined)| ((*address).into(), joined.namespace(&self.pods)));
+        chains.add_holds(&namespaces.collect(), &self.policies, layout, self.api_address());
+        let mut content = rules::policies(&chains);
         if let Some(namespace) = &self.dns_namespace {
             let dns = policy::dns::rules(&own, &policies, namespace, dns_address);
             content.chains.extend(dns.chains);

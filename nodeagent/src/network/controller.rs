@@ -13,6 +13,7 @@ use super::host::{self, CHECK, DOCKER_BRIDGE, enable_hairpin};
 use super::listeners::Listeners;
 use super::local_ports::LocalPorts;
 use super::own_address::OwnAddress;
+use super::policy::hold::Hold;
 use super::ruleset::{Ruleset, has_legacy_tables};
 use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
@@ -72,8 +73,8 @@ struct Controller {
     /// Whether the table is loaded in the kernel.
     is_loaded: bool,
     has_stale_policies: bool,
-    /// Pods that wait for their rules.
-    joining: Vec<oneshot::Sender<()>>,
+    /// Pods that wait for their rules, with their namespaces.
+    joining: Vec<(String, oneshot::Sender<Hold>)>,
     drains: Drains,
     /// Those that the loaded table serves.
     pool_addresses: watch::Sender<announce::Served>,
@@ -144,7 +145,10 @@ pub(super) async fn run(
                     due = Some(Instant::now());
                 }
             }
-            Ok(()) = layouts.changed() => due = Some(Instant::now()),
+            Ok(()) = layouts.changed() => {
+                due = Some(Instant::now());
+                controller.has_stale_policies = true;
+            }
             Some(change) = services.next() => {
                 due = soon();
                 controller.service_sync.invalidate(controller.cache.services.change(change));
@@ -209,8 +213,8 @@ impl Controller {
         match notice {
             Notice::Joined(address, pod, host_ports, done) => {
                 self.service_sync.datagrams.invalidate(host_ports);
+                self.joining.push((pod.namespace(&self.cache.pods).to_owned(), done));
                 self.cache.own.insert(address, pod);
-                self.joining.push(done);
             }
             Notice::Found(pods) => self.cache.own.extend(pods),
             Notice::Left(uid) => self.cache.own.retain(|_, joined| joined.uid != uid),
@@ -268,11 +272,12 @@ impl Controller {
     }
 
     /// Brings the kernel's table up to date. On failure, returns when to retry.
-    async fn load(&mut self, Layout { network, inside, hosts }: Layout) -> Option<Instant> {
-        self.service_sync.update(&self.cache, &self.config, &hosts, &mut self.table);
+    async fn load(&mut self, layout: Layout) -> Option<Instant> {
+        let Layout { network, inside, hosts, .. } = &layout;
+        self.service_sync.update(&self.cache, &self.config, hosts, &mut self.table);
         self.refresh_links();
         if std::mem::take(&mut self.has_stale_policies) {
-            self.table.set(Part::Policies, &self.cache.policy_rules(self.dns_address));
+            self.table.set(Part::Policies, &self.cache.policy_rules(self.dns_address, &layout));
         }
         if !self.joining.is_empty() || (self.own_address.is_some() && !self.is_loaded) {
             let bridge = network.as_ref().map_or(DOCKER_BRIDGE, |own| &own.bridge);
@@ -284,11 +289,11 @@ impl Controller {
         }
         // Host-network pods of a node with its own address reach Services like any other pod.
         let addresses = self.cache.own.keys().copied().chain(self.own_address.as_ref().map(|own| own.address));
-        let mut pods = rules::pods(&addresses.collect(), &inside);
+        let mut pods = rules::pods(&addresses.collect(), inside);
         if let Some(own) = &self.own_address {
             own.forward(&self.cache.own, &mut pods);
         }
-        pods.put("pod_cidrs", pod_cidrs(&inside, false));
+        pods.put("pod_cidrs", pod_cidrs(inside, false));
         pods.put("peers", hosts.iter().map(ToString::to_string));
         pods.put("ingress_source", self.cache.pod_cidr.map(|own| format!("{INGRESS_GROUP} : {}", ingress_source(own))));
         self.table.set(Part::Pods, &pods);
@@ -321,9 +326,9 @@ impl Controller {
         }
         // Before waiting pods go on, because they check it.
         self.status.report(Fault::RulesNotLoaded, &loaded);
-        for done in self.joining.drain(..) {
+        for (namespace, done) in self.joining.drain(..) {
             // The pod may have stopped waiting.
-            let _ = done.send(());
+            let _ = done.send(Hold::from_snapshots(&namespace, &self.cache.policies));
         }
         let announces = loaded.is_ok() && !self.access.is_private();
         let served = if announces { announce::served(&self.cache, &self.config.node) } else { Default::default() };

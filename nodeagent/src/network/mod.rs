@@ -65,6 +65,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kubus_client::internal::task;
 use kubus_proto::network_policy::Member;
 use listeners::Listeners;
+use policy::hold::Hold;
 use resolver::ResolvConf;
 use services::Services;
 use status::{Fault, Status};
@@ -134,8 +135,8 @@ pub(crate) enum Refusal {
 /// A pod notification for the controller.
 #[derive(Debug)]
 enum Notice {
-    /// A pod with these UDP host ports got an address. The sender is notified once its rules are loaded.
-    Joined(Ipv4Addr, Joined, conntrack::Backends, oneshot::Sender<()>),
+    /// A pod with these UDP host ports got an address. The sender gets the hold that its rules enforce, once they are loaded.
+    Joined(Ipv4Addr, Joined, conntrack::Backends, oneshot::Sender<Hold>),
     /// The pods that a previous agent started.
     Found(Vec<(Ipv4Addr, Joined)>),
     /// A pod released its address.
@@ -227,6 +228,16 @@ impl Network {
         self.announcer.stop(if is_restarting { Standing::Restarting } else { Standing::Resigned }).await;
     }
 
+    /// Whether the node's pods have no network, because they do not really run.
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.status.is_none()
+    }
+
+    /// Whether the agent has the privileges to filter its pods' packets.
+    pub(crate) fn can_filter(&self) -> bool {
+        self.notices.is_some()
+    }
+
     /// Refuses a pod whose networking or NetworkPolicies would not work.
     pub(crate) async fn admit(&self, pod: &Pod) -> Result<(), Refusal> {
         if let Some(cause) = self.status.as_ref().and_then(Status::unavailable) {
@@ -291,17 +302,16 @@ impl Network {
         &self.ipv6
     }
 
-    /// Applies Services and NetworkPolicy to a new pod, and waits for the rules.
-    pub async fn join(&self, pod: &Pod, address: &str) {
-        let (Some(notices), Ok(address)) = (&self.notices, address.parse()) else { return };
+    /// Applies Services and NetworkPolicy to a new pod, waits for the rules, and returns the hold that they enforce.
+    pub(crate) async fn join(&self, pod: &Pod, address: &str) -> Hold {
+        let (Some(notices), Ok(address)) = (&self.notices, address.parse()) else { return Hold::None };
         let member = Member { address: Some(address), ..Member::of(pod) };
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let (done, joined) = oneshot::channel();
         let host_ports = udp::host_ports(pod, address, self.options.own_address.unwrap_or(Ipv4Addr::UNSPECIFIED));
-        if notices.send(Notice::Joined(address, Joined { uid, pod: Some(member) }, host_ports, done)).await.is_ok() {
-            // This fails only if the agent is stopping.
-            let _ = joined.await;
-        }
+        // These fail only if the agent is stopping.
+        let _ = notices.send(Notice::Joined(address, Joined { uid, pod: Some(member) }, host_ports, done)).await;
+        joined.await.unwrap_or_default()
     }
 
     /// Registers the uids and addresses of the pods that a previous agent started. The old table stays until this is

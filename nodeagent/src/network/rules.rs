@@ -8,7 +8,7 @@ use super::firewall::PEER_MARK;
 use super::frontend::{Frontend, Port};
 use super::load_balancing::{INSIDE, INSIDE_EXTERNAL, INSIDE_NODE, MASQUERADE_MARK, NODE, OUTSIDE};
 use super::marks::{self, OWN, SERVICE};
-use super::policy::PolicyChains;
+use super::policy::{PolicyChains, hold};
 use super::protocol::Protocol;
 use super::sources;
 use super::tunnel::{DEVICE, PORT};
@@ -118,7 +118,7 @@ pub fn pods(pods: &BTreeSet<Ipv4Addr>, inside: &BTreeSet<IpNet>) -> Content {
 /// The NetworkPolicy chains, and the maps that send each pod's traffic to them.
 pub fn policies(guards: &PolicyChains) -> Content {
     let mut content = Content { chains: guards.chains.clone(), ..Content::default() };
-    for (map, pods) in [("arriving", &guards.ingress), ("leaving", &guards.egress)] {
+    for (map, pods) in [("arriving", &guards.ingress), ("leaving", &guards.egress), (hold::MAP, &guards.held)] {
         content.put(map, pods.iter().map(|(pod, chain)| format!("{pod} : goto {chain}")));
     }
     content
@@ -145,6 +145,8 @@ pub fn base_table(table: &str, dns_port: u16) -> String {
         [INSIDE, OUTSIDE, NODE, INSIDE_NODE].iter().map(|entry_point| format!("  {}\n", entry_point.map())).collect();
     let spare = format!("ip daddr . meta l4proto . th dport @{HOST_LISTENERS} ip daddr != @cluster_ips accept");
     let (is_own, classify) = (OWN.test("=="), marks::chains("ip"));
+    let held = hold::MAP;
+    let holds = hold::hooks("ip", "", &format!("meta l4proto {{ tcp, udp }} th dport {dns_port} accept"));
     format!(
         "add table ip {table}
 delete table ip {table}
@@ -167,6 +169,7 @@ table ip {table} {{
 {backends}  map guarded {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
   map guarded_ports {{ type inet_proto . inet_service : verdict; }}
   map leaving {{ type ipv4_addr : verdict; }}
+  map {held} {{ type ipv4_addr : verdict; }}
   map resolving {{ type ipv4_addr : verdict; }}
   map arriving {{ type ipv4_addr : verdict; }}
   map ingress_source {{ type gid : ipv4_addr; }}
@@ -234,7 +237,7 @@ table ip {table} {{
     ip saddr . ip daddr @selves accept
     ip daddr vmap @arriving
   }}
-{classify}  chain refuse {{
+{holds}{classify}  chain refuse {{
     type filter hook output priority -5; policy accept;
     ct state new ip daddr . meta l4proto . th dport @silent reject
     ct state new ip daddr @cluster_ips reject

@@ -44,6 +44,8 @@ pub struct Layout {
     pub inside: BTreeSet<IpNet>,
     /// Addresses of the nodes' hosts; empty where all nodes are on this one.
     pub hosts: BTreeSet<Ipv4Addr>,
+    /// The pod CIDRs of the nodes that have an address. In a drill, the original's other nodes have none.
+    pub present_cidrs: BTreeSet<IpNet>,
 }
 
 /// The pod CIDRs of one IP family among [`Layout::inside`], which also has single hosts.
@@ -153,7 +155,9 @@ pub(super) async fn run(
             status.report(Fault::RouteSetupFailed, &sync_routes(&cluster, &links, routes::metric(&table)).await);
         }
         let (inside, hosts) = (cluster.inside.clone(), cluster.hosts.clone());
-        let new = Some(Layout { network: Some(network.clone()), inside, hosts });
+        let present = nodes.values().filter(|node| routes::internal_address(node).is_some());
+        let present_cidrs = present.filter_map(|node| node.spec.as_ref()).flat_map(routes::ranges).collect();
+        let new = Some(Layout { network: Some(network.clone()), inside, hosts, present_cidrs });
         let narrow = Some(links.pod_mtu()).filter(|room| *room < mtu::IPV6_MINIMUM);
         let has_new_mtu = narrow_mtu.send_replace(narrow) != narrow;
         layout.send_if_modified(|known| std::mem::replace(known, new.clone()) != new || has_new_mtu);

@@ -15,6 +15,7 @@ mod etc_hosts;
 pub mod expansion;
 pub mod files;
 pub mod handler;
+mod hold;
 pub mod hook;
 pub mod machine;
 pub mod message;

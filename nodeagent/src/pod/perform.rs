@@ -18,7 +18,7 @@ use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
 use super::user::Identities;
 use super::volumes::{self, Claimed};
-use super::{env_file, etc_hosts, runtime_class, service_links, simulation, termination, user};
+use super::{env_file, etc_hosts, hold, runtime_class, service_links, simulation, termination, user};
 use crate::api::ApiFailure;
 use crate::configs::{Config, Key};
 use crate::image::login::Logins;
@@ -109,7 +109,12 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
         spec.memory.clear();
     }
     // Static pods must start without the API, and so without a list of policies.
-    let is_gated = !spec.host_network && !context.mirrors.is_static(uid(pod));
+    let is_static = context.mirrors.is_static(uid(pod));
+    let is_gated = !spec.host_network && !is_static;
+    let required = match hold::admit(context, pod, attempt > 0).await {
+        Ok(required) => required,
+        Err(refusal) => return Event::SandboxStarted(Err(refusal.to_string())),
+    };
     if is_gated && let Err(refusal) = context.network.admit(pod).await {
         return Event::SandboxStarted(Err(refusal.to_string()));
     }
@@ -127,24 +132,28 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
     drop(permit);
     if let Some(sandbox) = started.as_ref().ok().filter(|_| !spec.host_network) {
         let joining = async {
-            tokio::join!(
+            let (ipv4, ipv6) = tokio::join!(
                 context.network.join(pod, &sandbox.ip),
                 context.network.ipv6().join(&sandbox.ipv6, uid(pod), Some(pod))
             );
+            ipv4.min(ipv6.unwrap_or(ipv4))
         };
-        if context.mirrors.is_static(uid(pod)) {
+        let refusal = if is_static {
             // A static pod runs without the API server, and gets its rules once they are known.
             let _ = tokio::time::timeout(JOIN_TIMEOUT, joining).await;
+            None
+        } else if joining.await < required {
+            Some(hold::Refusal::NotLoaded.to_string())
         } else {
-            joining.await;
-        }
-        // Loading this pod's rules may have failed.
-        if is_gated && let Err(refusal) = context.network.admit(pod).await {
+            // Loading this pod's rules may have failed.
+            context.network.admit(pod).await.err().map(|refusal| refusal.to_string())
+        };
+        if let Some(refusal) = refusal {
             context.network.leave(uid(pod)).await;
             if let Err(error) = context.runtime.remove(&sandbox.id).await {
                 tracing::warn!(%error, "cannot remove a sandbox without networking");
             }
-            return Event::SandboxStarted(Err(refusal.to_string()));
+            return Event::SandboxStarted(Err(refusal));
         }
     }
     Event::SandboxStarted(started)

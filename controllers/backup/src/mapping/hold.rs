@@ -5,8 +5,9 @@ use kubus_api::internal::recreate::{release_taken, remove};
 use kubus_proto::internal::json::{entries, items};
 use serde_json::{Value, json};
 
-/// The annotation of an object that [`restrict`] has changed. On a namespace, `false` records the end of its hold.
-pub const HELD: &str = "kubus.io/held";
+// It also marks an object that [`restrict`] has changed. On a namespace, `false` records the end of its hold.
+pub use kubus_api::internal::hold::HELD;
+
 const EXTERNAL_DNS_PREFIX: &str = "external-dns.";
 const HOST_NAME_GROUPS: [&str; 6] = [
     "gateway.networking.k8s.io",

@@ -11,6 +11,7 @@ use super::cache::{Joined, Key, follow};
 use super::controller::delete_stale_flows;
 use super::handshakes::{StreamBackends, Sweeper};
 use super::host::{CHECK, HostError, allow_ipv6, has_table, local_links, table};
+use super::policy::hold::Hold;
 use super::policy::{self, PolicyChains};
 use super::ruleset::Ruleset;
 use super::services::is_proxied;
@@ -46,7 +47,7 @@ const RETRY: Duration = Duration::from_secs(5);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Notice {
-    Joined(Ipv6Addr, Joined, oneshot::Sender<()>),
+    Joined(Ipv6Addr, Joined, oneshot::Sender<Hold>),
     Left(String),
 }
 
@@ -75,15 +76,17 @@ impl Ipv6 {
         Self(Some(notices))
     }
 
-    /// Applies Services and NetworkPolicy to a pod and waits for the rules. Returns at once if it has no IPv6 address.
-    pub async fn join(&self, address: &str, uid: &str, pod: Option<&Pod>) {
-        let (Some(notices), Ok(address)) = (&self.0, address.parse()) else { return };
+    /// Applies Services and NetworkPolicy to a pod, waits for the rules, and returns the hold that they enforce. Returns
+    /// `None` at once if the pod has no IPv6 address.
+    pub(crate) async fn join(&self, address: &str, uid: &str, pod: Option<&Pod>) -> Option<Hold> {
+        let notices = self.0.as_ref()?;
+        let address = address.parse().ok()?;
         let (done, joined) = oneshot::channel();
         let pod = Joined { uid: uid.to_owned(), pod: pod.map(Member::of) };
-        if notices.send(Notice::Joined(address, pod, done)).await.is_ok() {
-            // After the timeout, the controller keeps trying.
-            let _ = tokio::time::timeout(JOIN_TIMEOUT, joined).await;
-        }
+        // If the controller has stopped, the notice is dropped together with `done`.
+        let _ = notices.send(Notice::Joined(address, pod, done)).await;
+        // After the timeout, the controller keeps trying.
+        Some(tokio::time::timeout(JOIN_TIMEOUT, joined).await.ok().and_then(Result::ok).unwrap_or_default())
     }
 
     /// Forgets the address of a pod.
@@ -146,7 +149,9 @@ impl Cache {
             self.own.iter().filter_map(|(address, joined)| Some((*address, member(joined)?))).collect_by_insert();
         let policies = policy::enforced(&self.policies, own.values());
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
-        let guards = PolicyChains::new(&own, &policies.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+        let mut guards = PolicyChains::new(&own, &policies.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+        let namespaces = self.own.iter().map(|(address, joined)| ((*address).into(), joined.namespace(&self.pods)));
+        guards.add_holds(&namespaces.collect(), &self.policies, layout, None);
         (Wanted { pods: self.own.keys().copied().collect(), inside: layout.inside.clone(), ports, guards }, entries)
     }
 }
@@ -211,13 +216,13 @@ async fn run(
     let mut streams = StreamBackends::default();
     let sweeper = Sweeper::start();
     let (mut check, mut ruleset) = (tokio::time::interval(CHECK), Ruleset::default());
-    let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
+    let mut waiting: Vec<(String, oneshot::Sender<Hold>)> = Vec::new();
     loop {
         tokio::select! {
             notice = notices.recv() => match notice {
                 Some(Notice::Joined(address, pod, done)) => {
+                    waiting.push((pod.namespace(&cache.pods).to_owned(), done));
                     cache.own.insert(address, pod);
-                    waiting.push(done);
                 }
                 Some(Notice::Left(uid)) => cache.own.retain(|_, joined| joined.uid != uid),
                 None => return,
@@ -281,9 +286,9 @@ async fn run(
                         }
                     }
                 }
-                for done in waiting.drain(..) {
+                for (namespace, done) in waiting.drain(..) {
                     // The pod may have stopped waiting.
-                    let _ = done.send(());
+                    let _ = done.send(Hold::from_snapshots(&namespace, &cache.policies));
                 }
                 continue;
             }

@@ -2,7 +2,7 @@
 
 use super::services::Port;
 use crate::network::marks::{self, SERVICE};
-use crate::network::policy::PolicyChains;
+use crate::network::policy::{PolicyChains, hold};
 use crate::network::subnet::pod_cidrs;
 use ipnet::IpNet;
 use kubus_proto::internal::collect::CollectByInsert;
@@ -60,6 +60,7 @@ pub fn content(wanted: &Wanted) -> String {
   set silent {{ type ipv6_addr . inet_proto . inet_service;{silent} }}
   map services {{ type ipv6_addr . inet_proto . inet_service : verdict;{served} }}
   map leaving {{ type ipv6_addr : verdict;{leaving} }}
+  map {held_map} {{ type ipv6_addr : verdict;{held} }}
   map arriving {{ type ipv6_addr : verdict;{arriving} }}
   chain prerouting {{
     type nat hook prerouting priority -105; policy accept;
@@ -103,9 +104,11 @@ pub fn content(wanted: &Wanted) -> String {
         silent = elements(silent.into_iter().map(place)),
         served = elements(served.iter().map(|port| format!("{} : goto {}", place(port), chain(port)))),
         leaving = guarded(&guards.egress),
+        held_map = hold::MAP,
+        held = guarded(&guards.held),
         arriving = guarded(&guards.ingress),
     );
-    text + &marks::chains("ip6")
+    text + &hold::hooks("ip6", NEIGHBOR_DISCOVERY, NEIGHBOR_DISCOVERY) + &marks::chains("ip6")
 }
 
 /// The DNAT rule that picks one of a port's backends.

@@ -3,6 +3,7 @@
 //! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 pub(super) mod dns;
+pub(crate) mod hold;
 
 use super::cache::Key;
 use super::content;
@@ -58,6 +59,8 @@ pub struct PolicyChains {
     pub ingress: BTreeMap<IpAddr, String>,
     /// The chain of each pod that is isolated for egress.
     pub egress: BTreeMap<IpAddr, String>,
+    /// The chain of each pod of a held copy or a drill.
+    pub held: BTreeMap<IpAddr, String>,
 }
 
 impl PolicyChains {

@@ -25,6 +25,7 @@ pub const VERSION: &str = "v1alpha1";
 pub const API_VERSION: &str = "kubus.io/v1alpha1";
 /// The beginning of the group that only one kubeconfig of `kubus create kubeconfig` is in. The kubeconfig's ID follows.
 pub const KUBECONFIG_GROUP_PREFIX: &str = "kubus:kubeconfig:";
+pub mod hold;
 pub mod host;
 pub mod image;
 pub mod recreate;
