@@ -24,6 +24,7 @@ fn site_with_backup(flag: &str) -> Site {
         .unwrap();
     site.wait("the claim's owner", || Ok(site.kubus("get pvc -n app1 -o yaml")?.contains("ownerReferences"))).unwrap();
     site.kubus("create quota secrets -n app1 --hard=secrets=20").unwrap();
+    site.kubus("create rolebinding bob -n app1 --clusterrole=view --user=bob").unwrap();
     site.write(1, 1).unwrap();
     site.kubus("backup upload").unwrap();
     site.write(1, 2).unwrap();
@@ -41,6 +42,7 @@ fn copy_is_held_resumes_and_leaves_the_original_alone() {
     site.kubus("create clusterrole volumes --verb=get,list,patch --resource=*.*").unwrap();
     site.kubus("create clusterrolebinding volumes --clusterrole=volumes --user=jane").unwrap();
     assert_fails(copy("--as=jane"), "you cannot create secrets");
+    site.kubus("delete rolebinding bob -n app1").unwrap();
     copy("--dry-run").unwrap();
     assert_fails(site.kubus("get namespace app2"), "not found");
 
@@ -64,7 +66,9 @@ fn copy_is_held_resumes_and_leaves_the_original_alone() {
     };
     assert_eq!(exposure(), ["", "ClusterIP", "true"]);
     site.write(2, 3).unwrap();
-    copy("--activate").unwrap();
+    assert_fails(site.kubus("get rolebinding bob -n app2"), "not found");
+    copy("--activate --regrant=rolebinding/bob").unwrap();
+    site.kubus("get rolebinding bob -n app2").unwrap();
     assert_eq!(exposure(), ["web", "LoadBalancer", "false"]);
     assert_eq!(site.read(site.control(), 2).unwrap(), Some(3));
     for line in ["upgrade shop ./chart -n app2", "rollback shop 1 -n app2", "uninstall shop -n app2"] {
@@ -83,6 +87,8 @@ fn deleted_namespace_returns_in_place_and_in_another_cluster() {
     site.kubus("backup upload").unwrap();
     assert_fails(restore(""), "which is newer");
     restore("--at=1s").unwrap();
+    // Without history, nothing shows that it was not revoked.
+    assert_fails(site.kubus("get rolebinding bob -n app1"), "not found");
     site.wait("the pod", || site.is_ready(1)).unwrap();
     assert_eq!(site.read(site.control(), 1).unwrap(), Some(1));
     assert_eq!(field(&site, "svc/web -n app1", ".spec"), service);

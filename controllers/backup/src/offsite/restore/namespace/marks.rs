@@ -23,6 +23,10 @@ pub fn is_unfinished(object: &Value) -> bool {
     !stage(object).is_empty()
 }
 
+pub fn is_held(namespace: &Value) -> bool {
+    namespace["metadata"]["annotations"][HELD] == "true"
+}
+
 pub fn is_activated(namespace: &Value) -> bool {
     namespace["metadata"]["annotations"][HELD] == "false"
 }

@@ -4,6 +4,7 @@
 mod claim_plan;
 pub mod contents;
 pub mod data;
+mod grants;
 pub mod marks;
 pub mod objects;
 pub mod placement;
@@ -46,7 +47,7 @@ pub struct NamespaceArgs {
     /// Make a copy under this name
     #[arg(long, value_name = "NAMESPACE")]
     pub into: Option<String>,
-    /// Let a copy take host names and addresses, and run its Jobs and CronJobs
+    /// Let a copy connect to the outside, take host names and addresses, and run its Jobs and CronJobs
     #[arg(long)]
     pub activate: bool,
     /// Also replace the objects that exist, and the data of claims, which is moved aside
@@ -56,11 +57,14 @@ pub struct NamespaceArgs {
     #[arg(long)]
     pub dry_run: bool,
     /// Restore only this claim
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["activate", "exclude", "ingress_class", "empty_claim"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["activate", "exclude", "regrant", "ingress_class", "empty_claim"])]
     pub claim: Option<String>,
     /// Leave these objects out; can be repeated
     #[arg(long, value_name = "KIND[/NAME]", value_delimiter = ',')]
     pub exclude: Vec<String>,
+    /// Restore this role or binding as the backup has it, although it was revoked since; can be repeated
+    #[arg(long, value_name = "KIND/NAME", value_delimiter = ',')]
+    pub regrant: Vec<String>,
     /// Create this claim without data; can be repeated
     #[arg(long, value_name = "NAME")]
     pub empty_claim: Vec<String>,
@@ -78,7 +82,7 @@ pub struct NamespaceArgs {
     /// The original cluster's ID, with which its backups' names end; required if --bucket has several clusters' backups
     #[arg(long, value_name = "ID")]
     pub from_cluster: Option<String>,
-    /// Accept only backups with this signature, which `kubus status` shows
+    /// Accept only backups with this signature, which `kubus status` shows; required for those of another cluster
     #[arg(long, value_name = "FINGERPRINT")]
     pub signer: Option<String>,
     /// The latest time that the data may be from.

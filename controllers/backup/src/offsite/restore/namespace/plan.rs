@@ -3,14 +3,16 @@
 use super::NamespaceArgs;
 use super::claim_plan::{ClaimAction, ClaimPlanner, ClaimStep};
 use super::contents::{Contents, Item};
+use super::grants::{self, Verdict};
 use super::marks::{self, DATA_REPLACED, RESTORED_FROM, RESTORING, STARTED};
-use super::target::Target;
+use super::target::{NODES, Target, pods_path};
 use crate::mapping::selection::{Omission, Stage, omission, requirements, stage};
 use crate::mapping::{Mapped, Mapping, builtin_kind, differs, hold, label, name};
 use anyhow::ensure;
 use kubus_api::internal::recreate::{is_terminating, remove};
 use kubus_lifecycle::internal::summary;
 use kubus_proto::internal::json::{entries, items, text};
+use kubus_proto::kinds::node::is_ready;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};
 
@@ -82,6 +84,8 @@ pub struct Plan<'a> {
     pub closing_lines: Vec<String>,
     /// The objects that stay although they differ from the backup.
     kept: Vec<String>,
+    /// The roles and bindings that do not return as the backup has them.
+    revoked: Vec<String>,
 }
 
 /// `pattern` is `KIND[/NAME]`.
@@ -113,8 +117,31 @@ fn mapping_for(contents: &Contents, target: &Target, args: &NamespaceArgs) -> Ma
         contents: contents.items.iter().map(identity).collect(),
         allocated: target.allocated.clone(),
     };
-    let is_activated = marks::is_activated(&target.namespace) && marks::origin(&target.namespace).1 == args.source;
-    Mapping { is_held: mapping.is_copy() && !args.activate && !is_activated, ..mapping }
+    let is_activated = marks::is_activated(&target.namespace);
+    let is_held = if mapping.is_copy() {
+        !is_activated || marks::origin(&target.namespace).1 != args.source
+    } else {
+        // The backup of a held copy returns as one.
+        !is_activated && (marks::is_held(&target.namespace) || marks::is_held(&contents.namespace))
+    };
+    Mapping { is_held: is_held && !args.activate, ..mapping }
+}
+
+/// Refuses a hold that would not confine the copy, or that would cut off other workloads.
+fn check_hold(target: &Target, namespace: &str) -> anyhow::Result<()> {
+    ensure!(
+        marks::is_held(&target.namespace) || target.list(&pods_path(namespace)).next().is_none(),
+        "a hold would cut its present pods off the network; choose another name with --into, or pass --activate"
+    );
+    for node in target.list(NODES).filter(|node| is_ready(node) == Some(true)) {
+        let version = text(&node["status"]["nodeInfo"]["kubeletVersion"]);
+        ensure!(
+            version == kubus_proto::VERSION,
+            "the node {} runs {version}, and may not confine a copy; first upgrade every host to this release",
+            name(node)
+        );
+    }
+    Ok(())
 }
 
 impl<'a> Plan<'a> {
@@ -185,11 +212,14 @@ impl<'a> Plan<'a> {
             continues || args.overwrite || !marks::is_unfinished(existing),
             "a restore of {source} is unfinished; continue it with --backup {earlier}, or pass --overwrite"
         );
+        if mapping.is_held {
+            check_hold(target, &mapping.to)?;
+        }
         let annotations = &mut self.marks;
         annotations[RESTORED_FROM] = json!(format!("{backup}/{}", args.source));
         annotations[RESTORING] =
             json!(if continues && marks::stage(existing) == DATA_REPLACED { DATA_REPLACED } else { STARTED });
-        if mapping.is_copy() {
+        if mapping.is_copy() || mapping.is_held || marks::is_held(existing) {
             annotations[hold::HELD] = json!(mapping.is_held.to_string());
         }
         Ok(())
@@ -243,7 +273,22 @@ impl<'a> Plan<'a> {
         );
         let existing = target.get(&collection, name(original));
         ensure!(!existing.is_some_and(is_terminating), "it is being deleted; run this again when it is gone");
-        let Mapped { object: mapped, mut notes } = mapping.map(original)?;
+        let is_guarded = grants::is_grant(original) && !args.regrant.iter().any(|pattern| matches(item, pattern));
+        let verdict = if is_guarded && existing.is_none() { target.later.judge(item) } else { Verdict::Restore };
+        let Mapped { object: mapped, mut notes } = match verdict {
+            Verdict::Restore => mapping.map(original)?,
+            Verdict::Narrow(narrowed) => {
+                self.revoked.push(label(original));
+                let mut mapped = mapping.map(&narrowed)?;
+                mapped.notes.push("it gets the rules or subjects that it had after the backup".to_owned());
+                mapped
+            }
+            Verdict::Skip(reason) => {
+                self.revoked.push(label(original));
+                self.describe("skip", original, &[reason]);
+                return Ok(());
+            }
+        };
         for (collection, name) in
             requirements(&mapped).into_iter().filter(|(collection, name)| target.get(collection, name).is_none())
         {
@@ -253,6 +298,10 @@ impl<'a> Plan<'a> {
         let (action, verb) = match existing {
             None => (Action::Create, "create"),
             Some(existing) if !differs(&mapped, existing) => (Action::Keep, "unchanged"),
+            Some(existing) if is_guarded && grants::exceeds(&mapped, existing) => {
+                self.revoked.push(label(original));
+                (Action::Keep, "keep")
+            }
             Some(existing) if args.overwrite || is_initial_account(existing) => (Action::Replace, "replace"),
             Some(existing) if mapping.is_copy() && !mapping.is_held && hold::is_restricted(existing) => {
                 (Action::Activate, "activate")
@@ -296,6 +345,12 @@ impl<'a> Plan<'a> {
                 ));
             }
         }
+        for pattern in &args.regrant {
+            let is_named = |item: &Item| grants::is_grant(&item.object) && matches(item, pattern);
+            if !pattern.contains('/') || !contents.items.iter().any(is_named) {
+                self.refusals.push(format!("--regrant {pattern} names no role or binding; spell it as the plan does"));
+            }
+        }
         for empty in args.empty_claim.iter().filter(|empty| contents.claims.iter().all(|claim| name(claim) != *empty)) {
             self.refusals.push(format!("--empty-claim: the backup has no claim {empty:?}"));
         }
@@ -314,9 +369,17 @@ impl<'a> Plan<'a> {
             self.closing_lines
                 .push(format!("Warning: these exist, and were kept as they are: {kept}. --overwrite replaces them"));
         }
+        if !self.revoked.is_empty() {
+            self.closing_lines.push(format!(
+                "Warning: these were not restored as the backup has them, so that revoked access stays revoked: {}. \
+                 To grant it again, add --regrant KIND/NAME, and --overwrite if the object exists",
+                summary(&self.revoked)
+            ));
+        }
         if mapping.is_held {
             self.closing_lines.push(
-                "This copy takes no host names and runs no CronJobs until you repeat the command with --activate"
+                "This copy reaches nothing outside itself, takes no host names and runs no CronJobs until you repeat \
+                 the command with --activate"
                     .to_owned(),
             );
         }

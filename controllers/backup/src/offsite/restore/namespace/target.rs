@@ -1,6 +1,7 @@
 //! Reads what the planner needs to know about the cluster that a namespace is restored into.
 
 use super::contents::Contents;
+use super::grants::Later;
 use super::{NamespaceArgs, marks, plan};
 use crate::mapping::selection::{omission, requirements};
 use crate::mapping::{allocations, name};
@@ -66,6 +67,7 @@ pub struct Target {
     pub allocated: BTreeMap<String, String>,
     /// With a listing for every node that responds.
     pub survey: Survey,
+    pub later: Later,
 }
 
 impl Target {
@@ -102,6 +104,7 @@ impl Target {
         for path in shared.into_iter().chain([plan::CLUSTER_BINDINGS]) {
             self.add(path, unless(Reason::NotFound, admin.api(Method::Get, path, &Value::Null))?.unwrap_or_default());
         }
+        self.later = Later::read(admin, contents, self, args)?;
         self.read_allocations(admin)?;
         if !contents.claims.is_empty() {
             self.read_volumes(admin)?;

@@ -4,6 +4,7 @@ use super::contents::{Contents, Item};
 use super::marks::{DATA_REPLACED, RESTORED_FROM, RESTORING, STARTED};
 use super::target::{CLASSES, NODES, claims_path, pods_path};
 use super::*;
+use crate::mapping::hold::HELD;
 use crate::offsite::catalog::Backup;
 use crate::offsite::restore::choice::{Candidate, Proof};
 use crate::offsite::survey::LocalVolume;
@@ -94,6 +95,31 @@ fn empty_or_older_data_needs_a_flag() {
         ("claim volume data original pod --overwrite", "first stop the pods"),
     ] {
         assert!(outcome(facts).contains(expected), "{facts}: {}", outcome(facts));
+    }
+}
+
+#[test]
+fn copy_is_held_unless_that_would_fail_or_cut_off_other_pods() {
+    let from = Candidate { backup: Backup::new(Timestamp::UNIX_EPOCH, ""), proof: Proof::Unsigned };
+    let namespace = |name: &str, held: Option<&str>| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "annotations": {HELD: held}}});
+    for (into, was_held, has_pod, version, expected) in [
+        ("trial", None, false, kubus_proto::VERSION, "true"),
+        ("trial", None, true, kubus_proto::VERSION, "cut its present pods off"),
+        ("trial", None, false, "v1.36.0+kubus.0.5.0", "first upgrade every host"),
+        ("shop", Some("true"), false, kubus_proto::VERSION, "true"),
+        ("shop", None, true, "v1.36.0+kubus.0.5.0", "null"),
+    ] {
+        let exported = vec![Item { plural: String::new(), object: namespace("shop", was_held) }];
+        let contents = Contents::new(&from, exported, None);
+        let mut target = Target { namespace: namespace(into, None), ..Target::default() };
+        let status =
+            json!({"conditions": [{"type": "Ready", "status": "True"}], "nodeInfo": {"kubeletVersion": version}});
+        target.add(NODES, json!({"items": [{"status": status}]}));
+        target.add(&pods_path(into), json!({"items": has_pod.then_some([json!({})])}));
+        let args = NamespaceArgs { source: "shop".to_owned(), into: Some(into.to_owned()), ..NamespaceArgs::default() };
+        let plan = Plan::new(&contents, &target, &args);
+        let outcome = plan.refusals.first().cloned().unwrap_or_else(|| plan.marks[HELD].to_string());
+        assert!(outcome.contains(expected), "{into}: {outcome}");
     }
 }
 

@@ -1,0 +1,225 @@
+//! Keeps a namespace's restore from granting access that was taken away after the backup.
+
+use super::NamespaceArgs;
+use super::contents::{Contents, Item};
+use super::marks;
+use super::target::{NAMESPACES, Target};
+use crate::mapping::{builtin_kind, name};
+use jiff::Timestamp;
+use kubus_api::internal::recreate::is_terminating;
+use kubus_lifecycle::internal::{Admin, unless};
+use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::path::encode;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, Reason, codec};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+const GROUP: &str = "rbac.authorization.k8s.io";
+const RESOURCES: [&str; 2] = ["roles", "rolebindings"];
+/// The fields that say who may do what.
+const GRANTING_FIELDS: [&str; 3] = ["rules", "subjects", "roleRef"];
+
+/// A resource and a name.
+type Id = (String, String);
+
+/// What became of the backup's roles and bindings.
+#[derive(Default)]
+pub struct Later {
+    /// Those that were deleted, other than with their namespace.
+    deleted: BTreeSet<Id>,
+    /// The last known version of the others in the original namespace.
+    versions: BTreeMap<Id, Value>,
+    /// Whether every deletion since the backup is known.
+    is_complete: bool,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum Verdict {
+    Restore,
+    /// Restore this version instead, which has the later rules or subjects.
+    Narrow(Value),
+    Skip(&'static str),
+}
+
+pub fn is_grant(object: &Value) -> bool {
+    matches!(builtin_kind(object), "Role" | "RoleBinding")
+}
+
+/// Whether the role or binding `first` has a rule, a subject or a role that `second` lacks.
+pub fn exceeds(first: &Value, second: &Value) -> bool {
+    let lacks = |field: &str| items(&first[field]).any(|entry| items(&second[field]).all(|other| other != entry));
+    lacks("rules") || lacks("subjects") || first["roleRef"] != second["roleRef"]
+}
+
+/// The namespace's own ServiceAccounts get new tokens, so a binding of only those lets no earlier holder back in.
+fn binds_outsider(object: &Value) -> bool {
+    let is_own = |subject: &Value| {
+        let namespace = &subject["namespace"];
+        subject["kind"] == "ServiceAccount"
+            && (text(namespace).is_empty() || *namespace == object["metadata"]["namespace"])
+    };
+    !items(&object["subjects"]).all(is_own)
+}
+
+fn id(item: &Item) -> Id {
+    (item.plural.clone(), name(&item.object).to_owned())
+}
+
+impl Later {
+    /// What to do with a role or a binding of the backup that the target lacks. Pure.
+    pub fn judge(&self, item: &Item) -> Verdict {
+        if self.deleted.contains(&id(item)) {
+            return Verdict::Skip("it was deleted after the backup, which revoked its access");
+        }
+        if !self.is_complete && binds_outsider(&item.object) {
+            return Verdict::Skip(
+                "it may have been revoked after the backup; this cluster has no history of that time",
+            );
+        }
+        let Some(later) = self.versions.get(&id(item)).filter(|later| exceeds(&item.object, later)) else {
+            return Verdict::Restore;
+        };
+        let mut narrowed = item.object.clone();
+        if let Value::Object(fields) = &mut narrowed {
+            fields.retain(|field, _| !GRANTING_FIELDS.contains(&field.as_str()));
+            fields.extend(
+                GRANTING_FIELDS.iter().filter_map(|field| Some(((*field).to_owned(), later.get(field)?.clone()))),
+            );
+        }
+        Verdict::Narrow(narrowed)
+    }
+
+    /// Reads the original namespace if it still exists, and otherwise its history. `target` must have its collections.
+    pub fn read(admin: &Admin, contents: &Contents, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Self> {
+        let mut later = Self::default();
+        let grants: Vec<&Item> = contents.items.iter().filter(|item| is_grant(&item.object)).collect();
+        if grants.is_empty() {
+            return Ok(later);
+        }
+        let get = |path: String| unless(Reason::NotFound, admin.api(Method::Get, &path, &Value::Null));
+        let original = get(format!("{NAMESPACES}/{}", args.source))?.unwrap_or_default();
+        let is_alive =
+            original["metadata"]["uid"] == contents.namespace["metadata"]["uid"] && !is_terminating(&original);
+        let is_own = contents.from.backup.cluster == target.cluster;
+        if is_alive {
+            later.is_complete = true;
+            for item in &grants {
+                later.note(id(item), get(item.path(&args.source))?);
+            }
+        } else if is_own && let Some(changes) = last_changes(admin, &args.source)? {
+            later.is_complete = changes.since.is_some_and(|since| since <= contents.from.backup.time);
+            for item in &grants {
+                match changes.last.get(&id(item)) {
+                    Some((Operation::Delete, _)) => later.note(id(item), None),
+                    Some((_, revision)) => later.note(id(item), version(admin, &args.source, item, revision)?),
+                    None => {}
+                }
+            }
+        }
+        // A copy has revocations of its own.
+        if (args.target() != args.source || !is_own)
+            && let Some(changes) = last_changes(admin, args.target())?
+        {
+            let deleted = changes.last.into_iter().filter(|(_, (operation, _))| *operation == Operation::Delete);
+            later.deleted.extend(deleted.map(|(id, _)| id));
+        }
+        // Without history, only this shows a deletion after an earlier run with the same backup.
+        let origin = (contents.from.backup.name(), args.source.as_str());
+        if marks::origin(&target.namespace) == (origin.0.as_str(), origin.1) && !marks::is_unfinished(&target.namespace)
+        {
+            let is_absent = |item: &&Item| target.get(&item.collection(args.target()), name(&item.object)).is_none();
+            later.deleted.extend(grants.iter().copied().filter(is_absent).map(id));
+        }
+        Ok(later)
+    }
+
+    fn note(&mut self, id: Id, version: Option<Value>) {
+        match version {
+            Some(version) if !is_terminating(&version) => _ = self.versions.insert(id, version),
+            _ => _ = self.deleted.insert(id),
+        }
+    }
+}
+
+/// What users and service accounts did to the roles and bindings of a namespace, and of earlier ones with its name.
+#[derive(Default)]
+struct Changes {
+    /// The last change of each, with its resourceVersion.
+    last: BTreeMap<Id, (Operation, String)>,
+    /// From when history is complete.
+    since: Option<Timestamp>,
+}
+
+/// `None` if history is turned off.
+fn last_changes(admin: &Admin, namespace: &str) -> anyhow::Result<Option<Changes>> {
+    let mut changes = Changes::default();
+    for resource in RESOURCES {
+        let mut token = String::new();
+        loop {
+            // The namespace controller's deletions revoke nothing.
+            let query =
+                format!("group={GROUP}&resource={resource}&namespace={namespace}&controllers=false&continue={token}");
+            let Some(page) = read_history(admin, HISTORY_PATH, query)? else { return Ok(None) };
+            let page: History = serde_json::from_value(page)?;
+            for change in page.items {
+                changes
+                    .last
+                    .entry((change.resource, change.name))
+                    .or_insert((change.operation, change.resource_version));
+            }
+            changes.since = changes.since.max(page.retained_since.parse().ok());
+            token = page.continue_token;
+            if token.is_empty() {
+                break;
+            }
+        }
+    }
+    Ok(Some(changes))
+}
+
+fn version(admin: &Admin, namespace: &str, item: &Item, revision: &str) -> anyhow::Result<Option<Value>> {
+    let object = format!("resource={}&namespace={namespace}&name={}", item.plural, encode(name(&item.object)));
+    read_history(admin, HISTORY_OBJECT_PATH, format!("group={GROUP}&{object}&at={revision}"))
+}
+
+/// `None` if it is not retained.
+fn read_history(admin: &Admin, path: &str, query: String) -> anyhow::Result<Option<Value>> {
+    let response = admin.wait(admin.bus.request_ok(ApiRequest { query, ..ApiRequest::new(Method::Get, path) }));
+    unless(Reason::Gone, response.map_err(anyhow::Error::from))?.map(|body| Ok(codec::decode(&body)?)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// A name that starts with `sa` is one of the namespace's ServiceAccounts.
+    fn binding(subjects: &[&str]) -> Value {
+        let subject = |name: &&str| match name.starts_with("sa") {
+            true => json!({"kind": "ServiceAccount", "namespace": "shop", "name": name}),
+            false => json!({"kind": "User", "name": name}),
+        };
+        json!({"metadata": {"namespace": "shop", "name": "b"}, "roleRef": {"name": "edit"},
+            "subjects": subjects.iter().map(subject).collect::<Vec<_>>()})
+    }
+
+    #[test]
+    fn binding_returns_only_as_far_as_it_was_not_revoked() {
+        let judge = |subjects: &[&str], version: Option<Option<&[&str]>>, is_complete| {
+            let item = Item { plural: "rolebindings".to_owned(), object: binding(subjects) };
+            let mut later = Later { is_complete, ..Later::default() };
+            if let Some(version) = version {
+                later.note(id(&item), version.map(binding));
+            }
+            later.judge(&item)
+        };
+        assert_eq!(judge(&["jane"], None, true), Verdict::Restore);
+        assert_eq!(judge(&["jane"], Some(Some(&["jane", "bob"])), true), Verdict::Restore);
+        assert_eq!(judge(&["jane", "bob"], Some(Some(&["bob"])), true), Verdict::Narrow(binding(&["bob"])));
+        assert!(matches!(judge(&["sa"], Some(None), true), Verdict::Skip(_)));
+        assert!(matches!(judge(&["sa", "jane"], None, false), Verdict::Skip(_)));
+        assert_eq!(judge(&["sa"], None, false), Verdict::Restore);
+    }
+}
