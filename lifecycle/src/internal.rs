@@ -14,7 +14,7 @@ pub use crate::backup::local;
 pub use crate::backup::progress::Progress;
 pub use crate::backup::progress::Purpose;
 pub use crate::backup::record::{self, Record};
-pub use crate::backup::takeover::OBJECTS_FILE;
+pub use crate::backup::takeover::{NEWER_DIRECTORY, OBJECTS_FILE, hold_cluster};
 pub use crate::commands::down;
 pub use crate::config::clusters::{SYSTEM_HOME, default_home, home_of as named_home, home_of_context};
 pub use crate::config::kubeconfig::ApiAddresses;

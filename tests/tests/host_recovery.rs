@@ -233,6 +233,7 @@ fn a_clock_jump_keeps_history_and_a_restore_keeps_revoked_keys() {
     let testbed = testbed(1, &[]);
     let [first, worker] = &testbed.hosts[..] else { panic!("two hosts") };
     kubus(first, "create serviceaccount leaked --request-timeout=30s");
+    kubus(first, "create rolebinding revoked --clusterrole=view --user=jane");
     kubus(first, "create configmap old --request-timeout=30s");
     kubus(first, "delete configmap old");
     first.set_clock(300 * 86_400).unwrap();
@@ -244,20 +245,29 @@ fn a_clock_jump_keeps_history_and_a_restore_keeps_revoked_keys() {
     testbed.wait("the correction", || Ok(first.kubus(&["status"])?.contains("was 300d ahead until"))).unwrap();
 
     let old = node_key(worker);
+    let account = "get serviceaccount leaked -o jsonpath={.metadata.uid}";
+    let leaked = kubus(first, account);
     kubus(first, "delete serviceaccount leaked");
+    kubus(first, "delete rolebinding revoked");
     kubus(first, &format!("delete node {}", worker.name));
     await_refusal(&testbed, &old, &[first]);
     kubus(first, "down");
     let report = messages(first, "recover --backup earlier");
     let node = &worker.name;
-    for line in
-        [&format!("a key of node {node}"), &format!("delete nodes/{node}"), "delete serviceaccounts/leaked -n default"]
-    {
+    for line in [
+        &format!("a key of node {node}"),
+        &format!("delete nodes/{node}"),
+        "serviceaccounts/leaked -n default is created again",
+    ] {
         assert!(report.contains(line), "{report}");
     }
     await_refusal(&testbed, &old, &[first]);
     let registry: serde_json::Value = serde_json::from_str(&kubus(first, "get --raw=/kubus/credentials")).unwrap();
     assert_eq!(registry[bus_token::public_key(&old.token).unwrap()]["revoked"], true);
+
+    assert_ne!(kubus(first, account), leaked);
+    assert_eq!(kubus(first, "get rolebinding revoked --ignore-not-found"), "");
+    kubus(first, "undo rolebinding/revoked");
 
     // The backup was taken with the wrong clock.
     kubus(first, "undo configmap/old");

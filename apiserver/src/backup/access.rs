@@ -1,9 +1,11 @@
 //! `kubus-apiserver access FILE`: prints what gives access to the cluster in a backup. The CLI compares two of them to
-//! name the revocations that a restore undoes.
+//! find the revocations that a restore would undo.
 
 use crate::pipeline::stored_registry;
 use kubus_proto::internal::time::timestamp;
-use kubus_proto::kinds::{cluster_role, cluster_role_binding, node, role, role_binding, secret, service_account};
+use kubus_proto::kinds::{
+    cluster_role, cluster_role_binding, namespace, node, role, role_binding, secret, service_account,
+};
 use kubus_storage::encryption::Keyring;
 use kubus_storage::internal::{Timeline, backup_excerpt};
 use kubus_storage::state::Key;
@@ -13,7 +15,7 @@ use std::path::PathBuf;
 /// The first argument that selects this command.
 pub const COMMAND: &str = "access";
 
-/// Print the identities, roles, bindings and public keys in a backup as JSON
+/// Print the namespaces, identities, roles, bindings and public keys in a backup as JSON
 #[derive(Debug, clap::Parser)]
 pub struct Access {
     /// Backup file
@@ -28,6 +30,7 @@ impl Access {
     pub fn run(&self) -> anyhow::Result<()> {
         let keyring = self.encryption_provider_config.as_deref().map(Keyring::load).transpose()?.unwrap_or_default();
         let rows = [
+            &namespace::ROW,
             &node::ROW,
             &service_account::ROW,
             &secret::ROW,
@@ -45,6 +48,10 @@ impl Access {
             for (name, stored) in state.list(&row.resource_key(), None, None) {
                 let object = stored.decode()?;
                 if row.plural == secret::ROW.plural && object["type"] != "kubernetes.io/service-account-token" {
+                    continue;
+                }
+                // It is losing its objects, as part of its own deletion.
+                if row.plural == namespace::ROW.plural && !object["metadata"]["deletionTimestamp"].is_null() {
                     continue;
                 }
                 let (namespace, name) = (&*name.namespace, &*name.name);

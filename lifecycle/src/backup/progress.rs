@@ -11,7 +11,7 @@ use std::path::PathBuf;
 pub enum Purpose {
     Replacement,
     Drill,
-    /// A drill, because nothing showed whether the original is gone.
+    /// A drill that an earlier release chose, because nothing showed whether the original is gone.
     Undecided,
 }
 
@@ -27,6 +27,8 @@ pub struct Progress {
     /// The original's ID and bucket.
     pub cluster: String,
     pub bucket: String,
+    /// The fingerprint of the backup's signature, which a repeated command accepts again.
+    pub signer: Option<String>,
     /// Whether the command has yet to reach its end.
     pub is_running: bool,
     /// Whether the original uploaded backups, and its replacement cannot.

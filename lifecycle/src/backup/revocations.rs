@@ -1,24 +1,26 @@
-//! What a restore does to revocations: it keeps the revoked keys that this home knows, and names the rest.
+//! What a restore does to revocations: it repeats those that this home or the bucket knows, and names the rest.
 
 use crate::Home;
-use crate::backup::local;
+use crate::backup::grants::{self, Grantor, Revocation};
+use crate::backup::{local, takeover};
 use crate::config::spec::ClusterSpec;
 use crate::processes::process;
 use crate::progress::step;
+use crate::remote::Admin;
 use crate::security::pki::{self, REVOKED_KEYS_FILE};
 use jiff::Timestamp;
-use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
+use kubus_client::certificate::REVOKED_FILE;
 use kubus_proto::credentials::{Owner, Registry};
 use kubus_proto::internal::collect::CollectByInsert;
 use serde::Deserialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// What the restore cannot know, and how to repeat it.
 const REPEAT: &str = "  removed nodes: kubus delete node NAME
   deleted join tokens: kubus token delete NAME
   deleted or changed service accounts, token Secrets, roles and bindings: kubus delete, or kubus apply
-  rotations since pki/ was copied: kubus rotate admin, kubus rotate ca, kubus up --rotate-encryption-key";
+  rotations since pki/ was copied: kubus rotate ca, kubus up --rotate-encryption-key";
 
 /// What `kubus-apiserver access` prints.
 #[derive(Deserialize)]
@@ -30,50 +32,15 @@ struct Access {
     objects: Vec<Grantor>,
 }
 
-/// An identity, a token Secret, a role or a binding.
-#[derive(Deserialize)]
-struct Grantor {
-    resource: String,
-    namespace: String,
-    name: String,
-    uid: String,
-    /// Its rules or subjects.
-    grants: BTreeSet<String>,
-}
-
-impl Grantor {
-    fn key(&self) -> (&str, &str, &str) {
-        (&self.resource, &self.namespace, &self.name)
-    }
-
-    /// The command that takes back what the restore returns, given what this had become.
-    fn remedy(&self, later: Option<&Self>) -> Option<String> {
-        let namespace = if self.namespace.is_empty() { String::new() } else { format!(" -n {}", self.namespace) };
-        let target = format!("{}/{}{namespace}", self.resource, self.name);
-        // Tokens and node keys are bound to a uid; roles and bindings work by name.
-        let is_identity = !self.resource.contains("role");
-        match later {
-            None => Some(format!("kubus delete {target}")),
-            Some(later) if is_identity && later.uid != self.uid => {
-                Some(format!("kubus delete {target}    # and create it again"))
-            }
-            Some(later) if !self.grants.is_subset(&later.grants) => {
-                Some(format!("kubus edit {target}    # rules or subjects were changed"))
-            }
-            Some(_) => None,
-        }
+impl Access {
+    /// The uid of `kube-system`, which every restore of a cluster keeps.
+    fn cluster(&self) -> Option<&String> {
+        self.objects.iter().find(|object| object.key() == ("namespaces", "", "kube-system")).map(|object| &object.uid)
     }
 }
 
 fn read(home: &Home, file: &Path) -> anyhow::Result<Access> {
     Ok(serde_json::from_str(&process::output(local::offline(home, "access", file)?)?)?)
-}
-
-/// The key ids of the admin certificates that are valid in a backup.
-pub fn admin_keys(home: &Home, file: &Path) -> anyhow::Result<Vec<String>> {
-    let valid = read(home, file)?.keys.0.into_iter().filter(|(_, grant)| !grant.revoked);
-    let of_members = valid.filter(|(_, grant)| matches!(grant.owner, Owner::Member(_)));
-    Ok(of_members.map(|(key, _)| key).filter(|key| key.starts_with(KEY_ID_PREFIX)).collect())
 }
 
 /// The newest state that this home can still read: its store, or else its last scheduled backup.
@@ -86,13 +53,20 @@ fn newest(spec: &ClusterSpec, home: &Home) -> Option<Access> {
     of_store().or_else(|| read(home, &kubus_client::backups::list(&home.backups()).pop()?.1).ok())
 }
 
-/// Adds the revoked keys that this home knows to `spec`, and prints what restoring `file` undoes. `is_own_store` says
+/// Adds the revocations since `file` to `spec`, as far as they are known, and prints them. `is_own_store` says
 /// that the file was just made from this host's store. The stores must be stopped and still in place.
 pub fn keep(spec: &mut ClusterSpec, home: &Home, file: &Path, is_own_store: bool) -> anyhow::Result<()> {
     let progress = step("Looking for revocations");
     let restored = read(home, file)?;
-    let later =
-        (!is_own_store).then(|| newest(spec, home)).flatten().filter(|later| later.revision >= restored.revision);
+    let later = match takeover::newer_backup(home, file) {
+        Some(newer) => Some(read(&newer, &newer.root().join(takeover::OBJECTS_FILE))?),
+        None if is_own_store => None,
+        None => newest(spec, home).filter(|later| later.revision >= restored.revision),
+    };
+    let later = later.filter(|later| later.cluster() == restored.cluster());
+    if let Some(later) = &later {
+        spec.pending_revocations.extend(grants::plan(&restored.objects, &later.objects));
+    }
     let mut known: BTreeSet<String> = later.iter().flat_map(|later| later.keys.revoked()).cloned().collect_by_insert();
     for name in [REVOKED_FILE, REVOKED_KEYS_FILE].into_iter().filter(|name| home.pki(name).exists()) {
         known.extend(std::fs::read_to_string(home.pki(name))?.split_whitespace().map(str::to_owned));
@@ -103,26 +77,46 @@ pub fn keep(spec: &mut ClusterSpec, home: &Home, file: &Path, is_own_store: bool
     known.retain(|key| !own.contains(key));
     known.extend(spec.revoked.drain(..));
     drop(progress);
-    eprint!("{}", report(&restored, later.as_ref(), &known, Timestamp::now()));
+    eprint!("{}", report(&restored, later.as_ref(), &spec.pending_revocations, &known, Timestamp::now()));
     let registries = later.iter().chain([&restored]).map(|access| &access.keys);
     known.extend(registries.flat_map(refused_from_start).filter(|key| !own.contains(key)).cloned());
+    spec.inherited_admin_keys.retain(|key| !known.contains(key));
     spec.revoked = known.into_iter().collect();
     Ok(())
 }
 
-/// The revoked keys, and the NATS keys of the old control planes. The restored cluster revokes the latter only once it
-/// runs, and until then an old API server could connect and respond to requests.
-fn refused_from_start(registry: &Registry) -> impl Iterator<Item = &String> {
-    let of_members = registry.0.iter().filter(|(_, grant)| matches!(grant.owner, Owner::Member(_)));
-    of_members.map(|(key, _)| key).filter(|key| !key.starts_with(KEY_ID_PREFIX)).chain(registry.revoked())
+/// Executes the pending revocations, and returns those that failed. One failure must not keep the cluster closed: it can
+/// come from an admission webhook, whose pod needs the gateway.
+pub async fn repeat(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<String>> {
+    let _progress = step("Repeating the revocations");
+    let pending = spec.pending_revocations.clone();
+    Admin::run(home, move |admin| {
+        let failure = |revocation: &Revocation| Some(format!("{revocation}: {:#}", revocation.execute(admin).err()?));
+        Ok(pending.iter().filter_map(failure).collect())
+    })
+    .await
 }
 
-fn report(restored: &Access, later: Option<&Access>, revoked: &BTreeSet<String>, now: Timestamp) -> String {
+/// The revoked keys, and the keys and admin certificates of the old control planes. The restored cluster revokes the
+/// latter only once it runs, and until then an old API server could connect and respond to requests.
+fn refused_from_start(registry: &Registry) -> impl Iterator<Item = &String> {
+    let of_members = registry.0.iter().filter(|(_, grant)| matches!(grant.owner, Owner::Member(_)));
+    of_members.map(|(key, _)| key).chain(registry.revoked())
+}
+
+fn report(
+    restored: &Access,
+    later: Option<&Access>,
+    repeated: &[Revocation],
+    revoked: &BTreeSet<String>,
+    now: Timestamp,
+) -> String {
     let list = |items: BTreeSet<String>| items.into_iter().map(|item| format!("  {item}\n")).collect::<String>();
-    let mut text = format!("Warning: this undoes the revocations that were made after {}.\n", restored.time);
+    let mut text = String::new();
 
     if restored.keys.0.values().any(|grant| matches!(grant.owner, Owner::Member(_))) {
-        text += "Removed members stay removed: the keys of all other control planes are revoked.\n";
+        text +=
+            "Removed members stay removed: the keys and admin kubeconfigs of all other control planes are revoked.\n";
     }
 
     let valid = || restored.keys.0.iter().filter(|(_, grant)| !grant.revoked);
@@ -137,17 +131,22 @@ fn report(restored: &Access, later: Option<&Access>, revoked: &BTreeSet<String>,
         text += &list(kept.map(|(_, grant)| format!("a key of {}", name(&grant.owner))).collect());
     }
 
-    if let Some(later) = later {
-        let now: BTreeMap<_, _> = later.objects.iter().map(|object| (object.key(), object)).collect_by_insert();
-        let remedy = |object: &Grantor| object.remedy(now.get(&object.key()).copied());
-        let remedies: BTreeSet<String> = restored.objects.iter().filter_map(remedy).collect_by_insert();
-        text += &match remedies.is_empty() {
-            true => format!("No node, service account, role or binding was removed up to {}.\n", later.time),
-            false => format!("To repeat those up to {}, run:\n{}", later.time, list(remedies)),
-        };
+    if !repeated.is_empty() {
+        text += "These lost their access after the backup, and do not get it back; `kubus undo` reverts each step:\n";
+        text += &list(repeated.iter().map(ToString::to_string).collect());
     }
 
-    text += &format!("This home cannot name those after {}. Repeat each of them:\n", later.unwrap_or(restored).time);
+    if let Some(later) = later {
+        let is_removed = |node: &&Grantor| later.objects.iter().all(|other| other.key() != node.key());
+        let removed = restored.objects.iter().filter(|object| object.resource == "nodes").filter(is_removed);
+        let commands = list(removed.map(|node| format!("kubus delete nodes/{}", node.name)).collect());
+        if !commands.is_empty() {
+            text += &format!("These nodes were removed after the backup. To remove them again, run:\n{commands}");
+        }
+    }
+
+    let known_until = &later.unwrap_or(restored).time;
+    text += &format!("Warning: nothing here knows of the revocations after {known_until}. Repeat each of them:\n");
     text += REPEAT;
     let is_usable = |owner: &Owner| match owner {
         Owner::Member(_) => false,
@@ -162,6 +161,7 @@ fn report(restored: &Access, later: Option<&Access>, revoked: &BTreeSet<String>,
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubus_client::certificate::KEY_ID_PREFIX;
     use serde_json::{Value, json};
 
     fn access(day: u8, objects: &[(&str, &str, &str, &[&str])]) -> Access {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn old_members_are_refused_from_the_start_but_workers_and_admin_certificates_are_not() {
+    fn old_members_and_their_admin_certificates_are_refused_from_the_start_but_workers_are_not() {
         let grant = |owner: Value, revoked: bool| json!({"owner": owner, "uid": null, "revoked": revoked});
         let keys = json!({
             "server": grant(json!({"member": 2}), false),
@@ -186,7 +186,10 @@ mod tests {
             "removed": grant(json!({"node": "gone"}), true),
         });
         let registry: Registry = serde_json::from_value(keys).expect("fits");
-        assert_eq!(refused_from_start(&registry).collect::<Vec<_>>(), ["server", "removed"]);
+        assert_eq!(
+            refused_from_start(&registry).collect::<Vec<_>>(),
+            ["server", &format!("{KEY_ID_PREFIX}admin"), "removed"]
+        );
     }
 
     #[test]
@@ -209,15 +212,18 @@ mod tests {
                 ("rolebindings", "widened", "2", &["a", "b"]),
             ],
         );
-        let text = report(&restored, Some(&later), &["K1".to_owned()].into(), Timestamp::now());
-        let named = "  a key of node gone\nTo repeat those up to 2030-01-02T00:00:00Z, run:
+        let repeated = grants::plan(&restored.objects, &later.objects);
+        let text = report(&restored, Some(&later), &repeated, &["K1".to_owned()].into(), Timestamp::now());
+        let named = "  a key of node gone
+These lost their access after the backup, and do not get it back; `kubus undo` reverts each step:
+  rolebindings/narrowed -n shop keeps its later rules or subjects
+  serviceaccounts/leaked -n shop is created again, which ends its tokens
+These nodes were removed after the backup. To remove them again, run:
   kubus delete nodes/gone
-  kubus delete serviceaccounts/leaked -n shop    # and create it again
-  kubus edit rolebindings/narrowed -n shop    # rules or subjects were changed
-This home cannot name those after 2030-01-02";
+Warning: nothing here knows of the revocations after 2030-01-02";
         assert!(text.contains(named) && text.ends_with("restore:\n  node stays\n"), "{text}");
 
-        let text = report(&restored, None, &BTreeSet::new(), Timestamp::now());
-        assert!(text.contains("cannot name those after 2030-01-01") && text.contains("  node gone\n"), "{text}");
+        let text = report(&restored, None, &[], &BTreeSet::new(), Timestamp::now());
+        assert!(text.contains("revocations after 2030-01-01") && text.contains("  node gone\n"), "{text}");
     }
 }

@@ -4,14 +4,12 @@
 use super::progress::Progress;
 use crate::backup::progress::Purpose;
 use crate::backup::record::Record;
-use crate::backup::revocations;
 use crate::config::spec::ClusterSpec;
 use crate::home::OFFSITE_DIRECTORY;
 use crate::remote::Admin;
 use crate::{Home, Runtime};
-use kubus_proto::credentials::Registry;
+use kubus_api::internal::hold::{HELD, WHOLE_CLUSTER};
 use kubus_proto::internal::POOL_CONDITION;
-use kubus_proto::internal::credentials::REGISTRY;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
@@ -19,13 +17,20 @@ use std::path::Path;
 
 /// The files in a cluster's archive, beside `pki/`.
 pub const OBJECTS_FILE: &str = "objects.backup";
-/// How often the registry is edited if the API server changes it meanwhile.
-const ATTEMPTS: usize = 5;
+/// Beside that file: the archive of the bucket's newest backup, if an older one is restored.
+pub const NEWER_DIRECTORY: &str = "newer";
 
 /// The off-site restore that has unpacked `file`, if one has.
 fn progress_of(home: &Home, file: &Path) -> Option<Progress> {
     Progress::load(home)
         .filter(|progress| progress.purpose.is_some() && file == home.root().join(OFFSITE_DIRECTORY).join(OBJECTS_FILE))
+}
+
+/// The directory of the bucket's newest backup, if `file` is from an older one. It has `pki/`, as a home does.
+pub fn newer_backup(home: &Home, file: &Path) -> Option<Home> {
+    progress_of(home, file)?;
+    let directory = home.root().join(OFFSITE_DIRECTORY).join(NEWER_DIRECTORY);
+    directory.exists().then(|| Home::at(directory))
 }
 
 /// Whether `kubus up` runs for an off-site restore, which must not fail on a bucket that is read-only.
@@ -44,19 +49,13 @@ pub fn forget_other(home: &Home, file: Option<&Path>) -> anyhow::Result<()> {
 }
 
 /// Changes the spec of a cluster that is about to start from `file`.
-pub fn prepare(spec: &mut ClusterSpec, home: &Home, file: &Path) -> anyhow::Result<()> {
-    let Some(progress) = progress_of(home, file) else { return Ok(()) };
+pub fn prepare(spec: &mut ClusterSpec, home: &Home, file: &Path) {
+    let Some(progress) = progress_of(home, file) else { return };
     if progress.purpose == Some(Purpose::Replacement) {
         spec.id = progress.cluster;
     } else if spec.runtime == Runtime::Docker {
         spec.nodes.iter_mut().for_each(|node| node.stopped = true);
     }
-    if !spec.is_on_one_machine() {
-        spec.inherited_admin_keys = revocations::admin_keys(home, file)?;
-        spec.inherited_admin_keys.retain(|key| !spec.revoked.contains(key));
-        eprintln!("The old control planes' kubeconfigs stay valid; `kubus rotate admin` revokes them.");
-    }
-    Ok(())
 }
 
 /// Runs once the restored API serves. Returns whether the host's nodes were held back, and may start now.
@@ -78,7 +77,7 @@ pub async fn settle(spec: &ClusterSpec, home: &Home) -> anyhow::Result<bool> {
             record.restored_from = Some(progress.backup.clone());
             record.drill_of = drill_of.cloned();
         })?;
-        release_admin_keys(&controller, &spec.inherited_admin_keys)?;
+        hold_cluster(&controller, is_drill)?;
         if is_drill {
             isolate(&controller, &spec)?;
         }
@@ -87,23 +86,10 @@ pub async fn settle(spec: &ClusterSpec, home: &Home) -> anyhow::Result<bool> {
     .await
 }
 
-/// Takes the keys of the old control planes' kubeconfigs out of the registry, which revokes them with those members. This
-/// host then registers them as its own.
-fn release_admin_keys(admin: &Admin, keys: &[String]) -> anyhow::Result<()> {
-    let path = format!("/api/v1/namespaces/kube-system/configmaps/{REGISTRY}");
-    for _ in (0..ATTEMPTS).filter(|_| !keys.is_empty()) {
-        let stored = admin.api(Method::Get, &path, &Value::Null)?;
-        let mut registry: Registry = serde_json::from_str(text(&stored["data"]["keys"]))?;
-        registry.0.retain(|key, _| !keys.contains(key));
-        let patch = json!({"metadata": {"resourceVersion": stored["metadata"]["resourceVersion"]},
-            "data": {"keys": json!(registry).to_string()}});
-        let patched = admin.api(Method::Patch, &path, &patch);
-        if crate::refusal::unless(kubus_proto::Reason::Conflict, patched)?.is_some() {
-            return Ok(());
-        }
-    }
-    anyhow::ensure!(keys.is_empty(), "the registry of keys keeps changing; run this again");
-    Ok(())
+/// Begins or ends the hold that keeps a drill's pods from reaching anything outside it.
+pub fn hold_cluster(admin: &Admin, is_held: bool) -> anyhow::Result<()> {
+    let patch = json!({"metadata": {"annotations": {HELD: is_held.then_some("true")}}});
+    admin.api(Method::Patch, &format!("/api/v1/namespaces/{WHOLE_CLUSTER}"), &patch).map(drop)
 }
 
 /// Removes the original's addresses from the objects: nodes would announce the pool's, and route to the hosts'.

@@ -2,7 +2,7 @@
 //! cluster.
 
 use crate::backup::record::Record;
-use crate::backup::takeover;
+use crate::backup::{revocations, takeover};
 use crate::cluster_settings::{command, worker};
 use crate::config::offsite;
 use crate::config::options::Request;
@@ -81,6 +81,16 @@ async fn run_steps(request: &Request, home: &Home, is_locked: bool, started: Ins
         eprintln!("Next, on a control plane:  kubus get nodes");
         return Ok(());
     }
+    let mut unrevoked = Vec::new();
+    if !spec.pending_revocations.is_empty() {
+        wait_for_leader(&spec, home).await?;
+        unrevoked = revocations::repeat(&spec, home).await?;
+        let before = components::all(&spec, home)?;
+        spec = amend(home, is_locked, |spec| spec.pending_revocations.clear()).await?;
+        let wanted = components::all(&spec, home)?;
+        control::stop_outdated(home, &before, &wanted)?;
+        control::start_all(home, &wanted)?;
+    }
     control_plane(request, &spec, home).await?;
     if spec.restore.is_some() {
         credentials::revoke_again(&spec, home).await.context("cannot repeat the revocations of keys")?;
@@ -115,6 +125,11 @@ async fn run_steps(request: &Request, home: &Home, is_locked: bool, started: Ins
     }
     api_address::wait(&spec, home).await;
     manifests::apply_at_start(&spec, home).await;
+    anyhow::ensure!(
+        unrevoked.is_empty(),
+        "the cluster runs, but these revocations failed; repeat them with `kubus delete` or `kubus edit`:\n  {}",
+        unrevoked.join("\n  ")
+    );
     announce(&spec, home, started);
     Ok(())
 }

@@ -183,12 +183,13 @@ fn prepare(plan: Plan, request: &Request, home: &Home) -> anyhow::Result<(Vec<Pr
         pki::remove_server_certificate(home)?;
     }
     if let Some(file) = &request.restore {
-        if is_new && !spec.is_on_one_machine() {
-            // A copied admin certificate is revoked together with the member that it came from.
+        if is_new {
+            // A copied admin certificate may have been revoked after the copy was made.
+            spec.revoked.extend(pki::admin_key_id(home).ok());
             pki::remove_admin_credentials(home)?;
         }
         revocations::keep(&mut spec, home, file, false)?;
-        takeover::prepare(&mut spec, home, file)?;
+        takeover::prepare(&mut spec, home, file);
         recover::begin_epoch(&mut spec, home, file)?;
     }
     let all = components::all(&spec, home)?;

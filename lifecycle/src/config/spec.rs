@@ -126,9 +126,13 @@ pub struct ClusterSpec {
     /// Revoked public nkeys and key ids of certificates.
     #[serde(default)]
     pub revoked: Vec<String>,
-    /// The key ids of the admin certificates of the control planes that this host has replaced. They stay valid.
+    /// The key ids of the admin certificates of the control planes that this host has replaced, which the restore of an
+    /// earlier release left valid.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inherited_admin_keys: Vec<String>,
+    /// What a restore has yet to revoke. Until it has, the host runs no gateway.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending_revocations: Vec<crate::backup::grants::Revocation>,
     /// CIDRs, backend and listener settings.
     #[serde(default)]
     pub network: NetworkSpec,
@@ -214,6 +218,7 @@ impl ClusterSpec {
             epoch: 0,
             revoked: Vec::new(),
             inherited_admin_keys: Vec::new(),
+            pending_revocations: Vec::new(),
             network: NetworkSpec::default(),
             settings: Settings::default(),
             manifests_dir: None,

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 
 /// The standalone gateways.
 pub fn processes(spec: &ClusterSpec, home: &Home) -> impl Iterator<Item = Process> {
-    spec.gateway_names().into_iter().filter(|_| spec.gateway_member().is_none()).map(|(name, port)| Process {
+    let names = if spec.gateway_member().is_none() { open_gateways(spec) } else { Vec::new() };
+    names.into_iter().map(|(name, port)| Process {
         arguments: arguments(spec, home, &name, port),
         program: binary_path("kubus-gateway"),
         name,
@@ -17,10 +18,15 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> impl Iterator<Item = Proces
 
 /// The last arguments of API server `id`, if it runs the gateway.
 pub fn embedded_arguments(spec: &ClusterSpec, home: &Home, id: u64) -> Vec<String> {
-    match spec.gateway_names().first().filter(|_| spec.gateway_member() == Some(id)) {
+    match open_gateways(spec).first().filter(|_| spec.gateway_member() == Some(id)) {
         Some((name, port)) => [vec!["--".to_owned()], arguments(spec, home, name, *port)].concat(),
         None => Vec::new(),
     }
+}
+
+/// None while a restore has brought back revoked access.
+fn open_gateways(spec: &ClusterSpec) -> Vec<(String, u16)> {
+    if spec.pending_revocations.is_empty() { spec.gateway_names() } else { Vec::new() }
 }
 
 fn arguments(spec: &ClusterSpec, home: &Home, name: &str, port: u16) -> Vec<String> {

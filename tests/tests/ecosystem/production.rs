@@ -367,13 +367,14 @@ impl Scenario {
     }
 
     fn restore(&self, checksum: &str) {
+        let signer = self.kubus("get backupledger offsite -o jsonpath={.status.signer}");
         self.testbed.hosts.iter().for_each(|host| host.lose_disk().unwrap());
         let new =
             Testbed::without_cluster(Size { control_planes: 1, has_engines: true, ..Size::default() }, &programs())
                 .unwrap();
         let (host, directory) = (&new.hosts[0], std::env::temp_dir().display().to_string());
         let restore = format!(
-            "restore --bucket {} --bucket-credentials {directory}/s3.env --key {directory}/recovery.key --address {} --replace --all-volumes",
+            "restore --bucket {} --bucket-credentials {directory}/s3.env --key {directory}/recovery.key --address {} --signer {signer} --replace --all-volumes",
             self.bucket(),
             host.address
         );

@@ -41,15 +41,26 @@ fn a_drill_takes_nothing_and_a_replacement_keeps_addresses_kubeconfigs_and_worke
     let mut site = Site::start(&["--api-address=SUBNET.100", "--load-balancer-pool=SUBNET.200/32"]).unwrap();
     let kubeconfig = site.directory.path().join("kubeconfig");
     std::fs::copy(site.control().home().join("kubeconfig"), &kubeconfig).unwrap();
+    let of_user = site.directory.path().join("jane");
+    site.kubus(&format!("create kubeconfig jane --clusterrole=view -A --output-file={}", of_user.display())).unwrap();
+    site.kubus("create clusterrolebinding revoked --clusterrole=view --user=bob").unwrap();
     site.kubus("create service loadbalancer web --tcp=80").unwrap();
     let has_pool_address = |host: &Host| Ok(host.kubus(&["get", "service", "web"])?.contains(".200 "));
     site.wait("the pool's address", || has_pool_address(site.control())).unwrap();
     (0..2).for_each(|application| site.write(application, 1).unwrap());
     site.kubus("backup upload").unwrap();
+    let older = site.kubus("get backupledger offsite -o jsonpath={.status.lastBackup}").unwrap();
+    site.kubus("delete clusterrolebinding revoked").unwrap();
+    site.kubus("backup upload").unwrap();
     site.write(1, 2).unwrap();
 
+    assert_fails(site.run(site.spare(), &site.restore_line(site.spare(), "")), "pass --replace");
     assert_fails(site.run(site.spare(), &site.restore_line(site.spare(), "--replace")), "the original still responds");
-    site.run(site.spare(), &site.restore_line(site.spare(), "--all-volumes")).unwrap();
+    let drill = site.restore_line(site.spare(), &format!("--drill --all-volumes --backup={older}"));
+    site.run(site.spare(), &drill).unwrap();
+    assert_fails(site.run(site.spare(), "get clusterrolebinding revoked"), "not found");
+    let is_held = |host: &Host| host.kubus(&["get", "namespace/kube-system", "-o=yaml"]).unwrap().contains("/held");
+    assert!(is_held(site.spare()));
     let of_original = ["api-address", "load-balancer-pool", "backup-bucket"];
     assert!(!of_original.iter().any(|name| settings(site.spare()).contains(name)), "{}", settings(site.spare()));
     assert!(!has_pool_address(site.spare()).unwrap());
@@ -62,7 +73,8 @@ fn a_drill_takes_nothing_and_a_replacement_keeps_addresses_kubeconfigs_and_worke
     site.kubus("delete namespace app1").unwrap();
     site.wait("the deletion", || Ok(!site.kubus("get pv")?.contains("app1/"))).unwrap();
     site.lose_control_plane().unwrap();
-    site.run(site.control(), &site.restore_line(site.control(), "")).unwrap();
+    site.run(site.control(), &site.restore_line(site.control(), "--replace")).unwrap();
+    assert!(!is_held(site.control()));
     assert!(of_original.iter().all(|name| settings(site.control()).contains(name)), "{}", settings(site.control()));
     assert_fails(site.kubus("backup upload"), "waits in the bucket: app1/data-db-0");
     site.join_worker().unwrap();
@@ -70,9 +82,8 @@ fn a_drill_takes_nothing_and_a_replacement_keeps_addresses_kubeconfigs_and_worke
     site.kubus("backup upload").unwrap();
     site.wait("a healthy status", || site.kubus("status").map(|_| true)).unwrap();
     assert_eq!([0, 1].map(|application| site.read(site.control(), application).unwrap()), [Some(1), Some(2)]);
-    assert!(kubectl(&kubeconfig, &["get", "service", "web"]).unwrap().contains(".200 "));
-    site.kubus("rotate admin").unwrap();
-    site.wait("the revocation", || Ok(kubectl(&kubeconfig, &["get", "nodes"]).is_err())).unwrap();
+    assert!(kubectl(&of_user, &["get", "service", "web"]).unwrap().contains(".200 "));
+    assert!(kubectl(&kubeconfig, &["get", "nodes"]).is_err(), "the lost host's admin kubeconfig works");
 }
 
 #[test]
@@ -100,7 +111,7 @@ fn failures_stay_reported_and_forged_backups_are_not_restored() {
     let (name, archive) = genuine.iter().find(|(name, _)| name.contains("/cluster.")).unwrap();
     let (_, other_archive) = genuine.iter().find(|(name, _)| name.contains("/volumes-")).unwrap();
     site.lose_control_plane().unwrap();
-    let restore = |site: &Site| site.run(site.control(), &site.restore_line(site.control(), "--dry-run"));
+    let restore = |site: &Site| site.run(site.control(), &site.restore_line(site.control(), "--drill --dry-run"));
     site.bucket.contents().objects.insert(format!("2999{}", &name[4..]), other_archive.clone());
     restore(&site).unwrap();
     site.bucket.contents().objects.insert(name.clone(), other_archive.clone());

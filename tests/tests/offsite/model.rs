@@ -283,7 +283,7 @@ impl Sequence {
     fn drill(&self) -> anyhow::Result<()> {
         let spare = self.site.spare();
         let before = self.site.bucket.contents().objects.clone();
-        self.operate(spare, &self.site.restore_line(spare, "--all-volumes"), true)??;
+        self.operate(spare, &self.site.restore_line(spare, "--drill --all-volumes"), true)??;
         for (number, application) in self.model.complete.iter().flatten().enumerate().filter(|(_, one)| !one.is_deleted)
         {
             ensure!(
@@ -300,10 +300,8 @@ impl Sequence {
 
     fn replace_control_plane(&mut self) -> anyhow::Result<()> {
         self.site.lose_control_plane()?;
-        // Until a replacement has uploaded a backup, nothing says where to look for it.
-        let purpose = if self.model.is_restored { "--replace" } else { "" };
         // With several control planes, the new host takes no node's name by itself.
-        let flags = format!("{purpose} -- --node-name={}", self.site.control_node());
+        let flags = format!("--replace -- --node-name={}", self.site.control_node());
         let line = self.site.restore_line(self.site.control(), &flags);
         self.operate(self.site.control(), &line, true)??;
         self.site.join_worker()?;

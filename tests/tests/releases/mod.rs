@@ -67,11 +67,23 @@ impl ReleasedBucket {
     }
 
     fn restore(&self, home: &Path, flags: &str) {
-        let mut command = Command::new(program("kubus"));
-        command.args(["backup", "restore", "--bucket", &self.bucket.url]);
-        command.arg("--bucket-credentials").arg(self.files.path().join("s3.env"));
-        command.arg("--key").arg(self.files.path().join("recovery.key"));
-        output(command.args(flags.split(' ')).env("KUBUS_HOME", home)).unwrap();
+        let run = |trust: Option<String>| {
+            let mut command = Command::new(program("kubus"));
+            command.args(["backup", "restore", "--bucket", &self.bucket.url]).args(trust);
+            command.arg("--bucket-credentials").arg(self.files.path().join("s3.env"));
+            command.arg("--key").arg(self.files.path().join("recovery.key"));
+            output(command.args(flags.split(' ')).env("KUBUS_HOME", home))
+        };
+        if !home.join("cluster.json").exists() {
+            // This machine did not upload these backups, so the command asks for their signer or an unsigned one's name.
+            let refusal = format!("{:#}", run(None).unwrap_err());
+            let after = |text: &str| refusal.split_once(text)?.1.split([',', ' ', '\n']).next();
+            let signer = after("is signed by ").map(|signer| format!("--signer={signer}"));
+            run(Some(signer.unwrap_or_else(|| format!("--backup={}", after("pass --backup ").expect(&refusal)))))
+                .unwrap();
+        } else {
+            run(None).unwrap();
+        }
     }
 }
 
@@ -126,14 +138,13 @@ fn restore_bucket_and_logs(release: &str) {
     let released = ReleasedBucket::start(release, "bucket.tar.xz");
     let prepare = |home: &Path| {
         unpack(release, r#"mkdir -p "$0"; tar -xf logs.tar.xz -C "$0""#, home);
-        released.restore(home, "-- --disable=none --node-arguments=--log-retention=36500d");
+        released.restore(home, "--drill -- --disable=none --node-arguments=--log-retention=36500d");
     };
     let cluster = Cluster::up_prepared(prepare, &[]);
     wait_for_orders(&cluster, "db", 42);
     assert_eq!(cluster.run("kubus logs --search ^order.(1|60000)$ --since 36500d").lines().count(), 2);
 
-    // On loopback nothing shows that the original is gone.
-    assert!(cluster.fails("kubus status").contains("as a drill, and uploads no backups"));
+    cluster.fails("kubus backup upload");
     released.restore(cluster.home(), "--replace");
     wait_for_orders(&cluster, "db", 42);
     cluster.run("kubus backup upload");

@@ -7,6 +7,7 @@ pub mod copies;
 mod health;
 pub mod index;
 mod key;
+mod known_signers;
 mod manifest;
 pub mod restic;
 pub mod restore;

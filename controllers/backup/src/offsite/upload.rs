@@ -108,6 +108,8 @@ impl<'a> Uploader<'a> {
         let progress = self.attempt.begin("Uploading the objects and keys")?;
         self.upload_cluster(&backup, &survey, &mut manifest, &key)?;
         let signer = fingerprint(key.public_key());
+        let recipient = self.offsite.recipient()?.to_string();
+        super::known_signers::remember(&self.offsite.url, &recipient, &self.spec.id, &signer);
         self.attempt.done(progress, format!("Uploaded {} to {}, signed by {signer}", backup.name(), self.offsite.url));
 
         // A volume whose earlier snapshot is used again keeps the name of the backup that shows its data's age.

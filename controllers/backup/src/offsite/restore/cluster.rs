@@ -1,22 +1,22 @@
 //! Starts a cluster from a backup, and returns the volumes to their nodes.
 
 use super::choice::{self, Candidate};
-use super::original::{self, Evidence, Fields, NewHost, Original};
+use super::original::{self, Fields, NewHost, Original};
 use super::source::Source;
 use super::transfer::{self, Transfer};
-use super::{RestoreArgs, legacy, reservation, survivors};
-use crate::offsite::copies;
+use super::{RestoreArgs, legacy, reservation, survivors, unpack};
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::offsite::upload::{CONFIG_FILE, HOSTS_FILE, Hosts};
-use anyhow::{Context, ensure};
+use crate::offsite::{copies, known_signers};
+use anyhow::{bail, ensure};
 use jiff::Timestamp;
 use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
 use kubus_host::internal::arp::Interface;
 use kubus_lifecycle::Home;
 use kubus_lifecycle::internal::archive::Written;
 use kubus_lifecycle::internal::{
-    Admin, ClusterSpec, Host, OBJECTS_FILE, OFFSITE_DIRECTORY, Progress, Purpose, Record, Request, acme, bucket,
-    connection, down, home, hosts, hub, oidc, ports, process, step, summary,
+    Admin, ClusterSpec, Host, NEWER_DIRECTORY, OBJECTS_FILE, OFFSITE_DIRECTORY, Progress, Purpose, Record, Request,
+    acme, bucket, connection, down, hold_cluster, home, hosts, hub, oidc, ports, process, step, summary,
 };
 use serde_json::json;
 use std::net::{IpAddr, SocketAddr};
@@ -36,16 +36,20 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
         "{} has a cluster; restore its claims with --claim or --volumes-of, or restore a whole cluster into an empty home",
         home.root().display()
     );
+    // The original's silence does not show that it is gone.
+    ensure!(
+        args.drill || args.replace || existing.is_some(),
+        "pass --replace if the original cluster is gone, or --drill for a copy that reaches nothing outside itself"
+    );
     let source = Source::open(&args, home)?;
-    let (chosen, is_default) = choose(&args, &source.candidates, &progress)?;
-    let is_newest = is_default && !source.has_successor(&chosen.backup);
+    let chosen = choose(&args, &source, &progress)?;
     ensure!(
         !args.drill || existing.is_none() || progress.is_drill(),
         "--drill: this cluster has replaced the original; restore a drill into an empty home"
     );
     let gets_bucket = progress.lacks_bucket && args.bucket.bucket_credentials.is_some();
     if !progress.is_started || (progress.is_drill() && args.replace) || gets_bucket {
-        start(&args, &source, &chosen, is_newest, &mut progress, home)?;
+        start(&args, &source, &chosen, &mut progress, home)?;
     } else if !args.dry_run && connection::connect(home).await.is_err() {
         // The host was restarted half-way.
         run_up(&mut up_command(home))?;
@@ -59,6 +63,9 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
     }
     Admin::run(home, move |admin| {
         let spec = ClusterSpec::existing(&admin.home)?;
+        if progress.purpose == Some(Purpose::Replacement) {
+            hold_cluster(&admin.as_controller()?, false)?;
+        }
         if progress.purpose == Some(Purpose::Replacement)
             && let Err(error) = source.announce(&spec.id, spec.epoch)
         {
@@ -70,8 +77,9 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
     .await
 }
 
-/// Prints and returns the backup to restore, and whether it is the default choice.
-fn choose(args: &RestoreArgs, all: &[Candidate], progress: &Progress) -> anyhow::Result<(Candidate, bool)> {
+/// Prints and returns the backup to restore.
+fn choose(args: &RestoreArgs, source: &Source, progress: &Progress) -> anyhow::Result<Candidate> {
+    let all = &source.candidates;
     let signer = args.signer.as_deref();
     let chosen = match args.backup.as_ref().or(Some(&progress.backup).filter(|name| !name.is_empty())) {
         Some(name) => choice::named(all, name)?,
@@ -80,6 +88,10 @@ fn choose(args: &RestoreArgs, all: &[Candidate], progress: &Progress) -> anyhow:
     chosen.check(signer)?;
     let cluster = &chosen.backup.cluster;
     ensure!(args.cluster.iter().all(|wanted| wanted == cluster), "--cluster: this backup is of the cluster {cluster}");
+    let known = source.known_signer(&args.bucket);
+    let is_named = args.backup.is_some() || (!progress.backup.is_empty() && progress.signer.is_none());
+    let trusted = [signer, progress.signer.as_deref(), known.as_deref()];
+    known_signers::check(&chosen.backup.name(), chosen.signer(), &trusted, is_named)?;
     eprintln!("Backup:  {}", chosen.describe(Timestamp::now()));
     if let Some(newer) =
         all.iter().rfind(|other| other.backup.cluster == *cluster && other.backup.time > chosen.backup.time)
@@ -89,20 +101,11 @@ fn choose(args: &RestoreArgs, all: &[Candidate], progress: &Progress) -> anyhow:
             eprintln!("         To give a claim its data afterwards: --claim NAMESPACE/NAME --overwrite --backup NAME");
         }
     }
-    let default = choice::newest(all, Some(cluster), signer);
-    Ok((chosen.clone(), default.is_ok_and(|default| default.backup.time == chosen.backup.time)))
+    Ok(chosen.clone())
 }
 
-/// Unpacks the cluster's archive into a private directory.
-fn download(source: &Source, chosen: &Candidate, directory: &Path) -> anyhow::Result<Original> {
-    let name = chosen.backup.name();
-    let progress = step(format!("Downloading {name}"));
-    let mut archive = source.archive(chosen, &chosen.backup.cluster_object(), &progress)?;
-    let unreadable = || format!("cannot read {name}; try again, or choose another with --backup NAME");
-    tar::Archive::new(&mut archive).unpack(directory).with_context(unreadable)?;
-    std::io::copy(&mut archive, &mut std::io::sink()).with_context(unreadable)?;
-    drop(archive);
-    progress.done(format!("Downloaded {name}"));
+/// Reads what a backup's archive in `directory` says about the original.
+fn read_original(directory: &Path) -> anyhow::Result<Original> {
     let hosts =
         std::fs::read(directory.join(HOSTS_FILE)).map_or(Ok(Hosts::default()), |text| serde_json::from_slice(&text));
     Original::parse(&std::fs::read_to_string(directory.join(CONFIG_FILE))?, hosts?)
@@ -150,7 +153,6 @@ fn start(
     args: &RestoreArgs,
     source: &Source,
     chosen: &Candidate,
-    is_newest: bool,
     progress: &mut Progress,
     home: &Home,
 ) -> anyhow::Result<()> {
@@ -166,27 +168,36 @@ fn start(
     };
     let keys = unpacked.path().join("backup/pki");
     std::fs::set_permissions(&unpacked, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
-    let original = download(source, chosen, &unpacked.path().join("backup"))?;
+    unpack::download(source, chosen, &unpacked.path().join("backup"))?;
+    let original = read_original(&unpacked.path().join("backup"))?;
+    let newer = unpacked.path().join(NEWER_DIRECTORY);
+    let has_newer = existing.is_none() && unpack::download_newest(source, chosen, &newer)?;
+    if has_newer {
+        unpack::take_newer_keys(&keys, &newer.join("pki"))?;
+    }
     let address = args.address.or(existing.as_ref().map(|spec| spec.address).filter(|address| !address.is_loopback()));
     ensure!(address.is_some() || !original.has("address"), "the cluster had several hosts; pass --address");
 
-    let (purpose, reason) = match progress.purpose {
-        Some(earlier) if !(progress.is_drill() && args.replace) => (earlier, "as before".to_owned()),
-        _ => {
+    let purpose = match progress.purpose {
+        Some(earlier) if !(progress.is_drill() && args.replace) => earlier,
+        _ if args.replace => {
             let is_own = |endpoint: &SocketAddr| {
                 existing
                     .as_ref()
                     .is_some_and(|spec| spec.address == endpoint.ip() && spec.gateways.contains(&endpoint.port()))
             };
-            let others = original.endpoints().into_iter().filter(|endpoint| !is_own(endpoint) && !args.drill);
-            let responder = responder(others, &keys.join("ca.crt"))?;
-            let requested = args.drill.then_some(Purpose::Drill).or(args.replace.then_some(Purpose::Replacement));
-            let is_in_subnet = is_in_subnet(address, original.ip("address"));
-            original::purpose(requested, Evidence { responder, is_in_subnet, is_newest })?
+            let others = original.endpoints().into_iter().filter(|endpoint| !is_own(endpoint));
+            if let Some(address) = responder(others, &keys.join("ca.crt"))? {
+                bail!(
+                    "--replace: the original still responds at {address}; stop it first, or run `kubus status` there"
+                );
+            }
+            Purpose::Replacement
         }
+        _ => Purpose::Drill,
     };
     let (mut fields, left_out) = original.settings(purpose, &new_host(args, &original, address)?);
-    eprintln!("Purpose: {}: {reason}", if purpose == Purpose::Replacement { "a replacement" } else { "a drill" });
+    eprintln!("Purpose: {}", if purpose == Purpose::Replacement { "a replacement" } else { "a drill" });
     if !left_out.is_empty() {
         eprintln!("These settings of the original are not restored: {}", left_out.join(", "));
     }
@@ -203,6 +214,11 @@ fn start(
                 home::write_private(&home.pki(&name), &std::fs::read(keys.join(&name))?)?;
             }
             std::fs::rename(keys.with_file_name(OBJECTS_FILE), directory.join(OBJECTS_FILE))?;
+            home::remove(&directory.join(NEWER_DIRECTORY))?;
+            if has_newer {
+                std::fs::set_permissions(&newer, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
+                std::fs::rename(&newer, directory.join(NEWER_DIRECTORY))?;
+            }
             up.arg("--restore").arg(directory.join(OBJECTS_FILE));
             for (name, file) in [("oidc-ca-file", oidc::CA_FILE), ("acme-ca-file", acme::CA_FILE)] {
                 fields.extend(original.has(name).then(|| (name.to_owned(), json!(home.pki(file)))));
@@ -219,6 +235,7 @@ fn start(
     let config: String = fields.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
     home::write_private(&directory.join(CONFIG_FILE), config.as_bytes())?;
     progress.backup = chosen.backup.name();
+    progress.signer = chosen.signer().map(str::to_owned);
     progress.cluster.clone_from(&chosen.backup.cluster);
     progress.bucket = args.bucket.bucket.clone().unwrap_or(progress.bucket.clone());
     progress.purpose = Some(purpose);
@@ -229,6 +246,7 @@ fn start(
     run_up(&mut up)?;
     progress.is_started = true;
     progress.save(home)?;
+    home::remove(&directory.join(NEWER_DIRECTORY))?;
     home::remove(&directory.join(OBJECTS_FILE))
 }
 
@@ -359,6 +377,9 @@ fn finish(admin: &Admin, progress: &mut Progress) -> anyhow::Result<()> {
         if admin.wait(hub::is_hub(&admin.bus)) {
             hub::enable(&admin.home)?;
         }
+    }
+    if progress.is_drill() {
+        eprintln!("This drill's pods reach nothing outside it. Those with the host's network or a remote volume wait");
     }
     progress.is_running = false;
     progress.save(&admin.home)?;

@@ -16,6 +16,7 @@ mod rights;
 mod source;
 mod survivors;
 mod transfer;
+mod unpack;
 
 pub use claims::Remainder;
 pub use cluster::run as restore_cluster;
@@ -49,16 +50,16 @@ pub struct RestoreArgs {
     /// The cluster's ID, with which its backups' names end; required if the bucket has several clusters' backups
     #[arg(long, value_name = "ID")]
     pub cluster: Option<String>,
-    /// Accept only backups with this signature, which `kubus status` shows
+    /// Accept only backups with this signature, which `kubus status` shows; required on a host that has uploaded none
     #[arg(long, value_name = "FINGERPRINT")]
     pub signer: Option<String>,
     /// Print what would be restored, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Start a copy, which takes none of the original's addresses, bucket, federation members or export receivers
+    /// Start a copy, whose pods reach nothing outside it, and which takes none of the original's addresses or receivers
     #[arg(long, conflicts_with = "replace")]
     pub drill: bool,
-    /// Take the place of the original, which must be gone
+    /// Take the place of the original, which must be gone; a cluster needs this or --drill
     #[arg(long)]
     pub replace: bool,
     /// IP address at which other hosts reach this one; required if the cluster had several hosts

@@ -1,7 +1,7 @@
 //! What a backup says about the cluster that it is from, and how much of that a restored cluster takes. Pure.
 
 use crate::offsite::upload::{CONFIG_HEADER, Hosts};
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use kubus_lifecycle::internal::{GATEWAY_PORT, Purpose};
 use kubus_proto::internal::collect::CollectByInsert;
 use serde::Deserialize;
@@ -47,36 +47,6 @@ const OF_ADDRESSES: [&str; 5] = ["acme-email", "api-address", "api-name", "gatew
 /// The start of the names of the settings that send logs and usage to a receiver.
 const EXPORT: &str = "export-";
 const NODE_ARGUMENTS: &str = "node-arguments";
-
-/// What is known about the original when a restore starts.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Evidence {
-    /// An address at which it still serves the API.
-    pub responder: Option<SocketAddr>,
-    /// Whether this host is in its subnet, where its silence means that it is down.
-    pub is_in_subnet: bool,
-    /// Whether the backup is the default choice, and no other cluster has replaced the original since.
-    pub is_newest: bool,
-}
-
-/// The purpose and the reason for it. In doubt it is a drill, which can still become a replacement.
-pub fn purpose(requested: Option<Purpose>, evidence: Evidence) -> anyhow::Result<(Purpose, String)> {
-    let Evidence { responder, is_in_subnet, is_newest } = evidence;
-    if let Some(address) = responder.filter(|_| requested != Some(Purpose::Drill)) {
-        ensure!(
-            requested.is_none(),
-            "--replace: the original still responds at {address}; stop it first, or run `kubus status` there"
-        );
-        return Ok((Purpose::Drill, format!("the original responds at {address}")));
-    }
-    let (purpose, reason) = match requested {
-        Some(purpose) => (purpose, "as requested"),
-        None if !is_in_subnet => (Purpose::Undecided, "this host cannot tell whether the original still runs"),
-        None if !is_newest => (Purpose::Undecided, "the bucket has a newer backup, or shows an earlier replacement"),
-        None => (Purpose::Replacement, "the original does not respond in its own subnet"),
-    };
-    Ok((purpose, reason.to_owned()))
-}
 
 /// What the new host can have.
 #[derive(Clone, Debug, Default)]
@@ -254,23 +224,6 @@ node-arguments: "--export-metrics http://m/w --max-pods=9 --export-logs-otlp=htt
             let address = Some([10, 0, 0, last_byte].into());
             let host = NewHost { address, name: Some(name.to_owned()), ..NewHost::default() };
             assert_eq!(original(control_planes).node_name(&host).as_deref(), Some(expected));
-        }
-    }
-
-    #[test]
-    fn a_restore_replaces_only_on_request_or_on_evidence() {
-        let gone = Evidence { responder: None, is_in_subnet: true, is_newest: true };
-        let alive = Evidence { responder: "10.0.0.1:6443".parse().ok(), ..gone };
-        for (requested, evidence, expected) in [
-            (None, gone, Some(Purpose::Replacement)),
-            (None, alive, Some(Purpose::Drill)),
-            (None, Evidence { is_in_subnet: false, ..gone }, Some(Purpose::Undecided)),
-            (None, Evidence { is_newest: false, ..gone }, Some(Purpose::Undecided)),
-            (Some(Purpose::Drill), gone, Some(Purpose::Drill)),
-            (Some(Purpose::Replacement), Evidence::default(), Some(Purpose::Replacement)),
-            (Some(Purpose::Replacement), alive, None),
-        ] {
-            assert_eq!(purpose(requested, evidence).ok().map(|(purpose, _)| purpose), expected, "{evidence:?}");
         }
     }
 }

@@ -3,10 +3,10 @@
 use super::RestoreArgs;
 use super::choice::{self, Candidate, Proof};
 use crate::offsite::catalog::{self, Backup};
-use crate::offsite::key;
 use crate::offsite::manifest::{self, Hashed, Manifest, Snapshot};
 use crate::offsite::restic::Contents;
 use crate::offsite::survey::LocalVolume;
+use crate::offsite::{BucketArgs, key, known_signers};
 use anyhow::Context;
 use jiff::Timestamp;
 use kubus_lifecycle::Home;
@@ -41,12 +41,12 @@ impl Source {
         Ok(Self { bucket, key, candidates, listed })
     }
 
-    /// Whether the cluster has begun a later epoch than that of `backup`, perhaps at addresses that the backup lacks.
-    pub fn has_successor(&self, backup: &Backup) -> bool {
-        self.listed.iter().any(|other| other.cluster == backup.cluster && other.epoch > backup.epoch)
+    /// The signer of what this machine has uploaded to the bucket for this recovery key.
+    pub fn known_signer(&self, bucket: &BucketArgs) -> Option<String> {
+        known_signers::recall(bucket.bucket.as_deref()?, &self.key.to_public().to_string())
     }
 
-    /// Shows later restores that a replacement exists, before its first backup does: with an unfinished one of its epoch.
+    /// Shows a returning original that a replacement exists, before its first backup does: with an unfinished one of its epoch.
     pub fn announce(&self, cluster: &str, epoch: u64) -> anyhow::Result<()> {
         if self.listed.iter().any(|other| other.cluster == cluster && other.epoch == Some(epoch)) {
             return Ok(());

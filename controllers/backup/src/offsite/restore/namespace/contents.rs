@@ -10,8 +10,8 @@ use crate::offsite::manifest::fingerprint;
 use crate::offsite::restic::Policy;
 use crate::offsite::restore::choice::{self, Candidate, Proof};
 use crate::offsite::restore::source::Source;
-use crate::offsite::signing;
 use crate::offsite::survey::LocalVolume;
+use crate::offsite::{known_signers, signing};
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use kubus_api::internal::recreate::is_terminating;
@@ -144,10 +144,19 @@ pub fn is_bound(volume: &LocalVolume, claim: &Value) -> bool {
 }
 
 pub fn choose(admin: &Admin, source: &Source, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Contents> {
+    let own_signer = signing::signer(admin)?;
+    let contents = find(source, target, args, own_signer.as_deref())?;
+    let known = source.known_signer(&args.bucket);
+    let trusted = [args.signer.as_deref(), own_signer.as_deref(), known.as_deref()];
+    known_signers::check(&contents.from.backup.name(), contents.from.signer(), &trusted, args.backup.is_some())?;
+    Ok(contents)
+}
+
+fn find(source: &Source, target: &Target, args: &NamespaceArgs, own_signer: Option<&str>) -> anyhow::Result<Contents> {
     let is_own = !args.bucket.is_given() && args.from_cluster.iter().all(|cluster| *cluster == target.cluster);
-    let signer = if is_own && args.signer.is_none() { signing::signer(admin)? } else { args.signer.clone() };
+    let signer = if is_own && args.signer.is_none() { own_signer } else { args.signer.as_deref() };
     let earlier = target.earlier_backup(args).filter(|_| !args.names_backup());
-    let Some(backup) = args.backup.as_deref().or(earlier) else { return search(source, signer.as_deref(), args) };
+    let Some(backup) = args.backup.as_deref().or(earlier) else { return search(source, signer, args) };
     if earlier.is_some() {
         eprintln!("Continuing the restore from {backup}; --backup or --at chooses another");
     }
@@ -159,7 +168,7 @@ pub fn choose(admin: &Admin, source: &Source, target: &Target, args: &NamespaceA
     );
     // An unsigned backup of release 0.3.0 is used only if it is named.
     let is_exempt = matches!(named.proof, Proof::Unsigned) && args.signer.is_none() && earlier.is_none();
-    named.check(signer.as_deref().filter(|_| !is_exempt))?;
+    named.check(signer.filter(|_| !is_exempt))?;
     let contents = read(source, named, args)?;
     ensure!(contents.has_subject(args), "the backup {backup} does not have {}", subject(args));
     Ok(contents)
