@@ -2,13 +2,14 @@
 
 use super::context::Context;
 use super::state::{spec, uid};
-use super::volumes;
 use crate::api::ApiFailure;
 use crate::network::policy::hold::Hold;
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeSpec, Pod, Volume};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, Pod};
 use kubus_api::internal::hold::{WHOLE_CLUSTER, is_held};
 use kubus_client::stored;
 use kubus_proto::request::Method;
+use kubus_proto::storage::LOCAL_FINALIZER;
+use std::path::Path;
 use std::time::Duration;
 
 /// How long a pod that has lost its sandbox waits for the API, before it goes on with the holds that the node knows.
@@ -24,8 +25,6 @@ pub(super) enum Refusal {
     HostNetwork,
     #[error("a hold cannot be enforced, because the node agent is not root; {UNTIL}")]
     NotPrivileged,
-    #[error("the volume {0} may be the original's, since it is not on this host; {UNTIL}")]
-    SharedVolume(String),
     #[error("the rules of the pod's hold are not loaded yet")]
     NotLoaded,
 }
@@ -58,14 +57,6 @@ pub(super) async fn admit(context: &Context, pod: &Pod, has_run: bool) -> Result
     if !context.network.can_filter() {
         return Err(Refusal::NotPrivileged);
     }
-    // A copy gets claims of its own. A drill has the original's, which the host would mount past the pod's rules.
-    if is_drill {
-        for volume in spec(pod).volumes.iter().flatten() {
-            if is_remote(context, namespace, volume).await? {
-                return Err(Refusal::SharedVolume(volume.name.clone()));
-            }
-        }
-    }
     Ok(hold)
 }
 
@@ -80,10 +71,44 @@ async fn holds(context: &Context, namespace: &str) -> Result<bool, ApiFailure> {
     Ok(is_held(&found.metadata))
 }
 
-async fn is_remote(context: &Context, namespace: &str, volume: &Volume) -> Result<bool, ApiFailure> {
-    let Some(source) = &volume.persistent_volume_claim else { return Ok(volume.nfs.is_some()) };
-    let claim = context.api.claim(namespace, &source.claim_name).await?;
-    let Some(name) = claim.as_ref().and_then(volumes::bound) else { return Ok(false) };
-    let is_on_host = |spec: &PersistentVolumeSpec| spec.local.is_some() || spec.host_path.is_some();
-    Ok(context.api.volume(name).await?.and_then(|bound| bound.spec).is_some_and(|spec| !is_on_host(&spec)))
+/// Whether the cluster is a drill.
+pub(super) async fn is_drill(context: &Context) -> Result<bool, ApiFailure> {
+    Ok(!context.network.is_simulated() && holds(context, WHOLE_CLUSTER).await?)
+}
+
+/// Whether a drill would share this volume with its original, past the pod's rules. `root` has the node's own volumes. On
+/// the original's machine, a restored volume names the original's directory until its own data has arrived.
+pub(super) fn is_shared_with_original(volume: &PersistentVolume, root: &Path) -> bool {
+    let Some(spec) = &volume.spec else { return false };
+    let path = spec.local.as_ref().map(|local| &local.path).or(spec.host_path.as_ref().map(|host| &host.path));
+    let Some(path) = path.map(Path::new) else { return true };
+    let is_provisioned = volume.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == LOCAL_FINALIZER);
+    let parent = path.parent().and_then(|parent| parent.canonicalize().ok());
+    is_provisioned && path.exists() && parent != root.canonicalize().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn drill_shares_remote_volumes_and_the_directories_of_another_home() {
+        let homes = tempfile::tempdir().expect("a directory");
+        let local = |home: &str| {
+            let path = homes.path().join(home).join("data");
+            std::fs::create_dir_all(&path).expect("a directory");
+            json!({"local": {"path": path}})
+        };
+        for (spec, expected) in [
+            (local("drill"), false),
+            (local("original"), true),
+            (json!({"local": {"path": homes.path().join("absent/data")}}), false),
+            (json!({"nfs": {"server": "nas", "path": "/"}}), true),
+        ] {
+            let volume = json!({"metadata": {"finalizers": [LOCAL_FINALIZER]}, "spec": spec});
+            let volume = serde_json::from_value(volume).expect("a volume");
+            assert_eq!(is_shared_with_original(&volume, &homes.path().join("drill")), expected, "{spec}");
+        }
+    }
 }

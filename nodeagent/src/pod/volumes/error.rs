@@ -72,6 +72,10 @@ pub enum Cause {
     Lost(String),
     #[error("the deletion of the volume was undone, and the node is moving its directory back")]
     Undeleting,
+    #[error("this cluster is a drill, and the volume's data may be the original's")]
+    OfOriginal,
+    #[error("cannot tell whether this cluster is a drill: {0}")]
+    DrillUnknown(ApiFailure),
     #[error("volume uses the ReadWriteOncePod access mode and is already in use by another pod")]
     Exclusive,
     #[error("the volume is being moved to node {0}")]

@@ -7,8 +7,10 @@ use crate::api::ApiFailure;
 use crate::csi;
 use crate::managers::HostManagers;
 use crate::mounts::{self, Kind};
+use crate::node::local_volumes;
 use crate::pod::context::{AgentContext, Context};
 use crate::pod::env::Sources;
+use crate::pod::hold;
 use crate::pod::message::Record;
 use crate::pod::perform::{self, pod_directory};
 use crate::pod::state::{containers, spec, uid};
@@ -214,6 +216,13 @@ impl Setup<'_> {
         let found = unsupported::in_volume(&serde_json::json!(self.persistent()));
         if let Some(refused) = found.iter().find(|found| found.field.effect == Effect::Refused) {
             return Err(Cause::UnsupportedField(refused.to_string()));
+        }
+        let root = local_volumes::directory(&self.context.node.data_dir);
+        let is_shared = self.persistent_volume().is_some_and(|volume| hold::is_shared_with_original(volume, &root));
+        if (is_shared || self.volume.nfs.is_some())
+            && hold::is_drill(self.context).await.map_err(Cause::DrillUnknown)?
+        {
+            return Err(Cause::OfOriginal);
         }
         if let Some(image) = &self.volume.image {
             return self.unpack(image, &link).await;
