@@ -26,6 +26,7 @@ mod preflight;
 pub mod protobuf;
 pub mod representation;
 pub mod response;
+mod revocation;
 pub mod route;
 pub mod tls;
 mod unsent;

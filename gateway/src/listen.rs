@@ -2,9 +2,13 @@
 
 use crate::credentials::Peer;
 use crate::frame_batches::FrameBatches;
+use crate::revocation::{self, LongRequest, Revocable};
 use crate::tls::Tls;
+use crate::tls::clients::ClientCertificate;
 use crate::{Gateway, leader_path, response};
 use futures::FutureExt;
+use http::Request;
+use hyper::body::Incoming;
 use kubus_client::internal::panics;
 use kubus_client::internal::task::SpawnBoxed;
 use kubus_http::{
@@ -15,6 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 #[doc(hidden)]
@@ -68,25 +73,36 @@ async fn connection(stream: TcpStream, address: SocketAddr, tls: &Tls, gateway: 
     let switch = TimeoutSwitch::default();
     let (metrics, activity) = (gateway.metrics(), Arc::new(Activity::new()));
     let stream = WriteTimeout::new(stream, Duration::from_millis(WRITE_TIMEOUT_MS), switch.clone());
+    let revoked = CancellationToken::new();
+    let stream = Revocable::new(stream, revoked.clone());
     let stream = match tls_handshake(stream, address, tls.server.clone(), &activity, limit).await {
         Ok(stream) => stream,
         Err(result) => return metrics.record_handshake(result),
     };
     metrics.record_handshake("ok");
     let guard = metrics.track_connection();
-    let shown = tls.clients.verify(stream.get_ref().1.peer_certificates());
+    let chain = stream.get_ref().1.peer_certificates();
+    let shown = tls.clients.verify(chain);
+    if let (ClientCertificate::Subject { .. }, Some([own, ..])) = (&shown, chain) {
+        revocation::follow_certificate(tls.clients.clone(), own.clone().into_owned(), revoked.clone());
+    }
     let peer = Arc::new(Peer { address, shown, paced: switch });
     let stop = Arc::new(gateway.stopping().child_token());
     let close = stop.clone();
-    let handle = move |request| {
+    let handle = move |request: Request<Incoming>| {
         let (gateway, peer) = (gateway.clone(), peer.clone());
         let close = close.clone();
+        let revoked = revoked.clone();
         let response = panics::contain(async move {
+            let long = LongRequest::from_request(&gateway, &peer, &request);
             let response = gateway.handle_unboxed(&peer, request).await;
             if leader_path::closes_connection(&gateway, response.status()) {
                 close.cancel();
             }
-            response
+            match long {
+                Some(long) => long.follow(response, revoked),
+                None => response,
+            }
         });
         let error = || ApiError::new(Reason::InternalError, "Internal error occurred: the request handler panicked");
         response.map(move |response| response.unwrap_or_else(|| response::from_error(&error())))

@@ -3,7 +3,7 @@
 use super::{Sessions, browser, owns, session};
 use crate::credentials::{self, Peer};
 use crate::tls::clients::ClientCertificate;
-use http::Request;
+use http::{HeaderMap, Request};
 use kubus_proto::proxy::ProxyPath;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, Reason};
@@ -11,6 +11,11 @@ use kubus_proto::{ApiError, Reason};
 /// When the client certificate of a request expires, in Unix time. A session does not outlive it.
 #[derive(Clone, Copy)]
 pub(super) struct CertificateExpiry(pub i64);
+
+/// Whether a request presents a dashboard session.
+pub(crate) fn has_session(headers: &HeaderMap) -> bool {
+    session::presented(headers).is_some()
+}
 
 /// Returns the credentials of a request: those sealed in its dashboard session, or else its own. Refuses what a foreign
 /// page makes a browser send, and removes the session cookie so that it reaches no pod.

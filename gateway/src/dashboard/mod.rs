@@ -12,7 +12,7 @@ mod seal;
 mod session;
 mod user;
 
-pub(crate) use authenticate::authenticate;
+pub(crate) use authenticate::{authenticate, has_session};
 pub(crate) use browser::Isolation;
 pub use session::{Sessions, TICKET_LIFETIME_S};
 

@@ -39,7 +39,7 @@ pub enum ClientCertificate {
 pub struct ClientVerifier {
     ca: ClientCa,
     pub(crate) request: CertificateRequest,
-    /// The revocation list, read on each handshake.
+    /// The revocation list, read for each check.
     revoked: PathBuf,
 }
 
@@ -61,17 +61,21 @@ impl ClientVerifier {
         if let Err(error) = self.ca.check(own, above, UnixTime::now()) {
             return ClientCertificate::Refused(error.to_string());
         }
-        match X509Certificate::from_der(own) {
-            Ok((_, certificate)) => match std::fs::read_to_string(&self.revoked) {
-                Ok(revoked) if revoked.contains(&key_id(&certificate)) => {
-                    ClientCertificate::Refused("it is revoked".to_owned())
-                }
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    ClientCertificate::Refused(format!("cannot read {REVOKED_FILE}: {error}"))
-                }
-                _ => subject(&certificate),
-            },
-            Err(error) => ClientCertificate::Refused(error.to_string()),
+        self.check_again(own).map_or_else(ClientCertificate::Refused, |certificate| subject(&certificate))
+    }
+
+    /// Checks what can change after a chain was verified: its first certificate's expiry and revocation.
+    pub(crate) fn check_again<'a>(&self, own: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
+        let (_, certificate) = X509Certificate::from_der(own).map_err(|error| error.to_string())?;
+        if certificate.validity().not_after.timestamp() < jiff::Timestamp::now().as_second() {
+            return Err("it has expired".to_owned());
+        }
+        match std::fs::read_to_string(&self.revoked) {
+            Ok(revoked) if revoked.contains(&key_id(&certificate)) => Err("it is revoked".to_owned()),
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(format!("cannot read {REVOKED_FILE}: {error}"))
+            }
+            _ => Ok(certificate),
         }
     }
 }
