@@ -48,6 +48,10 @@ pub mod file_lock {
     pub use crate::file_lock::*;
 }
 
+pub mod stored_keys {
+    pub use crate::security::stored_keys::{BACKUP_KEY, NEXT_BACKUP_KEY, SYSTEM_SECRETS, new_backup_key};
+}
+
 pub mod pipe {
     pub use crate::pipe::*;
 }

@@ -125,7 +125,7 @@ pub mod files {
     use tokio::sync::watch;
 
     pub async fn keep(context: Arc<Context>, made: watch::Receiver<Option<Arc<Pod>>>) {
-        crate::pod::files::refresh(&context, made).await;
+        crate::pod::files::refresh(&context, made, false).await;
     }
 }
 

@@ -251,6 +251,28 @@ async fn an_image_that_does_not_exist_is_backed_off() {
 }
 
 #[tokio::test]
+async fn restarted_agent_replaces_the_tokens_of_running_pods() {
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = sim(1);
+    let first_agent = agent(&cluster, "n", &runtime, dir.path()).await;
+    let mut spec = spec("", "Always");
+    spec["volumes"] = json!([{"name": "api", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}}]);
+    let uid = cluster.create_pod("n", "web", spec);
+    cluster.running("web").await;
+    let token = || std::fs::read_to_string(dir.path().join("n/pods").join(&uid).join("volumes/api/token")).unwrap();
+    let first = token();
+    drop(first_agent);
+    let _agent = agent(&cluster, "n", &runtime, dir.path()).await;
+    let replaced = async {
+        while token() == first {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(crate::support::PATIENCE, replaced).await.expect("another token");
+}
+
+#[tokio::test]
 async fn a_pods_token_is_renewed_in_its_volume() {
     let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
     let _agent = agent(&cluster, "n", &sim(1), dir.path()).await;

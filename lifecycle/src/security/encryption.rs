@@ -3,9 +3,10 @@
 
 use crate::Home;
 use crate::home::write_private;
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kubus_proto::internal::json::items;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -42,12 +43,30 @@ pub enum Step {
 
 /// Applies a step to the file.
 pub fn apply(step: Step, home: &Home) -> anyhow::Result<()> {
-    let path = file(home);
-    let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let mut configuration: Value =
-        kubus_manifest::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
+    let mut configuration = read(home)?;
     change(step, &mut configuration, key);
     write(home, &configuration)
+}
+
+/// Fails unless the file of `new` has every key that the store and the backups of `old` may need.
+pub fn check_successor(old: &Home, new: &Home) -> anyhow::Result<()> {
+    let kept = secrets(&read(new)?);
+    ensure!(
+        secrets(&read(old)?).iter().all(|secret| kept.contains(secret)),
+        "its encryption.yaml lacks a key of this host's; use the pki directory of a control plane of this cluster"
+    );
+    Ok(())
+}
+
+fn secrets(configuration: &Value) -> Vec<Value> {
+    let providers = items(&configuration["resources"]).flat_map(|rule| items(&rule["providers"]));
+    providers.flat_map(|provider| items(&provider["aesgcm"]["keys"])).map(|key| key["secret"].clone()).collect()
+}
+
+fn read(home: &Home) -> anyhow::Result<Value> {
+    let path = file(home);
+    let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    kubus_manifest::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))
 }
 
 /// Applies a step to every key list in the configuration. `make` creates the key with a given number.
@@ -107,5 +126,11 @@ mod tests {
         apply(Step::Add, &home).expect("adds");
         let text = std::fs::read_to_string(file(&home)).expect("reads");
         assert!(text.contains("key1") && text.contains("key2"), "{text}");
+
+        let earlier = Home::at(directory.path().join("earlier"));
+        earlier.create().expect("folders");
+        std::fs::write(file(&earlier), first).expect("writes");
+        check_successor(&earlier, &home).expect("it has the first key");
+        check_successor(&home, &earlier).expect_err("it lacks the second key");
     }
 }

@@ -4,3 +4,4 @@ pub mod credentials;
 pub mod encryption;
 pub mod identity;
 pub mod pki;
+pub mod stored_keys;

@@ -36,7 +36,7 @@ pub fn differ(old: &Pod, new: &Pod) -> bool {
 type Followed = (Key, watch::Receiver<Known>);
 
 /// Updates a pod's files until dropped. `made` receives the pod once its volumes exist, and again when it changes.
-pub(crate) async fn refresh(context: &Context, mut made: watch::Receiver<Option<Arc<Pod>>>) {
+pub(crate) async fn refresh(context: &Context, mut made: watch::Receiver<Option<Arc<Pod>>>, is_inherited: bool) {
     let Ok(Some(pod)) = made.wait_for(Option::is_some).await.map(|pod| pod.clone()) else { return pending().await };
     if !spec(&pod).volumes.iter().flatten().any(has_files) {
         drop(pod);
@@ -54,7 +54,7 @@ pub(crate) async fn refresh(context: &Context, mut made: watch::Receiver<Option<
         // Boxed, so that a pod at rest holds neither this state nor an old version of its object.
         let update = async {
             let Some(pod) = made.borrow().clone() else { return LOOK };
-            let next = tokens::renew(context, &pod, &mut known).await;
+            let next = tokens::renew(context, &pod, &mut known, is_inherited).await;
             if let Some(sources) = sources(&mut followed, &known) {
                 write(context, &pod, sources).await;
             }

@@ -197,13 +197,14 @@ impl Task {
             Reception::Refused(verdict) => self.step(Event::Condemned { verdict, grace_s: 0 }),
             Reception::Orphan => self.step(Event::Vanished { grace_s: None }),
         };
+        let is_inherited = !observed.is_empty();
         over |= self.adopt(observed).boxed().await;
         let mut files = match self.silent {
             true => future::pending().boxed(),
             false => {
                 let context = self.context.clone();
                 let made = self.made.subscribe();
-                async move { files::refresh(&context, made).await }.boxed()
+                async move { files::refresh(&context, made, is_inherited).await }.boxed()
             }
         };
         while !over {

@@ -86,12 +86,18 @@ fn renewal(token: &str) -> Timestamp {
     Timestamp::from_second(start.saturating_add(used)).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-/// Ensures that `known` has a valid token for each projection, and returns the time until the next renewal. A token
-/// that a previous agent wrote is reused.
-pub async fn renew(context: &Context, pod: &Pod, known: &mut BTreeMap<TokenNeed, String>) -> Duration {
+/// Ensures that `known` has a valid token for each projection, and returns the time until the next renewal. The files
+/// of a pod that `is_inherited` from a previous agent get new tokens, since the signing key may have been rotated.
+pub async fn renew(
+    context: &Context,
+    pod: &Pod,
+    known: &mut BTreeMap<TokenNeed, String>,
+    is_inherited: bool,
+) -> Duration {
     let mut pause = Duration::MAX;
     for (need, path) in files(pod, &pod_directory(context, pod)) {
-        if !known.contains_key(&need)
+        if !is_inherited
+            && !known.contains_key(&need)
             && let Ok(token) = tokio::fs::read_to_string(path).await
         {
             known.insert(need.clone(), token);

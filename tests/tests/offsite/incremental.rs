@@ -155,6 +155,18 @@ fn only_changes_are_uploaded_an_earlier_state_is_restored_and_damage_is_found() 
     site.kubus("backup upload").unwrap();
     site.kubus("backup check").unwrap();
     assert_eq!(site.read_backup(&newest_backup(&site), 1).unwrap(), [3]);
+    earlier_backup_is_restored_after_a_key_rotation(&site);
+}
+
+fn earlier_backup_is_restored_after_a_key_rotation(site: &Site) {
+    let earlier = newest_backup(site);
+    let password = |backup: &str| site.stored_in(backup, 1).unwrap().pop().unwrap()["password"].clone();
+    site.kubus("rotate ca").unwrap();
+    site.join_worker().unwrap();
+    site.write(1, 4).unwrap();
+    site.kubus("backup upload").unwrap();
+    assert_ne!(password(&newest_backup(site)), password(&earlier));
+    site.kubus(&format!("volume restore {CLAIM} -n app1 --into=rotated --backup={earlier}")).unwrap();
 }
 
 #[test]

@@ -59,7 +59,7 @@ impl<'a> Uploader<'a> {
     ///
     /// The retry of a `partial` backup returns `None` if it would be no better, since it would displace an older one.
     pub fn upload(&self, earlier: &[Backup], partial: Option<&Backup>) -> anyhow::Result<Option<String>> {
-        let key = signing::signing_key(self.controller)?;
+        let key = signing::key_for_upload(self.controller, &self.bucket, earlier)?;
         let mut backup = self.new_backup(earlier);
         let progress = self.attempt.begin("Reading the cluster's objects")?;
         let directory = self.admin.home.root().join(kubus_lifecycle::internal::OFFSITE_DIRECTORY);

@@ -137,7 +137,8 @@ fn copy(run: &Run<'_>, spec: &RestoreSpec, survey: &Survey, volume: &LocalVolume
     let bucket = bucket(run)?;
     let key = signing::stored_key(admin)?.context("the cluster's signing key was deleted")?;
     let snapshot = source::own_snapshot(&bucket, backup, &key, volume)?;
-    let stored = Stored { claim: volume.claim(), password: restic::password(&key, &snapshot.repository), snapshot };
+    let password = signing::password(admin, &key, &snapshot.repository)?;
+    let stored = Stored { claim: volume.claim(), password, snapshot };
     let host = survey.host_of(node).with_context(|| format!("no host with the node {node} responds"))?;
 
     let is_whole = Cell::new(false);
