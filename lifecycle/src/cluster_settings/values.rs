@@ -2,6 +2,7 @@
 
 use crate::Home;
 use crate::config::field::{Field, Scope};
+use crate::config::network::PodBackend;
 use crate::config::spec::ClusterSpec;
 use crate::config::{FIELDS, HostConfig, effective, oidc};
 use base64::Engine;
@@ -47,7 +48,9 @@ pub fn switch_of(name: &str) -> Option<&'static str> {
 
 /// The values that `spec` has, with the defaults. A CA file that cannot be read is left out.
 pub fn saved(spec: &ClusterSpec, home: &Home) -> Values {
-    let config = effective::config(spec, home).or(&HostConfig::defaults());
+    let mut config = effective::config(spec, home).or(&HostConfig::defaults());
+    // A cluster on loopback has none, and the objects need one.
+    config.network_backend.get_or_insert(PodBackend::Vxlan);
     let is_used = |name: &str| spec.is_control_plane() || OF_WORKERS.contains(&name) || OF_INGRESS.contains(&name);
     let mut values = Values::new();
     for field in shared().filter(|field| is_used(&field.name)) {

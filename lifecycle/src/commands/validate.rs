@@ -15,6 +15,7 @@ use anyhow::{Context, anyhow};
 
 /// Fails if the host would not work as `planned`, which is `before` with `config` applied.
 pub fn run(before: &ClusterSpec, planned: &ClusterSpec, config: &HostConfig, home: &Home) -> anyhow::Result<()> {
+    planned.check_encryption(ClusterSpec::load(home)?.map(|saved| saved.address))?;
     warnings(planned, config).iter().for_each(|warning| eprintln!("Warning: {warning}"));
     exposure::warnings(before, planned, config).iter().for_each(|warning| eprintln!("Warning: {warning}"));
     if before.is_control_plane() && before.control_planes.len() == 1 && before.public_address != planned.public_address

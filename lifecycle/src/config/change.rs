@@ -34,6 +34,7 @@ impl ClusterSpec {
             }
             self.runtime = runtime;
         }
+        self.change_backend(config, exists);
         if let Some(grace) = config.node_grace_ms {
             self.node_grace_ms = grace.0;
         }

@@ -59,7 +59,7 @@ host_config! {
     service_cidr: Ipv4Net = cluster("CIDR").of_first_host().default("10.96.0.0/12"), check check_service_cidr;
     /// How pod traffic crosses between hosts: vxlan (UDP port 4790, on any network), host-gw (routed within a subnet,
     /// encapsulated between subnets) or wireguard (encrypted, UDP port 51875). Workers need it too
-    network_backend: PodBackend = cluster("BACKEND").of_first_host().default("vxlan");
+    network_backend: PodBackend = cluster("BACKEND").of_first_host().derived("wireguard with a public address, else vxlan");
     /// Machines outside the cluster, as CIDRs, that may connect to pod addresses and cluster IPs. Empty allows none.
     /// Workers need it too
     pod_access_from: Vec<IpNet> =

@@ -5,6 +5,7 @@
 
 pub mod acme;
 mod addresses;
+pub mod backend;
 mod change;
 pub mod clusters;
 pub mod container;

@@ -102,6 +102,9 @@ pub struct NetworkSpec {
     pub pod_cidr: Option<Ipv4Net>,
     pub service_cidr: Option<Ipv4Net>,
     pub backend: Option<PodBackend>,
+    /// Whether the owner has named a backend without encryption, which public addresses then use too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allows_plain_traffic: bool,
     /// Pods without a CIDR are on a Docker network of the cluster's own, not on the default bridge.
     pub cluster_network: bool,
     /// `None` for all addresses.
@@ -131,7 +134,6 @@ impl NetworkSpec {
     pub fn change(&mut self, config: &HostConfig, exists: bool, address: IpAddr) -> anyhow::Result<()> {
         if !exists {
             (self.pod_cidr, self.service_cidr) = (config.pod_cidr, config.service_cidr);
-            self.backend = Some(PodBackend::Vxlan);
             self.cluster_network = self.pods(address).is_none();
             self.ingress_address = address.is_loopback().then_some(Ipv4Addr::LOCALHOST.into());
             self.pod_access_from = Some(Vec::new());
@@ -161,7 +163,6 @@ impl NetworkSpec {
             config.network_backend.is_none() || !address.is_loopback(),
             "--network-backend: a cluster without --address has only one host"
         );
-        self.backend = config.network_backend.or(self.backend);
         self.tls_sans.extend(config.tls_san.iter().flatten().map(|name| name.to_ascii_lowercase()));
         Clearable::apply(&config.api_name, &mut self.api_name);
         self.api_name.iter_mut().for_each(|name| name.make_ascii_lowercase());
@@ -209,7 +210,7 @@ impl NetworkSpec {
     pub fn check_capacity(&self, nodes: usize) -> anyhow::Result<()> {
         ensure!(
             nodes < 2 || self.backend != Some(PodBackend::Wireguard),
-            "with WireGuard, a host can have only one node"
+            "with WireGuard, the default on a public address, a host can have only one node; see --network-backend"
         );
         let Some(cidr) = self.pod_cidr else { return Ok(()) };
         let capacity = 1_usize << NODE_PREFIX.saturating_sub(cidr.prefix_len());
@@ -289,7 +290,7 @@ mod tests {
             assert_eq!(arguments.contains(&"--cluster-network".to_owned()), expected, "{flags}");
         }
         let spec = changed("", false, [10, 0, 0, 1]).expect("valid");
-        assert_eq!((spec.backend, spec.ingress_address), (Some(PodBackend::Vxlan), None));
+        assert_eq!(spec.ingress_address, None);
     }
 
     #[test]

@@ -2,9 +2,8 @@
 
 use crate::Runtime;
 use crate::config::HostConfig;
-use crate::config::network::PodBackend;
+use crate::config::backend::is_public;
 use crate::config::spec::ClusterSpec;
-use crate::processes::nat;
 use crate::progress::{print_line, summary};
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
@@ -15,23 +14,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 
 const ENCRYPT: &str = "install wireguard-tools, and run on every host: kubus up --network-backend wireguard";
 
-fn is_public(address: IpAddr) -> bool {
-    let IpAddr::V4(ipv4) = address else { return false };
-    // 198.18.0.0/15 is for benchmarks, and some virtual networks use it.
-    !nat::is_private(address) && !matches!(ipv4.octets(), [127, ..] | [169, 254, ..] | [198, 18 | 19, ..])
-}
-
-fn sends_plain_traffic(spec: &ClusterSpec) -> bool {
-    spec.runtime == Runtime::Docker && !spec.is_on_one_machine() && spec.network.backend != Some(PodBackend::Wireguard)
-}
-
 /// The problem of a cluster whose list of `nodes` has several public addresses, and that does not use WireGuard.
 pub fn unencrypted(spec: &ClusterSpec, nodes: &Value) -> Option<String> {
     let addresses = items(&nodes["items"]).flat_map(|node| items(&node["status"]["addresses"]));
     let internal = addresses.filter(|entry| entry["type"] == "InternalIP").map(|entry| text(&entry["address"]));
     let public: BTreeSet<&str> = internal.filter(|address| address.parse().is_ok_and(is_public)).collect_by_insert();
     let public: Vec<String> = public.into_iter().map(str::to_owned).collect();
-    (sends_plain_traffic(spec) && public.len() > 1).then(|| {
+    (spec.sends_plain_traffic() && public.len() > 1).then(|| {
         format!(
             "pod traffic between the public addresses {} is not encrypted or authenticated; {ENCRYPT}",
             summary(&public)
@@ -73,7 +62,7 @@ fn notes(spec: &ClusterSpec) -> Vec<String> {
 /// The warnings of `kubus up` and `kubus join` about a host that changes from `before` to `planned`.
 pub fn warnings(before: &ClusterSpec, planned: &ClusterSpec, config: &HostConfig) -> Vec<String> {
     let mut warnings = Vec::new();
-    if sends_plain_traffic(planned) && is_public(planned.address) && (planned.joined || config.address.is_some()) {
+    if planned.sends_plain_traffic() && is_public(planned.address) && (planned.joined || config.address.is_some()) {
         warnings
             .push(format!("{} is public, and pod traffic to other hosts is not encrypted; {ENCRYPT}", planned.address));
     }

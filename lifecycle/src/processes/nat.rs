@@ -1,5 +1,6 @@
 //! Hosts whose network translates their address: `--public-address` and `--behind-nat`.
 
+use crate::config::backend::is_private;
 use crate::config::spec::ClusterSpec;
 use crate::processes::{components, control};
 use crate::{Home, home, pipe};
@@ -14,11 +15,6 @@ const ALIAS_LABEL: &str = "lo:kubus";
 /// Whether a host with `address` reaches all of these `servers` through NAT, as far as the addresses tell.
 pub fn is_translated(address: IpAddr, mut servers: impl Iterator<Item = IpAddr>) -> bool {
     is_private(address) && servers.all(|server| !is_private(server))
-}
-
-/// With the range of carriers' NAT, 100.64.0.0/10.
-pub fn is_private(address: IpAddr) -> bool {
-    matches!(address, IpAddr::V4(address) if address.is_private() || matches!(address.octets(), [100, 64..128, ..]))
 }
 
 /// This host's source address on the route to `server`.
@@ -98,7 +94,10 @@ mod tests {
         let wireguard = "address: 10.0.0.4, network-backend: wireguard";
         for (fields, expected) in [
             ("public-address: 192.0.2.1".to_owned(), "needs --address"),
-            ("address: 10.0.0.4, public-address: 192.0.2.1".to_owned(), "--network-backend wireguard"),
+            (
+                "address: 10.0.0.4, public-address: 192.0.2.1, network-backend: vxlan".to_owned(),
+                "--network-backend wireguard",
+            ),
             (format!("{wireguard}, behind-nat: true"), "must reach a control plane"),
             (format!("{wireguard}, public-address: 127.0.0.1"), "cannot reach"),
             (format!("{wireguard}, public-address: 192.0.2.1, api-address: 10.0.0.9"), "use --api-name"),

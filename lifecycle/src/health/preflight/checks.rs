@@ -179,7 +179,7 @@ fn kernel(facts: &Facts) -> [Check; 3] {
         match packages.is_empty() {
             true => Level::Ok.of("tools", "nft and ip are installed"),
             false => level
-                .of("tools", format!("Services and NetworkPolicy need: {packages}"))
+                .of("tools", format!("the pod network needs: {packages}"))
                 .fix(format!("sudo apt install {packages}")),
         },
         match facts.has_bridge_netfilter {
