@@ -71,12 +71,14 @@ pub fn note(request: &Request, before: Option<&ClusterSpec>, home: &Home) -> any
     }
     let mut memory = before.map(|spec| Memory::load(spec, home)).unwrap_or_default();
     let repeated = repeated(request, &memory);
-    for field in values::shared().filter(|field| field.is_set(&request.config)) {
+    for field in values::shared().filter(|field| field.is_set(&request.config) || request.reset.contains(&field.name)) {
         if repeated.iter().all(|other| other.id != field.id) {
             memory.given.insert(values::name_of(field).to_owned());
             memory.given_at = Some(Timestamp::now());
         }
     }
+    // Otherwise a field that returns to the file would count as unchanged.
+    memory.standing.retain(|name, _| !request.removed.contains(name));
     memory.standing.extend(fingerprints(&request.standing));
     memory.save(home)
 }

@@ -93,7 +93,7 @@ pub fn remove_unused_copies(specs: [&ClusterSpec; 2], home: &Home) -> anyhow::Re
     home::names(&directory)?.iter().filter(is_unused).try_for_each(|name| home::remove(&directory.join(name)))
 }
 
-fn write(home: &Home, name: &str, content: &str) -> anyhow::Result<PathBuf> {
+pub fn write(home: &Home, name: &str, content: &str) -> anyhow::Result<PathBuf> {
     let directory = std::path::absolute(home.root().join(DIRECTORY))?;
     let file = directory.join(name);
     if std::fs::read_to_string(&file).ok().as_deref() != Some(content) {

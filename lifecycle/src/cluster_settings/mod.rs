@@ -13,6 +13,7 @@ mod follow;
 pub mod hosts;
 pub mod legacy;
 mod memory;
+pub mod origins;
 mod proposal;
 mod restart;
 #[cfg(test)]

@@ -119,6 +119,9 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
         spec.set_provider_id(old.nodes.first().and_then(|node| node.provider_id.clone()))?;
     }
     // A wrong setting must not be found only after the cluster has added this host.
+    if let Some(old) = &existing {
+        crate::cluster_settings::origins::reset_removed(&mut start, old, home)?;
+    }
     let mut planned = spec.clone();
     planned.control_planes.push(ControlPlane::on_host(0, Ipv4Addr::UNSPECIFIED.into()));
     planned.change(&start.config, ports::chooser())?;

@@ -42,6 +42,7 @@ impl Plan {
             ClusterSpec { context: clusters::context_of(home), ..ClusterSpec::new(id) }
         });
         let mut spec = old.clone();
+        spec.unset(&request.reset);
         let mut ports = clusters::ports(home);
         spec.change(&clusters::with_defaults(&request.config, home)?, |port| ports.choose(port))?;
         let data_kept_by = match is_new {

@@ -3,7 +3,7 @@
 use super::plan::Plan;
 use super::{in_docker, purge, ready};
 use crate::backup::{revocations, takeover};
-use crate::cluster_settings::command;
+use crate::cluster_settings::{command, origins};
 use crate::commands::recover;
 use crate::config::options::{Request, Stage, UpOptions};
 use crate::config::ports::Ports;
@@ -50,6 +50,7 @@ pub async fn run(options: UpOptions, home: Home, extension: Option<Extension>) -
 /// Checks the request against this host and its saved spec, and then starts the host with exactly what was checked.
 pub async fn reconfigure(mut request: Request, home: Home, extension: Option<Extension>) -> anyhow::Result<()> {
     if let Some(saved) = ClusterSpec::load(&home)? {
+        origins::reset_removed(&mut request, &saved, &home)?;
         command::drop_repeated(&mut request, &saved, &home);
         if request.supervise {
             super::validate::keep_limits(&mut request, &saved, &home, |_| true);
@@ -198,6 +199,7 @@ fn prepare(plan: Plan, request: &Request, home: &Home) -> anyhow::Result<(Vec<Pr
     }
     spec.save(home)?;
     command::note(request, (!is_new).then_some(&old), home)?;
+    origins::note(request, &spec, home)?;
     drop(choosing);
     if old.public_address != spec.public_address {
         nat::remove_alias(&old);

@@ -140,16 +140,19 @@ pub fn with_defaults(config: &HostConfig, home: &Home) -> anyhow::Result<HostCon
     let taken: Vec<Ipv4Net> = others(home).iter().map(|spec| spec.network.services()).chain(config.pod_cidr).collect();
     let mut ranges = (112..=243).filter_map(|second| Ipv4Net::new([10, second, 0, 0].into(), 16).ok());
     let free = ranges.find(|range| taken.iter().all(|taken| !network::overlap(*taken, *range)));
-    let [kubelet_dir, pod_logs_dir] =
-        NODE_DIRECTORIES.map(|directory| Some(Clearable(Some(home.root().join(directory)))));
     let defaults = HostConfig {
         service_cidr: Some(config.service_cidr.or(free).context("no range is free; pass --service-cidr")?),
         node_name: (config.nodes != Some(0)).then(|| name.to_owned()),
-        kubelet_dir,
-        pod_logs_dir,
-        ..HostConfig::default()
+        ..node_directories(home)
     };
     Ok(config.clone().or(&defaults))
+}
+
+/// The defaults that put a named cluster's [`NODE_DIRECTORIES`] into its home.
+pub fn node_directories(home: &Home) -> HostConfig {
+    let [kubelet_dir, pod_logs_dir] =
+        NODE_DIRECTORIES.map(|directory| name_of(home).map(|_| Clearable(Some(home.root().join(directory)))));
+    HostConfig { kubelet_dir, pod_logs_dir, ..HostConfig::default() }
 }
 
 /// Removes a named cluster's [`NODE_DIRECTORIES`], unless a volume is still mounted in one.

@@ -3,20 +3,28 @@
 
 use super::field::Field;
 use super::ingress::{self, IngressPorts, ON_WORKERS};
+use super::options::Request;
+use super::reset;
 use super::spec::GATEWAY_PORT;
 use super::{HostConfig, clusters, kubeconfig};
 use crate::{Home, Runtime, home};
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 /// The variable and the value that select the container's role in `deploy/compose/entrypoint.sh`.
 const PART: (&str, &str) = ("KUBUS_PART", "alone");
-/// The settings that apply to the container, and not to the cluster in it.
-const OUTSIDE: [&str; 5] =
-    ["gateway-port", "ingress-http-port", "ingress-https-port", "ingress-address", "merge-kubeconfig"];
+/// The settings that apply to the container, and not to the cluster in it, with their defaults.
+const OUTSIDE: [(&str, &str); 5] = [
+    ("gateway-port", "6443"),
+    ("ingress-http-port", "80"),
+    ("ingress-https-port", "443"),
+    ("ingress-address", "127.0.0.1"),
+    ("merge-kubeconfig", "false"),
+];
 /// The settings that assume that other machines reach the host.
 const UNSUPPORTED: [&str; 7] =
     ["address", "publish", "public-address", "behind-nat", "api-address", "api-name", "dual-stack"];
@@ -49,6 +57,9 @@ pub struct ContainerSpec {
     pub is_privileged: bool,
     /// Whether the cluster has been up, so that its volume must exist.
     pub has_data: bool,
+    /// The configuration file that has set each of the container's own settings.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    origins: BTreeMap<String, PathBuf>,
 }
 
 pub fn file(home: &Home) -> PathBuf {
@@ -71,7 +82,7 @@ pub fn refuse(home: &Home) -> anyhow::Result<()> {
 
 /// Whether the cluster in the container gets the setting with this name.
 pub fn is_passed_on(name: &str) -> bool {
-    !OUTSIDE.contains(&name) && !UNSUPPORTED.contains(&name)
+    OUTSIDE.iter().all(|(outside, _)| *outside != name) && !UNSUPPORTED.contains(&name)
 }
 
 /// The flags for `kubus up` in the container.
@@ -102,6 +113,7 @@ impl ContainerSpec {
             packages: None,
             is_privileged: true,
             has_data: false,
+            origins: BTreeMap::new(),
         }
     }
 
@@ -118,6 +130,27 @@ impl ContainerSpec {
         let path = file(home);
         home::write_private(&path, &serde_json::to_vec_pretty(self)?)
             .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// The settings of `request`, with the defaults of the container's own that its file no longer has.
+    pub fn with_resets(&mut self, request: &Request) -> anyhow::Result<HostConfig> {
+        let mut config = request.config.clone();
+        for (name, default) in OUTSIDE {
+            let Some(field) = Field::find(name) else { continue };
+            let origin = self.origins.get(name).zip(request.file.as_ref());
+            if !field.is_set(&config) && origin.is_some_and(|(origin, file)| reset::is_same_file(origin, file)) {
+                field.set(&mut config, &[default.to_owned()])?;
+            }
+            if field.is_set(&config) {
+                self.origins.remove(name);
+                if let Some(file) = &request.file
+                    && field.value(&config) == field.value(&request.of_file)
+                {
+                    self.origins.insert(name.to_owned(), file.clone());
+                }
+            }
+        }
+        Ok(config)
     }
 
     /// Applies the settings that were given. `free_port` returns its argument or another free port.

@@ -25,6 +25,7 @@ pub mod options;
 pub mod ports;
 #[cfg(test)]
 mod reference;
+pub mod reset;
 pub mod retention;
 pub mod settings;
 pub mod spec;

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-const CONFIG_HELP: &str = "YAML file whose fields are the settings below, without their dashes; a flag on the command line overrides its field";
+const CONFIG_HELP: &str = "YAML file whose fields are the settings below, without their dashes; a flag on the command line overrides its field, and a field that you remove returns to its default";
 
 /// A part of a start, for `host.sh`, which starts the service in between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -46,6 +46,9 @@ impl Selection for OfJoin {
 pub struct UpOptions {
     #[arg(long = "config", value_name = "FILE", help = CONFIG_HELP)]
     pub(crate) config_file: Option<PathBuf>,
+    // For a cluster in a container, whose --config is a copy: the path of the original.
+    #[arg(long, hide = true, requires = "config_file")]
+    pub(crate) config_name: Option<PathBuf>,
     /// Check the other flags, print this host's settings with them as a file for --config, and change nothing
     #[arg(long)]
     pub(crate) print_config: bool,
@@ -117,6 +120,12 @@ pub struct Request {
     pub config: HostConfig,
     /// The file's settings alone. In `kubus backup restore` they are the original cluster's.
     pub of_file: Box<HostConfig>,
+    /// The absolute path of that file.
+    pub file: Option<PathBuf>,
+    /// The names of the settings that the file had set, and no longer has.
+    pub removed: Vec<String>,
+    /// Those of them that return to their defaults.
+    pub reset: Vec<String>,
     /// The settings that every start may repeat: those of the file, the variables, and the flags of a supervisor.
     pub standing: Box<HostConfig>,
     /// The IDs of the other flags.
@@ -172,6 +181,7 @@ impl UpOptions {
         let request = Request::new(*self.flags.config, &file, self.supervise, self.stage)?;
         ensure!(!(request.supervise && self.rotate_encryption_key), "--rotate-encryption-key conflicts with supervise");
         Ok(Request {
+            file: self.config_name.or(self.config_file).map(std::path::absolute).transpose()?,
             restore: self.restore,
             rotate_encryption_key: self.rotate_encryption_key,
             may_delete_data: self.delete_data,
@@ -195,8 +205,13 @@ impl JoinOptions {
     pub(crate) fn resolve(self) -> anyhow::Result<Joining> {
         let file = ConfigFile::read(self.config_file.as_deref(), Reader::Join)?;
         let flags = HostConfig { address: self.address, node_name: self.node_name, ..*self.flags.config };
-        let start = Request::new(flags, &file, self.supervise, self.stage)?;
-        let start = Request { is_preview: self.print_config, may_delete_data: self.delete_data, ..start };
+        let path = self.config_file.as_deref().map(std::path::absolute).transpose()?;
+        let start = Request {
+            is_preview: self.print_config,
+            file: path,
+            may_delete_data: self.delete_data,
+            ..Request::new(flags, &file, self.supervise, self.stage)?
+        };
         let token = self.join_token.or(file.token).with_context(|| {
             let path = self.config_file.unwrap_or_default();
             format!("{} has no field \"token\"; add it, or pass the token on the command line", path.display())

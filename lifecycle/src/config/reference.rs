@@ -9,7 +9,8 @@ const INTRODUCTION: &str = "\
 <!-- Generated from lifecycle/src/config/host_config.rs; see CONTRIBUTING.md. -->
 
 Each setting is a flag of `kubus up` and a field of its [configuration file](../operate/configuration.md). A flag overrides its
-field, which overrides its environment variable. A setting that a later command omits keeps its value.
+field, which overrides its environment variable. A setting that a later command omits keeps its value. One that
+you remove from the file that set it returns to its default.
 ";
 
 fn explanation(scope: Scope) -> &'static str {

@@ -5,7 +5,7 @@ use super::file::{ConfigFile, Reader};
 use super::flags::Flags;
 use super::options::OfUp;
 use super::spec::{ClusterSpec, ControlPlane, NodeSpec};
-use super::{FIELDS, HostConfig, effective, node_arguments};
+use super::{FIELDS, HostConfig, effective, node_arguments, reset};
 use crate::Home;
 use crate::cluster_settings::values;
 use crate::commands::validate;
@@ -202,7 +202,7 @@ fn a_new_cluster_has_the_documented_defaults() {
 }
 
 #[test]
-fn a_later_file_turns_settings_off_and_keeps_those_that_it_omits() {
+fn another_file_turns_settings_off_and_keeps_those_that_it_omits() {
     let mut spec = spec_of(&every_setting()).expect("valid");
     let off =
         "{merge-kubeconfig: false, disable: [], max-pods: '', labels: [], load-balancer-pool: [], store-quota: auto}";
@@ -214,6 +214,29 @@ fn a_later_file_turns_settings_off_and_keeps_those_that_it_omits() {
     assert_eq!(changed, ["load-balancer-pool", "disable", "store-quota", "merge-kubeconfig", "labels", "max-pods"]);
     let error = spec.change(&from_file("dual-stack: false").expect("valid"), |port| port).expect_err("refused");
     assert!(error.to_string().contains("cannot be changed"), "{error}");
+}
+
+#[test]
+fn every_removed_setting_returns_to_its_default() {
+    let fixed = "{address: 10.0.0.1, dual-stack: true, node-name: '007', nodes: 2, gateway-port: 7443,
+        pod-cidr: 10.42.0.0/16, service-cidr: 10.43.0.0/16}";
+    let kept = from_file(fixed).expect("valid");
+    let mut spec = spec_of(&every_setting()).expect("valid");
+    let mut config = HostConfig::default();
+    let mut names = Vec::new();
+    let (later, first): (Vec<_>, Vec<_>) = FIELDS.iter().partition(|field| reset::is_dependent(field));
+    for field in first.into_iter().chain(later) {
+        let result = reset::to_default(field, &mut config, &spec, &home());
+        assert_eq!(result.is_err(), field.is_set(&kept), "{}: {result:?}", field.name);
+        names.push(field.name.clone());
+    }
+    spec.unset(&names);
+    spec.change(&config, |port| port).expect("valid");
+    let [actual, expected] = [spec, spec_of(fixed).expect("valid")]
+        .map(|spec| effective::config(&spec, &home()).or(&HostConfig::defaults()));
+    for field in FIELDS.iter() {
+        assert_eq!(field.value(&actual), field.value(&expected), "{}", field.name);
+    }
 }
 
 #[test]

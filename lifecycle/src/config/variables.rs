@@ -19,7 +19,7 @@ pub struct Variables {
     load_balancer_pool: Option<String>,
     /// Empty for no thresholds.
     #[serde(rename = "KUBUS_EVICTION_HARD", skip_serializing_if = "Option::is_none")]
-    eviction_hard: Option<String>,
+    pub(super) eviction_hard: Option<String>,
     #[serde(rename = "KUBUS_KUBELET_DIR", skip_serializing_if = "Option::is_none")]
     kubelet_dir: Option<PathBuf>,
     #[serde(rename = "KUBUS_POD_LOGS_DIR", skip_serializing_if = "Option::is_none")]

@@ -16,6 +16,8 @@ use crate::progress::{print_line, step};
 use crate::{Home, home};
 use anyhow::{Context, ensure};
 use kubus_host::internal::facts::docker_socket;
+use serde_json::Value;
+use std::io::Seek;
 use std::os::unix::fs::DirBuilderExt;
 use std::process::{Command, Stdio};
 
@@ -32,9 +34,9 @@ pub fn up(options: UpOptions, home: &Home) -> anyhow::Result<()> {
     );
     drop_host_variables(&mut request)?;
     // A refusal must create no home.
-    let checked = plan(&request.config, &docker_arguments, home, &mut clusters::ports(home))?;
+    let checked = plan(&request, &docker_arguments, home, &mut clusters::ports(home))?;
     if request.is_preview {
-        return print_config(&checked, &request.config, request.may_delete_data);
+        return print_config(&checked, &request);
     }
     let root = home.root().display();
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(home.root());
@@ -42,8 +44,8 @@ pub fn up(options: UpOptions, home: &Home) -> anyhow::Result<()> {
     let _lock = home::lock(home)?;
     let old = ContainerSpec::load(home)?;
     let mut ports = clusters::ports(home);
-    let spec = plan(&request.config, &docker_arguments, home, &mut ports)?;
-    let outcome = start(spec.clone(), old.as_ref(), request.config, request.may_delete_data, home);
+    let spec = plan(&request, &docker_arguments, home, &mut ports)?;
+    let outcome = start(spec.clone(), old.as_ref(), request, home);
     // A first start that got no container leaves the home free. A running one stays, with its logs, for another try.
     if outcome.is_err()
         && old.is_none()
@@ -67,7 +69,7 @@ fn drop_host_variables(request: &mut Request) -> anyhow::Result<()> {
 
 /// Applies the settings to the saved spec, and checks the result. Changes nothing.
 fn plan(
-    config: &HostConfig,
+    request: &Request,
     docker_arguments: &[String],
     home: &Home,
     ports: &mut Ports,
@@ -85,7 +87,8 @@ fn plan(
         }
     };
     let merged = spec.merged_kubeconfig.clone();
-    spec.change(config, |port| ports.choose(port))?;
+    let config = spec.with_resets(request)?;
+    spec.change(&config, |port| ports.choose(port))?;
     spec.change_by_variables(|name| std::env::var(name).ok())?;
     if !docker_arguments.is_empty() {
         spec.docker_arguments = docker_arguments.iter().filter(|word| !word.is_empty()).cloned().collect();
@@ -105,8 +108,7 @@ fn plan(
 fn start(
     mut spec: ContainerSpec,
     old: Option<&ContainerSpec>,
-    mut config: HostConfig,
-    may_delete_data: bool,
+    mut request: Request,
     home: &Home,
 ) -> anyhow::Result<()> {
     if old.is_none() {
@@ -122,11 +124,11 @@ fn start(
     }
     spec.save(home)?;
     if !spec.has_data {
+        let config = &mut request.config;
         config.eviction_hard.get_or_insert_with(|| vec![EVICTION_HARD.to_owned()]);
-        config.node_name = config.node_name.or(clusters::name_of(home).map(str::to_owned));
+        config.node_name = config.node_name.take().or(clusters::name_of(home).map(str::to_owned));
     }
-    let status =
-        inner_up(&spec, &config, may_delete_data)?.args(["--address", &address]).stdin(Stdio::null()).status()?;
+    let status = inner_up(&spec, &request)?.args(["--address", &address]).status()?;
     ensure!(
         status.success(),
         "the cluster is not up; repeat the command, or look with: docker exec -it {} sh",
@@ -149,7 +151,8 @@ fn start(
 }
 
 /// `kubus up` in the container, which must have the files that the settings name.
-fn inner_up(spec: &ContainerSpec, config: &HostConfig, may_delete_data: bool) -> anyhow::Result<Command> {
+fn inner_up(spec: &ContainerSpec, request: &Request) -> anyhow::Result<Command> {
+    let config = &request.config;
     for field in config.given().filter(|field| field.syntax == Syntax::Path) {
         let path = field.word(&field.value(config).unwrap_or_default());
         ensure!(
@@ -158,17 +161,27 @@ fn inner_up(spec: &ContainerSpec, config: &HostConfig, may_delete_data: bool) ->
             field.name
         );
     }
-    let mut command = docker::command(spec, &["exec", &spec.name, "kubus", "up"]);
-    command.args(container::inner_flags(config));
-    if may_delete_data {
+    let mut command = docker::command(spec, &["exec", "--interactive", &spec.name, "kubus", "up"]);
+    command.args(container::inner_flags(config)).stdin(Stdio::null());
+    if request.may_delete_data {
         command.arg("--delete-data");
+    }
+    if let Some(path) = &request.file {
+        // The cluster must learn which settings the file has, to reset those that it no longer has.
+        let fields =
+            request.of_file.given().filter(|field| container::is_passed_on(&field.name) && field.is_set(config));
+        let fields: Value = fields.map(|field| (field.name.as_str(), field.value(&request.of_file))).collect();
+        let mut copy = tempfile::tempfile()?;
+        serde_json::to_writer(&copy, &fields)?;
+        copy.rewind()?;
+        command.args(["--config=/dev/stdin", "--config-name"]).arg(path).stdin(copy);
     }
     Ok(command)
 }
 
-fn print_config(spec: &ContainerSpec, config: &HostConfig, may_delete_data: bool) -> anyhow::Result<()> {
+fn print_config(spec: &ContainerSpec, request: &Request) -> anyhow::Result<()> {
     ensure!(is_running(spec)?, "--print-config: the settings are in the cluster's container; start it first");
-    let mut command = inner_up(spec, config, may_delete_data)?;
+    let mut command = inner_up(spec, request)?;
     command.arg("--print-config");
     for line in process::output(command)?.lines() {
         if line.trim_start_matches("# ").split(':').next().is_some_and(container::is_passed_on) {
