@@ -99,6 +99,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "backup",
             "guard",
             "federation",
+            "validation",
         ],
     ),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),

@@ -1,5 +1,6 @@
 //! `kubus create`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_create/>.
 
+mod confinement;
 mod cron_job;
 mod deployment;
 mod disruption_budget;

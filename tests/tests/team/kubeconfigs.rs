@@ -23,6 +23,7 @@ fn a_kubeconfig_gives_exactly_its_own_permissions() {
     cluster.wait_for("get clusterrole edit -o jsonpath={.rules}", LIMIT, |rules| rules.contains("configmaps"));
     laptop.write("jane", cluster.run("create kubeconfig jane --clusterrole=edit -n dev --duration=1h"));
     the_issued_kubeconfig_has_its_role_and_lifetime(&laptop);
+    the_holder_is_kept_off_the_hosts(&cluster, &laptop);
     atomic_apply_why_history_and_undo_act_as_the_user(&laptop);
     credentials_and_tls_flags_work_as_in_kubectl(&cluster, &laptop);
     a_plugin_runs_again_only_when_its_token_expires(&laptop);
@@ -30,6 +31,7 @@ fn a_kubeconfig_gives_exactly_its_own_permissions() {
     the_proxy_acts_as_the_user(&laptop);
     a_watch_has_printer_columns_and_survives_the_gateway(&cluster, &laptop);
     deleting_the_binding_revokes_one_kubeconfig(&cluster, &laptop);
+    rotations_end_open_watches_and_replace_stored_tokens(&cluster, &laptop);
 }
 
 fn the_issued_kubeconfig_has_its_role_and_lifetime(laptop: &Laptop) {
@@ -54,6 +56,24 @@ fn the_issued_kubeconfig_has_its_role_and_lifetime(laptop: &Laptop) {
         laptop.write(file, STANDARD.decode(data.as_str().unwrap()).unwrap());
     }
     laptop.kubus("c() { openssl x509 -in keys/jane.crt -checkend $1; }; c 1800 && ! c 3700");
+}
+
+fn the_holder_is_kept_off_the_hosts(cluster: &Cluster, laptop: &Laptop) {
+    laptop.both("KUBECONFIG=jane $K run root --image=nginx --privileged", Err("violates PodSecurity"));
+    laptop.both("KUBECONFIG=jane $K label namespace dev pod-security.kubernetes.io/enforce-", Err("Forbidden"));
+    cluster.run("create namespace tools");
+    cluster.run("create serviceaccount operator -n tools");
+    cluster.run("create clusterrolebinding operator --clusterrole=edit --serviceaccount=tools:operator");
+    cluster.wait_for("get serviceaccounts -n tools -o name", LIMIT, |names| names.contains("/default"));
+    cluster.run("run agent -n tools --image=nginx --privileged");
+    let issue = "create kubeconfig joe --clusterrole=cluster-admin -n tools";
+    let refusal = cluster.fails(issue);
+    for obstacle in ["pod/agent", "clusterrolebinding/operator", "the role cluster-admin can remove"] {
+        assert!(refusal.contains(obstacle), "{refusal}");
+    }
+    cluster.run(&format!("{issue} --allow-host-access"));
+    cluster.run("create kubeconfig joe --clusterrole=view -n tools");
+    assert!(!cluster.run("get namespace tools --show-labels").contains("pod-security"));
 }
 
 fn atomic_apply_why_history_and_undo_act_as_the_user(laptop: &Laptop) {
@@ -279,10 +299,39 @@ fn deleting_the_binding_revokes_one_kubeconfig(cluster: &Cluster, laptop: &Lapto
     let file = laptop.directory.join("viewer");
     cluster.run(&format!("create kubeconfig jane --clusterrole=view -A --output-file={}", file.display()));
     laptop.both("KUBECONFIG=viewer $K delete deployment web -n dev", Err("Forbidden"));
-    cluster.run("delete rolebinding -n dev -l kubus.io/kubeconfig");
+    watch_ends(cluster, laptop, "jane", "delete rolebinding -n dev -l kubus.io/kubeconfig");
     laptop.both("KUBECONFIG=jane $K get deployments", Err("Forbidden"));
     laptop.both("KUBECONFIG=viewer $K get deployments -n dev -o name", Ok("deployment.apps/web"));
     assert!(cluster.fails("create kubeconfig jane --clusterrole=none").contains("\"none\" not found"));
     assert!(cluster.fails("create kubeconfig system:node:a --clusterrole=view").contains("invalid user name"));
     assert_eq!(cluster.run("get csr -o name"), "");
+}
+
+/// Runs the command `revocation` while a watch with `kubeconfig` is open. Unlike `get --watch`, it does not reconnect.
+fn watch_ends(cluster: &Cluster, laptop: &Laptop, kubeconfig: &str, revocation: &str) {
+    let output = format!("{kubeconfig}.events");
+    let path = "/api/v1/namespaces/dev/serviceaccounts?watch=true";
+    let line = format!("exec $K --kubeconfig={kubeconfig} get --raw '{path}' >{output} 2>&1");
+    let mut watch = Background(laptop.command(&kubectl(), &line).spawn().unwrap());
+    cluster.wait("the first events", LIMIT, || laptop.read(&output).contains("ADDED").then_some(()));
+    assert!(watch.0.try_wait().unwrap().is_none());
+    cluster.run(revocation);
+    cluster.wait("the end of the watch", LIMIT, || watch.0.try_wait().unwrap());
+}
+
+fn rotations_end_open_watches_and_replace_stored_tokens(cluster: &Cluster, laptop: &Laptop) {
+    let admin = cluster.kubeconfig();
+    laptop.write("admin", laptop.kubus(&format!("KUBECONFIG={} $K config view --raw --flatten", admin.display())));
+    watch_ends(cluster, laptop, "admin", "rotate admin");
+
+    let metadata = json!({"name": "robot", "annotations": {"kubernetes.io/service-account.name": "robot"}});
+    let kind = "kubernetes.io/service-account-token";
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": kind});
+    cluster.run(&format!("create -n dev -f {}", cluster.manifest("token.json", &secret.to_string())));
+    let token = || text(&STANDARD.decode(cluster.run("get secret robot -n dev -o jsonpath={.data.token}")).unwrap());
+    let old = token();
+    cluster.run("rotate ca");
+    assert!(cluster.fails(&format!("{WHO} --token={old}")).contains("Unauthorized"));
+    assert_eq!(cluster.run(&format!("{WHO} --token={}", token())), ROBOT);
+    assert!(std::fs::read_to_string(cluster.home().join("pki/encryption.yaml")).unwrap().contains("key2"));
 }

@@ -3,6 +3,7 @@
 //! The binding names a group that only this certificate has, instead of the user. So the role expires with the
 //! certificate, no other kubeconfig of the user gains it, and deleting the binding revokes it.
 
+use super::confinement::confine;
 use crate::connection::{Client, Cluster};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
@@ -47,6 +48,9 @@ pub(super) struct KubeconfigArgs {
     /// Grant the ClusterRole in the whole cluster instead of one namespace
     #[arg(short = 'A', long)]
     all_namespaces: bool,
+    /// Do not enforce the Pod Security level baseline in the namespace. The user can then take over the hosts
+    #[arg(long, conflicts_with = "all_namespaces")]
+    allow_host_access: bool,
     /// Lifetime, from 10m to 8760h
     #[arg(long, value_name = "DURATION", value_parser = lifetime, default_value = "24h")]
     duration: Duration,
@@ -79,7 +83,10 @@ pub(super) async fn run(args: &KubeconfigArgs, context: &Context) -> Result<()> 
         _ => fail!("a Role applies to one namespace; use --clusterrole with --all-namespaces"),
     };
     let cluster = cluster(args, context)?;
-    context.get(role_row, &context.namespace_of(role_row), role_name).await?;
+    let role = context.get(role_row, &context.namespace_of(role_row), role_name).await?;
+    if !args.all_namespaces && !args.allow_host_access {
+        confine(context.namespace(), &role, context).await?;
+    }
 
     let id = uuid::Uuid::new_v4().simple().to_string()[..16].to_owned();
     let (name, group) = (format!("kubeconfig-{user}-{id}"), format!("{KUBECONFIG_GROUP_PREFIX}{id}"));
