@@ -67,6 +67,14 @@ impl Step {
         }
     }
 
+    /// Like [`Self::update`], and without a terminal it prints a line.
+    pub fn report(&self, detail: &str) {
+        self.update(detail);
+        if self.bar.is_none() {
+            eprintln!("* {}: {detail}", self.text);
+        }
+    }
+
     /// The last detail, for a controller, which has no terminal.
     pub fn detail(&self) -> String {
         self.detail.lock().unwrap_or_else(PoisonError::into_inner).clone()

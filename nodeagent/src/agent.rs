@@ -206,7 +206,7 @@ impl Agent {
     pub async fn shut_down(self, periods: Periods) {
         self.health.send_modify(|health| health.ends = true);
         self.context.network.stop_announcing(false).await;
-        shutdown::end(&self.pods, periods).await;
+        shutdown::end(&self.pods, periods, &self.context.node.data_dir).await;
         self.leave().await;
     }
 

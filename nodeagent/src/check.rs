@@ -48,8 +48,8 @@ pub fn all(arguments: &Arguments, options: &NodeOptions) -> anyhow::Result<()> {
         ensure!(address.parse::<IpAddr>().is_ok(), "--node-ip: {address:?} is not an IP address");
     }
     for (flag, duration) in [
-        ("--shutdown-grace-period", arguments.shutdown_grace_period),
-        ("--shutdown-grace-period-critical-pods", arguments.shutdown_grace_period_critical_pods),
+        ("--shutdown-grace-period", arguments.shutdown_grace_period.unwrap_or_default()),
+        ("--shutdown-grace-period-critical-pods", arguments.shutdown_grace_period_critical_pods.unwrap_or_default()),
         ("--eviction-pressure-transition-period", arguments.eviction_pressure_transition_period),
         ("--minimum-image-ttl-duration", arguments.minimum_image_ttl_duration),
     ] {

@@ -8,7 +8,6 @@ use crate::shutdown::Periods;
 use clap::{Parser, ValueEnum};
 use jiff::SignedDuration;
 use kubus_client::internal::duration_flag;
-use kubus_proto::internal::SHUTDOWN_GRACE_PERIOD;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::time_span::{self, Unit};
 use std::collections::BTreeMap;
@@ -72,12 +71,12 @@ pub struct Arguments {
     /// Resources reserved for Kubus components
     #[arg(long, value_name = "RESOURCE=AMOUNT,…", default_value = "", value_parser = Amounts::parse)]
     pub kube_reserved: Amounts,
-    /// Time for pods to terminate when the host shuts down (SIGPWR)
-    #[arg(long, value_name = "DURATION", default_value = SHUTDOWN_GRACE_PERIOD, value_parser = time_span::signed)]
-    pub shutdown_grace_period: SignedDuration,
-    /// The part of --shutdown-grace-period reserved for critical pods, which terminate last
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = time_span::signed)]
-    pub shutdown_grace_period_critical_pods: SignedDuration,
+    /// Limit of the time for all pods to terminate when the host shuts down (SIGPWR) [default: each pod's own grace period]
+    #[arg(long, value_name = "DURATION", value_parser = time_span::signed)]
+    pub shutdown_grace_period: Option<SignedDuration>,
+    /// The part of --shutdown-grace-period reserved for critical pods, which terminate last [default: 10s if that is set]
+    #[arg(long, value_name = "DURATION", value_parser = time_span::signed)]
+    pub shutdown_grace_period_critical_pods: Option<SignedDuration>,
     /// Socket of the Docker daemon; defaults to Docker's own
     #[arg(long, value_name = "PATH")]
     pub docker_socket: Option<PathBuf>,

@@ -37,7 +37,7 @@ const UNPRIVILEGED: [&str; 5] = [
     "--security-opt=seccomp=unconfined",
 ];
 /// Time for `kubus down` in the container, which applies the pods' grace period itself.
-const STOP_TIMEOUT_S: u32 = 600;
+const STOP_TIMEOUT_S: u32 = 1_800;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ContainerSpec {

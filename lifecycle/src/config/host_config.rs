@@ -13,7 +13,6 @@ use crate::config::offsite::{DEFAULT_REGION, recipient};
 use anyhow::ensure;
 use ipnet::{IpNet, Ipv4Net};
 use kubus_acme_types::internal::LETS_ENCRYPT;
-use kubus_proto::internal::SHUTDOWN_GRACE_PERIOD;
 use kubus_proto::internal::address_range::AddressRange;
 use kubus_proto::selector::is_dns_subdomain;
 use std::net::{IpAddr, Ipv4Addr};
@@ -249,10 +248,10 @@ host_config! {
     minimum_image_ttl_duration: Period = agent("DURATION").default("2m");
     /// How long an image pull may make no progress
     image_pull_progress_deadline: Period = agent("DURATION").default("2m");
-    /// Time for pods to terminate when the host shuts down; the supervisor waits up to 15s longer
-    shutdown_grace_period: Period = agent("DURATION").default(SHUTDOWN_GRACE_PERIOD);
+    /// Limit of the time for all pods to terminate, in `kubus down` and when the host shuts down
+    shutdown_grace_period: Period = agent("DURATION").derived("each pod's own grace period");
     /// The part of --shutdown-grace-period that is reserved for critical pods, which terminate last
-    shutdown_grace_period_critical_pods: Period = agent("DURATION").default("10s");
+    shutdown_grace_period_critical_pods: Period = agent("DURATION").derived("10s if the total is limited");
     /// Directory of static pod manifests, which is created if it is missing
     static_pods_dir: Clearable<PathBuf> = agent("DIR").derived("manifests in the agent's data directory");
     /// URL of static pod manifests

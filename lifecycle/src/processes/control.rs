@@ -56,7 +56,7 @@ pub fn stop_pods(home: &Home) -> anyhow::Result<()> {
     for prefixes in [&CLIENTS[..], &["apiserver-"]] {
         process::stop(home, &named(home, prefixes), GRACE)?;
     }
-    process::power_off(home, &named(home, &["nodeagent-"]))?;
+    super::shutdown::power_off(home, &named(home, &["nodeagent-"]), |waiting| progress.report(waiting))?;
     progress.done("Stopped the pods");
     Ok(())
 }

@@ -14,6 +14,6 @@ pub mod nat;
 pub mod nats;
 pub mod process;
 pub mod proxies;
-mod shutdown;
+pub mod shutdown;
 pub mod startup;
 pub mod supervise;

@@ -255,16 +255,6 @@ pub fn send(id: i32, signal: Signal) -> nix::Result<()> {
     }
 }
 
-/// Signals a host shutdown to node agents, and waits up to a limit for them to terminate their pods and exit.
-pub fn power_off(home: &Home, agents: &[String]) -> anyhow::Result<()> {
-    let timeout = super::shutdown::timeout(home, agents);
-    for name in agents {
-        signal(home, name, Signal::SIGPWR)?;
-    }
-    wait_until(timeout, || agents.iter().all(|name| running(home, name).is_none()));
-    Ok(())
-}
-
 /// Sends SIGTERM, then SIGKILL after `grace`, and removes the PID files.
 pub fn stop(home: &Home, names: &[String], grace: Duration) -> anyhow::Result<()> {
     if names.is_empty() {

@@ -1,34 +1,58 @@
-//! How long a graceful shutdown waits for the node agents, and how it keeps systemd from ending them sooner.
+//! Waits for the node agents to terminate their pods, and keeps systemd from ending them sooner.
 
 use super::process;
 use crate::Home;
-use kubus_proto::internal::SHUTDOWN_GRACE_PERIOD;
-use kubus_proto::internal::time_span::TimeSpan;
+use crate::progress::summary;
+use nix::sys::signal::Signal;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
-/// What an agent needs beyond that period, to report its pods and exit.
-const AGENT_MARGIN: Duration = Duration::from_secs(15);
+/// The file in an agent's data directory with the pods that it waits for, one on each line. It rewrites that every second.
+const STOPPING_FILE: &str = "stopping-pods";
+/// How long an agent may be silent. The agent itself limits how long its pods may take.
+const STALL_TIMEOUT: Duration = Duration::from_secs(45);
 /// What the supervisor needs after the agents, to stop the other processes.
 const SUPERVISOR_MARGIN: Duration = Duration::from_secs(30);
-/// Keeps a deadline from overflowing.
-const LONGEST_GRACE_PERIOD: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(25);
 /// Not taken from `NOTIFY_SOCKET`, which the unit unsets.
 const SYSTEMD_SOCKET: &str = "/run/systemd/notify";
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// The time that the slowest of `agents` may take. It follows their command lines, since the saved settings may be newer.
-pub fn timeout(home: &Home, agents: &[String]) -> Duration {
-    let pids = agents.iter().filter_map(|name| process::running(home, name));
-    let command_lines = pids.map(|pid| std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default());
-    let periods = command_lines.map(|line| grace_period(&String::from_utf8_lossy(&line)));
-    periods.max().unwrap_or_default() + AGENT_MARGIN
+/// Signals a host shutdown to node agents, and waits while they terminate their pods. From time to time, `report` gets
+/// the pods that still run.
+pub fn power_off(home: &Home, agents: &[String], report: impl Fn(&str)) -> anyhow::Result<()> {
+    for name in agents {
+        process::signal(home, name, Signal::SIGPWR)?;
+    }
+    let files = || agents.iter().map(|name| home.data(name).join(STOPPING_FILE));
+    let versions = || -> Vec<SystemTime> { files().filter_map(|file| file.metadata().ok()?.modified().ok()).collect() };
+    let started = Instant::now();
+    let mut seen = versions();
+    let mut progressed_at = started;
+    let mut reported_at = started;
+    while progressed_at.elapsed() < STALL_TIMEOUT && agents.iter().any(|name| process::running(home, name).is_some()) {
+        std::thread::sleep(POLL);
+        let current = versions();
+        if current != seen {
+            seen = current;
+            progressed_at = Instant::now();
+        }
+        if reported_at.elapsed() >= REPORT_INTERVAL {
+            reported_at = Instant::now();
+            let text: String = files().filter_map(|file| std::fs::read_to_string(file).ok()).collect();
+            let pods: Vec<String> = text.lines().map(str::to_owned).collect();
+            let awaited = if pods.is_empty() { "the node agents".to_owned() } else { summary(&pods) };
+            report(&format!("after {} s, waiting for {awaited}", started.elapsed().as_secs()));
+        }
+    }
+    Ok(())
 }
 
-/// Asks systemd not to kill the stopping service before `agents` have had their time.
-pub fn extend_stop_timeout(home: &Home, agents: &[String]) -> std::io::Result<()> {
-    let message = format!("EXTEND_TIMEOUT_USEC={}", (timeout(home, agents) + SUPERVISOR_MARGIN).as_micros());
+/// Asks systemd not to kill the stopping service yet. It must be repeated while the pods terminate.
+pub fn extend_stop_timeout() -> std::io::Result<()> {
+    let message = format!("EXTEND_TIMEOUT_USEC={}", (STALL_TIMEOUT + SUPERVISOR_MARGIN).as_micros());
     UnixDatagram::unbound()?.send_to(message.as_bytes(), SYSTEMD_SOCKET).map(drop)
 }
 
@@ -52,14 +76,6 @@ fn service_process_list(line: &str) -> Option<String> {
     path.ends_with("/kubus.service").then(|| format!("{CGROUP_ROOT}/{hierarchy}{path}/cgroup.procs"))
 }
 
-fn grace_period(command_line: &str) -> Duration {
-    let words: Vec<&str> = command_line.split(['\0', '=']).collect();
-    let flag = words.windows(2).rfind(|pair| pair[0] == "--shutdown-grace-period");
-    let period = flag.map_or(SHUTDOWN_GRACE_PERIOD, |pair| pair[1]);
-    // An agent does not start with a malformed one.
-    period.parse().map_or(Duration::ZERO, |period: TimeSpan| period.length.min(LONGEST_GRACE_PERIOD))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -69,16 +85,5 @@ mod tests {
         let list = service_process_list("1:name=systemd:/system.slice/kubus.service");
         assert_eq!(list.as_deref(), Some("/sys/fs/cgroup/systemd/system.slice/kubus.service/cgroup.procs"));
         assert_eq!(service_process_list("0::/user.slice/user-0.slice/session-1.scope"), None);
-    }
-
-    #[test]
-    fn the_grace_period_is_the_last_on_the_command_line() {
-        for (arguments, seconds) in [
-            ("--shutdown-grace-period-critical-pods=5s", 30),
-            ("--shutdown-grace-period=2m --node=a", 120),
-            ("--shutdown-grace-period=2m --shutdown-grace-period 1m30s", 90),
-        ] {
-            assert_eq!(grace_period(&arguments.replace(' ', "\0")).as_secs(), seconds, "{arguments}");
-        }
     }
 }

@@ -86,11 +86,20 @@ pub fn is_running(home: &Home) -> bool {
 
 /// Stops the foreground supervisor, if there is one, and with it all processes. It would otherwise restart them.
 pub fn stop(home: &Home) -> anyhow::Result<()> {
+    end(home, Signal::SIGTERM)
+}
+
+/// Makes the foreground supervisor, if there is one, start over. It then waits for the home's lock, which the caller holds.
+pub fn restart_when_unlocked(home: &Home) -> anyhow::Result<()> {
+    end(home, Signal::SIGUSR1)
+}
+
+fn end(home: &Home, signal: Signal) -> anyhow::Result<()> {
     if !is_running(home) {
         return Ok(());
     }
     let id = pid(home)?;
-    process::send(id, Signal::SIGTERM).with_context(|| format!("cannot stop the supervisor (process {id})"))?;
+    process::send(id, signal).with_context(|| format!("cannot stop the supervisor (process {id})"))?;
     let deadline = Instant::now() + STOP_TIMEOUT;
     while is_running(home) {
         if Instant::now() > deadline {
@@ -227,9 +236,10 @@ pub async fn run(home: &Home, mut supervisor: Supervisor, maintenance: BoxFuture
     maintenance.abort();
     if is_host_shutting_down() {
         let agents: Vec<String> = process::known(home).into_iter().filter(|n| n.starts_with("nodeagent-")).collect();
-        // Without the extension, the unit's own timeout still covers the default grace period.
-        _ = super::shutdown::extend_stop_timeout(home, &agents);
-        process::power_off(home, &agents)?;
+        super::shutdown::power_off(home, &agents, |waiting| {
+            eprintln!("Stopping pods: {waiting}");
+            _ = super::shutdown::extend_stop_timeout();
+        })?;
     }
     control::stop_processes(home)
 }
