@@ -35,13 +35,24 @@ refresh_tokens() {
     while :; do
         for part in control-plane node; do
             [ $part = node ] && more= || more=--control-plane
-            until kubus token create $more >"/join/.$part" 2>/dev/null; do sleep 0.2; done
+            until kubus token create ${more:+"$more"} >"/join/.$part" 2>/dev/null; do sleep 0.2; done
             # Rename atomically, so that a waiting host never reads a partial token.
             mv "/join/.$part" "/join/$part"
         done
         sleep 1800
     done
 }
+
+# The container's own file system remembers that it had a home. Docker would create a missing one empty.
+marker=/var/lib/kubus-has-home
+if [ -f $marker ] && [ ! -f "$KUBUS_HOME/cluster.json" ]; then
+    echo "$KUBUS_HOME has no cluster.json; mount its disk, or create this container again to start over" >&2
+    exit 1
+fi
+{
+    until [ -f "$KUBUS_HOME/cluster.json" ]; do sleep 1; done
+    : >$marker
+} &
 
 # A container that was given the machine's socket runs its pods there, without Services.
 [ -S /var/run/docker.sock ] || [ "${KUBUS_RUNTIME:-docker}" != docker ] || sh /usr/local/bin/docker.sh

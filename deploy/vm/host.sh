@@ -6,7 +6,7 @@
 #   host.sh restore --bucket URL --key FILE …         creates a cluster from a bucket; accepts the flags of `kubus backup restore`
 #   host.sh upgrade                                   installs the binaries next to this script and restarts one process at a time; goes back if that fails
 #   host.sh rollback                                  returns to the binaries from before the last upgrade
-#   host.sh remove [--force]                          leaves the cluster and removes everything; the last host needs --force
+#   host.sh remove [--force] [--delete-data]          leaves the cluster and removes everything; the last host needs --force, and one with volumes --delete-data
 #   host.sh run                                       runs the supervisor in the foreground; used by systemd and containers
 set -eu
 
@@ -460,8 +460,12 @@ run)
     if [ -f "$KUBUS_HOME/cluster.json" ]; then
         grep -qsF "$state/guard.sh" "$drop_in" || (recover) || :
     else
-        # After the package is installed, `systemctl start kubus` gives a single-host cluster.
-        is_packaged || fail "this machine is not configured yet; run: $0 first, or $0 join TOKEN"
+        # An empty home may be the mount point of a disk that comes later, so only `first` creates a cluster.
+        echo "Waiting for the home $KUBUS_HOME, which has no cluster.json. Mount its disk; on a new host, run: $0 first, or $0 join TOKEN" >&2
+        trap 'exit 0' INT TERM
+        until [ -f "$KUBUS_HOME/cluster.json" ]; do sleep 1; done
+        # The drop-in has not found the guard either.
+        (recover) || :
     fi
     exec kubus up --supervise
     ;;

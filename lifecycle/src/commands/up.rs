@@ -198,6 +198,7 @@ fn prepare(plan: Plan, request: &Request, home: &Home) -> anyhow::Result<(Vec<Pr
         kubeconfig::unmerge(&old)?;
     }
     spec.save(home)?;
+    crate::config::disk::remember(home);
     command::note(request, (!is_new).then_some(&old), home)?;
     origins::note(request, &spec, home)?;
     drop(choosing);

@@ -53,7 +53,8 @@ pub fn default_home(user: Option<&Path>, system: &Path) -> Option<PathBuf> {
             .iter()
             .any(|path| path.exists())
     };
-    if !personal.as_ref().is_some_and(is_used) && Home::at(system.to_owned()).spec().exists() {
+    let has_cluster = |home: &Home| home.spec().exists() || super::disk::check(home).is_err();
+    if !personal.as_ref().is_some_and(is_used) && has_cluster(&Home::at(system.to_owned())) {
         return Some(system.to_owned());
     }
     personal.map(|home| home.root().to_owned())

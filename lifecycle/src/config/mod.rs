@@ -9,6 +9,7 @@ pub mod backend;
 mod change;
 pub mod clusters;
 pub mod container;
+pub mod disk;
 pub mod effective;
 pub mod field;
 mod file;

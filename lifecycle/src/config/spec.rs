@@ -160,7 +160,7 @@ pub struct ClusterSpec {
 }
 
 impl ClusterSpec {
-    /// Reads the spec of a home; `None` if it has no cluster.
+    /// Reads the spec of a home; `None` if it has no cluster. It fails if the home's disk is not mounted.
     pub fn load(home: &Home) -> anyhow::Result<Option<Self>> {
         let path = home.spec();
         match std::fs::read(&path) {
@@ -171,7 +171,7 @@ impl ClusterSpec {
                 kubus_proto::format::check("home directory", format.unwrap_or(1), FORMAT)?;
                 Ok(Some(serde_json::from_value(spec).with_context(damaged)?))
             }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => super::disk::check(home).map(|()| None),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }

@@ -14,6 +14,7 @@ case $1 in
 --version) echo kubus NAME ;;
 --describe-release) echo '{"formats":{"home":2,"store":FORMAT}}' ;;
 status) printf 'PROCESS STATE PID\nnats-1 Running 7\n\n' ;;
+up) echo NAME >"$KUBUS_HOME/started" ;;
 restart) RESTART; echo NAME >"$KUBUS_HOME/running" ;;
 esac
 "#;
@@ -171,6 +172,20 @@ fn host_that_lost_power_during_an_upgrade_starts_with_the_previous_binaries() {
     original.run("new", &["upgrade"]).expect("upgraded");
     host.run("new", &["run"]).expect("started");
     host.assert_runs("old");
+}
+
+#[test]
+fn service_waits_for_a_missing_home() {
+    let host = Host::new();
+    std::fs::rename(host.path("home"), host.path("disk")).expect("unmounted");
+    std::fs::create_dir(host.path("home")).expect("a mount point");
+    let log = std::fs::File::create(host.path("log")).expect("a file");
+    let mut service = host.script("bin", &["run"]).stderr(log).spawn().expect("a shell");
+    wait("the message", || host.read("log").contains(&format!("Waiting for the home {}", host.path("home").display())));
+    // This fails if the service has written to the mount point.
+    std::fs::rename(host.path("disk"), host.path("home")).expect("mounted");
+    assert!(service.wait().expect("its end").success());
+    assert_eq!(host.read("home/started"), "old");
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod capture;
 mod command;
 mod compact;
 mod deleted;
+mod disks;
 mod image;
 mod moves;
 mod old_copies;
@@ -33,6 +34,7 @@ mod volume;
 pub mod internal {
     pub use crate::capture::{Capture, Changes};
     pub use crate::compact::Compactor;
+    pub use crate::disks::Disks;
     pub use crate::image::supported_formats;
     pub use crate::moves::{Move, Pass};
     pub use crate::old_copies::{set_aside, set_aside_until_purged};

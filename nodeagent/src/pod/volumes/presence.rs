@@ -1,5 +1,5 @@
 //! The directory of a local volume is created once, at its first use. If it is missing later, the volume is lost, and no
-//! container starts until it is back.
+//! container starts until it is back. The same holds for an empty directory where a disk was mounted.
 
 use super::error::{Cause, blocking};
 use super::{Claimed, clone, host_path, volume_directory, write};
@@ -12,7 +12,7 @@ use kubus_proto::internal::local_data::UNDELETE;
 use kubus_proto::internal::pod as rules;
 use kubus_proto::request::Method;
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
-use kubus_volumes::internal::Volume;
+use kubus_volumes::internal::{Disks, Volume};
 use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +21,8 @@ use std::path::{Path, PathBuf};
 const UNUSED: &str = "unused";
 /// Its value after `kubus volume start-empty`.
 const EMPTY: &str = "empty";
+/// The record of the volumes' disks in the agent's data directory.
+const DISKS: &str = "volume-disks";
 
 /// What takes the place of a missing directory.
 #[derive(Debug, PartialEq, Eq)]
@@ -62,12 +64,19 @@ fn has_started(pod: &Pod) -> bool {
 pub async fn establish(context: &Context, pod: &Pod, claimed: &Claimed, path: &Path) -> Result<(), Cause> {
     let Some(volume) = &claimed.volume else { return Ok(()) };
     let is_marked_unused = annotation(&volume.metadata, CREATE_DIRECTORY).is_some();
-    let lost = async { Cause::Lost(lost_message(context, &claimed.claim, volume, path).await) };
+    let disks = Disks::at(context.node.data_dir.join(DISKS));
+    let missing_disk = if is_bare(path) { disks.missing(path)? } else { None };
+    let lost =
+        async { Cause::Lost(lost_message(context, &claimed.claim, volume, path, missing_disk.as_deref()).await) };
     if annotation(&volume.metadata, UNDELETE).is_some() {
         // The task that moves directories may still be working on the deletion. It removes the annotation afterwards.
         let root = local_volumes::directory(&context.node.data_dir);
         let is_coming = is_marked_unused || path.is_dir() || local_volumes::is_kept(&root, volume);
         return Err(if is_coming { Cause::Undeleting } else { lost.await });
+    }
+    // What a pod wrote there, even to a new volume, would be hidden once the disk is mounted.
+    if missing_disk.is_some() && replacement(pod, &claimed.claim, volume) != Replacement::Empty {
+        return Err(lost.await);
     }
     if !path.is_dir() {
         match replacement(pod, &claimed.claim, volume) {
@@ -89,7 +98,19 @@ pub async fn establish(context: &Context, pod: &Pod, claimed: &Claimed, path: &P
         blocking(move || std::fs::File::open(parent)?.sync_all()).await?;
         mark_used(context, volume).await?;
     }
+    // A full disk must not keep a pod from its data.
+    if let Err(error) = disks.remember(path) {
+        tracing::warn!(path = %path.display(), %error, "cannot record the disk of a volume");
+    }
     Ok(())
+}
+
+/// Whether a directory is missing or empty.
+fn is_bare(directory: &Path) -> bool {
+    match std::fs::read_dir(directory) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
 }
 
 async fn mark_used(context: &Context, volume: &PersistentVolume) -> Result<(), Cause> {
@@ -102,6 +123,7 @@ async fn lost_message(
     claim: &PersistentVolumeClaim,
     volume: &PersistentVolume,
     path: &Path,
+    missing_disk: Option<&Path>,
 ) -> String {
     let ledger = context.api.request(Method::Get, volumes_ledger_path(), Value::Null).await;
     let is_unknown = ledger.as_ref().is_err_and(|failure| !matches!(failure, ApiFailure::Gone));
@@ -109,21 +131,34 @@ async fn lost_message(
     let node = &context.node.name;
     let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
     let name = claim.metadata.name.as_deref().unwrap_or_default();
-    let path = path.display();
-    let problem = format!("the data of claim {namespace}/{name} is missing: {path} is not a directory on node {node}");
     let volume_name = volume.metadata.name.as_deref().unwrap_or_default();
-    match newest_backup(&ledger, volume_name, |key| annotation(&volume.metadata, key)) {
-        Some(backup) => format!(
-            "{problem}; the newest backup with it is {backup}; \
-             next: kubus backup restore --key FILE --claim {namespace}/{name}"
+    let (backups, remedy) = match newest_backup(&ledger, volume_name, |key| annotation(&volume.metadata, key)) {
+        Some(backup) => (
+            format!("the newest backup with it is {backup}"),
+            format!("kubus backup restore --key FILE --claim {namespace}/{name}"),
         ),
         None if is_unknown => {
-            format!("{problem}; its backups cannot be looked up; next: kubus volume list -n {namespace}")
+            ("its backups cannot be looked up".to_owned(), format!("kubus volume list -n {namespace}"))
         }
-        None => format!(
-            "{problem}; no backup of it is known; put the directory back, or give the data up; \
-             next: kubus volume start-empty {name} -n {namespace}"
+        None => ("no backup of it is known".to_owned(), format!("kubus volume start-empty {name} -n {namespace}")),
+    };
+    let state = if path.is_dir() { "an empty mount point" } else { "not a directory" };
+    let problem =
+        format!("the data of claim {namespace}/{name} is missing: {} is {state} on node {node}", path.display());
+    let parent = path.parent().unwrap_or(path);
+    let only_if_lost =
+        if path.is_dir() { "only if it is lost, remove the directory and run" } else { "only if it is lost" };
+    match missing_disk {
+        Some(disk) => format!(
+            "{problem}; the disk at {0} is not mounted; {backups}; {only_if_lost}: {remedy}; next: mount {0}    # on {node}",
+            disk.display()
         ),
+        // The record of the disks may be on the missing disk too.
+        None if is_bare(parent) => format!(
+            "{problem}; no other volume is there, so mount its disk if it has one; {backups}; {only_if_lost}: {remedy}; \
+             next: findmnt --fstab    # on {node}: is each of these disks mounted?"
+        ),
+        None => format!("{problem}; {backups}; mount its disk or put the directory back, if you can; next: {remedy}"),
     }
 }
 

@@ -82,9 +82,8 @@ impl Inspector {
     }
 
     fn mounts(&mut self, directory: &Path) -> io::Result<()> {
-        let table = fs::read("/proc/self/mountinfo")?;
-        for point in String::from_utf8_lossy(&table).lines().filter_map(|line| line.split(' ').nth(4)) {
-            if let Ok(path) = Path::new(&point.replace("\\040", " ")).strip_prefix(directory) {
+        for point in crate::disks::mount_points()? {
+            if let Ok(path) = point.strip_prefix(directory) {
                 self.omit("the files of mounts inside the claim", &Path::new(".").join(path));
             }
         }
