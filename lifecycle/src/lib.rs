@@ -109,10 +109,13 @@ pub enum NodeCommand {
         /// Name of the node
         name: String,
     },
-    /// Remove a node, its containers and its credentials
+    /// Remove a node, its containers and its credentials; refused if it has data
     Delete {
         /// Name of the node
         name: String,
+        /// Also delete its claims' data, its snapshots and the data that it keeps of deleted claims
+        #[arg(long)]
+        delete_data: bool,
     },
 }
 
@@ -145,12 +148,15 @@ pub enum TokenCommand {
     },
 }
 
-/// Remove this host from its cluster and delete its local cluster data
+/// Remove this host from its cluster and delete its home; refused if its nodes have data
 #[derive(Args, Clone, Debug)]
 pub struct LeaveArgs {
     /// Leave without removing this host's Raft member, and even if its containers cannot be removed
     #[arg(long)]
     pub force: bool,
+    /// Also delete the data of this host's claims, its snapshots and the data that it keeps of deleted claims
+    #[arg(long)]
+    pub delete_data: bool,
 }
 
 /// List, remove and repair the API servers of the Raft cluster

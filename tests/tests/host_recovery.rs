@@ -100,7 +100,9 @@ fn a_survivor_recovers_and_refuses_the_old_members() {
     [first, second].iter().for_each(|host| host.power_off().unwrap());
     survivor.set_link(&Link::default()).unwrap();
     kubus(survivor, "backup create without-quorum");
-    kubus(survivor, "recover");
+    let refusal = survivor.kubus(&["recover", "--lost=1"]).unwrap_err().to_string();
+    assert!(refusal.contains("--lost 1,2"), "{refusal}");
+    kubus(survivor, "recover --lost 1,2");
     assert!(has_revoked(survivor, &admin_key(second)));
     kubus(survivor, "create configmap after");
     runs_a_pod(&testbed, survivor, worker, "recovered");
@@ -111,8 +113,12 @@ fn a_survivor_recovers_and_refuses_the_old_members() {
         .wait("the old quorum", || first.kubus(&["label", "configmap", "before", "stale=yes"]).map(|_| true))
         .unwrap();
     assert!(!kubus(survivor, "get configmap before after --show-labels").contains("stale"));
-    kubus(first, "leave --force");
-    kubus(survivor, &format!("delete node {}", first.name));
+    let names_split = || Ok(first.kubus(&["status"]).is_err_and(|error| error.to_string().contains("is split")));
+    testbed.wait("the split in the status", names_split).unwrap();
+    let volume = first.home().join(format!("data/nodeagent-{}/local-volumes/shop_data_1", first.name));
+    std::fs::create_dir_all(&volume).unwrap();
+    let refusal = first.kubus(&["leave", "--force"]).unwrap_err().to_string();
+    assert!(refusal.contains("claim shop/data"), "{refusal}");
     // The old API server on `second` keeps looking for a NATS server at this address.
     let join = kubus(survivor, "token create --control-plane");
     kubus(first, &format!("{} --node-name {} --stage prepare", join.trim_start_matches("kubus"), first.name));
@@ -121,6 +127,11 @@ fn a_survivor_recovers_and_refuses_the_old_members() {
     let members = kubus(first, "member list");
     assert_eq!(members.matches("Healthy").count(), 2, "{members}");
     kubus(first, "get configmap after");
+    assert!(volume.exists() && !kubus(first, "get configmap before --show-labels").contains("stale"));
+
+    testbed.join(second, survivor, false).unwrap();
+    assert!(!second.home().join("pki/ca.key").exists(), "a worker has none of the cluster's keys");
+    runs_a_pod(&testbed, survivor, second, "demoted");
 }
 
 #[test]

@@ -128,7 +128,7 @@ fn containers_and_volumes_survive_mistakes() {
     let log = || cluster.wait_for("kubus exec db -- cat /data/log", TIMEOUT, |_| true);
     assert_eq!(log(), "");
     let asked = shell(&cluster, r#"echo n | script -qc "$0 down --purge" /dev/null"#);
-    assert!(asked.contains("default_data_") && asked.contains("cancelled"), "{asked}");
+    assert!(asked.contains("claim default/data") && asked.contains("cancelled"), "{asked}");
 
     // Every trace of the store is deleted, so an empty cluster starts.
     let containers = cluster.containers(false, &[]);

@@ -22,4 +22,4 @@ pub mod values;
 pub mod worker;
 
 pub use follow::follow;
-pub use memory::DIRECTORY;
+pub use memory::{DIRECTORY, path as memory_path};

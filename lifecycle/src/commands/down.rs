@@ -2,6 +2,7 @@
 
 use crate::commands::{in_docker, purge};
 use crate::config::container::ContainerSpec;
+use crate::config::disk;
 use crate::config::spec::ClusterSpec;
 use crate::processes::control::{stop_pods, stop_processes};
 use crate::processes::{nat, process, supervise};
@@ -14,8 +15,10 @@ pub async fn run(args: DownArgs, home: Home) -> anyhow::Result<()> {
     if let Some(spec) = ContainerSpec::load(&home)? {
         return in_docker::down(&spec, args.purge, &home);
     }
-    if let Some(spec) = ClusterSpec::load(&home)?.filter(|_| args.purge) {
-        purge::confirm(&spec, &home)?;
+    if args.purge && home.spec().exists() {
+        purge::confirm(&home)?;
+    } else if args.purge {
+        disk::forget(&home)?;
     }
     stop(args.purge, false, &home)
 }

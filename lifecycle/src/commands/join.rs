@@ -1,7 +1,7 @@
 //! `kubus join` and `kubus leave`.
 
 use crate::cluster_settings::command;
-use crate::commands::{down, up, validate};
+use crate::commands::{down, node_data, recover, rejoin, up, validate};
 use crate::config::field::{Field, Scope};
 use crate::config::network::PodBackend;
 use crate::config::options::{JoinOptions, Joining, Request};
@@ -53,15 +53,21 @@ fn assume_nat(token: &JoinToken, address: IpAddr, is_control_plane: bool) -> boo
 
 /// `kubus join`
 pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension>) -> anyhow::Result<()> {
-    let Joining { token, no_node, mut start } = options.resolve()?;
+    let Joining { token, mut no_node, mut start } = options.resolve()?;
     let token = JoinToken::read(&content(&token)?)?;
     let is_control_plane = token.credentials.identity.starts_with(JOIN_CONTROL_PLANE);
     // A worker may join again for new credentials or addresses, and keeps its pods and volumes.
     let existing = ClusterSpec::load(home)?;
+    // So may a control plane that the cluster has dropped.
+    let dropped = match &existing {
+        Some(spec) if rejoin::is_dropped(spec, &token, home).await => Some(spec),
+        _ => None,
+    };
     if let Some(spec) = &existing {
         let name = spec.nodes.first().map(|node| node.name.clone());
         let is_same_node = start.config.node_name.is_none() || start.config.node_name == name;
-        if spec.joined && spec.is_control_plane() && is_control_plane && spec.id == token.cluster.0 {
+        if dropped.is_none() && spec.joined && spec.is_control_plane() && is_control_plane && spec.id == token.cluster.0
+        {
             let is_same_request = is_same_node && !(no_node && name.is_some());
             // The command is repeated, perhaps after it was interrupted.
             if start.is_preparation || (is_same_request && is_still_member(spec, &token, home).await) {
@@ -72,14 +78,21 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
             }
         }
         let config = &mut start.config;
-        if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
+        if dropped.is_some() {
+            if let Some(name) = name.as_ref().filter(|_| no_node || !is_same_node) {
+                bail!("this host's volumes belong to node {name}; join without --no-node and --node-name");
+            }
+            no_node |= is_control_plane && name.is_none() && config.node_name.is_none();
+        } else if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
             bail!(
-                "this host already belongs to cluster {:?}. Only a worker can join again, under its name and with a worker's \
-                 token of that cluster or of its replacement, not of a drill. To give up the host's cluster and delete its volumes: kubus leave",
+                "this host already belongs to cluster {:?}. It can join again only under its name, and with a token of that \
+                 cluster or of its replacement, not of a drill: a worker with a worker's token, and a control plane with a \
+                 token that was created after a recovery or `kubus member remove` dropped it. To give up the host's \
+                 cluster: kubus leave",
                 spec.id
             );
         }
-        config.node_name = name;
+        config.node_name = name.or(config.node_name.take());
         config.address.get_or_insert(spec.address);
         let Clearable(public_address) = config.public_address.get_or_insert(Clearable(spec.public_address));
         config.behind_nat.get_or_insert(spec.is_behind_nat && public_address.is_none());
@@ -117,6 +130,9 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
         spec.settings = old.settings.clone();
         spec.docker_socket.clone_from(&old.docker_socket);
         spec.set_provider_id(old.nodes.first().and_then(|node| node.provider_id.clone()))?;
+    }
+    if let Some(old) = dropped {
+        rejoin::keep_host_settings(old, &mut spec)?;
     }
     // A wrong setting must not be found only after the cluster has added this host.
     if let Some(old) = &existing {
@@ -168,13 +184,14 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
     if is_control_plane {
         network::check_routes(&spec, &token.credentials).await?;
     }
+    let held = dropped.map(|_| rejoin::stop(home)).transpose()?;
     let deadline = Instant::now() + Duration::from_millis(token.node_grace_ms) + NOT_READY_SLACK;
     let response = loop {
         let body = codec::encode(&request)?.into();
         let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await;
         let is_taken = matches!(&response, Err(BusError::Api(error)) if error.reason == Reason::Conflict);
         let Some(name) = node.as_ref().filter(|_| is_taken && existing.is_some()) else { break response };
-        if is_still_node(name, home).await {
+        if dropped.is_none() && is_still_node(name, home).await {
             // The command is repeated, and the Ready node of that name is this host.
             progress.done("Already joined as a worker node");
             start.config.address = Some(address);
@@ -198,6 +215,10 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
     };
 
     home.create()?;
+    if let Some(old) = dropped {
+        rejoin::retire(old, &spec, home)?;
+        spec.gateway_in = old.gateway_member().and(response.id);
+    }
     for (name, text) in &response.files {
         home::write_private(&home.pki(name), text.as_bytes())?;
     }
@@ -235,22 +256,29 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
         validate::announce_deletions(&inherited, &spec, home);
     }
     retention::hold_backups(&inherited.settings, &mut spec.settings, jiff::Timestamp::now());
-    spec.save(home)?;
-    if existing.is_some() {
-        control::stop_processes(home)?;
+    if let Some(old) = dropped {
+        recover::discard_stores(&spec, home, &rejoin::member_ids(old))?;
+    } else {
+        spec.save(home)?;
+        if existing.is_some() {
+            control::stop_processes(home)?;
+        }
     }
     progress.done(format!(
         "Joined as {}",
         response.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
     ));
-    up::start(start, home.clone(), extension).await
+    // The lock keeps a service from finishing the join at the same time.
+    let held = held.filter(|_| !start.supervise);
+    match held {
+        Some(held) => up::launch(start, home.clone(), held).await,
+        None => up::start(start, home.clone(), extension).await,
+    }
 }
 
 /// Whether no recovery, rotation or removal has dropped this control plane from the token's cluster.
 async fn is_still_member(spec: &ClusterSpec, token: &JoinToken, home: &Home) -> bool {
-    let has_same_ca =
-        std::fs::read_to_string(home.pki("ca.crt")).is_ok_and(|ca| ca == token.credentials.certificate_authority);
-    spec.epoch == token.epoch && has_same_ca && !survey::is_excluded(home).await
+    spec.epoch == token.epoch && rejoin::has_same_ca(token, home) && !survey::is_excluded(home).await
 }
 
 /// Whether this host's credentials still work, which they do not once another host has joined under its name.
@@ -299,7 +327,9 @@ async fn take_current_settings(
 /// `kubus leave`
 pub async fn leave(args: &LeaveArgs, home: &Home) -> anyhow::Result<()> {
     let spec = ClusterSpec::existing(home)?;
-    crate::commands::purge::confirm(&spec, home)?;
+    if !args.delete_data {
+        node_data::refuse_loss(home, None)?;
+    }
     let ids: Vec<u64> = spec.local().map(|one| one.id).collect();
     if !args.force {
         for id in ids {

@@ -1,9 +1,9 @@
 //! `kubus node`: adds, deletes, stops and starts the nodes of this machine.
 
-use crate::commands::down;
+use crate::commands::{down, node_data};
 use crate::config::spec::ClusterSpec;
 use crate::processes::process::{self, start};
-use crate::processes::{components, configuration};
+use crate::processes::{components, configuration, shutdown};
 use crate::progress::{print_line, step};
 use crate::security::pki;
 use crate::{Home, NodeArgs, NodeCommand, Runtime, connection, home};
@@ -49,19 +49,23 @@ pub async fn run(args: NodeArgs, home: Home) -> anyhow::Result<()> {
             spec.save(&home)?;
             let progress = step(format!("Stopping node {name}"));
             if graceful {
-                process::power_off(&home, &[agent(&name)])?;
+                shutdown::power_off(&home, &[agent(&name)], |waiting| progress.report(waiting))?;
             }
             process::stop(&home, &[agent(&name)], GRACE)?;
             down::containers(&spec, "halt", &["--node", &name])?;
             progress.done(format!("Stopped node {name}"));
             Ok(())
         }
-        NodeCommand::Delete { name } => {
+        NodeCommand::Delete { name, delete_data } => {
+            let check_data = || if delete_data { Ok(()) } else { node_data::refuse_loss(&home, Some(&name)) };
+            check_data()?;
             // Mark it stopped first, so that the supervisor does not restart it.
             spec.node_mut(&name)?.stopped = true;
             spec.save(&home)?;
             let progress = step(format!("Deleting node {name}"));
             process::stop(&home, &[agent(&name)], GRACE)?;
+            // The agent may have created a volume meanwhile.
+            check_data().with_context(|| format!("node {name} is stopped, but not deleted"))?;
             down::containers(&spec, "purge", &["--node", &name])?;
             delete_object(&home, &name).await?;
             spec.nodes.retain(|node| node.name != name);

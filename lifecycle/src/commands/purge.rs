@@ -1,8 +1,8 @@
 //! `kubus down --purge`: removes the files that Kubus created in a home, and no others.
 
-use crate::commands::down;
+use crate::commands::{down, node_data};
 use crate::config::spec::ClusterSpec;
-use crate::config::{clusters, kubeconfig};
+use crate::config::{clusters, disk, kubeconfig};
 use crate::processes::federation;
 use crate::security::credentials;
 use crate::security::identity::{is_component, is_identity};
@@ -57,24 +57,16 @@ pub fn is_store_file(name: &str) -> bool {
     name == "store" || name == "DAMAGED" || name.starts_with("store.")
 }
 
-/// On a terminal, asks before the data of persistent volumes is deleted.
-pub fn confirm(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
-    let directories =
-        spec.nodes.iter().map(|node| home.data(&format!("nodeagent-{}", node.name)).join("local-volumes"));
-    let names = directories.flat_map(|directory| home::names(&directory).unwrap_or_default());
-    // The others hold deleted and replaced volumes.
-    let volumes: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
-    confirm_volumes(&volumes)
+/// On a terminal, asks before the nodes' data is deleted. Without one, `--purge` is the consent.
+pub fn confirm(home: &Home) -> anyhow::Result<()> {
+    confirm_volumes(&node_data::list(home, None).unwrap_or_else(|error| vec![format!("unknown data: {error:#}")]))
 }
 
 pub fn confirm_volumes(volumes: &[String]) -> anyhow::Result<()> {
     if volumes.is_empty() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(());
     }
-    eprint!(
-        "This deletes the data of these persistent volumes, which no backup contains:\n  {}\nContinue? [y/N] ",
-        volumes.join("\n  ")
-    );
+    eprint!("This deletes the data of:\n  {}\nContinue? [y/N] ", volumes.join("\n  "));
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
     anyhow::ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "cancelled; nothing was changed");
@@ -107,6 +99,7 @@ pub fn run(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         _ = std::fs::remove_dir(path);
     }
     [home.spec(), root.join(MARKER), root.join("lock")].iter().try_for_each(|file| home::remove(file))?;
+    disk::forget(home)?;
     _ = std::fs::remove_dir(root);
     match home::names(root)?.join(", ").as_str() {
         "" => eprintln!("Removed {}", root.display()),

@@ -23,7 +23,7 @@ pub struct RecoverArgs {
     /// Restore this backup instead of continuing from this host's store
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
-    /// The members that are gone for good, although a machine responds at their addresses
+    /// The members that are lost or stopped. Each member that does not respond must be named, since it may only be cut off
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     lost: Vec<u64>,
 }
@@ -79,7 +79,7 @@ impl RecoverArgs {
 /// A recovery beside a quorum would leave two clusters that accept writes.
 fn check_quorum_is_lost(survey: &Survey, has_backup: bool) -> anyhow::Result<()> {
     let reason = match survey.quorum() {
-        Quorum::Lost => return Ok(()),
+        Quorum::Lost => return survey.check_silent_are_lost(),
         Quorum::Working => "the cluster has a quorum",
         Quorum::Possible => "members that may form a quorum respond",
     };
@@ -110,8 +110,19 @@ pub fn check_restore(spec: &ClusterSpec, home: &Home, file: &Path) -> anyhow::Re
     local::verify(home, file).map(drop).context("--restore")
 }
 
-/// Refuses a missing store that has no watermark yet, as in a home of format 1. The audit log shows that there was a store.
+/// Refuses a store without its keys, and a missing store that has no watermark yet, as in a home of format 1. The audit log
+/// shows that there was a store.
 pub fn check_stores(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    // New keys would lock out every other host, and could not decrypt the store.
+    ensure!(
+        spec.local().all(|one| home.store_bytes(one.id).is_none()) || !home::names(&home.pki(""))?.is_empty(),
+        "the cluster's keys in {} are missing; mount their disk, or put a copy of the directory there",
+        home.pki("").display()
+    );
+    // A member that is still joining has no store yet, and its ID may have had one here before a recovery.
+    if spec.awaits_vote {
+        return Ok(());
+    }
     for id in spec.local().map(|one| one.id).filter(|id| spec.restore.is_none() && !spec.learners.contains(id)) {
         if home.store_bytes(id).is_none()
             && !home.watermark(id).exists()
@@ -144,6 +155,13 @@ pub fn begin_epoch(spec: &mut ClusterSpec, home: &Home, file: &Path) -> anyhow::
 /// Moves stores aside and saves `spec`, which says what replaces them. The watermarks go last, so after a crash in between the
 /// members refuse to start.
 pub fn discard_stores(spec: &ClusterSpec, home: &Home, ids: &[u64]) -> anyhow::Result<()> {
+    set_stores_aside(home, ids)?;
+    spec.save(home)?;
+    ids.iter().try_for_each(|id| home::remove(&home.watermark(*id)))
+}
+
+/// Moves the stores of stopped members to where no API server opens them.
+pub fn set_stores_aside(home: &Home, ids: &[u64]) -> anyhow::Result<()> {
     for data in ids.iter().map(|id| home.data(&format!("apiserver-{id}"))) {
         let aside = data.join(format!("{REPLACED}-{}", jiff::Timestamp::now().as_millisecond()));
         for name in home::names(&data)?.iter().filter(|name| purge::is_store_file(name) && !name.starts_with(REPLACED))
@@ -155,6 +173,5 @@ pub fn discard_stores(spec: &ClusterSpec, home: &Home, ids: &[u64]) -> anyhow::R
             eprintln!("The old store is kept in {}; delete it when you no longer need it", aside.display());
         }
     }
-    spec.save(home)?;
-    ids.iter().try_for_each(|id| home::remove(&home.watermark(*id)))
+    Ok(())
 }

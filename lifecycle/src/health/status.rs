@@ -50,7 +50,9 @@ pub async fn run(home: &Home, version: &str, extension: Extension) -> anyhow::Re
         match &connected {
             Ok((members, bus)) => {
                 has_leader = reaches_leader(bus, members).await;
-                problems.extend(member_problems(&spec, home, members, has_leader).await);
+                let split = async { if has_leader { survey::split(&spec, home, members).await } else { None } };
+                let (split, of_members) = tokio::join!(split, member_problems(&spec, home, members, has_leader));
+                problems.extend(split.into_iter().chain(of_members));
                 problems.extend(quota::status(bus, members).await);
                 problems.extend(crate::health::clocks::check(bus).await);
             }

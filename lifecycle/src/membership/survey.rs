@@ -8,6 +8,7 @@ use futures::future::join_all;
 use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
 use kubus_client::{Bus, BusError, Credentials};
 use kubus_proto::proxy::KUBELET_PORT;
+use kubus_proto::server_status::{Health, Member};
 use std::net::SocketAddr;
 use tokio::time::timeout;
 
@@ -116,6 +117,29 @@ impl Survey {
         Ok(())
     }
 
+    /// The other hosts' members that have not said whether they have a quorum, or that are declared lost.
+    fn silent(&self) -> impl Iterator<Item = &Response> {
+        self.0.iter().filter(|response| !response.is_local && (response.has_quorum.is_none() || response.is_lost))
+    }
+
+    /// The flag that declares them lost.
+    fn lost_flag(&self) -> String {
+        let ids: Vec<String> = self.silent().map(|response| response.ports.member.id.to_string()).collect();
+        format!("--lost {}", ids.join(","))
+    }
+
+    /// Fails unless each silent member is declared lost. A refused connection proves nothing either: firewalls send those.
+    pub fn check_silent_are_lost(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.silent().all(|response| response.is_lost),
+            "members that do not respond may still be running, so nothing was changed{}\nIf this host is only cut off from \
+             them, a recovery starts a second cluster. Make sure that each is lost or stopped, and then add: {}",
+            self.lines(),
+            self.lost_flag()
+        );
+        Ok(())
+    }
+
     pub fn quorum(&self) -> Quorum {
         if self.0.iter().any(|response| response.has_quorum == Some(true)) {
             return Quorum::Working;
@@ -153,7 +177,8 @@ impl Survey {
         let advice = match self.quorum() {
             Quorum::Working if self.is_excluded() => {
                 "the cluster has a quorum, but rejects this host's credentials. Run `kubus member list` there; if a recovery \
-                 or a removal has dropped this host, run `kubus leave --force` here and join again"
+                 or a removal has dropped this host, run `kubus token create --control-plane` there and `kubus join TOKEN` \
+                 here, which keeps this host's volumes"
             }
             Quorum::Working => {
                 "the cluster has a quorum; check this host's processes, and the network and firewalls between the control planes"
@@ -168,10 +193,11 @@ impl Survey {
             Quorum::Lost if self.0.iter().any(is_silent) => &format!(
                 "too few members respond; check this host's network, and start the others. If they are lost, {SEE_MANUAL}"
             ),
-            Quorum::Lost => {
+            Quorum::Lost => &format!(
                 "too few members respond; check this host's network, and start the others. Only if you know that they are \
-                 gone for good, run: kubus recover"
-            }
+                 gone for good, run: kubus recover {}",
+                self.lost_flag()
+            ),
         };
         format!("{advice}{}", self.lines())
     }
@@ -189,6 +215,31 @@ pub async fn advice(home: &Home) -> String {
 pub async fn is_excluded(home: &Home) -> bool {
     // A survey waits for every silent member, so a host that works skips it.
     members::connect_to_quorum(home).await.is_err() && Survey::take(home).await.is_ok_and(|survey| survey.is_excluded())
+}
+
+/// For a host that has a quorum: the problem, if an unreachable member has one too and rejects this host. That happens
+/// when a majority that was declared lost returns.
+pub async fn split(spec: &ClusterSpec, home: &Home, members: &[Member]) -> Option<String> {
+    let credentials = &Credentials::load(&home.credentials("admin")).ok()?;
+    let is_unreachable = |id| members.iter().any(|member| member.id == id && member.health == Health::Unreachable);
+    let others = spec.control_planes.iter().filter(|member| member.address != spec.advertised_address());
+    let asked = others.filter(|member| is_unreachable(member.id)).map(|member| async move {
+        // A whole survey would wait longer for a silent host.
+        let over_nats = timeout(PROBE_TIMEOUT, ask_nats(credentials, *member)).await;
+        if matches!(over_nats, Ok(Err(BusError::Refused { .. }))) {
+            Some(ask(spec, credentials, *member).await)
+        } else {
+            None
+        }
+    });
+    let survey = Survey(join_all(asked).await.into_iter().flatten().collect());
+    survey.is_excluded().then(|| {
+        format!(
+            "the cluster is split: another part was recovered without this host, and both parts accept writes. On each host of \
+             this part, run `kubus join TOKEN` with a control plane's token of that part, which keeps the host's volumes{}",
+            survey.lines()
+        )
+    })
 }
 
 /// The saved members, and those that joined or moved so recently that only an API server has their address.
@@ -289,6 +340,19 @@ mod tests {
     }
 
     #[test]
+    fn recovery_needs_each_silent_or_stopped_member_declared_lost() {
+        assert!(survey("lll").check_silent_are_lost().is_ok());
+        let mut survey = survey("lns--");
+        for declared in [&[][..], &[3], &[3, 4]] {
+            survey.declare_lost(declared).expect("known members");
+            let refusal = survey.check_silent_are_lost().expect_err("refused").to_string();
+            assert!(refusal.ends_with("--lost 3,4,5"), "{refusal}");
+        }
+        survey.declare_lost(&[3, 4, 5]).expect("known members");
+        assert!(survey.check_silent_are_lost().is_ok());
+    }
+
+    #[test]
     fn lost_members_are_disregarded_unless_they_have_a_quorum() {
         for (members, expected) in [("lf?", Quorum::Lost), ("lfq", Quorum::Working)] {
             let mut survey = survey(members);
@@ -300,9 +364,9 @@ mod tests {
     #[test]
     fn only_a_host_that_the_quorum_rejects_is_told_to_join_again() {
         let mut survey = survey("lq-");
-        assert!(!survey.advice().contains("leave"));
+        assert!(!survey.advice().contains("kubus join"));
         survey.0[1].rejects_host = true;
-        assert!(survey.advice().contains("kubus leave --force"));
+        assert!(survey.advice().contains("kubus join") && !survey.advice().contains("leave"));
     }
 
     #[test]

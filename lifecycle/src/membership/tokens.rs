@@ -95,7 +95,7 @@ pub fn content(argument: &str) -> anyhow::Result<String> {
 
 /// Runs the subcommand.
 pub async fn run(args: &TokenArgs, home: &Home) -> anyhow::Result<()> {
-    let spec = ClusterSpec::existing(home)?;
+    let mut spec = ClusterSpec::existing(home)?;
     if spec.is_on_one_machine() {
         bail!(
             "no other host can join: this cluster listens on loopback only; create a multi-host cluster with: kubus up --address IP"
@@ -107,6 +107,8 @@ pub async fn run(args: &TokenArgs, home: &Home) -> anyhow::Result<()> {
     let bus = connection::connect(home).await?;
     match &args.command {
         TokenCommand::Create { control_plane, ttl_minutes } => {
+            // A control plane that was just removed can join again only with a token that lacks it.
+            hosts::refresh_control_planes_from(&mut spec, &bus).await?;
             create(spec, home, &bus, *control_plane, *ttl_minutes).await?
         }
         TokenCommand::List => {

@@ -216,7 +216,7 @@ pub fn down(spec: &ContainerSpec, purges: bool, home: &Home) -> anyhow::Result<(
     let _lock = home::lock(home)?;
     if purges {
         let [volume, _] = spec.volumes();
-        purge::confirm_volumes(&[format!("all that are in the Docker volume {volume}")])?;
+        purge::confirm_volumes(&[format!("all claims in the Docker volume {volume}")])?;
         remove(spec, home).context("the purge is incomplete; fix the cause and run it again")?;
         eprintln!("Removed the container {} and its volumes", spec.name);
         return Ok(());
