@@ -151,8 +151,6 @@ pub mod internal {
         pub use crate::time_span::*;
     }
 
-    /// The default of the node agent's `--shutdown-grace-period`, which its supervisor waits for.
-    pub const SHUTDOWN_GRACE_PERIOD: &str = "30s";
     /// The annotation of an object that runs in a federation's members instead of here. It names the placement policy.
     pub const PLACEMENT: &str = "federation.kubus.io/placement";
     /// The user agent of a hub's controller. It has the administrator's identity, but its changes are no user's.
