@@ -103,7 +103,7 @@ impl Server {
                     }
                     (rpc, theirs) if theirs == epoch => server.handle_frame(rpc, &request.payload).await,
                     (_, theirs) if theirs < epoch => encode::<()>(Err(format!(
-                        "the cluster was restored (epoch {epoch}) without this member; run `kubus leave --force` and join again"
+                        "the cluster was restored (epoch {epoch}) without this member; run `kubus join` on its host with a new token"
                     ))),
                     // The request is for a newer member that has this id.
                     _ => return,
