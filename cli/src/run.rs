@@ -47,6 +47,7 @@ pub fn main() -> i32 {
     });
     // A thread may still be blocked on stdin; it must not keep the process alive.
     runtime.shutdown_background();
+    kubus_client::process::flush_log();
     code
 }
 
@@ -151,6 +152,8 @@ async fn run_on_host(command: HostCommand, global: &GlobalArgs, context: &Contex
 }
 
 fn fail_with(error: &CliError, console: &Console) -> i32 {
+    // The error must be the last line of a supervisor's log.
+    kubus_client::process::flush_log();
     let text = error.to_string();
     if !text.is_empty() {
         console.error_line(&text);

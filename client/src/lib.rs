@@ -84,6 +84,7 @@ pub mod insecure_tls;
 pub mod invalidation;
 pub mod kube_service;
 pub mod log_file;
+mod log_queue;
 pub mod metrics;
 pub mod open_files;
 mod panics;

@@ -63,6 +63,8 @@ pub fn durations() -> Histogram {
 pub fn registry() -> Registry {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(process::Process));
+    let dropped = crate::log_queue::DROPPED.clone();
+    registry.register("kubus_log_lines_dropped", "Lines that this process could not write to its log", dropped);
     let bus = registry.sub_registry_with_prefix("kubus_bus");
     bus.register("requests", "API requests sent over NATS, by route and status code", BUS.requests.clone());
     bus.register("retries", "Retries of API requests", BUS.retries.clone());

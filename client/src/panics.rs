@@ -3,9 +3,11 @@
 //! The default comes from [`crate::process::run`] or [`crate::process::run_server`]; [`fatal`] and [`contain`] override
 //! it for one future. In a process that uses neither, such as a test, no panic ends the process.
 
+use crate::log_queue;
 use futures::FutureExt;
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::cell::Cell;
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, PanicHookInfo};
 use std::pin::Pin;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,14 +29,25 @@ thread_local! {
 /// Installs the panic hook.
 pub(crate) fn arm(is_fatal_by_default: bool) {
     IS_ARMED.store(true, Ordering::Relaxed);
-    let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // Unlike `eprintln!`, this ignores a failed write.
-        report(panic);
-        if IS_ARMED.load(Ordering::Relaxed) && IS_FATAL.get().unwrap_or(is_fatal_by_default || is_fatal_thread()) {
+        // The standard hook would block on a stalled disk, and the process would never exit.
+        let report = describe(panic);
+        if !IS_ARMED.load(Ordering::Relaxed) {
+            log_queue::write_last(report.as_bytes());
+        } else if IS_FATAL.get().unwrap_or(is_fatal_by_default || is_fatal_thread()) {
+            log_queue::write_last(report.as_bytes());
             std::process::exit(EXIT_CODE);
+        } else {
+            log_queue::write(report.as_bytes());
         }
     }));
+}
+
+/// The message, with a backtrace if `RUST_BACKTRACE` asks for one.
+pub(crate) fn describe(panic: &PanicHookInfo<'_>) -> String {
+    let message = format!("thread '{}' {panic}\n", std::thread::current().name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured { format!("{message}{backtrace}") } else { message }
 }
 
 /// From now on, no panic ends the process.

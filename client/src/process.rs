@@ -1,20 +1,42 @@
 //! Logging and runtime setup for every component. Nothing here is generic, so it is compiled once.
 
-use crate::panics;
+use crate::{log_queue, panics};
 use futures::future::LocalBoxFuture;
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
 
-/// Logs to standard error, filtered by `$KUBUS_LOG` or else by `default_filter`. A line that cannot be written is dropped.
+pub use crate::log_queue::flush_log;
+
+/// Whether [`print_message`] writes to a log, and not to a user who waits for a command.
+static ARE_MESSAGES_QUEUED: AtomicBool = AtomicBool::new(false);
+
+/// Logs to standard error, filtered by `$KUBUS_LOG` or else by `default_filter`. Logging never blocks: lines that
+/// cannot be written are dropped and counted. Call [`flush_log`] before the process ends.
 pub fn init_logging(default_filter: &str) {
     let filter = EnvFilter::try_from_env("KUBUS_LOG").unwrap_or_else(|_| EnvFilter::new(default_filter));
     tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
+        .with_writer(|| log_queue::Writer)
         .with_ansi(std::io::stderr().is_terminal())
         // It would report a failed write with `eprintln!`, which panics when it fails too.
         .log_internal_errors(false)
         .with_env_filter(filter)
         .init();
+    std::panic::set_hook(Box::new(|panic| log_queue::write_last(panics::describe(panic).as_bytes())));
+}
+
+/// From now on, [`print_message`] never blocks. A command calls it when it becomes a daemon.
+pub fn queue_messages() {
+    ARE_MESSAGES_QUEUED.store(true, Ordering::Relaxed);
+}
+
+/// Prints a line to standard error. Unlike `eprintln!`, it does not panic if the write fails.
+pub fn print_message(message: std::fmt::Arguments<'_>) {
+    if ARE_MESSAGES_QUEUED.load(Ordering::Relaxed) {
+        log_queue::write(format!("{message}\n").as_bytes());
+    } else {
+        _ = writeln!(std::io::stderr(), "{message}");
+    }
 }
 
 /// Sets up logging and runs a component's `main` on a multi-threaded runtime. A panic in any task or thread ends the
@@ -43,7 +65,10 @@ fn run_with(
     if result.is_err() {
         // Dropping the runtime would wait for blocking tasks, which may hang on the disk that failed.
         runtime.shutdown_background();
+    } else {
+        drop(runtime);
     }
+    flush_log();
     result
 }
 
@@ -62,6 +87,10 @@ mod tests {
 
     async fn component(case: &str) -> anyhow::Result<()> {
         tracing::error!("a line that cannot be written");
+        if case == "verbose" {
+            (0..50_000).for_each(|line| tracing::error!(line, "more than a pipe and the queue hold"));
+            panic!("a bug");
+        }
         panics::fatal_in_threads(&["writer"]);
         match case {
             "task" => _ = crate::task::spawn(bug()).await,
@@ -103,5 +132,27 @@ mod tests {
             let status = child.stdout(Stdio::null()).stderr(full).status().expect("runs");
             assert_eq!(status.code(), Some(code), "{case}");
         }
+    }
+
+    fn child(case: &str) -> Command {
+        let mut child = Command::new(std::env::current_exe().expect("a path"));
+        child.args(["only_a_panic_in_needed_work", "--nocapture"]).env(CASE, case);
+        child.stdout(Stdio::null()).stderr(Stdio::piped());
+        child
+    }
+
+    #[test]
+    fn log_is_flushed_on_exit_and_on_panic() {
+        for (case, last) in [("plain hung", "a line that cannot be written"), ("plain task", "a bug")] {
+            let log = String::from_utf8(child(case).output().expect("runs").stderr).expect("text");
+            assert!(log.contains("a line that cannot be written") && log.contains(last), "{case}: {log}");
+        }
+    }
+
+    #[test]
+    fn stalled_log_blocks_neither_the_process_nor_its_exit() {
+        // Nothing reads the pipe.
+        let mut running = child("plain verbose").spawn().expect("starts");
+        assert_eq!(running.wait().expect("ends").code(), Some(101));
     }
 }

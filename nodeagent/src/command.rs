@@ -204,7 +204,7 @@ async fn start(
             (policy.lacks_app_armor, policy.lacks_se_linux) =
                 (!docker.settings().has_app_armor, !docker.settings().has_se_linux);
             network.own_address = docker.settings().node_address;
-            task::spawn(docker.clone().exit_with_node_network());
+            task::spawn(docker.clone().exit_with_node_network(kubus_client::process::flush_log));
             listening_runtime = Some(docker.clone());
             Arc::new(docker)
         }

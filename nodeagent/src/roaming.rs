@@ -32,6 +32,7 @@ fn replaces(routed: IpAddr, current: IpAddr, is_gone: bool) -> bool {
 
 /// Executes this binary again with the same arguments and process ID, which needs no supervisor. Returns only on failure.
 pub fn restart() -> io::Error {
+    kubus_client::process::flush_log();
     let mut arguments = std::env::args_os();
     std::process::Command::new("/proc/self/exe").arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
 }

@@ -4,12 +4,9 @@
 // Only `internal` is exported.
 #![allow(missing_docs)]
 
-/// Replaces the standard macro, which panics if the write fails: the supervisor's log may be on a full disk.
+/// Replaces the standard macro, which panics or blocks if the supervisor's log is on a full or stalled disk.
 macro_rules! eprintln {
-    ($($argument:tt)*) => {{
-        use std::io::Write as _;
-        _ = writeln!(std::io::stderr(), $($argument)*);
-    }};
+    ($($argument:tt)*) => { kubus_client::process::print_message(format_args!($($argument)*)) };
 }
 
 mod cluster_backup;

@@ -143,6 +143,7 @@ async fn execute(
         }
         return outcome;
     }
+    kubus_client::process::queue_messages();
     // The foreground supervisor must not fail here, or the running processes would stop with it.
     if let Err(error) = begun {
         eprintln!("{error:#}");

@@ -168,6 +168,7 @@ fn is_current(id: i32) -> bool {
 
 /// Re-executes as the installed binary. Returns only on failure.
 fn reexec(home: &Home) -> std::io::Error {
+    kubus_client::process::flush_log();
     Command::new(process::binary_path("kubus")).args(["up", "--supervise"]).env("KUBUS_HOME", home.root()).exec()
 }
 
@@ -268,6 +269,7 @@ pub fn stop_background(home: &Home) -> anyhow::Result<()> {
 
 /// The background supervisor. It does nothing while a command holds the home's lock, and exits when the home is removed.
 pub async fn run_background(home: &Home, maintenance: BoxFuture<'static, ()>) {
+    kubus_client::process::queue_messages();
     let mut restarter = Restarter::default();
     task::spawn(maintenance);
     while home.spec().exists() {

@@ -33,8 +33,10 @@ async fn run_child(home: &Home) -> io::Result<()> {
 
 /// The child.
 pub async fn serve(home: Home, extension: Extension) {
+    kubus_client::process::queue_messages();
     std::thread::spawn(|| {
         _ = io::copy(&mut io::stdin(), &mut io::sink());
+        kubus_client::process::flush_log();
         std::process::exit(0);
     });
     tokio::select! {

@@ -86,7 +86,7 @@ async fn stop_host_network_pods(runtime: &DockerRuntime) -> Result<(), RuntimeEr
 
 impl DockerRuntime {
     /// Ends the process once the node has lost its address. The supervisor starts a new agent, which gets a new one.
-    pub async fn exit_with_node_network(self) {
+    pub async fn exit_with_node_network(self, flush_log: fn()) {
         let Some(id) = &self.settings.node_sandbox else { return };
         while !matches!(
             listing::inspect(&self.docker, id).await,
@@ -95,6 +95,7 @@ impl DockerRuntime {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
         tracing::error!("the container that holds the node's address has stopped; exiting to get a new address");
+        flush_log();
         std::process::exit(1);
     }
 }
