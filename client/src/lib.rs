@@ -139,6 +139,8 @@ pub mod internal {
 
         /// The condition of a node whose heartbeats arrive, but which does not receive the changes of its pods.
         pub const POD_SYNC_STALLED: &str = "PodSyncStalled";
+        /// The condition of a node for which two agents send heartbeats.
+        pub const DUPLICATE_AGENT: &str = "DuplicateAgent";
     }
 
     pub mod http {

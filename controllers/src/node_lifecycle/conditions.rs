@@ -4,12 +4,14 @@ use super::heartbeats::Liveness;
 use crate::object;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
-use kubus_client::internal::heartbeat::POD_SYNC_STALLED;
+use kubus_client::internal::heartbeat::{DUPLICATE_AGENT, POD_SYNC_STALLED};
 use std::time::Duration;
 
 const SILENT: &str = "Kubelet stopped posting node status.";
 const STALLED: &str = "its heartbeats arrive, but it does not receive its pods and gets no new ones; check the MTU \
     and the firewalls between its host and the control planes";
+const DUPLICATE: &str = "two agents send its heartbeats and both run its pods, as after a host was cloned; run `kubus down` \
+    on the copy";
 const NEVER_POSTED: &str = "Kubelet never posted node status.";
 
 /// A node's health according to its heartbeats.
@@ -100,6 +102,15 @@ pub(super) fn set_stalled(conditions: &mut Vec<NodeCondition>, is_stalled: bool,
         conditions.retain(|condition| condition.type_ != POD_SYNC_STALLED);
     } else if condition(conditions, POD_SYNC_STALLED).is_none() {
         set(conditions, now, POD_SYNC_STALLED, "True", "PodsNotReceived", STALLED);
+    }
+}
+
+/// Adds or removes the condition of a node with two agents. Ready stays, because evicting its pods would not stop the copy.
+pub(super) fn set_duplicate(conditions: &mut Vec<NodeCondition>, has_two_agents: bool, now: Timestamp) {
+    if !has_two_agents {
+        conditions.retain(|condition| condition.type_ != DUPLICATE_AGENT);
+    } else if condition(conditions, DUPLICATE_AGENT).is_none() {
+        set(conditions, now, DUPLICATE_AGENT, "True", "TwoAgentsRunning", DUPLICATE);
     }
 }
 

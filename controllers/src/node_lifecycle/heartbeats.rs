@@ -1,6 +1,7 @@
 //! The node heartbeats that this replica has received, directly or through an API server, and which nodes to ask about.
 //! They are timed on its own monotonic clock, so that clock skew does not matter.
 
+use super::duplicate::OtherAgent;
 use super::listening::ListeningClock;
 use super::pod_sync::PodSync;
 use super::zones::Census;
@@ -93,6 +94,8 @@ struct Inner {
     /// Each node's main and secondary connection.
     connections: HashMap<String, [Connection; 2]>,
     pod_syncs: HashMap<String, PodSync>,
+    /// The superseded heartbeats of each node.
+    other_agents: HashMap<String, OtherAgent>,
     /// When each node without a heartbeat was first queried.
     awaited: HashMap<String, Duration>,
     /// The time of the last node eviction, by zone.
@@ -120,6 +123,14 @@ impl Inner {
         let is_running = !last.leaving && !is_overdue && !self.ended.contains_key(&heartbeat.node);
         is_running && heartbeat.boot_id != last.boot_id && heartbeat.sequence > 0
     }
+
+    /// Records a superseded heartbeat. Returns whether it is the one that shows a second live agent.
+    fn record_other_agent(&mut self, node: String, grace: Duration, now: Duration) -> bool {
+        let other = self.other_agents.entry(node).or_insert(OtherAgent::new(now));
+        let was_alive = other.is_alive(now, grace);
+        other.record(now, grace);
+        !was_alive && other.is_alive(now, grace)
+    }
 }
 
 impl Heartbeats {
@@ -134,7 +145,7 @@ impl Heartbeats {
         let mut inner = self.lock();
         let now = inner.clock.at(now);
         if inner.is_superseded(&heartbeat, self.grace, now) {
-            return false;
+            return inner.record_other_agent(heartbeat.node, self.grace, now);
         }
         let changed = match inner.latest.get(&heartbeat.node) {
             Some((_, last)) if last.boot_id == heartbeat.boot_id && last.sequence >= heartbeat.sequence => {
@@ -161,7 +172,7 @@ impl Heartbeats {
         let mut inner = self.lock();
         let at = inner.clock.at(now);
         if inner.is_superseded(&heartbeat, self.grace, at) {
-            return false;
+            return inner.record_other_agent(heartbeat.node, self.grace, at);
         }
         let has_restarted =
             inner.latest.get(&heartbeat.node).is_some_and(|(_, last)| last.boot_id != heartbeat.boot_id);
@@ -211,6 +222,13 @@ impl Heartbeats {
     /// Whether the pod watch of `node` is stalled, if that is known.
     pub(crate) fn is_stalled(&self, node: &str) -> Option<bool> {
         self.lock().pod_syncs.get(node)?.is_stalled
+    }
+
+    /// Whether two agents send heartbeats for `node`.
+    pub(crate) fn has_two_agents(&self, node: &str, now: Duration) -> bool {
+        let inner = self.lock();
+        let now = inner.clock.at(now);
+        inner.other_agents.get(node).is_some_and(|other| other.is_alive(now, self.grace))
     }
 
     /// Whether the last heartbeat of `node` arrived before this replica became the leader.
@@ -335,6 +353,7 @@ impl Heartbeats {
         inner.tested.remove(node);
         inner.connections.remove(node);
         inner.pod_syncs.remove(node);
+        inner.other_agents.remove(node);
     }
 
     /// The cached census, refreshed with `count` if it is stale.
@@ -417,6 +436,26 @@ mod tests {
             let expected = if is_accepted { next } else { last };
             assert_eq!(heartbeats.liveness("n1", at(seconds)).last, Some(expected), "{case}");
         }
+    }
+
+    #[test]
+    fn second_agent_is_reported_only_while_it_keeps_sending() {
+        let at = Duration::from_secs;
+        let boot_id = "00000000-0000-0000-0000-000000000002".parse().expect("uuid");
+        let reported_at = |other_sends_at: &[u64]| {
+            let heartbeats = Heartbeats::new(at(10));
+            let is_reported = |second: &u64| {
+                heartbeats.record_report(Report::new(beat(*second, false), Some(1)), at(*second));
+                if other_sends_at.contains(second) {
+                    let other = Heartbeat { boot_id, ..beat(*second, false) };
+                    heartbeats.record_report(Report::new(other, Some(1)), at(*second));
+                }
+                heartbeats.has_two_agents("n1", at(*second))
+            };
+            (0..30).filter(is_reported).collect::<Vec<u64>>()
+        };
+        assert_eq!(reported_at(&[2, 4, 6, 8, 10, 12, 14]), Vec::from_iter(12..24));
+        assert!(reported_at(&[2, 3, 20]).is_empty(), "late heartbeats of an earlier process");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/architecture/nodes/#node-controller>
 
 pub mod conditions;
+mod duplicate;
 pub mod heartbeats;
 pub(crate) mod inquiries;
 mod listening;
@@ -144,7 +145,8 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         in_flight: o.in_flight,
         settings: o.settings,
     };
-    plan_with(o.now, &node, &observed, o.heartbeats.is_stalled(&key.name))
+    let has_two_agents = o.heartbeats.has_two_agents(&key.name, o.now.monotonic);
+    plan_with(o.now, &node, &observed, o.heartbeats.is_stalled(&key.name), has_two_agents)
 }
 
 /// How many nodes are good and bad now.
@@ -193,11 +195,11 @@ fn settled_in(now: Now, ready: &NodeCondition, settings: &Settings) -> Option<Du
 
 /// What must be done about a node.
 pub fn plan(now: Now, node: &Node, observed: &Observed<'_>) -> Plan {
-    plan_with(now, node, observed, None)
+    plan_with(now, node, observed, None, false)
 }
 
-/// Like [`plan`], given whether the node's pod watch is stalled.
-fn plan_with(now: Now, node: &Node, observed: &Observed<'_>, is_stalled: Option<bool>) -> Plan {
+/// Like [`plan`], given whether the node's pod watch is stalled, and whether it has two agents.
+fn plan_with(now: Now, node: &Node, observed: &Observed<'_>, is_stalled: Option<bool>, has_two_agents: bool) -> Plan {
     let mut plan = Plan::nothing();
     let grace = observed.settings.node_grace;
     let health = Health::of(&observed.sign, grace);
@@ -214,6 +216,7 @@ fn plan_with(now: Now, node: &Node, observed: &Observed<'_>, is_stalled: Option<
         // The Ready condition has the better explanation.
         Health::NotReady(_) | Health::Leaving | Health::Silent => conditions::set_stalled(&mut wanted, false, now.wall),
     }
+    conditions::set_duplicate(&mut wanted, has_two_agents, now.wall);
     let (was_ready, ready) = (is_ready(node), condition(&wanted, "Ready"));
     let becomes_bad = was_ready && ready.is_some_and(|c| c.status != "True");
     if observed.in_flight.changed.contains(&Key::of(&node.metadata)) {
