@@ -127,6 +127,9 @@ fn check_quorum_without(id: u64, members: &[Member]) -> Result<(), ApiError> {
     let (healthy, failed): (Vec<_>, Vec<_>) = remaining.partition(|member| member.health == Health::Healthy);
     let reason = match failed.first() {
         _ if healthy.len() > failed.len() => return Ok(()),
+        Some(Member { id: first, health: Health::Unreachable, lag: Some(_), .. }) => {
+            format!("removing member {id} would lose quorum: member {first} is Lagging; fix or remove that one first")
+        }
         Some(first) => format!(
             "removing member {id} would lose quorum: member {} is {:?}; fix or remove that one first",
             first.id, first.health
@@ -176,6 +179,14 @@ pub(super) fn read(response: &ApiResponse) -> Result<Value, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn removal_does_not_count_on_a_lagging_member() {
+        let member = |id, health| Member { id, is_voter: true, is_leader: false, health, lag: Some(id) };
+        let members = [member(1, Health::Healthy), member(2, Health::Healthy), member(3, Health::Unreachable)];
+        assert!(check_quorum_without(2, &members).is_err_and(|error| error.to_string().contains("3 is Lagging")));
+        assert!(check_quorum_without(3, &members).is_ok());
+    }
 
     #[test]
     fn retried_join_takes_no_second_id() {

@@ -1,6 +1,7 @@
 //! `kubus status` for a machine that has only a kubeconfig: what the API knows, and what the hosts last reported. Pure.
 
 use super::{agreement, status};
+use crate::membership::members::health_text;
 use kubus_api::internal::condition;
 use kubus_api::internal::host::{ClusterHost, SETTINGS_APPLIED};
 use kubus_proto::internal::json::{items, text};
@@ -26,7 +27,7 @@ impl Overview {
         let mut lines = vec![format!("{:<6} {:<40} {:<8} {:<12} LAG", "ID", "ADDRESS", "LEADER", "HEALTH")];
         for member @ Member { id, is_leader, .. } in &self.members {
             let address = self.host_of(member).map_or("-", |host| &host.status.address);
-            let health = format!("{:?}{}", member.health, if member.is_voter { "" } else { ",Learner" });
+            let health = health_text(member);
             let lag = member.lag.map_or("-".to_owned(), |lag| lag.to_string());
             lines.push(format!("{id:<6} {address:<40} {is_leader:<8} {health:<12} {lag}"));
         }
@@ -49,7 +50,7 @@ impl Overview {
         }
         for member @ Member { id, health, .. } in &self.members {
             if *health != Health::Healthy {
-                problems.push(format!("member {id} is {health:?}; run `kubus status` on its host"));
+                problems.push(format!("member {id} is {}; run `kubus status` on its host", health_text(member)));
             }
             if self.host_of(member).is_none() {
                 problems.push(format!(

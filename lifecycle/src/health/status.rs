@@ -10,7 +10,7 @@ use crate::progress::print_line;
 use crate::security::identity;
 use crate::{Home, connection};
 use jiff::Timestamp;
-use kubus_client::internal::heartbeat::POD_SYNC_STALLED;
+use kubus_client::internal::heartbeat::{DUPLICATE_AGENT, POD_SYNC_STALLED};
 use kubus_client::internal::task;
 use kubus_client::{Bus, Credentials, backups, bus_token, certificate};
 use kubus_proto::duration::human;
@@ -188,6 +188,12 @@ pub(super) async fn member_problem(spec: &ClusterSpec, member: &Member, has_lead
     let host = known.map_or("its host".to_owned(), |known| format!("the host {}", known.address));
     match member.health {
         Health::Healthy | Health::Unknown => None,
+        // Without a leader no member can catch up, and a repair would fail.
+        Health::Unreachable if members::is_lagging(member) && !has_leader => None,
+        Health::Unreachable if members::is_lagging(member) => Some(format!(
+            "member {id} responds, but is behind and serves no reads; check the network and the disk of {host}. If its lag \
+             keeps growing, run there: kubus member repair {id}"
+        )),
         Health::Unreachable => Some(unreachable_member(spec, id, has_leader).await),
         Health::DiskFull => Some(format!("member {id} has a full disk; free some space on {host}")),
         Health::Diverged => Some(format!("member {id} has diverged; on {host} run: kubus member repair {id}")),
@@ -231,7 +237,10 @@ pub(super) fn node_problems(list: &Value, is_stopped: impl Fn(&str) -> bool) -> 
                 .map(|found| text(&found["message"]))
         };
         let fault = match node::is_ready(object) {
-            Some(true) => message(POD_SYNC_STALLED, "True").map(|cause| ("receive no pods", cause)),
+            Some(true) => match message(DUPLICATE_AGENT, "True") {
+                Some(cause) => Some(("run on two hosts", cause)),
+                None => message(POD_SYNC_STALLED, "True").map(|cause| ("receive no pods", cause)),
+            },
             _ => Some(("are not Ready", message("Ready", "False").unwrap_or(SILENT_NODE))),
         };
         let name = text(&object["metadata"]["name"]);

@@ -7,7 +7,7 @@ use anyhow::Context;
 use kubus_client::{Bus, BusError};
 use kubus_proto::join::MEMBERS_PATH;
 use kubus_proto::request::Method;
-use kubus_proto::server_status::Member;
+use kubus_proto::server_status::{Health, Member};
 use kubus_proto::{ApiRequest, Reason, typed};
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub async fn list(bus: &Bus) -> anyhow::Result<Vec<Member>> {
     match bus.with_deadline(QUORUM_TIMEOUT).request_ok(ApiRequest::new(Method::Get, MEMBERS_PATH)).await {
         Err(BusError::Api(error)) if error.reason == Reason::BadRequest => {
             let status = crate::connection::status(bus).await?;
-            let health = kubus_proto::server_status::Health::Unknown;
+            let health = Health::Unknown;
             Ok(status
                 .members
                 .iter()
@@ -44,13 +44,25 @@ pub async fn list(bus: &Bus) -> anyhow::Result<Vec<Member>> {
     }
 }
 
+/// Whether the member responds, but does not apply the log. [`Health`] has no variant for it, because the hosts that are
+/// not upgraded yet could not decode one.
+pub fn is_lagging(member: &Member) -> bool {
+    member.health == Health::Unreachable && member.lag.is_some()
+}
+
+/// The column HEALTH.
+pub fn health_text(member: &Member) -> String {
+    let health = if is_lagging(member) { "Lagging".to_owned() } else { format!("{:?}", member.health) };
+    if member.is_voter { health } else { format!("{health},Learner") }
+}
+
 /// Prints the table of members and returns them. It needs no quorum.
 pub async fn print(bus: &Bus) -> anyhow::Result<Vec<Member>> {
     let (members, addresses) = (list(bus).await?, hosts::list(bus, "resourceVersion=0").await?);
     print_line!("{:<6} {:<40} {:<8} {:<12} LAG", "ID", "ADDRESS", "LEADER", "HEALTH");
-    for Member { id, is_voter, is_leader, health, lag } in &members {
+    for member @ Member { id, is_leader, lag, .. } in &members {
         let address = addresses["data"][id.to_string()].as_str().unwrap_or("127.0.0.1");
-        let health = format!("{health:?}{}", if *is_voter { "" } else { ",Learner" });
+        let health = health_text(member);
         print_line!(
             "{id:<6} {address:<40} {is_leader:<8} {health:<12} {}",
             lag.map_or("-".to_owned(), |lag| lag.to_string())

@@ -15,6 +15,7 @@ use super::network::Peers;
 use super::pressure;
 use super::propose::Proposer;
 use super::readiness::Readiness;
+use super::rollback::RollbackGuard;
 use super::router::Others;
 use super::server::Server;
 use super::state_machine::StateMachine;
@@ -70,6 +71,7 @@ impl Components {
                 voters: members.membership().voter_ids().filter(is_other).collect(),
             }
         }));
+        peers.follow_progress(&raft);
         raft.run();
 
         let (sender, leadership) = watch::channel(false);
@@ -87,14 +89,16 @@ impl Components {
         let vote_delay = if is_new { Duration::ZERO } else { Duration::from_millis(LEASE_MS) };
         let readiness = Arc::new(Readiness::new(disk.clone()));
         let barrier = Barrier::start(raft.clone(), peers.clone(), position.clone());
+        let rollback = Arc::new(RollbackGuard::new(raft.clone(), log.clone(), is_new));
         let reporter = Reporter {
             raft: raft.clone(),
             shared: shared.clone(),
             disk: disk.clone(),
             leadership: leadership.clone(),
             readiness: readiness.clone(),
+            rollback: rollback.clone(),
         };
-        let early = Arc::new(EarlyElection::new(raft.clone(), log.clone()));
+        let early = Arc::new(EarlyElection::new(raft.clone(), log.clone(), rollback.clone()));
         let server = Arc::new(Server::new(
             reporter,
             peers.clone(),
@@ -105,7 +109,7 @@ impl Components {
             budget.clone(),
         ));
         let tasks = vec![
-            spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone())),
+            spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone(), rollback)),
             spawn(early.run(id, peers.clone())),
             spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())),
             spawn(publisher.run(inbox)),

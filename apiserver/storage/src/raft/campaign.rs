@@ -9,6 +9,7 @@ use super::config::LEASE_MS;
 use super::leadership_transfer;
 use super::log::{Log, VoteWrite};
 use super::network::Peers;
+use super::rollback::RollbackGuard;
 use super::types::{Raft, TypeConfig, Vote};
 use super::wire::rpc;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -18,6 +19,7 @@ use kubus_proto::rng::random;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use openraft::{RaftMetrics, ServerState};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -38,7 +40,13 @@ pub(super) const SLOWEST_COMMIT: Duration = Duration::from_secs(4);
 const NO_MEMBER: u64 = 0;
 
 /// Starts elections until the replica stops. `leader_contact` is the time of the last message from a leader.
-pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: Log, peers: Peers) {
+pub async fn run(
+    raft: Raft,
+    mut leader_contact: watch::Receiver<Instant>,
+    log: Log,
+    peers: Peers,
+    rollback: Arc<RollbackGuard>,
+) {
     let mut vote_write = log.vote_write();
     let lease = Duration::from_millis(LEASE_MS);
     let is_alone = raft.wait(Some(lease)).metrics(is_alone, "the only member").await.is_ok();
@@ -46,6 +54,7 @@ pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: 
         return;
     }
     let metrics = raft.metrics();
+    let id = metrics.borrow_watched().id;
     let mut refusals: u32 = 0;
     loop {
         let jitter = Duration::from_millis(random() % JITTER_MS);
@@ -59,7 +68,11 @@ pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: 
         // The timer also expires on the leader, which receives no heartbeats.
         wait_for_peers(&raft).await;
         let campaigns = may_lead(&metrics.borrow_watched());
-        if campaigns {
+        if campaigns && rollback.may_support(id, log.last(), &peers).await {
+            // A leader or a candidate may have appeared while the other members were asked.
+            if vote_write.has_changed().unwrap_or(false) || leader_contact.has_changed().unwrap_or(false) {
+                continue;
+            }
             tracing::info!(refusals, "no heartbeat from a leader; starting an election");
             // The last term ended without a leader, possibly because its votes were too slow.
             let has_failed = !metrics.borrow_watched().vote.committed;

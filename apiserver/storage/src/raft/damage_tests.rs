@@ -167,8 +167,8 @@ async fn old_members_cannot_undo_a_restore() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_notice_a_rollback_that_includes_the_watermark() {
+/// A cluster with a stopped follower whose whole data directory lacks the last writes.
+async fn with_rolled_back_follower() -> (Cluster, u64) {
     let mut cluster = Cluster::start(3).await;
     let id = cluster.leader().await.id % 3 + 1;
     let [data, old] = [id.to_string(), "old".to_owned()].map(|name| cluster.directory.path().join(name));
@@ -181,9 +181,39 @@ async fn peers_notice_a_rollback_that_includes_the_watermark() {
     }
     cluster.stop_one(id).await;
     copy(&old, &data);
+    (cluster, id)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn peers_notice_a_rollback_that_includes_the_watermark() {
+    let (cluster, id) = with_rolled_back_follower().await;
     let error = cluster.try_start(id, 3).await.err().expect("rolled back").to_string();
     assert!(error.contains("acknowledged to the leader"), "{error}");
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_notices_a_rollback_of_a_member_that_starts_before_its_network() {
+    let (mut cluster, id) = with_rolled_back_follower().await;
+    let network = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let nats = async_nats::ConnectOptions::new().retry_on_initial_connect().ignore_discovered_servers();
+    let nats = nats.connect(network.local_addr().expect("an address").to_string()).await.expect("a client");
+    let options = RaftOptions::new(id, vec![1, 2, 3], cluster.directory.path().join(id.to_string()), nats);
+    let replica = Replica::start(RaftOptions { keyring: cluster.keyring.clone(), ..options }).await.expect("starts");
+    let server = cluster.nats.url().rsplit('/').next().expect("an address").to_owned();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = network.accept().await {
+            let mut server = tokio::net::TcpStream::connect(server.as_str()).await.expect("connects");
+            _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+        }
+    });
+    tokio::time::timeout(Duration::from_secs(20), replica.failed()).await.expect("it stops");
+    replica.stop().await;
+    for other in (1..=3).filter(|other| *other != id) {
+        cluster.stop_one(other).await;
+    }
+    let error = cluster.try_start(id, 3).await.err().expect("refused without a leader too").to_string();
+    assert!(error.contains("acknowledged to the leader"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,7 @@ use super::campaign::{is_voter, wait_for_peers};
 use super::leadership_transfer::other_voters;
 use super::log::Log;
 use super::network::{CallError, Peers};
+use super::rollback::RollbackGuard;
 use super::types::{LogId, Raft};
 use super::wire::rpc;
 use futures::future::join_all;
@@ -33,14 +34,15 @@ const TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) struct EarlyElection {
     raft: Raft,
     log: Log,
+    rollback: Arc<RollbackGuard>,
     acknowledged: Mutex<Instant>,
     /// Shared by acknowledgements and exclusive for votes, so that none comes between a check and its vote.
     gate: RwLock<()>,
 }
 
 impl EarlyElection {
-    pub fn new(raft: Raft, log: Log) -> Self {
-        Self { raft, log, acknowledged: Mutex::new(Instant::now()), gate: RwLock::default() }
+    pub fn new(raft: Raft, log: Log, rollback: Arc<RollbackGuard>) -> Self {
+        Self { raft, log, rollback, acknowledged: Mutex::new(Instant::now()), gate: RwLock::default() }
     }
 
     /// Runs the handler of a message whose response renews the leader's lease.
@@ -62,7 +64,7 @@ impl EarlyElection {
 
     /// The response to [`RPC`].
     pub fn would_vote(&self, last_of_candidate: Option<LogId>) -> bool {
-        self.waive_lease().is_some() && last_of_candidate >= self.log.last()
+        self.waive_lease().is_some() && last_of_candidate >= self.log.last() && self.rollback.allows(last_of_candidate)
     }
 
     /// The leader, if this member follows it as a voter.
@@ -105,6 +107,9 @@ impl EarlyElection {
             return false;
         }
         let last = self.log.last();
+        if !self.rollback.allows(last) {
+            return false;
+        }
         let calls =
             others.iter().filter(|other| **other != leader).map(|other| peers.call(*other, RPC, &last, TIMEOUT));
         join_all(calls).await.into_iter().filter(|response| *response == Ok(true)).count() >= others.len().div_ceil(2)

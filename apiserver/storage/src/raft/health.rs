@@ -1,12 +1,13 @@
 //! Members report their progress and state digests to each other. This needs no quorum.
 
 use super::network::{CallError, Peers};
-use super::readiness::Readiness;
+use super::readiness::{self, Readiness};
+use super::rollback::RollbackGuard;
 use super::state_machine::SharedState;
 use super::types::{LogId, Raft};
 use super::wire::rpc;
 use crate::store::disk::Disk;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use kubus_proto::server_status::{Health, Member};
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,7 @@ pub(super) struct Reporter {
     pub disk: Arc<dyn Disk>,
     pub leadership: watch::Receiver<bool>,
     pub readiness: Arc<Readiness>,
+    pub rollback: Arc<RollbackGuard>,
 }
 
 impl Reporter {
@@ -65,7 +67,9 @@ impl Reporter {
 pub(super) async fn members(raft: &Raft, peers: &Peers, revision: u64) -> Vec<Member> {
     let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
     let ids: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
-    evaluate(&fetch_reports(peers, &ids, Some(revision)).await, &membership.voter_ids().collect::<Vec<_>>())
+    let (reports, polled) = join(fetch_reports(peers, &ids, Some(revision)), readiness::poll(peers, &ids)).await;
+    let unready: Vec<u64> = polled.iter().filter(|(_, is_ready)| *is_ready == Some(false)).map(|(id, _)| *id).collect();
+    evaluate(&reports, &membership.voter_ids().collect::<Vec<_>>(), &unready)
 }
 
 async fn fetch_reports(peers: &Peers, ids: &[u64], digest_at: Option<u64>) -> Vec<(u64, Result<Report, CallError>)> {
@@ -78,7 +82,7 @@ pub(super) async fn acknowledged_by(id: u64, peers: &Peers, others: &[u64]) -> O
     reports.filter(|report| report.is_leader).find_map(|report| *report.acknowledged.get(&id)?)
 }
 
-fn evaluate(reports: &[(u64, Result<Report, CallError>)], voters: &[u64]) -> Vec<Member> {
+fn evaluate(reports: &[(u64, Result<Report, CallError>)], voters: &[u64], unready: &[u64]) -> Vec<Member> {
     let received = || reports.iter().filter_map(|(_, report)| report.as_ref().ok());
     let newest = received().map(|report| report.revision).max().unwrap_or(0);
     let digests: Vec<u64> = received().filter_map(|report| report.digest).collect();
@@ -92,6 +96,8 @@ fn evaluate(reports: &[(u64, Result<Report, CallError>)], voters: &[u64]) -> Vec
         health: match report {
             Ok(report) if report.digest.is_some_and(is_outvoted) => Health::Diverged,
             Ok(report) if report.is_full => Health::DiskFull,
+            // It does not apply the log. Either sign alone is normal: lag under load, and failed reads without a quorum.
+            Ok(report) if report.revision < newest && unready.contains(id) => Health::Unreachable,
             Ok(_) => Health::Healthy,
             // A release without this RPC.
             Err(CallError::Refused(_, reason)) if reason.starts_with("unknown request") => Health::Healthy,
@@ -99,4 +105,19 @@ fn evaluate(reports: &[(u64, Result<Report, CallError>)], voters: &[u64]) -> Vec
         },
     };
     reports.iter().map(member).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn member_that_responds_but_does_not_apply_the_log_is_not_healthy() {
+        let reports =
+            [(1, 9), (2, 9), (3, 5), (4, 5)].map(|(id, revision)| (id, Ok(Report { revision, ..Report::default() })));
+        let members = evaluate(&reports, &[1, 2, 3, 4], &[2, 4]);
+        let health: Vec<Health> = members.iter().map(|member| member.health).collect();
+        assert_eq!(health, [Health::Healthy, Health::Healthy, Health::Healthy, Health::Unreachable]);
+        assert_eq!(members[3].lag, Some(4), "it tells this member from a silent one");
+    }
 }

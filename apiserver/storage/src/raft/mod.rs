@@ -29,6 +29,7 @@ mod propose;
 mod quorum_first;
 pub(crate) mod readiness;
 mod rewrite;
+mod rollback;
 mod router;
 mod runtime;
 mod server;

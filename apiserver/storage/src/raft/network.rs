@@ -6,11 +6,12 @@ use super::config::HEARTBEAT_MS;
 use super::hedge::Hedge;
 use super::messages::{self, AppendResponse};
 use super::notices::Notices;
+use super::rollback;
 use super::router::Router;
 use super::state_machine::SnapshotData;
 use super::transfer;
 use super::transport::Transport;
-use super::types::{TypeConfig, Vote};
+use super::types::{LogId, Raft, TypeConfig, Vote};
 use super::wire::{self, rpc};
 use crate::encryption::Keyring;
 use crate::store::disk::Disk;
@@ -21,6 +22,7 @@ use futures::{FutureExt, Stream};
 use kubus_proto::rng;
 use openraft::OptionalSend;
 use openraft::alias::SnapshotOf;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
@@ -29,7 +31,7 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -60,6 +62,9 @@ pub enum CallError {
     Refused(u64, String),
 }
 
+/// Returns the last entry that a member has acknowledged to the leader with this vote.
+type ReadAcknowledged = Box<dyn Fn(u64, Vote) -> Option<LogId> + Send + Sync>;
+
 /// The RPC client for all members. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers {
@@ -70,6 +75,7 @@ pub struct Peers {
     pub(super) notices: Notices,
     /// Signalled when the response to a heartbeat was late or missing.
     pub(super) late_heartbeat: Arc<Notify>,
+    acknowledged: Arc<OnceLock<ReadAcknowledged>>,
 }
 
 impl Peers {
@@ -82,7 +88,17 @@ impl Peers {
             keyring,
             notices: Notices::default(),
             late_heartbeat: Arc::default(),
+            acknowledged: Arc::default(),
         }
+    }
+
+    /// Lets a leader notice a member that has lost entries which it acknowledged.
+    pub(super) fn follow_progress(&self, raft: &Raft) {
+        let metrics = raft.metrics();
+        _ = self.acknowledged.set(Box::new(move |id, vote| {
+            let metrics = metrics.borrow_watched();
+            if metrics.vote == vote { *metrics.replication.as_ref()?.get(&id)? } else { None }
+        }));
     }
 
     /// Sends a request to `target` and waits for the response. `timeout` leaves out the transfer of a large request.
@@ -195,6 +211,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         self.peers.router.ensure_responds(self.target).await.map_err(rpc_error)?;
         let hedge = if request.entries.is_empty() { HEARTBEAT } else { APPEND };
         let frames = wire::frames(rng::random(), &request);
+        // Read before the request is sent, so that a late conflict is not compared with a later acknowledgement.
+        let acknowledged = self.peers.acknowledged.get().and_then(|read| read(self.target, request.vote));
         let sent = Instant::now();
         let response = self.peers.send_hedged(self.target, rpc::APPEND, frames, hedge).await;
         if request.entries.is_empty() && sent.elapsed() >= HEARTBEAT.interval {
@@ -203,6 +221,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let mut response: AppendResponse = response.map_err(rpc_error)?;
         if let AppendResponse::HigherVote(vote) = &mut response {
             disown_early_vote(vote, &request.vote);
+        }
+        if response == AppendResponse::Conflict
+            && let Some((acknowledged, previous)) = acknowledged.zip(request.prev_log_id)
+            && previous.index <= acknowledged.index
+        {
+            // openraft must not see this conflict: it would keep the member's old progress, and never repair its log.
+            tracing::error!(
+                member = self.target,
+                "a member lacks entries that it acknowledged; its disk was rolled back"
+            );
+            self.call::<_, ()>(rollback::ROLLED_BACK_RPC, &acknowledged, rollback::TIMEOUT).await?;
+            return Err(rpc_error(CallError::Refused(self.target, "its disk was rolled back".to_owned())));
         }
         let invalid = || rpc_error(CallError::Refused(self.target, "a conflict before the first entry".to_owned()));
         response.into_result(request.prev_log_id, request.last_log_id()).ok_or_else(invalid)

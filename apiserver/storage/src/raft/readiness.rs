@@ -5,7 +5,7 @@ use super::Replica;
 use super::barrier::Barrier;
 use super::campaign::{self, SLOWEST_COMMIT};
 use super::log::{Log, VoteWrite};
-use super::network::CallError;
+use super::network::{CallError, Peers};
 use super::state_machine::Position;
 use super::types::Raft;
 use crate::store::disk::Disk;
@@ -112,12 +112,15 @@ pub fn member_ids(replica: &Replica) -> Vec<u64> {
 
 /// Asks every member whether it can serve. `None` is the response of a release that does not check.
 pub async fn poll_readiness(replica: &Replica) -> Vec<(u64, Option<bool>)> {
+    poll(&replica.peers, &member_ids(replica)).await
+}
+
+pub(super) async fn poll(peers: &Peers, ids: &[u64]) -> Vec<(u64, Option<bool>)> {
     let ask = |id: u64| async move {
-        match replica.peers.call::<(), bool>(id, RPC, &(), stretch(RPC_TIMEOUT)).await {
+        match peers.call::<(), bool>(id, RPC, &(), stretch(RPC_TIMEOUT)).await {
             Err(CallError::Refused(_, reason)) if reason.starts_with("unknown request") => (id, None),
             response => (id, Some(response.unwrap_or(false))),
         }
     };
-    let ids = member_ids(replica);
-    join_all(ids.into_iter().map(ask)).await
+    join_all(ids.iter().copied().map(ask)).await
 }

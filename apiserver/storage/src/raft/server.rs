@@ -9,6 +9,7 @@ use super::lossy_leader;
 use super::messages::{self, AppendResponse};
 use super::network::Peers;
 use super::readiness;
+use super::rollback::{self, RollbackGuard};
 use super::starved_leader;
 use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::{Raft, Vote};
@@ -20,7 +21,7 @@ use futures::StreamExt;
 use kubus_client::internal::connection::FULL_PACKET_BYTES;
 use kubus_proto::subject;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::Serialize;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -83,6 +84,10 @@ impl Server {
         }
     }
 
+    pub(super) fn rollback(&self) -> &RollbackGuard {
+        &self.reporter.rollback
+    }
+
     /// Serves requests until the NATS connection is closed permanently.
     pub async fn run(self: Arc<Self>, nats: async_nats::Client, mut requests: async_nats::Subscriber, epoch: u64) {
         let permits = Arc::new(Semaphore::new(CONCURRENT));
@@ -139,10 +144,14 @@ impl Server {
             rpc::APPEND => encode(self.early.acknowledging(self.append(message)).await),
             rpc::VOTE => encode(self.vote(message).await),
             early_election::RPC => encode(message.decode().map(|last| self.early.would_vote(last)).map_err(text)),
-            rpc::PRE_VOTE => match messages::decode_vote_request(message, self.own_vote()) {
+            rpc::PRE_VOTE => match self.vote_request(message).await {
                 Ok(request) => encode(self.raft.pre_vote(request).await.map_err(text)),
-                Err(error) => encode::<()>(Err(text(error))),
+                Err(error) => encode::<()>(Err(error)),
             },
+            rollback::APPLIED_RPC => encode(Ok(self.rollback().applied())),
+            rollback::ROLLED_BACK_RPC => {
+                encode(message.decode().map(|entry| self.rollback().check(entry)).map_err(text))
+            }
             rpc::TRANSFER => match message.decode() {
                 Ok(request) => encode(self.raft.handle_transfer_leader(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(text(error))),
@@ -187,9 +196,18 @@ impl Server {
         Ok(response.ok_or("it accepts no writes")?.await)
     }
 
+    /// Decodes a vote or pre-vote request, unless this member must not take part in that election.
+    async fn vote_request(&self, message: Message) -> Result<VoteRequest<super::TypeConfig>, String> {
+        let request = messages::decode_vote_request(message, self.own_vote()).map_err(text)?;
+        if !self.rollback().may_support(request.vote.leader_id.node_id, request.last_log_id, &self.peers).await {
+            return Err("this replica cannot confirm that the candidate has all committed entries".to_owned());
+        }
+        Ok(request)
+    }
+
     async fn vote(&self, message: Message) -> Result<VoteResponse<super::TypeConfig>, String> {
+        let mut request = self.vote_request(message).await?;
         let own = self.own_vote();
-        let mut request = messages::decode_vote_request(message, own).map_err(text)?;
         let waived = self.early.waive_lease();
         if waived.is_some() {
             // The only effect of this field is that openraft ignores the lease of that leader.
@@ -204,6 +222,7 @@ impl Server {
 
     async fn append(&self, message: Message) -> Result<AppendResponse, String> {
         let request: AppendEntriesRequest<super::TypeConfig> = message.decode().map_err(text)?;
+        self.rollback().record(request.leader_commit);
         // A failed write would stop this replica. Rejecting the entries only makes it lag until there is space.
         if !request.entries.is_empty()
             && let Some(reason) = self.budget.rejects_entries()

@@ -9,6 +9,7 @@ use super::network::Peers;
 use super::open::{self, Damage, Opened};
 use super::starved_leader;
 use super::state_machine::{StateMachine, decode_applied};
+use super::types::Raft;
 use super::{BackupError, Replica, Transport, config, health, history_start, server, spawn};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
@@ -178,16 +179,15 @@ async fn open_and_assemble(
         Some(direct) => Arc::new(DirectFirst { direct, nats: over_nats.clone() }),
         None => over_nats.clone(),
     };
-    // A restored VM snapshot rolls the watermark back too, but the leader remembers.
+    // A restored VM snapshot rolls the watermark back too, but the leader remembers. If no leader responds now,
+    // `rollback.rs` takes over.
     let (last_applied, membership) = decode_applied(&applied.raft).map_err(|error| refuse(error.into()))?;
     let known = membership.membership().voter_ids().chain(options.members.iter().copied());
     let others: Vec<u64> = known.filter(|other| *other != id).collect();
     if health::acknowledged_by(id, &Peers::new(transport.clone(), disk.clone(), keyring.clone()), &others).await
         > log.last().max(last_applied)
     {
-        return Err(refuse(
-            DiskError::Damaged("it lacks entries that it acknowledged to the leader".to_owned()).into(),
-        ));
+        return Err(refuse_rolled_back(&options));
     }
     // Subscribe before Raft starts, so that no message from a peer is missed.
     let requests = server::subscribe(&nats, id).await?;
@@ -196,6 +196,7 @@ async fn open_and_assemble(
     if let Some(direct) = &direct {
         _ = server.direct.set(direct.clone());
     }
+    replica.tasks.push(spawn(stop_if_rolled_back(server.clone(), replica.raft.clone(), options.clone())));
     replica.tasks.push(spawn(server.clone().run(nats, requests, safeguards.epoch)));
     if let Some(direct) = direct {
         replica.tasks.push(spawn(direct.listener.clone().run(Arc::new(move |rpc, frame| {
@@ -217,6 +218,18 @@ async fn open_and_assemble(
     warn_if_members_differ(&replica, &options);
     replica.bootstrap(&options.members).await.map_err(StartError::Raft)?;
     Ok(Arc::new(replica))
+}
+
+fn refuse_rolled_back(options: &RaftOptions) -> StartError {
+    let damage = DiskError::Damaged("it lacks entries that it acknowledged to the leader".to_owned());
+    open::refuse(options, Damage::Load(damage.into()))
+}
+
+/// The store is marked as damaged first, because the leader that knows of the rollback may be gone at the next start.
+async fn stop_if_rolled_back(server: Arc<server::Server>, raft: Raft, options: RaftOptions) {
+    server.rollback().detected().await;
+    tracing::error!("{}", refuse_rolled_back(&options));
+    _ = raft.shutdown().await;
 }
 
 /// Restarting with another member list does not change the membership.
