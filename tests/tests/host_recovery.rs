@@ -220,6 +220,13 @@ fn hosts_change_their_addresses() {
     let knows_second =
         || Ok(std::fs::read_to_string(first.home().join("cluster.json"))?.contains(&second.address.to_string()));
     testbed.wait("the list of control planes", knows_second).unwrap();
+    let copy = worker.folder.join("copy");
+    std::fs::create_dir(&copy).unwrap();
+    let files = ["cluster.json", "credentials", "pki"].map(|name| first.home().join(name));
+    output(Command::new("cp").arg("-a").args(files).arg(&copy)).unwrap();
+    let moved = ["up", "--address", &worker.address.to_string()];
+    let refusal = output(worker.command("kubus").args(moved).env("KUBUS_HOME", &copy)).unwrap_err().to_string();
+    assert!(refusal.contains(&format!("member 1 is running at {}", first.address)), "{refusal}");
     for host in [first, worker] {
         let (name, old, new) = (&host.name, host.address, format!("{}0", host.address));
         run(&format!("ip -n {name} address del {old}/24 dev eth0")).unwrap();

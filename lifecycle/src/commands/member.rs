@@ -4,7 +4,7 @@ use crate::commands::{recover, up};
 use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
 use crate::membership::members::{change, connect_to_quorum, list, print};
-use crate::membership::{hosts, survey};
+use crate::membership::{hosts, original, survey};
 use crate::processes::{configuration, process, supervise};
 use crate::{Home, MemberArgs, MemberCommand, connection, home};
 use anyhow::{bail, ensure};
@@ -62,7 +62,8 @@ async fn repair(home: &Home, id: u64) -> anyhow::Result<()> {
         "member {id} is not on this host; see: kubus member list"
     );
     let (held, paused) = (home::lock(home)?, supervise::pause(home)?);
-    require_quorum(home).await?;
+    let listed = hosts::list(&require_quorum(home).await?, "").await?;
+    original::check_listed(&ClusterSpec::existing(home)?, &listed, home).await?;
     change(home, Method::Post, id).await?;
     process::stop(home, &[format!("apiserver-{id}")], GRACE)?;
     let mut spec = ClusterSpec::existing(home)?;

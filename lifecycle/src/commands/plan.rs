@@ -9,7 +9,7 @@ use crate::config::ports::Ports;
 use crate::config::spec::ClusterSpec;
 use crate::config::{clusters, container, kubeconfig, retention};
 use crate::health::preflight;
-use crate::membership::{api_address, hosts};
+use crate::membership::{api_address, hosts, original};
 use anyhow::ensure;
 use jiff::Timestamp;
 use nix::fcntl::Flock;
@@ -76,6 +76,10 @@ impl Plan {
                 true => api_address::wait_until_unused(&with_peers)?,
                 false => api_address::check_unused(&with_peers)?,
             }
+        }
+        // A restore starts a new epoch, whose members the original's cluster refuses.
+        if request.restore.is_none() {
+            original::check_move(old, spec, home).await?;
         }
         preflight::run(spec, home, request)?;
         // A start checks the files under the home's lock. A preview takes no lock, and a refusal must create no home.

@@ -209,7 +209,7 @@ async fn control_plane(request: &Request, spec: &ClusterSpec, home: &Home) -> an
         apiserver::rotate_encryption_key(spec, home, &bus).await?;
     }
     wait_for_gateways(spec, home).await?;
-    hosts::register(spec, &bus).await.context("cannot register the control plane addresses")?;
+    hosts::register(spec, home, &bus).await.context("cannot register the control plane addresses")?;
     // A node that does not work must not hold up the rest of a restore, such as its revocations.
     if spec.restore.is_none() {
         wait_for_nodes(spec, home, &bus, None).await?;

@@ -28,7 +28,7 @@ pub fn host_name() -> anyhow::Result<String> {
 }
 
 /// Creates the list of control planes that joining hosts read, or updates this host's address in it.
-pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
+pub async fn register(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<()> {
     if spec.is_on_one_machine() {
         return Ok(());
     }
@@ -36,6 +36,10 @@ pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
         spec.local().map(|one| (one.id.to_string(), one.address.to_string())).collect_by_insert();
     let listed = list(bus, "").await?;
     if data.iter().any(|(id, address)| listed["data"].get(id).is_some_and(|old| old != address)) {
+        // A restored list names the hosts of the cluster that made the backup.
+        if spec.restore.is_none() {
+            super::original::check_listed(spec, &listed, home).await?;
+        }
         let (body, content_type) =
             (codec::encode(&json!({"data": data}))?.into(), "application/merge-patch+json".to_owned());
         let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");

@@ -4,5 +4,6 @@ pub mod api_address;
 pub mod hosts;
 pub mod link;
 pub mod members;
+pub mod original;
 pub mod survey;
 pub mod tokens;

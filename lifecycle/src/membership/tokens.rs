@@ -158,7 +158,7 @@ async fn create(
     ttl_minutes: u64,
 ) -> anyhow::Result<()> {
     // `up` may not have created the list of control planes yet, and hosts cannot join without it.
-    hosts::register(&spec, bus).await.context("cannot register the control plane addresses")?;
+    hosts::register(&spec, home, bus).await.context("cannot register the control plane addresses")?;
     let kind = if control_plane { JOIN_CONTROL_PLANE } else { JOIN_NODE };
     let identity = format!("{kind}-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);
     let pair = nkeys::KeyPair::new_user();
