@@ -184,6 +184,19 @@ fn sign(issuer: &KeyPair, claims: Claims<'_>) -> Result<String, nkeys::error::Er
     Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
+/// Precedes the number of hosts in a join token's identity, which is signed. The random part before it is hexadecimal.
+const HOSTS_SEPARATOR: &str = "-x";
+
+/// The identity of the join token `name` for this number of hosts.
+pub fn join_token_identity(name: &str, hosts: u16) -> String {
+    if hosts == 1 { name.to_owned() } else { format!("{name}{HOSTS_SEPARATOR}{hosts}") }
+}
+
+/// How many hosts may join with the token that has this identity.
+pub fn join_token_hosts(identity: &str) -> usize {
+    identity.rsplit_once(HOSTS_SEPARATOR).and_then(|(_, hosts)| hosts.parse().ok()).unwrap_or(1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -29,13 +29,13 @@ name=$(hostname)
 # All hosts share one machine's disk, which may be nearly full, so do not evict pods on disk pressure.
 export KUBUS_EVICTION_HARD="${KUBUS_EVICTION_HARD-memory.available<100Mi}"
 
-# Tokens expire after an hour, and a host may join at any time.
+# Tokens expire after an hour, and a host may join at any time. All hosts of a role share one token.
 refresh_tokens() {
     umask 077
     while :; do
         for part in control-plane node; do
             [ $part = node ] && more= || more=--control-plane
-            until kubus token create ${more:+"$more"} >"/join/.$part" 2>/dev/null; do sleep 0.2; done
+            until kubus token create --hosts=100 ${more:+"$more"} >"/join/.$part" 2>/dev/null; do sleep 0.2; done
             # Rename atomically, so that a waiting host never reads a partial token.
             mv "/join/.$part" "/join/$part"
         done

@@ -135,6 +135,9 @@ pub enum TokenCommand {
         /// Lifetime of the token, in minutes
         #[arg(long, value_name = "MINUTES", default_value_t = 60, value_parser = Unit::MINUTES.parser())]
         ttl_minutes: u64,
+        /// Number of new hosts that may join with the token
+        #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+        hosts: u16,
     },
     /// List the tokens that are still valid
     List,

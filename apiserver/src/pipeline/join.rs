@@ -97,6 +97,15 @@ impl Api {
             if !node.public_key.starts_with('U') || nkeys::KeyPair::from_public_key(&node.public_key).is_err() {
                 return Err(ApiError::new(Reason::BadRequest, "the node's public key is not a NATS user key"));
             }
+        }
+        match (request.control_plane, &request.node) {
+            (Some(address), _) => self.use_token(identity, &address.to_string()).await?,
+            // After a restore or a new CA, all workers join again with one token.
+            (None, Some(node)) if !may_control && self.has_node(&node.name) => {}
+            (None, Some(node)) => self.use_token(identity, &node.name).await?,
+            (None, None) => {}
+        }
+        if let Some(node) = &request.node {
             self.register(&Registration {
                 owner: Owner::Node(node.name.clone()),
                 keys: [node.public_key.clone()].into(),
@@ -115,6 +124,10 @@ impl Api {
         joined.control_planes = self.control_planes().await?;
         tracing::info!(identity, id = joined.id, node = request.node.map(|node| node.name), "host joined");
         response::value(200, &joined)
+    }
+
+    fn has_node(&self, name: &str) -> bool {
+        self.store.state().get(&kubus_storage::state::Key::new(node::ROW.resource_key(), "", name)).is_some()
     }
 
     /// Rejects an invalid name, and that of a node that is Ready.

@@ -46,6 +46,7 @@ pub(crate) mod strategy;
 mod table;
 mod telemetry;
 mod token;
+pub(crate) mod token_uses;
 mod update;
 mod watch;
 mod write_locks;

@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use kubus_client::identity::Role;
-use kubus_client::{Bus, Credentials};
+use kubus_client::{Bus, Credentials, bus_token};
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::credentials::{Owner, Registration};
 use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_NODE};
@@ -106,10 +106,10 @@ pub async fn run(args: &TokenArgs, home: &Home) -> anyhow::Result<()> {
     }
     let bus = connection::connect(home).await?;
     match &args.command {
-        TokenCommand::Create { control_plane, ttl_minutes } => {
+        TokenCommand::Create { control_plane, ttl_minutes, hosts } => {
             // A control plane that was just removed can join again only with a token that lacks it.
             hosts::refresh_control_planes_from(&mut spec, &bus).await?;
-            create(spec, home, &bus, *control_plane, *ttl_minutes).await?
+            create(spec, home, &bus, *control_plane, *ttl_minutes, *hosts).await?
         }
         TokenCommand::List => {
             print_line!("{:<30} EXPIRES", "NAME");
@@ -156,11 +156,13 @@ async fn create(
     bus: &Bus,
     control_plane: bool,
     ttl_minutes: u64,
+    host_count: u16,
 ) -> anyhow::Result<()> {
     // `up` may not have created the list of control planes yet, and hosts cannot join without it.
     hosts::register(&spec, home, bus).await.context("cannot register the control plane addresses")?;
     let kind = if control_plane { JOIN_CONTROL_PLANE } else { JOIN_NODE };
-    let identity = format!("{kind}-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);
+    let name = format!("{kind}-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);
+    let identity = bus_token::join_token_identity(&name, host_count);
     let pair = nkeys::KeyPair::new_user();
     let life = Duration::from_secs(ttl_minutes.saturating_mul(60));
     let expires = Timestamp::now().checked_add(life).context("--ttl-minutes is too large")?;
@@ -180,7 +182,10 @@ async fn create(
     print_line!("kubus join {}", URL_SAFE_NO_PAD.encode(codec::encode(&token)?));
     let what =
         if control_plane { "a control plane, which receives all of the cluster's keys" } else { "a worker node" };
-    eprintln!("Run this on the other host within {ttl_minutes} min. It will join as {what}.");
+    match host_count {
+        1 => eprintln!("Run this on the other host within {ttl_minutes} min. It will join as {what}."),
+        _ => eprintln!("Run this on up to {host_count} hosts within {ttl_minutes} min. Each will join as {what}."),
+    }
     Ok(())
 }
 
