@@ -18,22 +18,24 @@ const FROM_SNAPSHOT: &str = "---
 /// The PersistentVolumes name this directory. It is on the sandbox's own tmpfs, so the machine's free space does not matter.
 const NODE_DIRECTORY: &str = "/run/kubus/data/nodeagent-kubus";
 
-fn link_node_directory(home: &Path) {
+pub(super) fn link_node_directory(home: &Path) {
     std::fs::create_dir_all(NODE_DIRECTORY).unwrap();
     std::fs::create_dir_all(home.join("data")).unwrap();
     std::os::unix::fs::symlink(NODE_DIRECTORY, home.join("data/nodeagent-kubus")).unwrap();
 }
 
+/// Unpacks a home that has a node's directory.
+pub(super) fn unpack_home(release: &str, archive: &str, home: &Path) {
+    write_key(home);
+    link_node_directory(home);
+    unpack(release, &format!("tar -xf {archive} -C /run/kubus data/nodeagent-kubus"), home);
+    unpack(release, &format!(r#"tar -xf {archive} -C "$0" --exclude=nodeagent-kubus"#), home);
+}
+
 #[test]
 fn sized_volumes_and_a_snapshot_keep_their_data() {
     images::ensure();
-    let prepare = |home: &Path| {
-        write_key(home);
-        link_node_directory(home);
-        unpack(RELEASE, "tar -xf volumes.tar.xz -C /run/kubus data/nodeagent-kubus", home);
-        unpack(RELEASE, r#"tar -xf volumes.tar.xz -C "$0" --exclude=nodeagent-kubus"#, home);
-    };
-    let cluster = Cluster::up_prepared(prepare, &[]);
+    let cluster = Cluster::up_prepared(|home| unpack_home(RELEASE, "volumes.tar.xz", home), &[]);
     cluster.run(&format!("kubus create -f {}", cluster.manifest("earlier.yaml", FROM_SNAPSHOT)));
     CLAIMS.iter().for_each(|pod| wait_for_orders(&cluster, pod, 42));
     wait_for_orders(&cluster, "earlier", 41);
