@@ -201,7 +201,6 @@ mod tests {
     use kubus_proto::KindRow;
     use kubus_proto::kinds::{deployment, replica_set, replication_controller};
     use kubus_proto::status::Cause;
-    use kubus_proto::status::Cause;
 
     fn said(causes: &[Cause]) -> Vec<String> {
         causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect()
