@@ -2,6 +2,7 @@
 //! again continues where it stopped.
 
 mod archives;
+mod defaults;
 mod lock;
 mod routes;
 
@@ -46,7 +47,7 @@ pub struct UpgradeArgs {
     /// Leave out this host, such as one that is down, by a node name or a control plane's address; may be repeated
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     skip: Vec<String>,
-    /// Only list the Ingresses and routes that this binary's release blocks, refuses or redirects
+    /// Only list what this binary's release changes for the cluster: its defaults, and the routes that it blocks or redirects
     #[arg(long, conflicts_with_all = ["archives", "sha256", "skip"])]
     check: bool,
     /// For host.sh: list nothing if the list was printed before
@@ -56,14 +57,20 @@ pub struct UpgradeArgs {
 
 pub async fn run(args: UpgradeArgs, home: &Home) -> anyhow::Result<()> {
     if args.check {
-        let notice = Admin::run(home, move |admin| routes::notice(admin, args.unseen)).await?;
-        println!("{}", notice.as_deref().unwrap_or("No Ingress or route is affected"));
+        let notices = Admin::run(home, move |admin| notices(admin, args.unseen)).await?;
+        println!("{}", if notices.is_empty() { "Nothing is affected".to_owned() } else { notices.join("\n") });
         return Ok(());
     }
     let progress = step("Verifying the checksum");
     let archives = Archives::verify(&args.archives, &args.sha256)?;
     progress.done("The checksum matches");
     Admin::run(home, move |admin| Upgrade { admin, args, archives }.run()).await
+}
+
+/// What the release affects. With `only_unseen`, just the routes that must stop an upgrade once.
+fn notices(admin: &Admin, only_unseen: bool) -> anyhow::Result<Vec<String>> {
+    let defaults = if only_unseen { None } else { defaults::notice(admin)? };
+    Ok(defaults.into_iter().chain(routes::notice(admin, only_unseen)?).collect())
 }
 
 struct Upgrade<'a> {
@@ -98,8 +105,8 @@ impl Upgrade<'_> {
         if let Some(first) = pending.first() {
             // The host that failed last time need not be healthy, or it could never be repaired.
             self.check_health(&hosts, has_failed(first).then_some(first)).context("nothing was changed")?;
-            let notice = retry(HEALTH_TIMEOUT, || routes::notice(self.admin, false)).context("nothing was changed")?;
-            notice.iter().for_each(|text| eprintln!("{text}"));
+            let notices = retry(HEALTH_TIMEOUT, || notices(self.admin, false)).context("nothing was changed")?;
+            notices.iter().for_each(|text| eprintln!("{text}"));
             let release = self.stage(first).context("nothing was changed")?;
             if let Some(newer) = installed.clone().find(|installed| !release.can_follow(installed)) {
                 bail!("{} cannot open the files of {}; restore a backup to go back", release.version, newer.version);

@@ -22,7 +22,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 /// Exists once an operator has seen the list.
 const SEEN: &str = "kubus-upgrade-routes";
 /// `host.sh` looks for its first two words.
-const HEADING: &str = "Affected routes (see \"After upgrading from 0.4.0\" in docs/operate/upgrades.md):";
+const HEADING: &str = "Affected routes (see \"After upgrading from 0.4.0\" in docs/reference/earlier-releases.md):";
 const GATEWAY_KINDS: [&str; 5] = ["gateway", "listenerset", "httproute", "grpcroute", "tlsroute"];
 
 /// The list as text, unless it is empty. With `only_unseen`, a cluster gets it once.
@@ -46,11 +46,20 @@ pub fn notice(admin: &Admin, only_unseen: bool) -> anyhow::Result<Option<String>
 }
 
 /// Null if it does not exist, as a kind of Gateway API may not.
-fn get(admin: &Admin, path: &str) -> anyhow::Result<Value> {
+pub(super) fn get(admin: &Admin, path: &str) -> anyhow::Result<Value> {
     admin.api(Method::Get, path, &Value::Null).or_else(|error| match error.downcast_ref::<BusError>() {
         Some(BusError::Api(refusal)) if refusal.reason == Reason::NotFound => Ok(Value::Null),
         _ => Err(error),
     })
+}
+
+/// The Ingresses of the built-in controller, as they were sent and as their type.
+pub(super) fn served_ingresses(admin: &Admin) -> anyhow::Result<Vec<(Value, Ingress)>> {
+    let classes = get(admin, &format!("{NETWORKING}/ingressclasses"))?;
+    let classes = Vec::from_iter(items(&classes["items"]).filter_map(|class| from_value::<IngressClass>(class).ok()));
+    let all = get(admin, &format!("{NETWORKING}/ingresses"))?;
+    let typed = items(&all["items"]).filter_map(|object| Some((object.clone(), from_value::<Ingress>(object).ok()?)));
+    Ok(typed.filter(|(_, ingress)| is_served(ingress, &classes)).collect())
 }
 
 fn affected(admin: &Admin) -> anyhow::Result<BTreeSet<String>> {
@@ -64,12 +73,8 @@ fn affected(admin: &Admin) -> anyhow::Result<BTreeSet<String>> {
     for service in list("/api/v1/services".to_owned())? {
         check.protected.extend(access_control(&service).map(|key| (id(&service), key)));
     }
-    let classes = list(format!("{NETWORKING}/ingressclasses"))?;
-    let classes = Vec::from_iter(classes.iter().filter_map(|class| from_value::<IngressClass>(class).ok()));
-    for object in list(format!("{NETWORKING}/ingresses"))? {
-        if let Some(ingress) = from_value::<Ingress>(&object).ok().filter(|ingress| is_served(ingress, &classes)) {
-            check.ingress(&object, &ingress.metadata);
-        }
+    for (object, ingress) in served_ingresses(admin)? {
+        check.ingress(&object, &ingress.metadata);
     }
     let mut classes = list(format!("/apis/{GROUP}/v1/gatewayclasses"))?;
     classes.retain(|class| class["spec"]["controllerName"] == CONTROLLER);

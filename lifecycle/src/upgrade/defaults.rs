@@ -1,0 +1,204 @@
+//! Lists what this release's changed defaults do to a cluster that still runs 0.5.0 or earlier.
+
+use super::routes::{self, get};
+use crate::config::spec::ClusterSpec;
+use crate::config::{HostConfig, effective};
+use crate::remote::Admin;
+use anyhow::Context;
+use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::networking::v1::Ingress;
+use k8s_openapi::api::rbac::v1::RoleBinding;
+use kubus_api::internal::hold;
+use kubus_proto::internal::ingress::foreign_https_only;
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::typed::from_value;
+use serde_json::Value;
+
+const HEADING: &str = "Changed defaults (see \"After upgrading from 0.5.0\" in docs/operate/upgrades.md):";
+/// The minor version of the first release with these defaults.
+const FIRST_MINOR: u32 = 6;
+const PLACEMENT_POLICIES: &str = "/apis/federation.kubus.io/v1alpha1/placementpolicies";
+const ROLE_BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/rolebindings";
+const KUBECONFIG_LABEL: &str = "kubus.io/kubeconfig";
+const POD_SECURITY_LABEL: &str = "pod-security.kubernetes.io/enforce";
+const REDIRECT_ANNOTATIONS: [&str; 2] =
+    ["nginx.ingress.kubernetes.io/ssl-redirect", "nginx.ingress.kubernetes.io/force-ssl-redirect"];
+/// What applies to every cluster, since Kubus cannot see its owner's scripts.
+const FOR_SCRIPTS: [&str; 6] = [
+    "`kubus node delete`, `kubus leave` and a lower retention need --delete-data if they would delete data.",
+    "`kubus recover` needs --lost, and `kubus backup restore` of a cluster needs --signer, and --replace or --drill.",
+    "A join token serves one new host, unless it is created with --hosts.",
+    "A setting that is removed from its configuration file returns to its default, and a duration needs its unit.",
+    "`kubus down` waits for each pod's whole grace period.",
+    "A new pod with imagePullPolicy: Always waits while its registry is down.",
+];
+
+/// The objects that the defaults apply to.
+struct Objects {
+    /// Those of the built-in controller.
+    ingresses: Vec<Ingress>,
+    namespaces: Vec<Namespace>,
+    bindings: Vec<RoleBinding>,
+    policies: Vec<Value>,
+}
+
+/// The list as text, unless the cluster has these defaults already.
+pub fn notice(admin: &Admin) -> anyhow::Result<Option<String>> {
+    if !is_earlier(text(&get(admin, "/version")?["gitVersion"])) {
+        return Ok(None);
+    }
+    let spec = ClusterSpec::existing(&admin.home)?;
+    let mut lines = of_settings(&spec, &effective::config(&spec, &admin.home));
+    lines.extend(of_objects(&read_objects(admin).context("cannot check the changed defaults")?, &spec));
+    lines.extend(FOR_SCRIPTS.map(str::to_owned));
+    Ok(Some(format!("{HEADING}\n  {}", lines.join("\n  "))))
+}
+
+fn is_earlier(version: &str) -> bool {
+    let minor = version.split_once("+kubus.0.").and_then(|(_, rest)| rest.split('.').next()?.parse::<u32>().ok());
+    minor.is_some_and(|minor| minor < FIRST_MINOR)
+}
+
+fn read_objects(admin: &Admin) -> anyhow::Result<Objects> {
+    let namespaces = get(admin, "/api/v1/namespaces")?;
+    let bindings = get(admin, ROLE_BINDINGS)?;
+    Ok(Objects {
+        ingresses: routes::served_ingresses(admin)?.into_iter().map(|(_, ingress)| ingress).collect(),
+        namespaces: items(&namespaces["items"]).map(from_value).collect::<Result<_, _>>()?,
+        bindings: items(&bindings["items"]).map(from_value).collect::<Result<_, _>>()?,
+        policies: items(&get(admin, PLACEMENT_POLICIES)?["items"]).cloned().collect(),
+    })
+}
+
+/// `chosen` has the settings that this host has saved.
+fn of_settings(spec: &ClusterSpec, chosen: &HostConfig) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(offsite) = &spec.offsite {
+        if offsite.may_lack_volumes_by_default() {
+            lines.push(
+                "The bucket gets all local volumes too. To keep them out, set backup-volumes to false.".to_owned(),
+            );
+        }
+        if chosen.backup_keep_daily.is_none() || chosen.backup_keep_weekly.is_none() {
+            let days = offsite.days_kept();
+            let weeks = offsite.weeks_kept();
+            lines.push(format!("The bucket also keeps the last backup of each of {days} days and {weeks} weeks."));
+        }
+    }
+    if chosen.deleted_volume_retention.is_none() {
+        lines.push("Nodes keep the data of deleted claims for 7 days instead of one.".to_owned());
+    }
+    lines
+}
+
+fn of_objects(objects: &Objects, spec: &ClusterSpec) -> Vec<String> {
+    let mut lines = Vec::new();
+    for ingress in
+        objects.ingresses.iter().filter(|ingress| !spec.network.https_redirect && starts_redirecting(ingress))
+    {
+        let namespace = ingress.metadata.namespace.as_deref().unwrap_or_default();
+        let name = ingress.metadata.name.as_deref().unwrap_or_default();
+        lines.push(format!("ingress {namespace}/{name} redirects HTTP to HTTPS."));
+    }
+    for namespace in &objects.namespaces {
+        let name = namespace.metadata.name.as_deref().unwrap_or_default();
+        if hold::is_held(&namespace.metadata) {
+            lines.push(format!(
+                "namespace {name} is a held copy, so its pods reach nothing outside it until --activate."
+            ));
+        }
+        if has_unconfined_kubeconfig(namespace, &objects.bindings) {
+            lines.push(format!(
+                "namespace {name} has an issued kubeconfig whose holder can still reach the hosts. Confine it: \
+                 kubus label namespace {name} {POD_SECURITY_LABEL}=baseline"
+            ));
+        }
+    }
+    for policy in objects.policies.iter().filter(|policy| divides_cron_jobs(&policy["spec"])) {
+        let namespace = text(&policy["metadata"]["namespace"]);
+        let name = text(&policy["metadata"]["name"]);
+        lines.push(format!(
+            "placementpolicy {namespace}/{name} fails no CronJob over, unless you set failOverCronJobs."
+        ));
+    }
+    lines
+}
+
+fn starts_redirecting(ingress: &Ingress) -> bool {
+    let has_tls = ingress.spec.as_ref().and_then(|spec| spec.tls.as_ref()).is_some_and(|entries| !entries.is_empty());
+    let mut keys = ingress.metadata.annotations.iter().flatten().map(|(key, _)| key.as_str());
+    let has_chosen = keys.any(|key| REDIRECT_ANNOTATIONS.contains(&key));
+    has_tls && !has_chosen && foreign_https_only(&ingress.metadata).is_none()
+}
+
+fn has_unconfined_kubeconfig(namespace: &Namespace, bindings: &[RoleBinding]) -> bool {
+    let has_level = namespace.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(POD_SECURITY_LABEL));
+    let is_issued = |binding: &RoleBinding| {
+        binding.metadata.namespace == namespace.metadata.name
+            && binding.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(KUBECONFIG_LABEL))
+            && binding.role_ref.name != "view"
+    };
+    !has_level && bindings.iter().any(is_issued)
+}
+
+fn divides_cron_jobs(policy: &Value) -> bool {
+    let divides = !matches!(text(&policy["replicas"]), "" | "Duplicate");
+    divides && items(&policy["resources"]).any(|selector| selector["kind"] == "CronJob")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_releases_before_the_new_defaults_are_affected() {
+        assert!(is_earlier("v1.36.0+kubus.0.5.0") && is_earlier("v1.36.0+kubus.0.4.0"));
+        assert!(!is_earlier(kubus_proto::VERSION) && !is_earlier("v1.36.0+kubus.0.10.0"));
+    }
+
+    #[test]
+    fn bucket_without_volumes_is_named() {
+        let mut spec = ClusterSpec::new("c".to_owned());
+        let stored = json!({"url": "u", "region": "r", "credentials": "c", "recipient": "k", "has_volumes": false});
+        spec.offsite = serde_json::from_value(stored).expect("what 0.5.0 saved");
+        let lines = of_settings(&spec, &HostConfig::default());
+        assert!(lines[0].contains("all local volumes") && lines[1].contains("7 days and 4 weeks"), "{lines:?}");
+    }
+
+    #[test]
+    fn affected_objects_are_named_and_others_are_not() {
+        let ingress = |name: &str, tls: Value, annotations: Value| {
+            let metadata = json!({"namespace": "shop", "name": name, "annotations": annotations});
+            from_value(&json!({"metadata": metadata, "spec": {"tls": tls}})).expect("an Ingress")
+        };
+        let namespace = |metadata: Value| from_value(&json!({"metadata": metadata})).expect("a Namespace");
+        let binding = |namespace: &str, role: &str| {
+            let metadata = json!({"namespace": namespace, "labels": {KUBECONFIG_LABEL: "1"}});
+            let role = json!({"apiGroup": "", "kind": "ClusterRole", "name": role});
+            from_value(&json!({"metadata": metadata, "roleRef": role})).expect("a RoleBinding")
+        };
+        let policy = |name: &str, replicas: &str| {
+            let spec = json!({"replicas": replicas, "resources": [{"kind": "CronJob"}]});
+            json!({"metadata": {"namespace": "shop", "name": name}, "spec": spec})
+        };
+        let tls = || json!([{"hosts": ["shop.test"]}]);
+        let objects = Objects {
+            ingresses: vec![
+                ingress("site", tls(), json!({})),
+                ingress("plain", json!([]), json!({})),
+                ingress("chosen", tls(), json!({REDIRECT_ANNOTATIONS[0]: "false"})),
+            ],
+            namespaces: vec![
+                namespace(json!({"name": "copy", "annotations": {hold::HELD: "true"}})),
+                namespace(json!({"name": "open"})),
+                namespace(json!({"name": "confined", "labels": {POD_SECURITY_LABEL: "baseline"}})),
+            ],
+            bindings: vec![binding("copy", "view"), binding("open", "edit"), binding("confined", "edit")],
+            policies: vec![policy("divided", "ByWeight"), policy("copied", "Duplicate")],
+        };
+        let lines = of_objects(&objects, &ClusterSpec::new("c".to_owned()));
+        let named: Vec<&str> = lines.iter().filter_map(|line| line.split(' ').nth(1)).collect();
+        assert_eq!(named, ["shop/site", "copy", "open", "shop/divided"]);
+    }
+}
