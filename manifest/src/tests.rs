@@ -78,7 +78,7 @@ fn errors_name_the_line_in_the_file() {
         ("a: *b\n", 1, "unknown anchor"),
         ("a: &a [*a]\n", 1, "contains itself"),
         ("a: !!binary /w==\n", 1, "not UTF-8"),
-        ("a\n\0", 2, "save the file as UTF-8"),
+        ("a\n\0", 2, "UTF-16 without a byte order mark; convert the file to UTF-8"),
         ("{\n\"a\": 1\n\"b\": 2}", 3, "did not find expected ',' or '}'"),
     ] {
         let error = parse_file(text.as_bytes()).expect_err(text);
