@@ -1,12 +1,13 @@
 //! Takes back the access that a restored backup has, and that a later state of its cluster no longer had.
 
+use crate::config::revocation::{Remedy, Revocation};
 use crate::refusal::unless;
 use crate::remote::Admin;
 use kubus_proto::Reason;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,25 +57,6 @@ impl Grantor {
 
 fn pairs(grants: &BTreeSet<String>) -> impl Iterator<Item = (Value, Value)> {
     grants.iter().filter_map(|grant| serde_json::from_str(grant).ok())
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Remedy {
-    Delete,
-    /// Give a ServiceAccount a new uid, which ends its tokens.
-    Renew,
-    /// Give it these rules or subjects.
-    Narrow(BTreeSet<String>),
-}
-
-/// A revocation that a restored cluster has to repeat.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Revocation {
-    resource: String,
-    namespace: String,
-    name: String,
-    remedy: Remedy,
 }
 
 impl std::fmt::Display for Revocation {

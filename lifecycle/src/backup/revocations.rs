@@ -1,8 +1,9 @@
 //! What a restore does to revocations: it repeats those that this home or the bucket knows, and names the rest.
 
 use crate::Home;
-use crate::backup::grants::{self, Grantor, Revocation};
+use crate::backup::grants::{self, Grantor};
 use crate::backup::{local, takeover};
+use crate::config::revocation::Revocation;
 use crate::config::spec::ClusterSpec;
 use crate::processes::process;
 use crate::progress::step;

@@ -28,6 +28,7 @@ pub mod ports;
 mod reference;
 pub mod reset;
 pub mod retention;
+pub mod revocation;
 pub mod settings;
 pub mod spec;
 pub mod sudo;

@@ -132,7 +132,7 @@ pub struct ClusterSpec {
     pub inherited_admin_keys: Vec<String>,
     /// What a restore has yet to revoke. Until it has, the host runs no gateway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub pending_revocations: Vec<crate::backup::grants::Revocation>,
+    pub pending_revocations: Vec<super::revocation::Revocation>,
     /// CIDRs, backend and listener settings.
     #[serde(default)]
     pub network: NetworkSpec,
