@@ -3,6 +3,7 @@
 use crate::admission::Request;
 use crate::admission::dynamic::Operation;
 use crate::admission::plugin::{ANY_OPERATION, ANY_RESOURCE, CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
+use crate::authorize::components::Role;
 use crate::authorize::{self, Attributes};
 use crate::objects::name_of;
 use crate::own_kinds::{Purpose, is_own_definition, operations, settings};
@@ -67,7 +68,7 @@ fn protect_object(request: &Request<'_>, object: &Value, _: &mut Output) -> Resu
         Purpose::Operation if request.operation == Operation::Update => {
             operations::validate_update(object, request.old)
         }
-        Purpose::Settings if request.caller.part.is_none() => {
+        Purpose::Settings if request.caller.part != Some(Role::Controllers) => {
             [settings::validate(object, request.old), settings::lowered_limits(object, request.old)].concat()
         }
         Purpose::Settings => settings::validate(object, request.old),
