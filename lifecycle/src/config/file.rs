@@ -65,7 +65,7 @@ impl ConfigFile {
             let place = || line_of(&text, name).map_or(name.clone(), |line| format!("line {line}"));
             file.set(name, value, directory, reader).with_context(place)?;
         }
-        super::octal::refuse(&String::from_utf8_lossy(bytes).replace(['\0', '\u{fffd}'], ""))?;
+        super::octal::refuse(&text)?;
         Ok(file)
     }
 
