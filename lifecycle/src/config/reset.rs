@@ -41,7 +41,8 @@ pub fn to_default(field: &Field, config: &mut HostConfig, spec: &ClusterSpec, ho
     let disabled = config.disable.as_ref().unwrap_or(&spec.settings.disabled);
     match name {
         _ if UNSET.contains(&name) => Ok(()),
-        "backup-credentials" | "backup-recipient" if offsite::turns_off(config) => Ok(()),
+        // They have no default, and do nothing without a bucket.
+        "backup-credentials" | "backup-recipient" if offsite::turns_off(config) || spec.offsite.is_none() => Ok(()),
         "backup-credentials" | "backup-recipient" => bail!("the bucket needs it; put it back, or remove backup-bucket"),
         "ingress-http-port" | "ingress-https-port" if disabled.contains(&BuiltIn::Ingress) => Ok(()),
         _ => {

@@ -232,9 +232,12 @@ fn every_removed_setting_returns_to_its_default() {
     }
     spec.unset(&names);
     spec.change(&config, |port| port).expect("valid");
+    assert_eq!(spec.offsite, None);
     let [actual, expected] = [spec, spec_of(fixed).expect("valid")]
         .map(|spec| effective::config(&spec, &home()).or(&HostConfig::defaults()));
-    for field in FIELDS.iter() {
+    // A bucket that is turned off keeps its credentials and recipient for its return.
+    let of_paused_bucket = ["backup-bucket", "backup-credentials", "backup-recipient"];
+    for field in FIELDS.iter().filter(|field| !of_paused_bucket.contains(&field.name.as_str())) {
         assert_eq!(field.value(&actual), field.value(&expected), "{}", field.name);
     }
 }
