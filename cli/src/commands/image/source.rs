@@ -53,7 +53,11 @@ fn read(argument: &str, architectures: &BTreeSet<String>, spool: &mut Spool) -> 
         }
     }
     if found.is_empty() {
-        return Err(io::Error::other(format!("it is no file, and `docker save {name}` failed: {refusal}")));
+        let platforms = Vec::from_iter(architectures.iter().map(|name| format!("linux/{name}"))).join(",");
+        return Err(io::Error::other(format!(
+            "it is no file, and Docker cannot save {name} for the nodes; get it with `docker build --platform {platforms}` \
+             or a pull. {refusal}"
+        )));
     }
     Ok(found)
 }
