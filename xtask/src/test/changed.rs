@@ -70,7 +70,7 @@ mod tests {
             let packages = affected(&[build::root().join(file)], &workspace);
             Vec::from_iter(packages.iter().map(|package| package.name.as_str()).collect::<BTreeSet<_>>())
         };
-        let controllers = ["contracts", "controllers", "kubus", "simulation", "tests"];
+        let controllers = ["contracts", "controllers", "fuzz", "kubus", "simulation", "tests"];
         assert_eq!(names("controllers/src/job/mod.rs"), controllers);
         assert_eq!(names("controllers/acme/src/deleted.rs"), [&["acme"], &controllers[..]].concat());
         assert_eq!(names("apiserver/tests/admission.rs"), ["apiserver"]);
