@@ -228,7 +228,8 @@ fn refuse_rolled_back(options: &RaftOptions) -> StartError {
 /// The store is marked as damaged first, because the leader that knows of the rollback may be gone at the next start.
 async fn stop_if_rolled_back(server: Arc<server::Server>, raft: Raft, options: RaftOptions) {
     server.rollback().detected().await;
-    tracing::error!("{}", refuse_rolled_back(&options));
+    let refusal = refuse_rolled_back(&options);
+    tracing::error!("{refusal}");
     _ = raft.shutdown().await;
 }
 
