@@ -6,9 +6,12 @@ use crate::backup::progress::Purpose;
 use crate::backup::record::Record;
 use crate::config::spec::ClusterSpec;
 use crate::home::OFFSITE_DIRECTORY;
+use crate::refusal::unless;
 use crate::remote::Admin;
 use crate::{Home, Runtime};
 use kubus_api::internal::hold::{HELD, WHOLE_CLUSTER};
+use kubus_api::internal::recreate::controller;
+use kubus_proto::Reason;
 use kubus_proto::internal::POOL_CONDITION;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;
@@ -19,6 +22,7 @@ use std::path::Path;
 pub const OBJECTS_FILE: &str = "objects.backup";
 /// Beside that file: the archive of the bucket's newest backup, if an older one is restored.
 pub const NEWER_DIRECTORY: &str = "newer";
+const MACHINE_ID_FILE: &str = "/etc/machine-id";
 
 /// The off-site restore that has unpacked `file`, if one has.
 fn progress_of(home: &Home, file: &Path) -> Option<Progress> {
@@ -106,6 +110,43 @@ fn isolate(admin: &Admin, spec: &ClusterSpec) -> anyhow::Result<()> {
     let names = items(&nodes["items"]).map(|node| text(&node["metadata"]["name"]));
     for name in names.filter(|name| spec.nodes.iter().all(|own| own.name != *name)) {
         admin.api(Method::Patch, &format!("/api/v1/nodes/{name}/status"), &json!({"status": {"addresses": null}}))?;
+    }
+    let machine = std::fs::read_to_string(MACHINE_ID_FILE).unwrap_or_default();
+    let was_here = |node: &&Value| text(&node["status"]["nodeInfo"]["machineID"]) == machine.trim();
+    for node in items(&nodes["items"]).filter(was_here) {
+        if let Some(own) = spec.nodes.iter().find(|own| own.stopped && node["metadata"]["name"] == own.name) {
+            renew_pods(admin, &own.name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives a node's pods new uids. Their containers and directories are named after those, and the original may be using
+/// them on this machine.
+fn renew_pods(admin: &Admin, node: &str) -> anyhow::Result<()> {
+    let mut pods = admin.api(Method::Get, "/api/v1/pods", &Value::Null)?;
+    for pod in pods["items"].as_array_mut().into_iter().flatten() {
+        if pod["spec"]["nodeName"] != node || matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed") {
+            continue;
+        }
+        let collection = format!("/api/v1/namespaces/{}/pods", text(&pod["metadata"]["namespace"]));
+        let path = format!("{collection}/{}", text(&pod["metadata"]["name"]));
+        unless(Reason::NotFound, admin.api(Method::Patch, &path, &json!({"metadata": {"finalizers": null}})))?;
+        unless(Reason::NotFound, admin.api(Method::Delete, &path, &json!({"gracePeriodSeconds": 0})))?;
+        if controller(pod).is_some() || !pod["metadata"]["deletionTimestamp"].is_null() {
+            continue;
+        }
+        if let Value::Object(metadata) = &mut pod["metadata"] {
+            metadata.retain(|key, _| ["name", "labels", "annotations", "ownerReferences"].contains(&key.as_str()));
+        }
+        if let Value::Object(spec) = &mut pod["spec"] {
+            spec.remove("ephemeralContainers");
+        }
+        if let Err(error) =
+            admin.api(Method::Post, &collection, &json!({"metadata": pod["metadata"], "spec": pod["spec"]}))
+        {
+            eprintln!("Warning: this drill lacks {path}, which cannot be created again: {error:#}");
+        }
     }
     Ok(())
 }

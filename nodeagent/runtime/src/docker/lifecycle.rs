@@ -31,6 +31,7 @@ async fn create(docker: &Docker, name: &str, body: &ContainerCreateBody) -> Resu
         match docker.create_container(Some(options.clone()), body.clone()).await {
             Ok(created) => return Ok(Creation::New(created.id)),
             Err(Error::DockerResponseServerError { status_code: 409, .. }) => {
+                ensure_same_cluster(docker, name, body).await?;
                 match listing::inspect(docker, name).await {
                     Ok(Observed { state: RunState::Created, id, .. }) => remove(docker, &id).await?,
                     Ok(observed) => return Ok(Creation::Old(Box::new(observed))),
@@ -42,6 +43,22 @@ async fn create(docker: &Docker, name: &str, body: &ContainerCreateBody) -> Resu
         }
     }
     Err(RuntimeError::Refused(format!("the container name {name} is still in use")))
+}
+
+/// A restored cluster has the pod uids of its original, which may use the same Docker daemon.
+async fn ensure_same_cluster(docker: &Docker, name: &str, wanted: &ContainerCreateBody) -> Result<(), RuntimeError> {
+    let labels = match docker.inspect_container(name, None).await {
+        Ok(found) => found.config.and_then(|config| config.labels).unwrap_or_default(),
+        Err(Error::DockerResponseServerError { status_code: 404, .. }) => return Ok(()),
+        Err(error) => return Err(failure(name, error)),
+    };
+    let own = wanted.labels.as_ref().and_then(|labels| labels.get(label::CLUSTER));
+    match labels.get(label::CLUSTER) {
+        Some(other) if Some(other) != own => Err(RuntimeError::Refused(format!(
+            "the container {name} belongs to the cluster {other}; stop that cluster, or create this pod again"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Creates and starts a sandbox.
