@@ -179,7 +179,9 @@ fn policies_say_who_reaches_whom() {
         story.cluster.wait(what, SOON, || (story.shell(0, script).contains("open") == expected).then_some(()));
     };
     reaches_api("a copy does not reach its host", false);
-    story.cluster.run(r#"kubus run host -n here --image=nginx:1.14.2 --overrides='{"spec":{"hostNetwork":true}}'"#);
+    let on_host = "{apiVersion: v1, kind: Pod, metadata: {name: host, namespace: here},
+        spec: {hostNetwork: true, containers: [{name: web, image: 'nginx:1.14.2'}]}}";
+    story.cluster.run(&format!("kubus create -f {}", story.cluster.manifest("host.yaml", on_host)));
     story.cluster.wait_for("kubus get events -n here", SOON, |events| events.contains("a hold cannot confine"));
     story.cluster.run("kubus delete pod host -n here");
     story.cluster.run("kubus annotate namespace kube-system kubus.io/held=true");
