@@ -100,6 +100,7 @@ impl Scenario {
         }
         for host in &hosts[3..] {
             shell(host, &with_token(worker, &printed)).unwrap();
+            printed = self.admin("kubus token create").unwrap();
         }
         self.admin(registry).unwrap();
         self.admin(site).unwrap();
