@@ -11,7 +11,7 @@ pub fn run() -> anyhow::Result<()> {
 }
 
 fn check_scripts() -> anyhow::Result<()> {
-    let scripts = "shellcheck $(find tests -name '*.sh') deploy/deb/p* deploy/compose/docker.sh .ci/run";
+    let scripts = "shellcheck $(find tests controllers -name '*.sh') deploy/deb/p* deploy/compose/docker.sh .ci/run";
     build::run(std::process::Command::new("sh").args(["-c", scripts]))?;
     build::run(std::process::Command::new("sh").args(["-c", "actionlint .github/workflows/*.yml"]))?;
     let ruff = tools::in_path("ruff").context("ruff is missing")?;

@@ -1,4 +1,6 @@
 # Kills the first command of a backup, whose ID is $1, with its descendants. It needs only a POSIX shell and sleep.
+# The lists of process IDs and the fields of a stat line are split on purpose.
+# shellcheck shell=sh disable=SC2086
 name="kubus-backup-before-$1"
 
 # Sets state, parent and session for the process $1, and fails if it has ended.
