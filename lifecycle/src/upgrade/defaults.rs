@@ -2,10 +2,10 @@
 
 use super::routes::{self, get};
 use crate::config::spec::ClusterSpec;
-use crate::config::{HostConfig, effective};
+use crate::config::{HostConfig, backend, effective};
 use crate::remote::Admin;
 use anyhow::Context;
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::rbac::v1::RoleBinding;
 use kubus_api::internal::hold;
@@ -19,6 +19,7 @@ const HEADING: &str = "Changed defaults (see \"After upgrading from 0.5.0\" in d
 const FIRST_MINOR: u32 = 6;
 const PLACEMENT_POLICIES: &str = "/apis/federation.kubus.io/v1alpha1/placementpolicies";
 const ROLE_BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/rolebindings";
+const BACKUP_ANNOTATION: &str = "kubus.io/backup";
 const KUBECONFIG_LABEL: &str = "kubus.io/kubeconfig";
 const POD_SECURITY_LABEL: &str = "pod-security.kubernetes.io/enforce";
 const REDIRECT_ANNOTATIONS: [&str; 2] =
@@ -37,6 +38,7 @@ const FOR_SCRIPTS: [&str; 6] = [
 struct Objects {
     /// Those of the built-in controller.
     ingresses: Vec<Ingress>,
+    claims: Vec<PersistentVolumeClaim>,
     namespaces: Vec<Namespace>,
     bindings: Vec<RoleBinding>,
     policies: Vec<Value>,
@@ -61,9 +63,11 @@ fn is_earlier(version: &str) -> bool {
 
 fn read_objects(admin: &Admin) -> anyhow::Result<Objects> {
     let namespaces = get(admin, "/api/v1/namespaces")?;
+    let claims = get(admin, "/api/v1/persistentvolumeclaims")?;
     let bindings = get(admin, ROLE_BINDINGS)?;
     Ok(Objects {
         ingresses: routes::served_ingresses(admin)?.into_iter().map(|(_, ingress)| ingress).collect(),
+        claims: items(&claims["items"]).map(from_value).collect::<Result<_, _>>()?,
         namespaces: items(&namespaces["items"]).map(from_value).collect::<Result<_, _>>()?,
         bindings: items(&bindings["items"]).map(from_value).collect::<Result<_, _>>()?,
         policies: items(&get(admin, PLACEMENT_POLICIES)?["items"]).cloned().collect(),
@@ -85,6 +89,9 @@ fn of_settings(spec: &ClusterSpec, chosen: &HostConfig) -> Vec<String> {
             lines.push(format!("The bucket also keeps the last backup of each of {days} days and {weeks} weeks."));
         }
     }
+    if spec.sends_plain_traffic() && backend::is_public(spec.address) {
+        lines.push("A new host with a public address is refused until you set network-backend.".to_owned());
+    }
     if chosen.deleted_volume_retention.is_none() {
         lines.push("Nodes keep the data of deleted claims for 7 days instead of one.".to_owned());
     }
@@ -92,6 +99,7 @@ fn of_settings(spec: &ClusterSpec, chosen: &HostConfig) -> Vec<String> {
 }
 
 fn of_objects(objects: &Objects, spec: &ClusterSpec) -> Vec<String> {
+    let has_full_backups = spec.offsite.as_ref().is_some_and(|offsite| !offsite.is_incremental);
     let mut lines = Vec::new();
     for ingress in
         objects.ingresses.iter().filter(|ingress| !spec.network.https_redirect && starts_redirecting(ingress))
@@ -99,6 +107,11 @@ fn of_objects(objects: &Objects, spec: &ClusterSpec) -> Vec<String> {
         let namespace = ingress.metadata.namespace.as_deref().unwrap_or_default();
         let name = ingress.metadata.name.as_deref().unwrap_or_default();
         lines.push(format!("ingress {namespace}/{name} redirects HTTP to HTTPS."));
+    }
+    for claim in objects.claims.iter().filter(|claim| has_full_backups && is_excluded(claim)) {
+        let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
+        let name = claim.metadata.name.as_deref().unwrap_or_default();
+        lines.push(format!("claim {namespace}/{name} is left out of backups, since {BACKUP_ANNOTATION} is false."));
     }
     for namespace in &objects.namespaces {
         let name = namespace.metadata.name.as_deref().unwrap_or_default();
@@ -110,7 +123,7 @@ fn of_objects(objects: &Objects, spec: &ClusterSpec) -> Vec<String> {
         if has_unconfined_kubeconfig(namespace, &objects.bindings) {
             lines.push(format!(
                 "namespace {name} has an issued kubeconfig whose holder can still reach the hosts. Confine it: \
-                 kubus label namespace {name} {POD_SECURITY_LABEL}=baseline"
+                 kubus label --overwrite namespace {name} {POD_SECURITY_LABEL}=baseline"
             ));
         }
     }
@@ -131,8 +144,14 @@ fn starts_redirecting(ingress: &Ingress) -> bool {
     has_tls && !has_chosen && foreign_https_only(&ingress.metadata).is_none()
 }
 
+fn is_excluded(claim: &PersistentVolumeClaim) -> bool {
+    let value = claim.metadata.annotations.as_ref().and_then(|annotations| annotations.get(BACKUP_ANNOTATION));
+    value.is_some_and(|value| value.eq_ignore_ascii_case("false"))
+}
+
 fn has_unconfined_kubeconfig(namespace: &Namespace, bindings: &[RoleBinding]) -> bool {
-    let has_level = namespace.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(POD_SECURITY_LABEL));
+    let level = namespace.metadata.labels.as_ref().and_then(|labels| labels.get(POD_SECURITY_LABEL));
+    let has_level = level.is_some_and(|level| level != "privileged");
     let is_issued = |binding: &RoleBinding| {
         binding.metadata.namespace == namespace.metadata.name
             && binding.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(KUBECONFIG_LABEL))
@@ -157,12 +176,16 @@ mod tests {
         assert!(!is_earlier(kubus_proto::VERSION) && !is_earlier("v1.36.0+kubus.0.10.0"));
     }
 
-    #[test]
-    fn bucket_without_volumes_is_named() {
+    fn with_released_bucket() -> ClusterSpec {
         let mut spec = ClusterSpec::new("c".to_owned());
         let stored = json!({"url": "u", "region": "r", "credentials": "c", "recipient": "k", "has_volumes": false});
         spec.offsite = serde_json::from_value(stored).expect("what 0.5.0 saved");
-        let lines = of_settings(&spec, &HostConfig::default());
+        spec
+    }
+
+    #[test]
+    fn bucket_without_volumes_is_named() {
+        let lines = of_settings(&with_released_bucket(), &HostConfig::default());
         assert!(lines[0].contains("all local volumes") && lines[1].contains("7 days and 4 weeks"), "{lines:?}");
     }
 
@@ -182,6 +205,10 @@ mod tests {
             let spec = json!({"replicas": replicas, "resources": [{"kind": "CronJob"}]});
             json!({"metadata": {"namespace": "shop", "name": name}, "spec": spec})
         };
+        let claim = |name: &str, is_backed_up: &str| {
+            let metadata = json!({"namespace": "shop", "name": name, "annotations": {BACKUP_ANNOTATION: is_backed_up}});
+            from_value(&json!({"metadata": metadata})).expect("a claim")
+        };
         let tls = || json!([{"hosts": ["shop.test"]}]);
         let objects = Objects {
             ingresses: vec![
@@ -189,6 +216,7 @@ mod tests {
                 ingress("plain", json!([]), json!({})),
                 ingress("chosen", tls(), json!({REDIRECT_ANNOTATIONS[0]: "false"})),
             ],
+            claims: vec![claim("cache", "false"), claim("data", "true")],
             namespaces: vec![
                 namespace(json!({"name": "copy", "annotations": {hold::HELD: "true"}})),
                 namespace(json!({"name": "open"})),
@@ -197,8 +225,8 @@ mod tests {
             bindings: vec![binding("copy", "view"), binding("open", "edit"), binding("confined", "edit")],
             policies: vec![policy("divided", "ByWeight"), policy("copied", "Duplicate")],
         };
-        let lines = of_objects(&objects, &ClusterSpec::new("c".to_owned()));
+        let lines = of_objects(&objects, &with_released_bucket());
         let named: Vec<&str> = lines.iter().filter_map(|line| line.split(' ').nth(1)).collect();
-        assert_eq!(named, ["shop/site", "copy", "open", "shop/divided"]);
+        assert_eq!(named, ["shop/site", "shop/cache", "copy", "open", "shop/divided"]);
     }
 }
