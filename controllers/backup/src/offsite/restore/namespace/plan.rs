@@ -273,6 +273,11 @@ impl<'a> Plan<'a> {
         );
         let existing = target.get(&collection, name(original));
         ensure!(!existing.is_some_and(is_terminating), "it is being deleted; run this again when it is gone");
+        if existing.is_none() && builtin_kind(original) == "Job" && self.keeps_later_work(target, args) {
+            let reason = "it may have finished after the backup; create it yourself, or add --overwrite";
+            self.describe("skip", original, &[reason]);
+            return Ok(());
+        }
         let is_guarded = grants::is_grant(original) && !args.regrant.iter().any(|pattern| matches(item, pattern));
         let verdict = if is_guarded && existing.is_none() { target.later.judge(item) } else { Verdict::Restore };
         let Mapped { object: mapped, mut notes } = match verdict {
@@ -317,6 +322,14 @@ impl<'a> Plan<'a> {
         self.describe(verb, original, &notes);
         self.steps.push(Step { item, mapped, existing, action });
         Ok(())
+    }
+
+    /// Whether the target still has what was done after the backup, so that a Job would do it twice.
+    fn keeps_later_work(&self, target: &Target, args: &NamespaceArgs) -> bool {
+        let uid = &target.namespace["metadata"]["uid"];
+        let is_original = uid.is_string() && *uid == self.original["metadata"]["uid"];
+        let keeps_data = self.claims.iter().any(|step| matches!(step.action, ClaimAction::Keep));
+        !args.overwrite && (is_original || keeps_data)
     }
 
     /// Names the rights outside the namespace that its ServiceAccounts lose.

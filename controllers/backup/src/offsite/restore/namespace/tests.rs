@@ -124,6 +124,24 @@ fn copy_is_held_unless_that_would_fail_or_cut_off_other_pods() {
 }
 
 #[test]
+fn job_that_is_gone_from_a_live_namespace_does_not_run_again() {
+    let from = Candidate { backup: Backup::new(Timestamp::UNIX_EPOCH, ""), proof: Proof::Unsigned };
+    let namespace =
+        |uid: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop", "uid": uid}});
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"namespace": "shop", "name": "pay"}});
+    for (uid, overwrite, created) in [("original", false, 0), ("original", true, 1), ("later", false, 1)] {
+        let job = Item { plural: "jobs".to_owned(), object: job.clone() };
+        let mut target = Target { namespace: namespace(uid), ..Target::default() };
+        target.add(&job.collection("shop"), json!({"items": []}));
+        let exported = vec![Item { plural: String::new(), object: namespace("original") }, job];
+        let contents = Contents::new(&from, exported, None);
+        let args = NamespaceArgs { source: "shop".to_owned(), overwrite, ..NamespaceArgs::default() };
+        let plan = Plan::new(&contents, &target, &args);
+        assert_eq!((plan.steps.len(), plan.refusals.len()), (created, 0), "{uid} {overwrite}: {:?}", plan.lines);
+    }
+}
+
+#[test]
 fn replaced_quota_is_only_raised_before_the_objects() {
     let quota = |hard| json!({"apiVersion": "v1", "kind": "ResourceQuota", "spec": {"hard": hard}});
     let item = Item { plural: String::new(), object: quota(json!({"secrets": "10", "pods": "1", "memory": "1Gi"})) };
