@@ -175,7 +175,8 @@ pub fn departure_notes(survey: &Survey, volume: &LocalVolume, target: &str) -> V
     let node = &volume.node;
     let mut notes = Vec::new();
     if node != target && matches!(survey.presence(volume), Presence::Unreachable | Presence::Unknown) {
-        notes.push(format!("The earlier contents of {} stay in {} on {node}", volume.claim(), volume.path.display()));
+        let path = volume.path.display();
+        notes.push(format!("If {node} still has the earlier contents of {}, they stay in {path}", volume.claim()));
     }
     if node != target && survey.nodes.contains_key(node) && survey.host_of(node).is_none() {
         notes.push(format!(
