@@ -118,6 +118,22 @@ async fn every_version_is_listed_and_can_be_read() {
 }
 
 #[tokio::test]
+async fn undo_keeps_the_namespace_of_a_kubeconfig_confined() {
+    let cluster = Cluster::new().await;
+    cluster.post("/api/v1/namespaces", json!({"metadata": {"name": "team"}})).await.ok(201);
+    let level = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});
+    cluster.merge("/api/v1/namespaces/team", level).await.ok(200);
+    cluster.grant("team", "jane", "pods", &["*"]).await;
+    let query = "resource=namespaces&name=team";
+    cluster.undo(&format!("{query}&dryRun=All")).await.ok(200);
+
+    let issued = json!({"metadata": {"labels": {"kubus.io/kubeconfig": "1"}}});
+    cluster.merge("/apis/rbac.authorization.k8s.io/v1/namespaces/team/rolebindings/jane", issued).await.ok(200);
+    assert!(cluster.undo(query).await.fails(409).contains("rolebinding/jane could then reach the hosts"));
+    cluster.undo(&format!("{query}&force=true")).await.ok(200);
+}
+
+#[tokio::test]
 async fn what_is_not_retained_says_so() {
     let cluster = Cluster::forgetful(Retention { bytes: 32 << 10, ..Retention::default() }).await;
     let first = cluster.config_map("c", json!({})).await;

@@ -29,7 +29,7 @@ pub struct UndoArgs {
     /// Take back all changes in the namespace since this resourceVersion or time, or this long ago, such as 1h
     #[arg(long, value_name = "WHEN", conflicts_with_all = ["resources", "to", "contents"])]
     since: Option<String>,
-    /// Proceed even if a CRD no longer has some of the fields or, with --commit, if its objects were changed later
+    /// Proceed even if a CRD no longer has some of the fields, a kubeconfig could then reach the hosts or, with --commit, its objects were changed later
     #[arg(long)]
     force: bool,
     /// Restore a deleted namespace with its objects; with =false, restore it empty [default: true]

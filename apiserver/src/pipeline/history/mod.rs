@@ -4,6 +4,7 @@
 mod author;
 mod claims;
 mod clocks;
+mod confinement;
 mod data_loss;
 mod grant;
 mod list;

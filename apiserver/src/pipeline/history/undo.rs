@@ -1,7 +1,9 @@
 //! Undo: works out the object to write from history, and hands it to the ordinary update or create.
 
 use super::visible::Visible;
-use super::{UNREADABLE, bad, call_of, data_loss, grant, is_by_controller, lost_fields, missing, object, unreadable};
+use super::{
+    UNREADABLE, bad, call_of, confinement, data_loss, grant, is_by_controller, lost_fields, missing, object, unreadable,
+};
 use crate::history::data_loss::Change;
 use crate::history::finished::{self, Work};
 use crate::history::managers::{self, Tool, UNDO_MANAGER};
@@ -158,6 +160,7 @@ impl Api {
                 }
             }
         }
+        confinement::check(row, &current, &object, state, query)?;
         warnings.extend(references::mend(&mut object, &current, state));
         warnings.extend(restore::refresh(row, &mut object, &current, state));
         warnings.extend(managers::replaced_warning(&object).filter(|_| current.is_null()));

@@ -1,0 +1,46 @@
+//! Refuses an undo that would let the holder of a namespace's kubeconfig reach the hosts. `kubus create kubeconfig` sets
+//! the namespace's Pod Security level, so that is often its last change.
+
+use crate::pipeline::options::Query;
+use k8s_openapi::api::rbac::v1::RoleBinding;
+use kubus_proto::internal::json::text;
+use kubus_proto::kinds::{namespace, role_binding};
+use kubus_proto::{ApiError, KindRow, Reason, typed};
+use kubus_storage::state::State;
+use serde_json::Value;
+
+const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
+const KUBECONFIG_LABEL: &str = "kubus.io/kubeconfig";
+
+/// Fails with 409 if `wanted` ends the confinement of the `current` namespace, unless the request has `force`.
+pub(super) fn check(
+    row: &KindRow,
+    current: &Value,
+    wanted: &Value,
+    state: &State,
+    query: &Query,
+) -> Result<(), ApiError> {
+    let is_namespace = row.resource_key() == namespace::ROW.resource_key();
+    if !is_namespace || !is_confined(current) || is_confined(wanted) || query.flag("force") {
+        return Ok(());
+    }
+    let namespace = text(&current["metadata"]["name"]);
+    let resource = role_binding::ROW.resource_key();
+    let mut bindings = state.list(&resource, Some(namespace), None);
+    let Some((binding, _)) = bindings.find(|(_, stored)| is_of_kubeconfig(&stored.bytes)) else { return Ok(()) };
+    let message = format!(
+        "nothing was undone because namespace {namespace} would lose its Pod Security level, and the kubeconfig of \
+         rolebinding/{} could then reach the hosts; delete that binding first, or add --force",
+        binding.name
+    );
+    Err(ApiError::new(Reason::Conflict, message))
+}
+
+fn is_confined(namespace: &Value) -> bool {
+    matches!(text(&namespace["metadata"]["labels"][ENFORCE_LABEL]), "baseline" | "restricted")
+}
+
+fn is_of_kubeconfig(binding: &[u8]) -> bool {
+    let labels = typed::decode::<RoleBinding>(binding).ok().and_then(|binding| binding.metadata.labels);
+    labels.is_some_and(|labels| labels.contains_key(KUBECONFIG_LABEL))
+}
