@@ -152,7 +152,8 @@ fn restore_bucket_and_logs(release: &str) {
     let list = cluster.run("kubus backup list");
     let clusters: Vec<_> =
         list.lines().filter_map(|line| line.split_once(" Complete")?.0.trim().split('-').next_back()).collect();
-    assert!(matches!(clusters[..], [released, new] if released == new), "{list}");
+    // The overdue scheduled backup is one more if it ended before the pod was back.
+    assert!(matches!(clusters.len(), 2 | 3) && clusters.iter().all(|cluster| *cluster == clusters[0]), "{list}");
     cluster.run("kubus status");
 }
 
