@@ -35,7 +35,8 @@ fn own_kinds_settings_and_a_loaded_image_are_kept() {
             assert_eq!(found, Some(&released["spec"]), "{kind} {}", released["name"]);
         }
     }
-    assert!(cluster.run("kubus up --print-config").contains("\nhistory-retention: 30d\n"));
+    let config = cluster.run("kubus up --print-config");
+    assert!(config.contains("\nhistory-retention: \"2592000s\"\n"), "{config}");
 
     // This Docker daemon never had the image, so the node restores it from the release's chunks.
     cluster.run("kubus run notes --image=notes:1 -- /version");
