@@ -2,7 +2,7 @@
 
 use crate::build::root;
 
-const SOURCES: &str = "lifecycle/src";
+const SOURCES: &str = "host/src";
 /// A module may import only those before it. Its tests may import any.
 const ORDER: &[&str] = &[
     "file_lock",

@@ -15,7 +15,7 @@ pub struct ProgramWheel {
 
 /// A nats-server that may run a cluster, for x86-64 and arm64.
 pub const NATS_SERVER: ProgramWheel =
-    ProgramWheel { program: "nats-server", requirement: include_str!("../../lifecycle/src/processes/nats-server.txt") };
+    ProgramWheel { program: "nats-server", requirement: include_str!("../../host/src/processes/nats-server.txt") };
 /// kubectl and helm of one age, in a wheel with an archive of both.
 pub struct ClientsWheel {
     /// Minor version of kubectl; the program is `kubectl-1.<minor>`.

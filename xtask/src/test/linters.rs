@@ -27,8 +27,8 @@ fn check_scripts() -> anyhow::Result<()> {
 fn check_dashboard() -> anyhow::Result<()> {
     let environment = tools::web_checkers();
     let command = |binary: &str| std::process::Command::new(environment.join("bin").join(binary));
-    build::run(command("biome").args(["check", "--error-on-warnings", "gateway/dashboard"]))?;
+    build::run(command("biome").args(["check", "--error-on-warnings", "apiserver/gateway/dashboard"]))?;
     // conda-forge's `tsc` works only in an activated environment.
     let tsc = environment.join("lib/node_modules/typescript/bin/tsc");
-    build::run(command("node").arg(tsc).args(["--project", "gateway/dashboard"]))
+    build::run(command("node").arg(tsc).args(["--project", "apiserver/gateway/dashboard"]))
 }

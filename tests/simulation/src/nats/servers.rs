@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The route settings in `lifecycle/src/processes/nats.rs`.
+/// The route settings in `host/src/processes/nats.rs`.
 const PING_INTERVAL: Duration = Duration::from_millis(250);
 const PING_MAX: u32 = 20;
 /// The delay before a server dials a lost route again.

@@ -6,7 +6,7 @@ use kubus_ingress::proxy::decode_response;
 pub static RESPONSES: Target = Target {
     name: "backend-responses",
     form: Form::Bytes,
-    parsers: &[("ingress/src/proxy/direct/response.rs", "decode_response")],
+    parsers: &[("nodeagent/ingress/src/proxy/direct/response.rs", "decode_response")],
     words: &[
         "\r\n",
         "HTTP/1.1 100 Continue\r\n\r\n",

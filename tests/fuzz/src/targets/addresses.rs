@@ -11,7 +11,7 @@ pub static ADDRESSES: Target = Target {
     name: "addresses",
     form: Form::Bytes,
     parsers: &[
-        ("gateway/src/route.rs", "route"),
+        ("apiserver/gateway/src/route.rs", "route"),
         ("proto/src/path.rs", "parse"),
         ("proto/src/path.rs", "parse_with"),
         ("proto/src/path.rs", "decode"),

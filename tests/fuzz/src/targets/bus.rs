@@ -119,7 +119,7 @@ pub static STREAM_FRAMES: Target = Target {
 pub static VALUES: Target = Target {
     name: "bus-values",
     form: Form::Bytes,
-    parsers: &[("client/src/transcode.rs", "json_to_msgpack"), ("client/src/transcode.rs", "msgpack_to_json")],
+    parsers: &[("lib/client/src/transcode.rs", "json_to_msgpack"), ("lib/client/src/transcode.rs", "msgpack_to_json")],
     words: &["\u{1}", "\u{7f}"],
     memory_multiple: 400,
     run: |input| {

@@ -6,7 +6,7 @@ use super::field::{Fallback, Field, Scope};
 const INTRODUCTION: &str = "\
 # Configuration reference
 
-<!-- Generated from lifecycle/src/config/host_config.rs; see CONTRIBUTING.md. -->
+<!-- Generated from host/src/config/host_config.rs; see CONTRIBUTING.md. -->
 
 Each setting is a flag of `kubus up` and a field of its [configuration file](../operate/configuration.md). A flag overrides its
 field, which overrides its environment variable. A setting that a later command omits keeps its value. One that

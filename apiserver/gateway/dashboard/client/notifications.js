@@ -13,7 +13,7 @@ export const ADMINS_ONLY = "Receivers and silences belong to the cluster. Ask an
  */
 export const loadNotifications = (signal) => request(PATH, { signal });
 
-/** @param {object} body An `Edit` of `gateway/src/dashboard/notifications.rs`. */
+/** @param {object} body An `Edit` of `apiserver/gateway/src/dashboard/notifications.rs`. */
 export const editNotifications = (body) => request(PATH, { method: "PATCH", repeatable: !("add" in body), body });
 
 export const mayEditNotifications = () => may("update", "secrets", "kube-system", "kubus-notifications");

@@ -20,11 +20,11 @@ const KEPT_LIMITS: (usize, usize) = (80, 16 * 1024);
 /// Where parsers of what comes from outside are.
 const DIRECTORIES: [&str; 10] = [
     "proto/src",
-    "manifest/src",
-    "client/src",
-    "formats/src",
-    "gateway/src",
-    "gateway/http/src",
+    "lib/manifest/src",
+    "lib/client/src",
+    "lib/formats/src",
+    "apiserver/gateway/src",
+    "lib/http/src",
     "apiserver/src",
     "apiserver/schema/src",
     "apiserver/storage/src",
@@ -43,23 +43,23 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
     ),
     ("apiserver/storage/src/store/parts.rs", "parse", "reads the tag of a row that the store wrote, behind sled's CRC"),
     ("apiserver/storage/src/store/records.rs", "decode", "reads the operator's backups and other members' snapshots"),
-    ("client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
-    ("formats/src/duration.rs", "parse_duration", "the user's own flag"),
-    ("formats/src/go_template/mod.rs", "parse", "the user's own template"),
-    ("formats/src/go_template/parse.rs", "parse", "the user's own template"),
-    ("formats/src/yaml/parse.rs", "parse_documents", "only calls `parse_text`"),
-    ("formats/src/yaml/parse.rs", "parse_documents_1_2", "only calls `parse_text`"),
-    ("manifest/src/stream.rs", "parse_spelled", "has the scanner and the tree of `parse_file`"),
+    ("lib/client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
+    ("lib/formats/src/duration.rs", "parse_duration", "the user's own flag"),
+    ("lib/formats/src/go_template/mod.rs", "parse", "the user's own template"),
+    ("lib/formats/src/go_template/parse.rs", "parse", "the user's own template"),
+    ("lib/formats/src/yaml/parse.rs", "parse_documents", "only calls `parse_text`"),
+    ("lib/formats/src/yaml/parse.rs", "parse_documents_1_2", "only calls `parse_text`"),
+    ("lib/manifest/src/stream.rs", "parse_spelled", "has the scanner and the tree of `parse_file`"),
     ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),
     ("apiserver/validation/src/custom/rules.rs", "compile", "only hands each rule to the CEL compiler"),
-    ("client/src/http_client/proxy.rs", "parse", "the operator's own setting"),
-    ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),
-    ("manifest/src/stream.rs", "parse_text", "`parse_file` is the same after decoding"),
+    ("lib/client/src/http_client/proxy.rs", "parse", "the operator's own setting"),
+    ("lib/client/src/stored.rs", "decode", "reads only objects that the API server validated"),
+    ("lib/manifest/src/stream.rs", "parse_text", "`parse_file` is the same after decoding"),
     ("proto/src/codec.rs", "decode_within", "`decode` is the same"),
 ];
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the project's folder")
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
 fn sources(folder: &Path) -> Vec<PathBuf> {
@@ -100,7 +100,7 @@ fn every_parser_of_outside_input_has_its_row() {
     let there = parsers();
     assert!(there.len() > 15, "the pattern finds parsers");
     let untried: Vec<_> = there.difference(&tried).filter(|parser| !excused.contains(*parser)).collect();
-    assert!(untried.is_empty(), "name these in a row of fuzz/src/targets, or say here why not: {untried:?}");
+    assert!(untried.is_empty(), "name these in a row of tests/fuzz/src/targets, or say here why not: {untried:?}");
     for (file, function) in tried.union(&excused) {
         let text = std::fs::read_to_string(root().join(file)).unwrap_or_default();
         assert!(text.contains(&format!("fn {function}")), "{file} has no `{function}` any more");
@@ -111,7 +111,7 @@ fn every_parser_of_outside_input_has_its_row() {
 fn rows_have_names_of_their_own_and_few_small_inputs() {
     let names: BTreeSet<&str> = TARGETS.iter().map(|target| target.name).collect();
     assert_eq!(names.len(), TARGETS.len());
-    let folders = std::fs::read_dir(root().join("fuzz/corpus")).expect("corpora").flatten();
+    let folders = std::fs::read_dir(root().join("tests/fuzz/corpus")).expect("corpora").flatten();
     let folders: BTreeSet<String> = folders.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     assert!(folders.iter().map(String::as_str).eq(names.iter().copied()), "{folders:?}");
     for target in TARGETS {

@@ -15,7 +15,7 @@ const ESCAPES = /(\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b
 // biome-ignore lint/suspicious/noControlCharactersInRegex: see above
 const STYLE = /^\x1b\[([\d;]*)m$/;
 
-// The rules of `client/telemetry/src/severity.rs`, for lines that do not come from a node's store.
+// The rules of `lib/telemetry/src/severity.rs`, for lines that do not come from a node's store.
 const WORDS =
   "trace|trc|debug|dbg|information|info|inf|notice|warning|warn|wrn|error|erro|err|severe|fatal|fata|ftl|" +
   "panic|critical|crit|alert|emergency|emerg";

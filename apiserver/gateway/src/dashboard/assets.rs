@@ -1,4 +1,4 @@
-//! The files of `gateway/dashboard/`, embedded in the binary.
+//! The files of `apiserver/gateway/dashboard/`, embedded in the binary.
 
 use crate::{response, route};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};

@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::Message;
 pub static HANDSHAKES: Target = Target {
     name: "handshakes",
     form: Form::Bytes,
-    parsers: &[("gateway/src/upgrade/handshake.rs", "requested")],
+    parsers: &[("apiserver/gateway/src/upgrade/handshake.rs", "requested")],
     words: &[
         "Connection: Upgrade\n",
         "Upgrade: websocket\n",
@@ -51,7 +51,7 @@ pub static HANDSHAKES: Target = Target {
 pub static CHANNELS: Target = Target {
     name: "channels",
     form: Form::Bytes,
-    parsers: &[("gateway/src/upgrade/channels.rs", "decode")],
+    parsers: &[("apiserver/gateway/src/upgrade/channels.rs", "decode")],
     words: &["\u{0}", "0", "1aGVsbG8=", "\u{4}{\"Width\":80,\"Height\":24}"],
     memory_multiple: 50,
     run: |input| {
@@ -92,7 +92,7 @@ fn frames(bytes: &[u8], cut: usize) -> Vec<Frame> {
 pub static SPDY: Target = Target {
     name: "spdy-frames",
     form: Form::Bytes,
-    parsers: &[("gateway/src/upgrade/spdy/frame.rs", "decode"), ("gateway/src/upgrade/spdy/headers.rs", "headers")],
+    parsers: &[("apiserver/gateway/src/upgrade/spdy/frame.rs", "decode"), ("apiserver/gateway/src/upgrade/spdy/headers.rs", "headers")],
     words: &["\u{0}\u{1}", "\u{0}\u{6}\u{0}\u{0}\u{0}\u{4}", "\u{0}\u{0}\u{0}\u{0}"],
     memory_multiple: 2_000,
     run: |input| {

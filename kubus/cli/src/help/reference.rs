@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const INTRODUCTION: &str = "\
 # CLI reference
 
-<!-- Generated from the grammar and cli/src/help/examples.txt; see CONTRIBUTING.md. -->
+<!-- Generated from the grammar and kubus/cli/src/help/examples.txt; see CONTRIBUTING.md. -->
 
 Every command of `kubus`, as its `--help` describes it. [The CLI](cli.md) explains how it differs from kubectl.
 ";
@@ -106,7 +106,7 @@ fn page() -> String {
 
 #[test]
 fn the_cli_reference_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli-reference.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli-reference.md");
     if std::env::var_os("KUBUS_REWRITE").is_some() {
         std::fs::write(path, page()).expect("written");
     }
