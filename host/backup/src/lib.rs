@@ -1,5 +1,5 @@
 //! Off-site backups, and the restore and move of volumes: the controllers that the control planes' supervisors run, and
-//! the commands that give them work. The hosts' side of each transfer is in `kubus-lifecycle`.
+//! the commands that give them work. The hosts' side of each transfer is in `kubus-host`.
 
 // Only `internal` is exported.
 #![allow(missing_docs)]

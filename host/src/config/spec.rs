@@ -5,7 +5,7 @@ use crate::config::network::NetworkSpec;
 use crate::config::settings::Settings;
 use crate::{Home, Runtime};
 use anyhow::{Context, bail};
-use kubus_host::internal::docker::{ContextError, context_socket};
+use kubus_os::internal::docker::{ContextError, context_socket};
 use kubus_proto::internal::sort::SharedSort;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -6,7 +6,7 @@ use crate::config::settings::BuiltIn;
 use crate::config::spec::ClusterSpec;
 use crate::processes::federation;
 use crate::{Home, Runtime};
-use kubus_host::internal::arp::Interface;
+use kubus_os::internal::arp::Interface;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::subject;
 use std::collections::BTreeSet;

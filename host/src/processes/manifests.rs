@@ -7,7 +7,7 @@ use crate::{Home, home};
 use anyhow::{Context, bail, ensure};
 use kubus_client::internal::retry::Backoff;
 use kubus_formats::internal::path_list;
-use kubus_host::internal::subprocess;
+use kubus_os::internal::subprocess;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;

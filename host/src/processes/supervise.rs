@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use futures::future::BoxFuture;
 use kubus_client::internal::retry::Backoff;
 use kubus_client::internal::task;
-use kubus_host::internal::subprocess;
+use kubus_os::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};

@@ -8,7 +8,7 @@ use crate::grammar::Operation;
 use crate::invocation::Invocation;
 use crate::{fail, resource_args};
 use kubus_federation::internal::{HUB, MEMBERS_PATH, locations};
-use kubus_lifecycle::internal::home_of_context;
+use kubus_host::internal::home_of_context;
 use kubus_proto::internal::json::{items, text};
 use serde_json::Value;
 use std::ffi::OsString;

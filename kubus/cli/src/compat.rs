@@ -16,7 +16,7 @@ use std::path::PathBuf;
 
 pub mod root {
     pub use kubus_formats::{go_template, kustomize, yaml};
-    pub use kubus_lifecycle as cluster;
+    pub use kubus_host as cluster;
 }
 
 pub mod context {
@@ -57,7 +57,7 @@ pub mod grammar {
         Attach(commands::attach::AttachArgs),
         Auth(commands::auth::AuthArgs),
         Autoscale(commands::autoscale::AutoscaleArgs),
-        Backup(kubus_lifecycle::BackupArgs),
+        Backup(kubus_host::BackupArgs),
         Certificate(commands::certificate::CertificateArgs),
         ClusterInfo(commands::cluster_info::ClusterInfoArgs),
         Completion(commands::completion::CompletionArgs),
@@ -73,7 +73,7 @@ pub mod grammar {
         Diff(commands::diff::DiffArgs),
         /// Run the preflight checks on this host and suggest fixes; changes nothing
         Doctor,
-        Down(kubus_lifecycle::DownArgs),
+        Down(kubus_host::DownArgs),
         Drain(commands::drain::DrainArgs),
         Edit(commands::edit::EditArgs),
         Events(commands::events::EventsArgs),
@@ -82,25 +82,25 @@ pub mod grammar {
         Expose(commands::expose::ExposeArgs),
         Get(commands::get::GetArgs),
         History(commands::history::HistoryArgs),
-        Join(kubus_lifecycle::JoinArgs),
+        Join(kubus_host::JoinArgs),
         Kustomize(commands::kustomize::KustomizeArgs),
         Label(commands::label::LabelArgs),
-        Leave(kubus_lifecycle::LeaveArgs),
+        Leave(kubus_host::LeaveArgs),
         Logs(commands::logs::LogsArgs),
-        Member(kubus_lifecycle::MemberArgs),
-        Node(kubus_lifecycle::NodeArgs),
+        Member(kubus_host::MemberArgs),
+        Node(kubus_host::NodeArgs),
         /// List the global flags
         Options,
         Plugin(commands::plugin::PluginArgs),
         PortForward(commands::port_forward::PortForwardArgs),
         Proxy(commands::proxy::ProxyArgs),
         Patch(commands::patch::PatchArgs),
-        Recover(kubus_lifecycle::RecoverArgs),
+        Recover(kubus_host::RecoverArgs),
         Replace(commands::replace::ReplaceArgs),
         /// Restart this host's components one at a time, using the currently installed binaries
         Restart,
         Rollout(commands::rollout::RolloutArgs),
-        Rotate(kubus_lifecycle::RotateArgs),
+        Rotate(kubus_host::RotateArgs),
         Run(commands::run::RunArgs),
         Scale(commands::scale::ScaleArgs),
         Set(commands::set::SetArgs),
@@ -110,12 +110,12 @@ pub mod grammar {
         /// Restart crashed processes, renew credentials and rotate logs; `kubus up` runs this in the background
         Supervise,
         Taint(commands::taint::TaintArgs),
-        Token(kubus_lifecycle::TokenArgs),
+        Token(kubus_host::TokenArgs),
         Top(commands::top::TopArgs),
         /// Mark nodes schedulable again
         Uncordon(commands::cordon::CordonArgs),
         Undo(commands::undo::UndoArgs),
-        Up(kubus_lifecycle::UpArgs),
+        Up(kubus_host::UpArgs),
         Version(commands::version::VersionArgs),
         Wait(commands::wait::WaitArgs),
         Why(commands::why::WhyArgs),

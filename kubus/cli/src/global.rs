@@ -7,7 +7,7 @@ use crate::grammar::GlobalArgs;
 use crate::kubeconfig::{ADMIN, Kubeconfig};
 use crate::server::Caller;
 use kubus_client::Credentials;
-use kubus_lifecycle::Home;
+use kubus_host::Home;
 use kubus_proto::user::UserInfo;
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 
 use crate::commands;
 use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
-use kubus_lifecycle::internal::{HostCommand, named_home};
+use kubus_host::internal::{HostCommand, named_home};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The `kubus` command: kubectl-compatible commands over NATS or HTTPS, and the command line of `kubus_lifecycle`.
+//! The `kubus` command: kubectl-compatible commands over NATS or HTTPS, and the command line of `kubus_host`.
 
 mod all_clusters;
 mod arguments;
@@ -41,5 +41,5 @@ pub use kubus_proto::jsonpath;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::release::{set_commit, version};
-    pub use kubus_lifecycle::internal::{RELEASE_FLAG, Release};
+    pub use kubus_host::internal::{RELEASE_FLAG, Release};
 }

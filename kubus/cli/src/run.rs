@@ -12,7 +12,7 @@ use crate::invocation::Invocation;
 use crate::{all_clusters, grammar, guide, release};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use kubus_guard::internal::EXTENSION;
-use kubus_lifecycle::internal::{HostCommand, SYSTEM_HOME};
+use kubus_host::internal::{HostCommand, SYSTEM_HOME};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;

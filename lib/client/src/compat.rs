@@ -17,7 +17,7 @@ pub mod root {
     }
 
     pub mod host {
-        pub use kubus_host::internal::facts::{
+        pub use kubus_os::internal::facts::{
             BRIDGE_NETFILTER, can_manage_network, docker_socket, find_tool, has_capability,
         };
     }

@@ -1,7 +1,7 @@
 //! Runs the host's storage tools.
 
-use kubus_host::internal::facts::find_tool;
-use kubus_host::internal::subprocess::{self, Group};
+use kubus_os::internal::facts::find_tool;
+use kubus_os::internal::subprocess::{self, Group};
 use std::io;
 use std::process::{Command, Stdio};
 use std::time::Duration;

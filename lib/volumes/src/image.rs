@@ -1,7 +1,7 @@
 //! The disk image of a sized volume, and its loop device. The caller holds the lock of the image's directory.
 
 use crate::command::{run, tool};
-use kubus_host::internal::facts::find_tool;
+use kubus_os::internal::facts::find_tool;
 use kubus_proto::internal::sized_volumes::Format;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};

@@ -18,7 +18,7 @@ use crate::pod::message::{Fetched, ImageFailure};
 use crate::runtime::{ImageInfo, PullError, Runtime, RuntimeError};
 use crate::weak_map::WeakMap;
 use jiff::Timestamp;
-use kubus_registry::internal::Registries;
+use kubus_images::internal::Registries;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -4,7 +4,7 @@ use super::login::Login;
 use super::reference::{self, Reference};
 use crate::api::{ApiFailure, NodeApi};
 use crate::runtime::{ImageInfo, PullError, Runtime};
-use kubus_registry::internal::{
+use kubus_images::internal::{
     Credentials, Registries, Relay, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, Source, Upstream, UpstreamError,
 };
 use std::path::{Path, PathBuf};

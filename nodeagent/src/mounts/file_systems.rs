@@ -128,7 +128,7 @@ pub async fn nfs(export: &NFSVolumeSource, target: &Path, options: &[String]) ->
     }
     let mut command = tokio::process::Command::new("mount");
     let mounted = subprocess::run(command.args(nfs_arguments(export, options)).arg(target), NFS_TIMEOUT).await;
-    let has_helper = kubus_host::internal::facts::find_tool("mount.nfs").is_some();
+    let has_helper = kubus_os::internal::facts::find_tool("mount.nfs").is_some();
     mounted.map(drop).map_err(|error| {
         if has_helper {
             error

@@ -2,7 +2,7 @@
 //! backend. Established TCP and SCTP connections are left to close by themselves.
 
 use super::netfilter;
-use kubus_host::internal::netlink::{attribute, attributes, next_message};
+use kubus_os::internal::netlink::{attribute, attributes, next_message};
 use kubus_proto::internal::collect::CollectByInsert;
 use socket2::Socket;
 use std::collections::{BTreeMap, BTreeSet};

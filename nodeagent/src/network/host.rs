@@ -5,7 +5,7 @@ use super::kernel::{self, KernelError};
 use super::ruleset::{self, Ruleset};
 use super::status::{Fault, Status};
 use super::{rules, subnet};
-use kubus_host::internal::facts::BRIDGE_NETFILTER;
+use kubus_os::internal::facts::BRIDGE_NETFILTER;
 use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -176,7 +176,7 @@ impl Network {
     ) -> Self {
         let status = Status::start(&api, &config.node);
         let node_ip = config.node_ip.parse().ok();
-        if !kubus_host::internal::facts::can_manage_network() {
+        if !kubus_os::internal::facts::can_manage_network() {
             status.set(Fault::NotPrivileged, "the node agent needs root (CAP_NET_ADMIN); see kubus doctor");
             let unenforced = Some(Unenforced::start(api, status.recorder.clone()));
             return Self { options, node_ip, status: Some(status), unenforced, ..Self::default() };

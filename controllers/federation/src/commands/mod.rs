@@ -13,7 +13,7 @@ use anyhow::{Context, ensure};
 use kubus_client::internal::retry::{Backoff, Retryable};
 use kubus_client::{Bus, Credentials};
 use kubus_formats::internal::parse_duration;
-use kubus_lifecycle::Home;
+use kubus_host::Home;
 use std::path::PathBuf;
 use std::time::Duration;
 

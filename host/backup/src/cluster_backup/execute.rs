@@ -12,7 +12,7 @@ use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_api::internal::backups::{Action, ClusterBackup};
 use kubus_api::internal::{Condition, ConditionStatus, Phase, condition};
-use kubus_lifecycle::internal::{Admin, ClusterSpec, Offsite, Record, file_lock, unless};
+use kubus_host::internal::{Admin, ClusterSpec, Offsite, Record, file_lock, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
 use serde_json::Value;

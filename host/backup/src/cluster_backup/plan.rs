@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use kubus_api::internal::Phase;
 use kubus_api::internal::backups::{Action, ClusterBackup};
 use kubus_client::internal::retry::Backoff;
-use kubus_lifecycle::internal::Offsite;
+use kubus_host::internal::Offsite;
 use std::time::Duration;
 
 // The jobs that are not ClusterBackups, whose names have no slash.

@@ -8,7 +8,7 @@ use crate::runner::Job;
 use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_api::internal::backups::{Action, ClusterBackup};
-use kubus_lifecycle::internal::{Admin, ClusterSpec, Offsite, Record, summary};
+use kubus_host::internal::{Admin, ClusterSpec, Offsite, Record, summary};
 use kubus_proto::request::Method;
 use serde_json::json;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::locate::Directories;
 use anyhow::{Context, ensure};
-use kubus_lifecycle::internal::import::shell;
-use kubus_lifecycle::internal::pipe;
+use kubus_host::internal::import::shell;
+use kubus_host::internal::pipe;
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;

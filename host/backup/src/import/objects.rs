@@ -15,7 +15,7 @@ use crate::offsite::survey::VOLUMES_PATH;
 use anyhow::ensure;
 use kubus_api::internal::references;
 use kubus_client::internal::retry::{Backoff, BlockingRetryable};
-use kubus_lifecycle::internal::{Admin, step};
+use kubus_host::internal::{Admin, step};
 use kubus_proto::atomic::ATOMIC_APPLY_PATH;
 use kubus_proto::internal::json::items;
 use kubus_proto::request::Method;

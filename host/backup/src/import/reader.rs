@@ -7,7 +7,7 @@ use super::{IMPORTER, ImportArgs, namespace, title};
 use crate::mapping::name;
 use crate::offsite::restore::namespace::target::pods_path;
 use anyhow::{Context, ensure};
-use kubus_lifecycle::internal::{step, unless};
+use kubus_host::internal::{step, unless};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;

@@ -8,7 +8,7 @@ use crate::mapping::{builtin_kind, current_group, name};
 use crate::offsite::restore::namespace::Author;
 use crate::offsite::restore::namespace::target::pods_path;
 use anyhow::{Context, ensure};
-use kubus_lifecycle::internal::{step, summary};
+use kubus_host::internal::{step, summary};
 use kubus_proto::ApiRequest;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::encode;

@@ -9,7 +9,7 @@ use crate::operations;
 use crate::volume_move::repoint;
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_lifecycle::internal::{Admin, Host, Request, step, summary, unless};
+use kubus_host::internal::{Admin, Host, Request, step, summary, unless};
 use kubus_proto::Reason;
 use kubus_proto::internal::local_data::MOVING_TO;
 use std::path::PathBuf;

@@ -11,7 +11,7 @@ use kubus_api::internal::backups::{
     ClaimBackup, ClaimBackupSpec, ClaimBackupStatus, LedgerStatus, ListedBackup, Listing, RestorePoint,
 };
 use kubus_api::internal::{Condition, List, condition};
-use kubus_lifecycle::internal::{Admin, Offsite, Record, unless};
+use kubus_host::internal::{Admin, Offsite, Record, unless};
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;
 use kubus_proto::request::Method;

@@ -23,9 +23,9 @@ pub use restore::release_pods;
 
 use anyhow::Context;
 use kubus_api::internal::backups::ListedBackup;
-use kubus_lifecycle::Home;
-use kubus_lifecycle::internal::bucket::{Bucket, Location};
-use kubus_lifecycle::internal::{ClusterSpec, DEFAULT_REGION, Offsite};
+use kubus_host::Home;
+use kubus_host::internal::bucket::{Bucket, Location};
+use kubus_host::internal::{ClusterSpec, DEFAULT_REGION, Offsite};
 use std::path::PathBuf;
 
 #[derive(clap::Args, Clone, Debug, Default)]

@@ -3,8 +3,8 @@
 use super::restic::Policy;
 use super::volume_ledger;
 use kubus_api::internal::backups::VolumeEntry;
-use kubus_lifecycle::internal::archive::Listing;
-use kubus_lifecycle::internal::{Admin, Host, Request, UNKNOWN_REQUEST, unless};
+use kubus_host::internal::archive::Listing;
+use kubus_host::internal::{Admin, Host, Request, UNKNOWN_REQUEST, unless};
 use kubus_proto::Reason;
 use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::internal::json::{items, text};
@@ -404,7 +404,7 @@ mod tests {
         let listings = [("a".to_owned(), Some(listing)), ("b".to_owned(), None)].into();
         let survey = Survey { volumes: volumes.into_iter().flatten().collect(), listings, ..Survey::default() };
         assert_eq!(
-            kubus_lifecycle::internal::summary(&survey.gaps()),
+            kubus_host::internal::summary(&survey.gaps()),
             "the claim shop/lost, which is missing on a; the claim shop/of-deleted-node, which is missing on c"
         );
     }

@@ -1,8 +1,8 @@
 //! Records each volume's newest backup and the generation of its repository.
 
 use kubus_api::internal::backups::{VOLUMES_LEDGER, VolumeEntry, legacy};
-use kubus_lifecycle::internal::record::{are_hosts_upgraded, read_ledger, retry_conflicts, write_ledger};
-use kubus_lifecycle::internal::{Admin, unless};
+use kubus_host::internal::record::{are_hosts_upgraded, read_ledger, retry_conflicts, write_ledger};
+use kubus_host::internal::{Admin, unless};
 use kubus_proto::Reason;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;

@@ -5,7 +5,7 @@ use crate::offsite::restore::has_data;
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::offsite::{copies, release_pods};
 use anyhow::{Context, ensure};
-use kubus_lifecycle::internal::summary;
+use kubus_host::internal::summary;
 use kubus_proto::internal::json::text;
 
 pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {

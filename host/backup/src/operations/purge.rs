@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::core::v1::Node;
 use kubus_api::internal::kept_data::{self, Entry};
 use kubus_api::internal::volume_operation::{PurgeSpec, PurgeStatus};
-use kubus_lifecycle::internal::{Admin, Request, UNKNOWN_REQUEST, unless};
+use kubus_host::internal::{Admin, Request, UNKNOWN_REQUEST, unless};
 use kubus_proto::Reason;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;

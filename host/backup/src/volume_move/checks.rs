@@ -4,7 +4,7 @@ use crate::offsite::survey::{LocalVolume, Presence, Survey, uses_claim};
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kubus_client::stored;
-use kubus_lifecycle::internal::{Admin, Host, summary, unless};
+use kubus_host::internal::{Admin, Host, summary, unless};
 use kubus_proto::Reason;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::sized_volumes::{Capacity, EXPAND_TO, FORMAT, Format};

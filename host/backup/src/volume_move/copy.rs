@@ -4,8 +4,8 @@ use super::checks::{Target, capacity_bytes};
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::operations::Run;
 use anyhow::Context;
-use kubus_lifecycle::internal::Request;
-use kubus_lifecycle::internal::passes::PassRequest;
+use kubus_host::internal::Request;
+use kubus_host::internal::passes::PassRequest;
 use kubus_proto::internal::sized_volumes::FORMAT;
 use std::io::{self, Write};
 

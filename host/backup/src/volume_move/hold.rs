@@ -7,7 +7,7 @@ use super::plan::Holder;
 use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, VOLUMES_PATH};
 use crate::operations::Transient;
 use anyhow::{Context, bail, ensure};
-use kubus_lifecycle::internal::{Admin, record};
+use kubus_host::internal::{Admin, record};
 use kubus_proto::internal::local_data::{MOVE_HOLD_TIMEOUT, MOVING_TO};
 use kubus_proto::request::Method;
 use kubus_proto::storage::CREATE_DIRECTORY;

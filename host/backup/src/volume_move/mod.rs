@@ -22,7 +22,7 @@ use checks::{Target, claims};
 use copy::Copier;
 use hold::Hold;
 use kubus_api::internal::volume_operation::{MoveSpec, MoveStatus, MovedVolume};
-use kubus_lifecycle::internal::{Host, UNKNOWN_REQUEST};
+use kubus_host::internal::{Host, UNKNOWN_REQUEST};
 use kubus_proto::internal::local_data::MOVE_HOLD_TIMEOUT;
 use plan::{Action, Facts, Goal, Stage};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use super::checks::{full_name, is_managed, pods_of};
 use crate::offsite::survey::LocalVolume;
 use crate::operations::Run;
 use anyhow::{Context, ensure};
-use kubus_lifecycle::internal::{Admin, summary, unless};
+use kubus_host::internal::{Admin, summary, unless};
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;
 use kubus_proto::request::Method;

@@ -15,7 +15,7 @@ use crate::processes::process;
 use crate::progress::{print_line, step};
 use crate::{Home, home};
 use anyhow::{Context, ensure};
-use kubus_host::internal::facts::docker_socket;
+use kubus_os::internal::facts::docker_socket;
 use serde_json::Value;
 use std::io::Seek;
 use std::os::unix::fs::DirBuilderExt;

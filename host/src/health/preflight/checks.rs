@@ -201,7 +201,7 @@ fn kernel(facts: &Facts) -> [Check; 3] {
 mod tests {
     use super::*;
     use crate::config::HostConfig;
-    use kubus_host::internal::docker::ContextError;
+    use kubus_os::internal::docker::ContextError;
 
     fn healthy() -> Facts {
         Facts {

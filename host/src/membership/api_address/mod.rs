@@ -18,7 +18,7 @@ use decision::{ACCEPT_TIMEOUT, HOLD_LIMIT};
 use futures::future::join_all;
 use kubus_client::internal::starvation::stretch;
 use kubus_client::{Bus, Credentials};
-use kubus_host::internal::arp::Interface;
+use kubus_os::internal::arp::Interface;
 use lease::{Candidate, RETRY_INTERVAL};
 use load::Load;
 use std::net::{Ipv4Addr, SocketAddr};

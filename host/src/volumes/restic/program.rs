@@ -3,8 +3,8 @@
 use super::listener::{self, Request, Response};
 use crate::{Home, pipe};
 use anyhow::{Context, anyhow};
-use kubus_host::internal::facts::find_tool;
-use kubus_host::internal::subprocess::{self, Group};
+use kubus_os::internal::facts::find_tool;
+use kubus_os::internal::subprocess::{self, Group};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};

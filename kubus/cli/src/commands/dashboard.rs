@@ -9,7 +9,7 @@ use crate::kubeconfig::ADMIN;
 use crate::server::Caller;
 use clap::Args;
 use kubus_gateway::dashboard::{PATH, Sessions, TICKET_LIFETIME_S, TICKETS_PATH};
-use kubus_lifecycle::Home;
+use kubus_host::Home;
 use kubus_proto::request::Method;
 use kubus_proto::user::Credential;
 use kubus_proto::{ApiRequest, Reason, codec};

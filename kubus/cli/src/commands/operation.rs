@@ -6,7 +6,7 @@ use crate::fail;
 use kubus_api::internal::Phase;
 use kubus_api::internal::volume_operation::{VolumeOperation, VolumeOperationSpec};
 use kubus_client::internal::retry::Backoff;
-use kubus_lifecycle::internal::step;
+use kubus_host::internal::step;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde::de::DeserializeOwned;

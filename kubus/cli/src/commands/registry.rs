@@ -7,10 +7,10 @@ use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
+use kubus_images::internal::{FILE_LIMIT_BYTES, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, parse};
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;
 use kubus_proto::kinds::secret;
-use kubus_registry::internal::{FILE_LIMIT_BYTES, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, parse};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -8,7 +8,7 @@ use crate::fail;
 use crate::grammar::GlobalArgs;
 use kubus_backup::internal::{Author, NamespaceArgs, restore_namespace};
 use kubus_client::BusError;
-use kubus_lifecycle::Home;
+use kubus_host::Home;
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct RestoreNamespaceArgs {

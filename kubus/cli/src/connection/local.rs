@@ -3,8 +3,8 @@
 use super::entries::{Cluster, User};
 use kubus_client::certificate::valid_identity;
 use kubus_client::internal::tls::to_sec1;
-use kubus_lifecycle::Home;
-use kubus_lifecycle::internal::ApiAddresses;
+use kubus_host::Home;
+use kubus_host::internal::ApiAddresses;
 use kubus_proto::user::{Credential, OnBehalf};
 
 /// The cluster of a control plane's home directory.

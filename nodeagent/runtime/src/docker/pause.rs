@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn the_arm64_binary_does_so_under_qemu() {
-        kubus_testbed::require::that("qemu-user", kubus_host::internal::facts::find_tool("qemu-aarch64").is_some());
+        kubus_testbed::require::that("qemu-user", kubus_os::internal::facts::find_tool("qemu-aarch64").is_some());
         waits_and_ends_on_sigterm("qemu-aarch64", &PROGRAM_ARM64);
     }
 

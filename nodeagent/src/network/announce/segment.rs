@@ -5,7 +5,7 @@ use super::frames::{self, Frame};
 use super::handover::Handover;
 use super::{Served, check_frames};
 use crate::network::status::{Fault, Status};
-use kubus_host::internal::arp::Interface;
+use kubus_os::internal::arp::Interface;
 use nix::libc::{BPF_ABS, BPF_B, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
 use nix::sys::socket::{LinkAddr, recvfrom};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};

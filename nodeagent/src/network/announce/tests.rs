@@ -3,7 +3,7 @@
 use super::check_frames::{ETHERTYPE_IPV4, MARKER};
 use super::election::{Election, HEARTBEAT_INTERVAL, Rank, Standing, TICK, TIMEOUT};
 use super::frames::{self, ETHERTYPE_HEARTBEAT, Frame, Message};
-use kubus_host::internal::arp::{Mac, Packet};
+use kubus_os::internal::arp::{Mac, Packet};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};

@@ -92,7 +92,10 @@ fn frames(bytes: &[u8], cut: usize) -> Vec<Frame> {
 pub static SPDY: Target = Target {
     name: "spdy-frames",
     form: Form::Bytes,
-    parsers: &[("apiserver/gateway/src/upgrade/spdy/frame.rs", "decode"), ("apiserver/gateway/src/upgrade/spdy/headers.rs", "headers")],
+    parsers: &[
+        ("apiserver/gateway/src/upgrade/spdy/frame.rs", "decode"),
+        ("apiserver/gateway/src/upgrade/spdy/headers.rs", "headers"),
+    ],
     words: &["\u{0}\u{1}", "\u{0}\u{6}\u{0}\u{0}\u{0}\u{4}", "\u{0}\u{0}\u{0}\u{0}"],
     memory_multiple: 2_000,
     run: |input| {

@@ -6,7 +6,7 @@ use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, VOLUMES_PATH};
 use crate::runner::Job;
 use kubus_api::internal::volume_operation::{VolumeOperation, VolumeOperationSpec};
 use kubus_api::internal::{List, Phase};
-use kubus_lifecycle::internal::{Step, unless};
+use kubus_host::internal::{Step, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
 use serde_json::Value;

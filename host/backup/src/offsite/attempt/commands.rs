@@ -7,7 +7,7 @@ use crate::offsite::restic::Hooks;
 use anyhow::{Context, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::internal::backups::OwedCommand;
-use kubus_lifecycle::internal::unless;
+use kubus_host::internal::unless;
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;
 use kubus_proto::request::Method;

@@ -5,7 +5,7 @@ use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, Survey, VOLUMES_PA
 use crate::operations::Run;
 use anyhow::Context;
 use kubus_api::internal::volume_restore::RestoreStatus;
-use kubus_lifecycle::internal::{Admin, unless};
+use kubus_host::internal::{Admin, unless};
 use kubus_proto::internal::json::text;
 use kubus_proto::internal::sized_volumes::{FORMAT, SIZED_SUFFIX};
 use kubus_proto::path::encode;

@@ -12,7 +12,7 @@ use crate::offsite::survey::{LocalVolume, Survey};
 use crate::operations;
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
-use kubus_lifecycle::internal::{Admin, Progress, unless};
+use kubus_host::internal::{Admin, Progress, unless};
 use kubus_proto::Reason;
 use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;

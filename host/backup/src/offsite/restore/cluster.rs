@@ -11,13 +11,13 @@ use crate::offsite::{copies, known_signers};
 use anyhow::{bail, ensure};
 use jiff::Timestamp;
 use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
-use kubus_host::internal::arp::Interface;
-use kubus_lifecycle::Home;
-use kubus_lifecycle::internal::archive::Written;
-use kubus_lifecycle::internal::{
+use kubus_host::Home;
+use kubus_host::internal::archive::Written;
+use kubus_host::internal::{
     Admin, ClusterSpec, Host, NEWER_DIRECTORY, OBJECTS_FILE, OFFSITE_DIRECTORY, Progress, Purpose, Record, Request,
     acme, bucket, connection, down, hold_cluster, home, hosts, hub, oidc, ports, process, step, summary,
 };
+use kubus_os::internal::arp::Interface;
 use serde_json::json;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;

@@ -3,7 +3,7 @@
 use super::plan::Facts;
 use crate::offsite::copies;
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
-use kubus_lifecycle::internal::{Admin, Request};
+use kubus_host::internal::{Admin, Request};
 use kubus_proto::internal::json::text;
 use kubus_proto::internal::sized_volumes::SIZED_SUFFIX;
 

@@ -30,8 +30,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubus_api::internal::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
 use kubus_api::internal::volume_restore::RestoreSpec;
-use kubus_lifecycle::Home;
-use kubus_lifecycle::internal::Admin;
+use kubus_host::Home;
+use kubus_host::internal::Admin;
 use std::net::IpAddr;
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{bail, ensure};
 use kubus_api::internal::volume_restore::{RestoreSpec, RestoreStatus, RestoreStep};
-use kubus_lifecycle::internal::summary;
+use kubus_host::internal::summary;
 
 /// The state of a claim, and of the node that its data goes to.
 #[derive(Clone, Debug, Default)]

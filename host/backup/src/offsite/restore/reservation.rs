@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use kubus_api::internal::Phase;
 use kubus_api::internal::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
 use kubus_api::internal::volume_restore::{CommandReport, RestoreSpec};
-use kubus_lifecycle::internal::{Admin, unless};
+use kubus_host::internal::{Admin, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};

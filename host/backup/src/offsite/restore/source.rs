@@ -9,9 +9,9 @@ use crate::offsite::survey::LocalVolume;
 use crate::offsite::{BucketArgs, key, known_signers};
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_lifecycle::Home;
-use kubus_lifecycle::internal::bucket::Bucket;
-use kubus_lifecycle::internal::{Step, step};
+use kubus_host::Home;
+use kubus_host::internal::bucket::Bucket;
+use kubus_host::internal::{Step, step};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::io::{self, Read, Write};
 

@@ -11,7 +11,7 @@ use clap::builder::NonEmptyStringValueParser;
 use futures::stream::{self, StreamExt};
 use kubus_api::internal::gate;
 use kubus_api::internal::image::{ClusterImage, ClusterImageSpec, ImageNode, canonical_name};
-use kubus_lifecycle::internal::step;
+use kubus_host::internal::step;
 use kubus_proto::internal::json::entries;
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;

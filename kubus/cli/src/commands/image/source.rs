@@ -1,7 +1,7 @@
 //! Reads the arguments of `kubus image load`: files, standard input, or images of the local Docker daemon.
 
-use kubus_lifecycle::internal::step;
-use kubus_registry::internal::loaded::{SavedImage, Spool, read_archive};
+use kubus_host::internal::step;
+use kubus_images::internal::loaded::{SavedImage, Spool, read_archive};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};

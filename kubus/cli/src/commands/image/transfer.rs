@@ -8,10 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use futures::stream::{self, StreamExt};
 use kubus_api::internal::image::{ClusterImageSpec, ImageNode};
 use kubus_client::internal::retry::Backoff;
-use kubus_lifecycle::internal::step;
+use kubus_host::internal::step;
+use kubus_images::internal::loaded::{Spool, pack};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
-use kubus_registry::internal::loaded::{Spool, pack};
 use kubus_telemetry::internal::{IMAGES_PATH, ImageQuery, ImageRequest, ImageResponse};
 use std::time::Duration;
 

@@ -11,8 +11,8 @@ use crate::grammar::GlobalArgs;
 use kubus_backup::internal::{
     NamespaceArgs, Remainder, RestoreArgs as Request, is_being_restored, restore_cluster, restore_with_key,
 };
-use kubus_lifecycle::Home;
-use kubus_lifecycle::internal::ClusterSpec;
+use kubus_host::Home;
+use kubus_host::internal::ClusterSpec;
 use kubus_proto::Reason;
 use kubus_proto::internal::json::text;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};

@@ -4,7 +4,7 @@
 use super::Repository;
 use crate::kustomize::Outcome;
 use crate::kustomize::resource::or;
-use kubus_host::internal::subprocess::{self, Group};
+use kubus_os::internal::subprocess::{self, Group};
 use std::io::{self, IsTerminal, Read, Seek};
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -10,7 +10,7 @@ use crate::offsite::survey::{LocalVolume, Presence, uses_claim};
 use crate::volume_move::capacity_bytes;
 use anyhow::{Context, bail, ensure};
 use kubus_api::internal::recreate::{is_terminating, remove};
-use kubus_lifecycle::internal::summary;
+use kubus_host::internal::summary;
 use kubus_proto::internal::json::text;
 use kubus_proto::internal::sized_volumes::SIZED_SUFFIX;
 use serde_json::Value;

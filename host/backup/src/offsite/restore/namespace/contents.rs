@@ -15,7 +15,7 @@ use crate::offsite::{known_signers, signing};
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use kubus_api::internal::recreate::is_terminating;
-use kubus_lifecycle::internal::{Admin, OBJECTS_FILE, process, step};
+use kubus_host::internal::{Admin, OBJECTS_FILE, process, step};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::encode;
 use serde_json::Value;

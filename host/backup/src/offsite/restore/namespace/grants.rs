@@ -7,7 +7,7 @@ use super::target::{NAMESPACES, Target};
 use crate::mapping::{builtin_kind, name};
 use jiff::Timestamp;
 use kubus_api::internal::recreate::is_terminating;
-use kubus_lifecycle::internal::{Admin, unless};
+use kubus_host::internal::{Admin, unless};
 use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::path::encode;

@@ -8,7 +8,7 @@ use crate::mapping::owners::{self, Uids};
 use crate::mapping::selection::Stage;
 use crate::mapping::{as_update, differs, group, hold, label, name};
 use anyhow::{bail, ensure};
-use kubus_lifecycle::internal::{Admin, step, unless};
+use kubus_host::internal::{Admin, step, unless};
 use kubus_proto::Reason;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;

@@ -10,7 +10,7 @@ use crate::mapping::selection::{Omission, Stage, omission, requirements, stage};
 use crate::mapping::{Mapped, Mapping, builtin_kind, differs, hold, label, name};
 use anyhow::ensure;
 use kubus_api::internal::recreate::{is_terminating, remove};
-use kubus_lifecycle::internal::summary;
+use kubus_host::internal::summary;
 use kubus_proto::internal::json::{entries, items, text};
 use kubus_proto::kinds::node::is_ready;
 use kubus_proto::quantity::Quantity;

@@ -8,7 +8,7 @@ use crate::mapping::{allocations, name};
 use crate::offsite::survey::Survey;
 use anyhow::ensure;
 use kubus_api::internal::recreate::is_terminating;
-use kubus_lifecycle::internal::{Admin, ClusterSpec, step, unless};
+use kubus_host::internal::{Admin, ClusterSpec, step, unless};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::Value;

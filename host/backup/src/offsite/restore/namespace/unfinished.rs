@@ -3,7 +3,7 @@
 use super::marks;
 use super::target::NAMESPACES;
 use crate::mapping::name;
-use kubus_lifecycle::internal::Admin;
+use kubus_host::internal::Admin;
 use kubus_proto::internal::json::{items, text};
 use kubus_proto::request::Method;
 use serde_json::Value;

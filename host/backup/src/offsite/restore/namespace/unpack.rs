@@ -3,7 +3,7 @@
 
 use crate::offsite::survey::{LocalVolume, Survey, VOLUMES_PATH};
 use anyhow::{bail, ensure};
-use kubus_lifecycle::internal::{Admin, step};
+use kubus_host::internal::{Admin, step};
 use kubus_proto::internal::json::text;
 use kubus_proto::internal::sized_volumes::{SIZED_SUFFIX, UNPACK, UNPACK_PENDING};
 use kubus_proto::kinds::node::is_ready;
