@@ -4,9 +4,9 @@
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use kubus_api::internal::host::ClusterHost;
-use kubus_problems_types::internal::NAMESPACE;
-use kubus_problems_types::internal::checker::{
+use kubus_api::host::ClusterHost;
+use kubus_api::problems::NAMESPACE;
+use kubus_api::problems::checker::{
     LeaseTimes, ROUNDS_SUBJECT, Report, Unknown, judge, request_subject, response_subject,
 };
 use kubus_proto::kinds::lease;

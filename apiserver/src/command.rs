@@ -6,33 +6,41 @@ use crate::audit::{Auditor, FileLimits};
 use crate::authenticate::jws::SigningKey;
 use crate::authenticate::oidc::{Oidc, OidcArguments};
 use crate::authenticate::tokens::Tokens;
-use crate::backup::access::{self, Access};
-use crate::backup::export::{self, Export};
-use crate::backup::offline::{self, Offline};
+use crate::backup::access::{
+    Access, {self},
+};
+use crate::backup::export::{
+    Export, {self},
+};
+use crate::backup::offline::{
+    Offline, {self},
+};
 use crate::backup::schedule::Schedule;
 use crate::denials::Denials;
 use crate::pipeline::{Api, JoinHandler};
 use crate::quota::{Quota, QuotaArguments};
 use crate::server::{BusStreams, Server};
 use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, node_leases, quota_status, unready_members};
-use crate::usage::{self, UsageCache};
+use crate::usage::{
+    UsageCache, {self},
+};
 use crate::{bootstrap, history, monitor, own_kinds, peers};
 use anyhow::Context;
 use clap::Parser;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use kubus_client::internal::duration_flag;
-use kubus_client::internal::task::SpawnBoxed;
-use kubus_client::internal::{ShortcutSlot, panics};
-use kubus_client::metrics::{self, Registry};
-use kubus_client::{Bus, Credentials, open_files};
+use kubus_client::metrics::{
+    Registry, {self},
+};
+use kubus_client::{Bus, Credentials, ShortcutSlot, duration_flag};
+use kubus_os::{open_files, panics};
 use kubus_proto::credentials::LIFETIME_S;
-use kubus_proto::internal::time_span::Unit;
+use kubus_proto::time_span::Unit;
 use kubus_storage::encryption::Keyring;
-use kubus_storage::internal::start_with;
 use kubus_storage::raft::{RaftOptions, Safeguards};
+use kubus_storage::start_with;
 use kubus_storage::store::{Consensus, StoreDirs};
-use kubus_telemetry::internal::NatsNodes;
+use kubus_telemetry::NatsNodes;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -161,13 +169,8 @@ impl AuditArguments {
 /// Runs a gateway with these flags until the process is told to stop.
 pub type Gateway = fn(Vec<String>, ShortcutSlot) -> LocalBoxFuture<'static, anyhow::Result<()>>;
 
-/// Runs `kubus-apiserver` with the arguments of this process.
-pub fn main() -> anyhow::Result<()> {
-    main_with(|_, _| Box::pin(async { anyhow::bail!("this binary has no gateway; run kubus-gateway beside it") }))
-}
-
-/// Like [`main`], for a binary that contains the gateway.
-pub fn main_with(gateway: Gateway) -> anyhow::Result<()> {
+/// Runs `kubus-apiserver` with the arguments of this process. The binary supplies the gateway.
+pub fn main(gateway: Gateway) -> anyhow::Result<()> {
     if std::env::args_os().nth(1).is_some_and(|first| first == offline::COMMAND) {
         return Offline::parse_from(std::env::args_os().skip(1)).run();
     }
@@ -184,7 +187,7 @@ pub fn main_with(gateway: Gateway) -> anyhow::Result<()> {
         let gateway = async { if flags.is_empty() { Ok(()) } else { gateway(flags, shortcut.clone()).await } };
         futures::try_join!(gateway, run(arguments, shortcut.clone())).map(drop)
     };
-    kubus_client::process::run_server(LOG_FILTER, Box::pin(both))
+    kubus_os::process::run_server(LOG_FILTER, Box::pin(both))
 }
 
 /// Wraps a task that returns at once if its flags disable it.
@@ -251,32 +254,32 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     // The process exits when one of these panics or returns.
     let mut tasks = tokio::task::JoinSet::new();
     if !credentials.names_all_servers() {
-        tasks.spawn_boxed(crate::server::routes::monitor_routes(bus.clone(), Arc::new(nats.clone())));
+        tasks.spawn(crate::server::routes::monitor_routes(bus.clone(), Arc::new(nats.clone())));
     }
     let denials = Arc::new(Denials::default());
     api = api.with_denials(denials.clone());
-    tasks.spawn_boxed(denials.share(nats.clone(), arguments.id, {
+    tasks.spawn(denials.share(nats.clone(), arguments.id, {
         let replica = replica.clone();
-        move || kubus_storage::internal::member_ids(&replica)
+        move || kubus_storage::member_ids(&replica)
     }));
     if let Some(oidc) = Oidc::new(arguments.oidc)?.map(Arc::new) {
         api = api.with_oidc(oidc.clone());
-        tasks.spawn_boxed(async move { oidc.refresh_keys().await });
+        tasks.spawn(async move { oidc.refresh_keys().await });
     }
     let usage_cache = Arc::new(UsageCache::default());
     api = api.with_usage(usage_cache.clone());
-    tasks.spawn_boxed(usage::listen(bus.clone(), usage_cache.clone()));
-    tasks.spawn_boxed(kubus_client::internal::heartbeat::witness(bus.clone()));
+    tasks.spawn(usage::listen(bus.clone(), usage_cache.clone()));
+    tasks.spawn(kubus_client::heartbeat::witness(bus.clone()));
     let mut registry = metrics::registry();
     api = api.with_quota(quota.clone());
-    tasks.spawn_boxed(quota.clone().log_warnings());
+    tasks.spawn(quota.clone().log_warnings());
     registry.register_collector(Box::new(quota));
     registry.register_collector(Box::new(peers::Metrics(direct.clone())));
     let auditor = arguments.audit.start(&mut registry)?;
     if let Some(auditor) = &auditor {
         api = api.with_auditor(auditor.clone());
     }
-    tasks.spawn_boxed(own_kinds::task::run(api.for_own_tasks(), replica.clone(), nats.clone(), arguments.id));
+    tasks.spawn(own_kinds::task::run(api.for_own_tasks(), replica.clone(), nats.clone(), arguments.id));
     let system_objects = bootstrap::run_with(
         api.for_own_tasks(),
         store.leadership(),
@@ -284,18 +287,18 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
         arguments.service_ipv6_cidr,
         arguments.disabled,
     );
-    tasks.spawn_boxed(own_kinds::task::precede_namespaces(api.clone()).then(|()| system_objects));
-    tasks.spawn_boxed(crd_finalizer::run(api.for_own_tasks(), store.leadership()));
-    tasks.spawn_boxed(api_service_availability::run(api.for_own_tasks(), store.leadership()));
-    tasks.spawn_boxed(quota_status::run(api.for_own_tasks(), store.leadership()));
-    tasks.spawn_boxed(node_leases::run(api.for_own_tasks(), store.leadership(), usage_cache));
-    tasks.spawn_boxed(api.for_own_tasks().revoke_removed());
+    tasks.spawn(own_kinds::task::precede_namespaces(api.clone()).then(|()| system_objects));
+    tasks.spawn(crd_finalizer::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn(api_service_availability::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn(quota_status::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn(node_leases::run(api.for_own_tasks(), store.leadership(), usage_cache));
+    tasks.spawn(api.for_own_tasks().revoke_removed());
     let event_ttl = Duration::from_secs(arguments.event_ttl);
-    tasks.spawn_boxed(optional(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl)));
+    tasks.spawn(optional(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl)));
     let (latest, members) = tokio::sync::watch::channel(Vec::new());
     let (polled, unready) = tokio::sync::watch::channel(Default::default());
-    tasks.spawn_boxed(unready_members::run(api.for_own_tasks(), replica.clone(), polled));
-    tasks.spawn_boxed(monitor::run(store.clone(), latest, unready));
+    tasks.spawn(unready_members::run(api.for_own_tasks(), replica.clone(), polled));
+    tasks.spawn(monitor::run(store.clone(), latest, unready));
     registry.register_collector(Box::new(monitor::Metrics {
         members,
         leadership: store.leadership(),
@@ -306,9 +309,9 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     registry.register_collector(Box::new(monitor::OffsiteMetrics(store.clone())));
     registry.register_collector(Box::new(crate::flow_control::SeatMetrics(store.clone())));
     registry.register_collector(Box::new(crate::flow_control::FlowMetrics(api.flow_control.clone())));
-    tasks.spawn_boxed(optional(arguments.backups.run(store.clone())));
+    tasks.spawn(optional(arguments.backups.run(store.clone())));
     let stop = CancellationToken::new();
-    let mut serving = kubus_client::internal::task::spawn({
+    let mut serving = tokio::spawn({
         let server = Server::new(nats.clone(), api, &mut registry)
             .following(bus.clone())
             .with_connection_for_large_responses(large_responses.clone());
@@ -321,7 +324,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
             server.serve(leadership, stop).await;
         }
     });
-    tasks.spawn_boxed(metrics::serve(bus.clone(), Arc::new(registry)));
+    tasks.spawn(metrics::serve(bus.clone(), Arc::new(registry)));
 
     let failure = tokio::select! {
         // Other tasks end because the store failed.

@@ -8,7 +8,7 @@ use futures::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::user::UserInfo;
 use kubus_proto::{clock, codec, subject, typed};
-use kubus_telemetry::internal::{Denial, PodDenials};
+use kubus_telemetry::{Denial, PodDenials};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -4,46 +4,39 @@
 // These macros panic when the log's disk is full or has failed.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-pub mod admission;
-pub mod aggregation;
+mod admission;
+mod aggregation;
 pub mod audit;
 pub mod authenticate;
-pub mod authorize;
+mod authorize;
 mod backup;
 pub mod bootstrap;
 mod checker;
 mod command;
-mod compat;
-pub mod crd;
+mod crd;
 mod denials;
-pub mod discovery;
+mod discovery;
 mod error;
 mod flow_control;
 mod history;
 mod monitor;
 mod objects;
-pub mod openapi;
+mod openapi;
 mod own_kinds;
 mod peers;
 pub mod pipeline;
 mod quota;
 pub mod server;
 pub mod tasks;
-pub mod usage;
+mod usage;
 mod version;
-pub mod webhook;
+mod webhook;
 
 pub use command::main;
-#[doc(hidden)]
-pub use compat::root::*;
 
-/// For the other crates of the workspace; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::command::{Gateway, main_with};
-    pub use crate::own_kinds::install::install_own_kinds;
-    pub use crate::server::routes::monitor_routes;
-    pub use crate::server::simulation::{request_subject, submit_request};
-    pub use crate::version::set_commit;
-    pub use kubus_storage::internal::STORE_FORMAT;
-}
+pub use command::Gateway;
+pub use kubus_storage::STORE_FORMAT;
+pub use own_kinds::install::install_own_kinds;
+pub use server::routes::monitor_routes;
+pub use server::simulation::{request_subject, submit_request};
+pub use version::set_commit;

@@ -1,7 +1,7 @@
 //! Checks the members periodically, logs divergence, and exports what `kubus status` shows as metrics.
 
-use kubus_api::internal::backups::{BackupLedger, LedgerSpec, UPLOADS_LEDGER, legacy};
-use kubus_api::internal::{GROUP, Kind};
+use kubus_api::backups::{BackupLedger, LedgerSpec, UPLOADS_LEDGER, legacy};
+use kubus_api::{GROUP, Kind};
 use kubus_client::{backups, certificate};
 use kubus_proto::codec;
 use kubus_proto::kinds::config_map;

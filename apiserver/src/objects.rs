@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kubus_proto::request::OBJECT_LIMIT_BYTES;
 use kubus_proto::{ApiError, KindRow, Reason, codec};
 use kubus_schema::managed_fields;
-use kubus_storage::internal::Verbatim;
+use kubus_storage::Verbatim;
 use kubus_storage::state::{Draft, Key, Object, State};
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! The flags and the metric of direct connections to other API servers.
 
 use anyhow::{Context, ensure};
-use kubus_storage::internal::{Direct, PeerIdentity};
+use kubus_storage::{Direct, PeerIdentity};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;

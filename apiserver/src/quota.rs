@@ -2,9 +2,9 @@
 //! enforces it.
 
 use kubus_proto::quantity::Quantity;
-use kubus_storage::internal::{Budget, memory_limit};
 use kubus_storage::raft::Replica;
 use kubus_storage::store::Consensus;
+use kubus_storage::{Budget, memory_limit};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;

@@ -1,9 +1,6 @@
 //! The latest resource usage that node agents have reported. It is kept only in memory, since agents report again
 //! within one interval.
 
-#[doc(hidden)]
-pub use crate::compat::usage::*;
-
 use futures::StreamExt;
 use kubus_client::{Bus, usage};
 use kubus_proto::usage::{NodeUsage, USAGE_INTERVAL_MS};

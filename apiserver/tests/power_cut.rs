@@ -2,10 +2,10 @@
 //! root and FUSE.
 
 use crate::lossy_disk::{Files, LossyDisk};
-use kubus_storage::internal::{JOURNAL_FILE, JournaledDisk};
 use kubus_storage::store::SledDisk;
 use kubus_storage::store::disk::{Batch, Disk};
 use kubus_storage::store::layout::{log_end, log_key};
+use kubus_storage::{JOURNAL_FILE, JournaledDisk};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;

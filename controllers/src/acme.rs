@@ -2,10 +2,10 @@
 
 use crate::plan::{EventDraft, Severity};
 use crate::recorder::Recorder;
-use kubus_acme::internal::{EventSink, Source};
-use kubus_acme_types::internal::Report;
+use kubus_acme::{EventSink, Source};
+use kubus_api::acme::Report;
 
-pub use kubus_acme::internal::{Config, run, run_turned_off};
+pub use kubus_acme::{Config, run, run_turned_off};
 
 pub fn event_sink(recorder: Recorder) -> EventSink {
     Box::new(move |source: Source, report: Report| {

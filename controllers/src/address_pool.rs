@@ -2,11 +2,12 @@
 
 use crate::address_request::{conflict, requested};
 use crate::load_balancer::ingress_points;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Service};
-use kubus_proto::internal::address_range::AddressRange;
-use kubus_proto::internal::collect::CollectByInsert;
+use kubus_proto::address_range::AddressRange;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -93,7 +94,7 @@ impl Pool {
         }
         preferred.extend(current.into_iter().chain(shared));
         // Services are created together, and the one that asks for an address may be handled last.
-        let spoken_for: BTreeSet<IpAddr> = others().flat_map(requested).flatten().collect_by_insert();
+        let spoken_for: BTreeSet<IpAddr> = others().flat_map(requested).flatten().collect();
         let offered = families.iter().filter(|name| self.ranges.iter().any(|range| family(range.first()) == *name));
         let chosen = offered.map(|name| {
             let ranges = self.ranges.iter().filter(|range| family(range.first()) == name);

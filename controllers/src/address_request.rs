@@ -2,7 +2,6 @@
 //! <https://metallb.io/usage/>
 
 use k8s_openapi::api::core::v1::Service;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -67,7 +66,7 @@ pub fn ignored(service: &Service, nodes: Option<&[IpAddr]>) -> Option<String> {
 /// The protocols and numbers of a Service's ports.
 pub fn ports(service: &Service) -> BTreeSet<(&str, i32)> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    ports.map(|port| (port.protocol.as_deref().unwrap_or("TCP"), port.port)).collect_by_insert()
+    ports.map(|port| (port.protocol.as_deref().unwrap_or("TCP"), port.port)).collect()
 }
 
 pub fn conflict(service: &Service, other: &Service) -> Option<Conflict> {

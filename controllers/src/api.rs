@@ -3,8 +3,7 @@
 
 use crate::informer::custom::bare_row;
 use crate::plan::{Action, Found, Lookup, Propagation, Target};
-use kubus_client::internal::request_ok_in_parts;
-use kubus_client::{Bus, BusError};
+use kubus_client::{Bus, BusError, request_ok_in_parts};
 use kubus_proto::kinds::custom::Definition;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;

@@ -1,6 +1,6 @@
 //! Exponential backoff for replacing a DaemonSet's failed pods, per node.
 
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use kubus_proto::rng::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

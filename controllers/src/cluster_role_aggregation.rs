@@ -4,7 +4,6 @@
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::object::Key;
 use crate::plan::{Action, Found, Live, Lookup, Plan, Target};
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::cluster_role;
 use kubus_proto::selector::Selector;
 use serde_json::{Value, json};
@@ -28,7 +27,7 @@ pub fn plan(live: &Live) -> Plan {
         return plan;
     };
     let mut roles: Vec<&Value> = list["items"].as_array().into_iter().flatten().collect();
-    roles.shared_sort_by_key(|role| role["metadata"]["name"].as_str().unwrap_or_default());
+    roles.sort_by_key(|role| role["metadata"]["name"].as_str().unwrap_or_default());
     for role in roles.iter().filter(|role| role["aggregationRule"].is_object()) {
         let rules = gathered(role, &roles);
         let stored = role["rules"].as_array().cloned().unwrap_or_default();

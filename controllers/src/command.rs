@@ -1,22 +1,18 @@
 //! `kubus-controllers`: one replica of the controller manager.
 
-use crate::acme;
 use crate::address_pool::Pool;
 use crate::certificates::signer::Signer;
 use crate::controller::Configured;
-use crate::load_balancer;
 use crate::node_ipam::PodCidrs;
-use crate::problems;
 use crate::replica::{LEASE, Replica};
 use crate::settings::Settings;
-use crate::table;
+use crate::{acme, load_balancer, problems, table};
 use anyhow::Context;
 use clap::Parser;
-use kubus_client::election::{ElectionConfig, LEASE_MS, RENEW_MS};
-use kubus_client::internal::election::Role;
+use kubus_client::election::{ElectionConfig, LEASE_MS, RENEW_MS, Role};
 use kubus_client::{Bus, Credentials};
-use kubus_proto::internal::address_range::AddressRange;
-use kubus_proto::internal::time_span::Unit;
+use kubus_proto::address_range::AddressRange;
+use kubus_proto::time_span::Unit;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -105,7 +101,7 @@ struct Arguments {
     #[arg(long, value_name = "IP")]
     ingress_address: Option<IpAddr>,
     #[command(flatten)]
-    acme: kubus_acme_types::internal::Settings,
+    acme: kubus_api::acme::Settings,
     /// CA certificates that verify the ACME server, in PEM format; the default is the system's
     #[arg(long, value_name = "FILE", requires = "email")]
     acme_ca_file: Option<PathBuf>,
@@ -179,7 +175,7 @@ impl Arguments {
 
 /// Runs `kubus-controllers` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
-    kubus_client::process::run("info", Box::pin(run()))
+    kubus_os::process::run("info", Box::pin(run()))
 }
 
 async fn run() -> anyhow::Result<()> {
@@ -189,9 +185,9 @@ async fn run() -> anyhow::Result<()> {
     let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
     let mut registry = kubus_client::metrics::registry();
     let metrics = problems::Metrics::register(&mut registry);
-    kubus_client::internal::task::spawn(problems::serve_progress(bus.clone(), metrics.clone()));
+    tokio::spawn(problems::serve_progress(bus.clone(), metrics.clone()));
     let problems = Some(problems::Config { cluster_id: arguments.cluster_id.clone(), metrics });
-    kubus_client::internal::task::spawn(kubus_client::metrics::serve(bus.clone(), Arc::new(registry)));
+    tokio::spawn(kubus_client::metrics::serve(bus.clone(), Arc::new(registry)));
     let config = ElectionConfig {
         lease_ms: arguments.lease_ms,
         renew_ms: arguments.renew_ms,

@@ -9,7 +9,6 @@ use crate::node_lifecycle::is_serving;
 use crate::object::Key;
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Node};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::join::{CONTROL_PLANES, UNREADY_ANNOTATION};
 use kubus_proto::kinds::{config_map, endpoints, node, service};
 use kubus_proto::network::NODE_LOCAL_LABEL;
@@ -74,9 +73,9 @@ fn keys_of_node(_: &Caches, change: &Change) -> Vec<Key> {
 fn lost(nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
     let addresses = |are_well: bool| -> BTreeSet<IpAddr> {
         let chosen = nodes.iter().filter(|node| is_serving(node) == are_well);
-        chosen.filter_map(|node| address(node)).map(IpAddr::V4).collect_by_insert()
+        chosen.filter_map(|node| address(node)).map(IpAddr::V4).collect()
     };
-    addresses(false).difference(&addresses(true)).copied().collect_by_insert()
+    addresses(false).difference(&addresses(true)).copied().collect()
 }
 
 /// The listed control plane addresses without unready and lost hosts. A criterion that would leave none is ignored. The
@@ -85,11 +84,11 @@ fn reachable(list: &Value, lost: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     let without = |ids: &str| -> BTreeSet<IpAddr> {
         let data = list["data"].as_object().into_iter().flatten();
         let kept = data.filter(|(id, _)| !ids.split(',').any(|other| other == id.as_str()));
-        kept.filter_map(|(_, address)| address.as_str()?.parse().ok()).collect_by_insert()
+        kept.filter_map(|(_, address)| address.as_str()?.parse().ok()).collect()
     };
     let ready = without(list["metadata"]["annotations"][UNREADY_ANNOTATION].as_str().unwrap_or_default());
     let ready = if ready.is_empty() { without("") } else { ready };
-    let well: BTreeSet<IpAddr> = ready.difference(lost).copied().collect_by_insert();
+    let well: BTreeSet<IpAddr> = ready.difference(lost).copied().collect();
     if well.is_empty() { ready } else { well }
 }
 

@@ -3,7 +3,7 @@
 use crate::controller::{Configured, Controller, Observation, Watch, no_first_keys, own_key};
 use crate::object::Key;
 use crate::plan::{Action, Plan, Target};
-use kubus_acme_types::internal::OWNERS_ANNOTATION;
+use kubus_api::acme::OWNERS_ANNOTATION;
 use kubus_proto::ingress::OWN_CLASS;
 use kubus_proto::kinds::ingress_class;
 use serde_json::json;

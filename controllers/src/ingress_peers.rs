@@ -5,8 +5,8 @@ use crate::load_balancer::address;
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer};
-use kubus_proto::internal::{ingress_pods, ingress_source};
 use kubus_proto::network_policy::{Member, Namespaces, Rules};
+use kubus_proto::{ingress_pods, ingress_source};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 

@@ -4,14 +4,15 @@
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
 use crate::load_balancer::{address, external_address, given};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::networking::v1::Ingress;
+use kubus_proto::INGRESS_ROLE;
 use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::{Effect, unsupported};
-use kubus_proto::internal::INGRESS_ROLE;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{ingress, ingress_class, node};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -59,16 +60,16 @@ pub(crate) fn has_controller(node: &Node) -> bool {
 fn controller_addresses(caches: &Caches) -> BTreeSet<IpAddr> {
     let nodes = caches.nodes.all();
     let marked: BTreeSet<Ipv4Addr> =
-        nodes.iter().filter(|node| has_controller(node)).filter_map(|node| address(node)).collect_by_insert();
+        nodes.iter().filter(|node| has_controller(node)).filter_map(|node| address(node)).collect();
     let ready = nodes.iter().filter_map(|node| external_address(node));
-    ready.filter(|address| marked.contains(address)).map(IpAddr::V4).collect_by_insert()
+    ready.filter(|address| marked.contains(address)).map(IpAddr::V4).collect()
 }
 
 /// The addresses that an Ingress names.
 fn named(ingress: &Ingress) -> BTreeSet<IpAddr> {
     let balancer = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let ingress = balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten());
-    ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect_by_insert()
+    ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect()
 }
 
 /// The first served Ingress, if the Ingress controller listens on one of `ports`.

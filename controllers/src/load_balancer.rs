@@ -2,28 +2,28 @@
 //! <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
 
 use crate::address_pool::{Pool, assigned, node_addresses};
-use crate::address_request::{self, ports};
+use crate::address_request::{
+    ports, {self},
+};
 use crate::api::FIELD_MANAGER;
 use crate::control_planes;
 use crate::controller::{Configured, Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
 use crate::ingress_status::first_served;
 use crate::node_lifecycle::is_serving;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
+use kubus_proto::POOL_CONDITION;
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::ingress::is_served;
-use kubus_proto::internal::POOL_CONDITION;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{config_map, endpoint_slice, ingress, ingress_class, node, service};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-
-#[doc(hidden)]
-pub use crate::compat::load_balancer::*;
 
 const COMPONENT: &str = "service-controller";
 /// The label that excludes a node from load balancing.
@@ -49,7 +49,19 @@ pub static CONTROLLER: Controller = Controller {
         Watch { row: Some(&ingress_class::ROW), keys: |caches, _| all_balanced(caches) },
         Watch { row: Some(&config_map::ROW), keys: keys_of_config_map },
     ],
-    plan: |o, key| reconcile(o, key, &|service| assign(o, key, service, &Pool::from(o.settings))),
+    plan: |o, key| {
+        reconcile(o, key, &|service| {
+            assign(
+                o,
+                key,
+                service,
+                &Pool {
+                    ranges: o.settings.load_balancer_pool.iter().map(|range| ipnet::IpNet::V4(*range).into()).collect(),
+                    reserved: Vec::new(),
+                },
+            )
+        })
+    },
     workers: 1,
     first_keys: no_first_keys,
 };
@@ -97,7 +109,7 @@ fn keys_of_service(caches: &Caches, change: &Change) -> Vec<Key> {
         return Vec::new();
     }
     let own = change.newest().map(|newest| Key::of(newest.metadata()));
-    own.into_iter().chain(all_balanced(caches)).collect_by_insert::<BTreeSet<_>>().into_iter().collect()
+    own.into_iter().chain(all_balanced(caches)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
@@ -275,7 +287,7 @@ fn assign_from_pool(o: &Observation<'_>, service: &Service, pool: &Pool) -> Plan
 
 fn tcp_ports(service: &Service) -> BTreeSet<i32> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    ports.filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP").map(|port| port.port).collect_by_insert()
+    ports.filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP").map(|port| port.port).collect()
 }
 
 /// The nodes with a ready endpoint of a Service.
@@ -286,13 +298,13 @@ fn hosts(caches: &Caches, key: &Key) -> BTreeSet<String> {
         .filter(|slice| slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_LABEL)) == Some(&key.name));
     let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten());
     let ready = endpoints.filter(|e| e.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true));
-    ready.filter_map(|endpoint| endpoint.node_name.clone()).collect_by_insert()
+    ready.filter_map(|endpoint| endpoint.node_name.clone()).collect()
 }
 
 /// Addresses of the nodes, of those with such names where these are given.
 fn of_nodes(nodes: &[Arc<Node>], hosts: Option<&BTreeSet<String>>) -> Vec<IpAddr> {
     let chosen = nodes.iter().filter(|node| hosts.is_none_or(|hosts| hosts.contains(object::name(&node.metadata))));
-    let addresses: BTreeSet<Ipv4Addr> = chosen.filter_map(|node| external_address(node)).collect_by_insert();
+    let addresses: BTreeSet<Ipv4Addr> = chosen.filter_map(|node| external_address(node)).collect();
     addresses.into_iter().take(NODES_LIMIT).map(IpAddr::from).collect()
 }
 

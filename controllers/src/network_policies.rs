@@ -3,15 +3,19 @@
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
-use crate::ingress_peers::{self, Location};
+use crate::ingress_peers::{
+    Location, {self},
+};
 use crate::ingress_status::has_controller;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Plan, Severity, Step, Target};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kubus_api::internal::hold;
-use kubus_proto::internal::policy_snapshot as snapshot;
+use kubus_api::hold;
 use kubus_proto::kinds::{namespace, network_policy, node, pod};
+use kubus_proto::network_policy::snapshot;
 use kubus_proto::network_policy::{ANNOTATION, Member, Namespaces, Rules, concerns};
 use serde_json::json;
 use std::sync::Arc;

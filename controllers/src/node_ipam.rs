@@ -4,12 +4,12 @@
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Severity, Target};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use k8s_openapi::api::core::v1::Node;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{node, service_cidr};
 use kubus_proto::network::SERVICE_CIDR;
 use serde_json::{Value, json};
@@ -70,11 +70,11 @@ pub fn plan(ranges: PodCidrs, live: &Live) -> Plan {
     };
     let nodes = list["items"].as_array().into_iter().flatten();
     let mut nodes: Vec<Node> = nodes.filter_map(|node| kubus_client::stored::from_value(node).ok()).collect();
-    nodes.shared_sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+    nodes.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     let specs = nodes.iter().filter_map(|node| node.spec.as_ref());
     let texts = specs.flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
     // A manually assigned CIDR may have another size.
-    let taken: BTreeSet<IpNet> = texts.filter_map(|text| text.parse().ok()).collect_by_insert();
+    let taken: BTreeSet<IpNet> = texts.filter_map(|text| text.parse().ok()).collect();
     let is_free = |range: &IpNet| {
         !taken.contains(range) && !taken.iter().any(|other| other.contains(range) || range.contains(other))
     };

@@ -3,7 +3,6 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use kubus_proto::KindRow;
-use kubus_proto::internal::collect::CollectByInsert;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -61,7 +60,7 @@ pub fn is_deleting(metadata: &ObjectMeta) -> bool {
 
 /// Whether an object is in use in a federation's members instead of here, so that its controller leaves it alone.
 pub(crate) fn is_placed(metadata: &ObjectMeta) -> bool {
-    metadata.annotations.as_ref().is_some_and(|all| all.contains_key(kubus_proto::internal::PLACEMENT))
+    metadata.annotations.as_ref().is_some_and(|all| all.contains_key(kubus_proto::PLACEMENT))
 }
 
 /// The owner that manages the object, if any.
@@ -101,7 +100,7 @@ fn merge_patch(old: &Value, new: &Value) -> Value {
     let gone = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key.clone(), Value::Null));
     let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(*value));
     let changed = changed.map(|(key, value)| (key.clone(), merge_patch(old.get(key).unwrap_or(&Value::Null), value)));
-    Value::Object(changed.chain(gone).collect_by_insert())
+    Value::Object(changed.chain(gone).collect())
 }
 
 /// The creation time, or the Unix epoch if it is missing.
@@ -111,7 +110,7 @@ pub fn created(metadata: &ObjectMeta) -> Timestamp {
 
 /// A moment as the API writes it: RFC 3339 in whole seconds.
 pub fn timestamp(at: Timestamp) -> String {
-    kubus_proto::internal::time::timestamp(at)
+    kubus_proto::time::timestamp(at)
 }
 
 /// `at` cut to whole seconds, as it comes back from the API.

@@ -4,13 +4,13 @@
 use crate::controller::{Controller, Observation, Watch};
 use crate::informer::{Caches, Change, Index};
 use crate::node_lifecycle::taints::OUT_OF_SERVICE;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, Found, Live, Lookup, Now, Plan, Target};
 use crate::pods;
 use crate::settings::Settings;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{node, pod};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,7 @@ impl Absences {
                 let since = known.get(&node).copied().unwrap_or(now);
                 (node, since)
             })
-            .collect_by_insert();
+            .collect();
         known.clone_from(&next);
         next
     }
@@ -80,7 +80,7 @@ pub fn plan(
         return plan;
     }
     let off: BTreeSet<&str> =
-        nodes.iter().filter(|n| is_out_of_service(n)).map(|n| object::name(&n.metadata)).collect_by_insert();
+        nodes.iter().filter(|n| is_out_of_service(n)).map(|n| object::name(&n.metadata)).collect();
     let mut finished = Vec::new();
     for pod in all {
         let deleting = object::is_deleting(&pod.metadata);
@@ -95,7 +95,7 @@ pub fn plan(
         }
     }
     let surplus = finished.len().saturating_sub(settings.terminated_pod_threshold);
-    finished.shared_sort_by_key(|p| object::created(&p.metadata));
+    finished.sort_by_key(|p| object::created(&p.metadata));
     for pod in finished.iter().take(surplus) {
         force_delete(pod, &mut plan);
     }

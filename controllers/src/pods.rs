@@ -5,12 +5,9 @@ use crate::object;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kubus_proto::internal::pod as rules;
+use kubus_proto::pod as rules;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-#[doc(hidden)]
-pub use crate::compat::pods::*;
 
 /// status.phase, empty before there is one.
 pub fn phase(pod: &Pod) -> &str {

@@ -3,19 +3,21 @@
 use crate::expectations::View;
 use crate::informer::watch::Listener;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_problems::internal::{Agenda, Cluster, Subject, Urgency};
+use kubus_problems::{Agenda, Cluster, Subject, Urgency};
 use kubus_proto::KindRow;
-use kubus_proto::internal::pod::{phase, statuses};
 use kubus_proto::kinds::by_kind;
+use kubus_proto::pod::{phase, statuses};
 use kubus_proto::selector::Selector;
 use std::cell::RefCell;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-pub use kubus_problems::internal::{Config, Metrics, run, serve_progress};
+pub use kubus_problems::{Config, Metrics, run, serve_progress};
 
 /// Kinds whose diagnosis covers the pods that they control.
 const WORKLOADS: [&str; 7] =
@@ -72,7 +74,7 @@ impl<L: Listener> Observer<L> {
             WORKLOADS.contains(&kind) || OTHERS.contains(&kind) || by_kind(&subject.api_version, kind).is_none();
         let urgency = if is_failing(newest) { Urgency::Suspect } else { Urgency::Changed };
         let lock = || agenda.lock().unwrap_or_else(PoisonError::into_inner);
-        if subject.api_version == kubus_api::internal::API_VERSION {
+        if subject.api_version == kubus_api::API_VERSION {
             lock().note_own_kind(subject, change.after.is_none());
         } else if change.after.is_none() {
             lock().remove(&subject);

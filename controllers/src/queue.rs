@@ -2,7 +2,7 @@
 //! exponential backoff. Deduplication bounds its size by the number of objects.
 
 use crate::object::Key;
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use kubus_proto::rng::{HashMap, HashSet};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

@@ -3,15 +3,14 @@
 use crate::api::ApiServer;
 use crate::object::timestamp;
 use crate::plan::{Action, EventDraft, Severity, Target};
-use kubus_client::events::{self, Limits, OnFailure, RateLimit, SERIES_WINDOW_SECONDS, Series, Sink, WriteError};
+use kubus_client::events::{
+    Limits, OnFailure, RateLimit, SERIES_WINDOW_SECONDS, Series, Sink, WriteError, {self},
+};
 use kubus_proto::kinds::event;
 use kubus_proto::{Reason, clock};
 use serde_json::json;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc;
-
-#[doc(hidden)]
-pub use crate::compat::recorder::*;
 
 /// The capacity of the queue. Further events are dropped, because a controller must not block on them.
 const QUEUE_LIMIT: usize = 4_096;

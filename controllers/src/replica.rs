@@ -1,20 +1,19 @@
 //! Runs one controller manager replica: its watches, leader election and controllers.
 
-use crate::acme;
 use crate::api::BusApi;
 use crate::controller::Configured;
 use crate::executor::Executor;
 use crate::informer::{Caches, watch};
-use crate::problems::{self, Observer};
+use crate::problems::{
+    Observer, {self},
+};
 use crate::recorder::{Recorder, write_events};
 use crate::run::{READY_CHECK, Runtime};
 use crate::settings::Settings;
-use crate::table;
+use crate::{acme, table};
 use futures::FutureExt;
-use kubus_client::election::{Election, ElectionConfig};
-use kubus_client::internal::election::{Role, elected, standing_by};
-use kubus_client::internal::heartbeat::{closed_connections, reports};
-use kubus_client::internal::task::SpawnBoxed;
+use kubus_client::election::{Election, ElectionConfig, Role, elected, standing_by};
+use kubus_client::heartbeat::{closed_connections, reports};
 use kubus_client::{Bus, BusError};
 use std::sync::Arc;
 use tokio::sync::watch::channel;
@@ -108,29 +107,29 @@ impl Replica<'_> {
         let executor = Executor::new(api, leading.clone(), recorder.clone(), Arc::new(move || started.elapsed()));
         let runtime = Runtime::of(self.controllers, caches.clone(), executor, leading.clone(), self.settings.clone());
         // No list shows which nodes are alive, so a standby must know that when it takes over.
-        tasks.spawn_boxed(runtime.clone().receive_reports(reports(bus).await?));
+        tasks.spawn(runtime.clone().receive_reports(reports(bus).await?));
         if self.uses_disconnects {
-            tasks.spawn_boxed(runtime.clone().receive_closed(closed_connections(bus).await?));
+            tasks.spawn(runtime.clone().receive_closed(closed_connections(bus).await?));
         }
         if !start.await {
             return Err(ReplicaError::ElectionEnded);
         }
-        tasks.spawn_boxed(runtime.clone().inquire(bus.clone()));
-        tasks.spawn_boxed(write_events(Arc::new(BusApi::new(bus.clone())), events));
+        tasks.spawn(runtime.clone().inquire(bus.clone()));
+        tasks.spawn(write_events(Arc::new(BusApi::new(bus.clone())), events));
         let fenced = bus.with_fencing_token(election.fencing_token());
         if let Some(config) = self.acme.clone() {
-            tasks.spawn_boxed(acme::run(fenced, config, election.leads(), acme::event_sink(recorder)));
+            tasks.spawn(acme::run(fenced, config, election.leads(), acme::event_sink(recorder)));
         } else {
-            tasks.spawn_boxed(acme::run_turned_off(fenced, election.leads()));
+            tasks.spawn(acme::run_turned_off(fenced, election.leads()));
         }
         let agenda = self.problems.is_some().then(Arc::default);
         let observer = Arc::new(Observer { next: runtime.clone(), caches: caches.clone(), agenda: agenda.clone() });
         if let Some((config, agenda)) = self.problems.clone().zip(agenda) {
             let fenced = bus.with_fencing_token(election.fencing_token());
-            tasks.spawn_boxed(problems::run(fenced, config, observer.clone(), agenda, leading));
+            tasks.spawn(problems::run(fenced, config, observer.clone(), agenda, leading));
         }
         let inform = election.inform(watch::spawn_all(tasks, bus, &caches, &observer), informed);
-        tasks.spawn_boxed(synced(caches.clone()).then(|()| inform));
+        tasks.spawn(synced(caches.clone()).then(|()| inform));
         tracing::info!(identity = bus.identity(), "started the controller manager");
         tokio::select! {
             biased;

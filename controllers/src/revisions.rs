@@ -7,15 +7,11 @@ use crate::plan::{Action, FailedVerb, Failure, Found, Live, Lookup, Plan, Target
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::controller_revision;
 use kubus_proto::{KindRow, Reason};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-
-#[doc(hidden)]
-pub use crate::compat::revisions::*;
 
 /// Label that tells the pods of one template from those of another.
 pub const HASH_LABEL: &str = "controller-revision-hash";
@@ -55,7 +51,7 @@ pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
 
 /// Sorted by number, the oldest first.
 pub fn sorted(mut revisions: Vec<Arc<ControllerRevision>>) -> Vec<Arc<ControllerRevision>> {
-    revisions.shared_sort_by_key(|r| (r.revision, object::created(&r.metadata), object::name(&r.metadata).to_owned()));
+    revisions.sort_by_key(|r| (r.revision, object::created(&r.metadata), object::name(&r.metadata).to_owned()));
     revisions
 }
 

@@ -7,7 +7,8 @@ use crate::controller::{Configured, Observation};
 use crate::executor::{Executor, Outcome};
 use crate::informer::watch::Listener;
 use crate::informer::{Caches, Change};
-use crate::node_lifecycle::{self, heartbeats::Heartbeats};
+use crate::node_lifecycle::heartbeats::Heartbeats;
+use crate::node_lifecycle::{self};
 use crate::object::Key;
 use crate::plan::{Failure, Live, Now};
 use crate::pod_gc::Absences;
@@ -16,12 +17,13 @@ use crate::settings::Settings;
 use crate::table;
 use futures::{Stream, StreamExt};
 use kubus_client::Bus;
-use kubus_client::internal::heartbeat::{Closed, Report};
-use kubus_client::internal::panics;
-use kubus_client::internal::task::SpawnBoxed;
+use kubus_client::heartbeat::{Closed, Report};
+use kubus_os::panics;
 use kubus_proto::clock;
 use kubus_proto::heartbeat::Heartbeat;
-use kubus_proto::rng::{self, HashMap, HashSet};
+use kubus_proto::rng::{
+    HashMap, HashSet, {self},
+};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -107,7 +109,7 @@ impl<A: ApiServer> Runtime<A> {
         for lane in 0..self.lanes.len() {
             for _ in 0..self.lanes[lane].controller.row.workers {
                 let runtime = self.clone();
-                workers.spawn_boxed(async move { runtime.work(lane).await });
+                workers.spawn(async move { runtime.work(lane).await });
             }
         }
         self.await_caches().await;

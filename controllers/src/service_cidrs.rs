@@ -2,7 +2,9 @@
 //! <https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;

@@ -3,7 +3,7 @@
 use crate::Home;
 use anyhow::Context;
 use kubus_client::{Bus, Credentials};
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{STATUS_PATH, ServerStatus};

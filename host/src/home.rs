@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use kubus_client::credentials::write_private;
+pub use kubus_os::files::write_private;
 
 /// The directory in the home for files on their way to or from the bucket.
 pub const OFFSITE_DIRECTORY: &str = "offsite";

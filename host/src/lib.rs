@@ -5,35 +5,27 @@
 //! `security` issues their credentials, and `membership` connects the hosts. The modules form layers, with `commands`
 //! at the top; `xtask/src/module_layers.rs` has their order.
 
-#![allow(missing_docs, reason = "`internal` exports parts of most modules")]
-
 use clap::{Args, Subcommand, ValueEnum};
-use kubus_proto::internal::time_span::Unit;
-use std::path::PathBuf;
+use kubus_proto::time_span::Unit;
 
 /// Replaces the standard macro, which panics or blocks if the supervisor's log is on a full or stalled disk.
 macro_rules! eprintln {
-    ($($argument:tt)*) => { kubus_client::process::print_message(format_args!($($argument)*)) };
+    ($($argument:tt)*) => { kubus_os::process::print_message(format_args!($($argument)*)) };
 }
 
 mod backup;
-mod bucket;
+pub mod bucket;
 mod cluster_settings;
 mod commands;
-#[warn(missing_docs)]
-mod compat;
 mod config;
-mod connection;
+pub mod connection;
 mod extension;
-mod file_lock;
+pub mod file_lock;
 mod health;
-#[warn(missing_docs)]
-mod home;
+pub mod home;
 mod installation;
-#[doc(hidden)]
-pub mod internal;
 mod membership;
-mod pipe;
+pub mod pipe;
 mod processes;
 mod progress;
 mod refusal;
@@ -43,12 +35,36 @@ mod supervisor;
 mod upgrade;
 mod volumes;
 
+pub use backup::local;
+pub use backup::progress::{Progress, Purpose};
+pub use backup::record::{
+    Record, {self},
+};
+pub use backup::takeover::{NEWER_DIRECTORY, OBJECTS_FILE, hold_cluster};
+pub use commands::down;
+pub use commands::host_command::HostCommand;
 pub use commands::recover::RecoverArgs;
 pub use commands::rotate::RotateArgs;
-pub use compat::{
-    Backend, BackupArgs, BackupCommand, JoinArgs, NetworkArgs, SettingsArgs, UpArgs, run_backup, run_join, run_up,
-};
-pub use home::Home;
+pub use config::clusters::{SYSTEM_HOME, default_home, home_of as named_home, home_of_context};
+pub use config::kubeconfig::ApiAddresses;
+pub use config::offsite::{DEFAULT_REGION, Offsite};
+pub use config::spec::{ClusterSpec, GATEWAY_PORT};
+pub use config::sudo::is_run_by_root;
+pub use config::{acme, effective, oidc, ports};
+pub use extension::Extension;
+pub use health::overview::Overview;
+pub use health::status::is_overdue;
+pub use home::{Home, OFFSITE_DIRECTORY};
+pub use installation::release::{FLAG as RELEASE_FLAG, Release};
+pub use membership::hosts;
+pub use processes::process;
+pub use progress::{Step, silently, step, summary, write_line};
+pub use refusal::unless;
+pub use remote::{Admin, Host, Request, UNKNOWN_REQUEST};
+pub use security::stored_keys;
+pub use supervisor::hub;
+pub use supervisor::hub::enable as enable_hub;
+pub use volumes::{archive, import, passes, restic};
 
 /// The container runtime of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
@@ -182,34 +198,4 @@ pub enum MemberCommand {
         /// Member ID, from `kubus member list`
         id: u64,
     },
-}
-
-/// Runs `kubus token …`.
-pub async fn run_token(args: &TokenArgs, home: PathBuf) -> anyhow::Result<()> {
-    membership::tokens::run(args, &Home::at(home)).await
-}
-
-/// Runs `kubus leave`.
-pub async fn run_leave(args: &LeaveArgs, home: PathBuf) -> anyhow::Result<()> {
-    commands::join::leave(args, &Home::at(home)).await
-}
-
-/// Runs `kubus restart`.
-pub async fn run_restart(home: PathBuf) -> anyhow::Result<()> {
-    commands::restart::run(&Home::at(home)).await
-}
-
-/// Runs `kubus member …`.
-pub async fn run_member(args: &MemberArgs, home: PathBuf) -> anyhow::Result<()> {
-    commands::member::run(args, &Home::at(home)).await
-}
-
-/// Runs `kubus down`.
-pub async fn run_down(args: DownArgs, home: PathBuf) -> anyhow::Result<()> {
-    commands::down::run(args, Home::at(home)).await
-}
-
-/// Runs `kubus node …`.
-pub async fn run_node(args: NodeArgs, home: PathBuf) -> anyhow::Result<()> {
-    commands::node::run(args, Home::at(home)).await
 }

@@ -1,7 +1,9 @@
 //! Streams data of any size into or out of a host command. These functions block.
 
 use anyhow::{Context, ensure};
-use std::io::{self, Read, Seek, Write};
+use std::io::{
+    Read, Seek, Write, {self},
+};
 use std::process::{Child, Command, Stdio};
 use tokio::sync::{RwLock, RwLockReadGuard};
 

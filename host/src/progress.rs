@@ -9,10 +9,9 @@ use std::time::Duration;
 const NAMED_LIMIT: usize = 10;
 
 /// Like `println!`, which panics in `kubus status | head`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! print_line {
-    ($($argument:tt)*) => { $crate::internal::write_line(format_args!($($argument)*)) };
+    ($($argument:tt)*) => { $crate::write_line(format_args!($($argument)*)) };
 }
 pub use print_line;
 

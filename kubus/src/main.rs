@@ -1,6 +1,6 @@
 //! The multi-call binary: the CLI and every component, selected by the name it is called with.
 
-use kubus_cli::internal::{RELEASE_FLAG, Release};
+use kubus_cli::{RELEASE_FLAG, Release};
 use std::ffi::{CString, OsStr};
 use std::io::Write;
 use std::path::PathBuf;
@@ -17,19 +17,19 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(10);
 const PURGE_DELAY_MS: std::ffi::c_long = 25;
 
 fn main() -> anyhow::Result<()> {
-    kubus_apiserver::internal::set_commit(COMMIT);
-    kubus_cli::internal::set_commit(COMMIT);
+    kubus_apiserver::set_commit(COMMIT);
+    kubus_cli::set_commit(COMMIT);
     let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let name = called.file_name().and_then(OsStr::to_str).unwrap_or_default();
     let component: fn() -> anyhow::Result<()> = match name {
-        "kubus-apiserver" => || kubus_apiserver::internal::main_with(kubus_gateway::internal::embedded),
+        "kubus-apiserver" => || kubus_apiserver::main(kubus_gateway::embedded),
         "kubus-controllers" => kubus_controllers::main,
         "kubus-gateway" => kubus_gateway::main,
         "kubus-ingress" => kubus_ingress::main,
         "kubus-nodeagent" => kubus_nodeagent::main,
         "kubus-scheduler" => kubus_scheduler::main,
         _ if std::env::args_os().nth(1).is_some_and(|flag| flag == RELEASE_FLAG) => {
-            let release = Release::describe(kubus_cli::internal::version(), kubus_apiserver::internal::STORE_FORMAT);
+            let release = Release::describe(kubus_cli::version(), kubus_apiserver::STORE_FORMAT);
             return Ok(writeln!(std::io::stdout(), "{release}")?);
         }
         _ => {
@@ -39,7 +39,7 @@ fn main() -> anyhow::Result<()> {
         }
     };
     if std::env::args_os().nth(1).is_some_and(|flag| flag == "--version" || flag == "-V") {
-        return Ok(writeln!(std::io::stdout(), "{name} {}", kubus_cli::internal::version())?);
+        return Ok(writeln!(std::io::stdout(), "{name} {}", kubus_cli::version())?);
     }
     // Otherwise `ps` and `top` would list every component as `kubus`.
     nix::sys::prctl::set_name(&CString::new(name)?)?;

@@ -1,10 +1,14 @@
 //! One node's agent: starts and stops the tasks for its Node object, heartbeats and pods.
 
 use crate::api::NodeApi;
-use crate::eviction::{self, Evictor};
+use crate::eviction::{
+    Evictor, {self},
+};
 use crate::image::collection::Policy;
 use crate::image::collector;
-use crate::image::loaded::{self, LoadedImages};
+use crate::image::loaded::{
+    LoadedImages, {self},
+};
 use crate::image::registries::RegistrySettings;
 use crate::managers::Managers;
 use crate::network::Network;
@@ -13,14 +17,19 @@ use crate::node::object::{Health, NodeFacts};
 use crate::node::{heartbeat, images, local_volumes, register};
 use crate::pod::context::{AgentContext, Context, NodeContext, Released, STARTS_IN_FLIGHT};
 use crate::runtime::{Runtime, RuntimeError};
-use crate::shutdown::{self, Periods};
+use crate::shutdown::{
+    Periods, {self},
+};
 use crate::static_pods::source::Sources;
 use crate::stats::Stats;
-use crate::sync::{self, Pods};
+use crate::sync::{
+    Pods, {self},
+};
 use crate::{static_pods, usage};
 use futures::FutureExt;
-use futures::stream::{self, StreamExt};
-use kubus_client::internal::task::{self, SpawnBoxed};
+use futures::stream::{
+    StreamExt, {self},
+};
 use kubus_proto::storage::{LOCAL_DIRECTORY, LOCAL_SOURCE};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -137,31 +146,31 @@ impl Agent {
         let pods = Pods::new(context.mirrors.clone());
         let heartbeat =
             heartbeat::beat_every(managers.heartbeat_interval, api.clone(), config.node, health.clone(), left);
-        let heartbeat = task::spawn(heartbeat);
+        let heartbeat = tokio::spawn(heartbeat);
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
-        tasks.spawn_boxed(usage::sample(agent_context.clone(), newest));
+        tasks.spawn(usage::sample(agent_context.clone(), newest));
         let log_directory = managers.host.as_ref().map(|host| host.logs.directory().to_owned());
         let stats = Stats::new(context.clone(), pods.clone(), managers.operations.clone(), log_directory);
-        tasks.spawn_boxed(stats.clone().follow(samples.clone()));
+        tasks.spawn(stats.clone().follow(samples.clone()));
         let mut devices = watch::channel(Default::default()).1;
         if let Some(host) = &managers.host {
-            tasks.spawn_boxed(host.csi.clone().run(context.recorder.clone()));
-            tasks.spawn_boxed(crate::node::storage::run(api.clone(), context.node.data_dir.clone()));
+            tasks.spawn(host.csi.clone().run(context.recorder.clone()));
+            tasks.spawn(crate::node::storage::run(api.clone(), context.node.data_dir.clone()));
             // These return if device plugins are off.
-            tasks.spawn_boxed(host.devices.clone().run().then(|()| std::future::pending()));
-            tasks.spawn_boxed(host.devices.clone().serve_pod_resources(pods.clone()).then(|()| std::future::pending()));
+            tasks.spawn(host.devices.clone().run().then(|()| std::future::pending()));
+            tasks.spawn(host.devices.clone().serve_pod_resources(pods.clone()).then(|()| std::future::pending()));
             devices = host.devices.counts();
         }
-        tasks.spawn_boxed(loaded::follow(context.clone()));
-        tasks.spawn_boxed(collector::run(context.clone(), config.images));
-        tasks.spawn_boxed(local_volumes::clean_with(api.clone(), runtime.clone(), volumes, managers.volume_retention));
+        tasks.spawn(loaded::follow(context.clone()));
+        tasks.spawn(collector::run(context.clone(), config.images));
+        tasks.spawn(local_volumes::clean_with(api.clone(), runtime.clone(), volumes, managers.volume_retention));
         let evictor =
             Evictor { context: context.clone(), pods: pods.clone(), settings: config.eviction, images: config.images };
-        tasks.spawn_boxed(evictor.run(samples, health_sender.clone()));
-        tasks.spawn_boxed(images::follow(runtime.clone(), health_sender.clone()));
-        tasks.spawn_boxed(heartbeat::check(runtime, health_sender.clone()));
-        tasks.spawn_boxed(register::run_with(
+        tasks.spawn(evictor.run(samples, health_sender.clone()));
+        tasks.spawn(images::follow(runtime.clone(), health_sender.clone()));
+        tasks.spawn(heartbeat::check(runtime, health_sender.clone()));
+        tasks.spawn(register::run_with(
             api,
             facts,
             managers.registration.clone(),
@@ -173,10 +182,10 @@ impl Agent {
             context.api.watch_pods()
         } else {
             let (sender, mut changes) = mpsc::channel(CHANGES_LIMIT);
-            tasks.spawn_boxed(static_pods::run(context.clone(), pods.clone(), config.sources, sender));
+            tasks.spawn(static_pods::run(context.clone(), pods.clone(), config.sources, sender));
             stream::poll_fn(move |task| changes.poll_recv(task)).boxed()
         };
-        tasks.spawn_boxed(sync::follow(agent_context.clone(), pods.clone(), changes));
+        tasks.spawn(sync::follow(agent_context.clone(), pods.clone(), changes));
         Ok(Self { context, pods, stats, tasks, leaving, heartbeat, health: health_sender })
     }
 

@@ -2,14 +2,19 @@
 
 use crate::agent::{Agent, AgentConfig};
 use crate::api::KubeApi;
-use crate::check;
 use crate::config::{Arguments, RuntimeKind, host_address};
 use crate::csi::Csi;
 use crate::devices::Devices;
-use crate::kubelet_api::{self, Listeners};
-use crate::maintenance::{self, CommandLine};
+use crate::kubelet_api::{
+    Listeners, {self},
+};
+use crate::maintenance::{
+    CommandLine, {self},
+};
 use crate::managers::{HostManagers, Managers};
-use crate::mounts::{self, KubeletDir};
+use crate::mounts::{
+    KubeletDir, {self},
+};
 use crate::network::{Network, NetworkConfig, Options};
 use crate::node::register::Registration;
 use crate::options::NodeOptions;
@@ -17,19 +22,19 @@ use crate::pod::admission::Policy;
 use crate::pod::seccomp::Seccomp;
 use crate::pod::volumes::helper;
 use crate::pod_logs::PodLogs;
-use crate::roaming;
 use crate::runtime::Runtime;
-use crate::runtime::docker::{self, DockerRuntime, NodeConfig};
+use crate::runtime::docker::{
+    DockerRuntime, NodeConfig, {self},
+};
 use crate::runtime::host::can_mount;
 use crate::runtime::sim::{SimConfig, SimRuntime};
 use crate::static_pods::source::Sources;
-use crate::streams;
 use crate::telemetry::Telemetry;
+use crate::{check, roaming, streams};
 use anyhow::{Context as _, bail, ensure};
 use clap::Parser;
 use futures::stream::{FuturesUnordered, StreamExt};
 use kubus_client::credentials::follow_servers;
-use kubus_client::internal::task;
 use kubus_client::secondary_connection::SecondaryConnection;
 use kubus_client::{Bus, Credentials, metrics};
 use std::os::unix::fs::DirBuilderExt;
@@ -77,7 +82,7 @@ pub(crate) struct Invocation {
 
 /// Runs `kubus-nodeagent` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
-    kubus_client::process::run("info", Box::pin(run()))
+    kubus_os::process::run("info", Box::pin(run()))
 }
 
 async fn run() -> anyhow::Result<()> {
@@ -108,7 +113,7 @@ async fn run() -> anyhow::Result<()> {
     let all = credentials(&arguments)?;
     // Each simulated node has its own connection.
     if all.len() > 1 {
-        kubus_client::open_files::raise_limit().context("cannot raise the open file limit")?;
+        kubus_os::open_files::raise_limit().context("cannot raise the open file limit")?;
     }
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     // Init systems send SIGPWR on a power failure; a shutdown script may send it too.
@@ -204,7 +209,7 @@ async fn start(
             (policy.lacks_app_armor, policy.lacks_se_linux) =
                 (!docker.settings().has_app_armor, !docker.settings().has_se_linux);
             network.own_address = docker.settings().node_address;
-            task::spawn(docker.clone().exit_with_node_network(kubus_client::process::flush_log));
+            tokio::spawn(docker.clone().exit_with_node_network(kubus_os::process::flush_log));
             listening_runtime = Some(docker.clone());
             Arc::new(docker)
         }
@@ -220,7 +225,7 @@ async fn start(
     let bus = Bus::connect_node(&credentials, &file, options.heartbeat_interval.unwrap_or_default()).await;
     let witness = SecondaryConnection::start(bus.clone(), file.clone());
     if !credentials.names_all_servers() {
-        task::spawn(follow_servers(bus.clone(), file));
+        tokio::spawn(follow_servers(bus.clone(), file));
     }
     let api = KubeApi::new(bus.clone(), &node, witness);
     let api = Arc::new(match arguments.runtime {
@@ -304,14 +309,14 @@ async fn start(
         agent.context().recorder.record_node(&node, true, "MountsUnavailable", problem);
     }
     telemetry.start(&bus, &agent);
-    task::spawn(metrics::serve(bus.clone(), agent.stats().registry()));
-    task::spawn(kubelet_api::serve(
+    tokio::spawn(metrics::serve(bus.clone(), agent.stats().registry()));
+    tokio::spawn(kubelet_api::serve(
         listeners,
         credentials.certificate_authority,
         agent.context().clone(),
         agent.stats(),
     ));
-    task::spawn(streams::serve_with(bus, node, agent.pods().clone(), runtime, Some(agent.stats())));
+    tokio::spawn(streams::serve_with(bus, node, agent.pods().clone(), runtime, Some(agent.stats())));
     Ok(agent)
 }
 

@@ -1,15 +1,18 @@
 //! The command line of `kubus-nodeagent`.
 
 use crate::eviction;
-use crate::eviction::threshold::{self, ThresholdError};
+use crate::eviction::threshold::{
+    ThresholdError, {self},
+};
 use crate::image::collection::Policy;
 use crate::node::allocatable::Amounts;
 use crate::shutdown::Periods;
 use clap::{Parser, ValueEnum};
 use jiff::SignedDuration;
-use kubus_client::internal::duration_flag;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::time_span::{self, Unit};
+use kubus_client::duration_flag;
+use kubus_proto::time_span::{
+    Unit, {self},
+};
 use std::collections::BTreeMap;
 use std::net::{SocketAddrV4, UdpSocket};
 use std::path::PathBuf;
@@ -163,7 +166,7 @@ impl Arguments {
 
     /// The labels as a map.
     pub fn label_map(&self) -> BTreeMap<String, String> {
-        self.labels.iter().cloned().collect_by_insert()
+        self.labels.iter().cloned().collect()
     }
 }
 

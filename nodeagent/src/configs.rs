@@ -5,7 +5,6 @@ use crate::api::{ApiFailure, NodeApi};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_client::internal::task;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -111,7 +110,7 @@ impl Configs {
         }
         let (sender, receiver) = watch::channel(Known::Unread);
         followed.insert(key.clone(), sender.clone());
-        task::spawn(keep(self.clone(), key.clone(), sender));
+        tokio::spawn(keep(self.clone(), key.clone(), sender));
         receiver
     }
 

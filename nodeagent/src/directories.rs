@@ -1,7 +1,9 @@
 //! Lists and removes directories that may not exist.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::path::{Path, PathBuf};
 
 /// The paths in a directory; none if it cannot be read.

@@ -2,8 +2,9 @@
 
 use crate::api::{ApiFailure, NodeApi};
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
-use kubus_client::events::{self, Limits, OnFailure, Series, Sink, WriteError};
-use kubus_client::internal::task;
+use kubus_client::events::{
+    Limits, OnFailure, Series, Sink, WriteError, {self},
+};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -52,7 +53,7 @@ impl Recorder {
     /// Spawns the task that writes the events of `node`. It exits when every clone is dropped.
     pub fn start(api: Arc<dyn NodeApi>, node: &str) -> Self {
         let (queue, receiver) = mpsc::channel(QUEUE_LIMIT);
-        task::spawn(events::write_all(NodeSink { api, node: node.to_owned() }, receiver));
+        tokio::spawn(events::write_all(NodeSink { api, node: node.to_owned() }, receiver));
         Self { queue }
     }
 

@@ -1,8 +1,8 @@
 //! The node agent's flags for host directories, logs, image pulls, admission and monitoring.
 
-use kubus_proto::internal::time_span;
 use kubus_proto::proxy::KUBELET_PORT;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::time_span;
 use std::path::PathBuf;
 
 /// The smallest log file: Docker's own minimum is far below a useful size.

@@ -2,7 +2,9 @@
 //! agent restarts in place to change it. Containers keep running.
 
 use crate::config::host_address;
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::net::{IpAddr, UdpSocket};
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
@@ -32,7 +34,7 @@ fn replaces(routed: IpAddr, current: IpAddr, is_gone: bool) -> bool {
 
 /// Executes this binary again with the same arguments and process ID, which needs no supervisor. Returns only on failure.
 pub fn restart() -> io::Error {
-    kubus_client::process::flush_log();
+    kubus_os::process::flush_log();
     let mut arguments = std::env::args_os();
     std::process::Command::new("/proc/self/exe").arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
 }

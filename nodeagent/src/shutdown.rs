@@ -8,7 +8,7 @@ use crate::pod::task::{Notice, PodHandle};
 use crate::sync::Pods;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::internal::pod::is_finished;
+use kubus_proto::pod::is_finished;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;

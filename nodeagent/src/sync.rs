@@ -6,26 +6,25 @@ use crate::pod::context::{AgentContext, Context};
 use crate::pod::message::{Event, Record};
 use crate::pod::perform::blocking;
 use crate::pod::state::Verdict;
-use crate::pod::task::{self, Notice, PodHandle, Reception};
+use crate::pod::task::{
+    Notice, PodHandle, Reception, {self},
+};
 use crate::pod::volumes;
 use crate::runtime::{Listed, Observed, RuntimeError, RuntimeEvent, SANDBOX};
 use crate::shutdown;
 use crate::static_pods::mirror::Mirrors;
 use futures::StreamExt;
-use futures::stream::{self, BoxStream};
+use futures::stream::{
+    BoxStream, {self},
+};
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::pod::is_finished;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::pod::is_finished;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
-
-#[doc(hidden)]
-pub use crate::compat::sync::*;
 
 /// Delay before a failed container list is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -180,7 +179,7 @@ impl Sync {
     async fn change(&mut self, change: Change<Pod>) {
         match change {
             Change::All(mut all) => {
-                let wanted: BTreeSet<String> = all.iter().map(uid).collect_by_insert();
+                let wanted: BTreeSet<String> = all.iter().map(uid).collect();
                 for gone in self.pods.uids().into_iter().filter(|uid| !wanted.contains(uid)) {
                     self.vanish(gone, None).await;
                 }
@@ -188,9 +187,7 @@ impl Sync {
                 all.iter()
                     .filter(|pod| has_started(pod) && !is_finished(pod))
                     .for_each(|pod| self.context.managers.allocations().adopt(pod));
-                all.shared_sort_by_key(|pod| {
-                    (!is_finished(pod), !has_started(pod), pod.metadata.creation_timestamp.clone())
-                });
+                all.sort_by_key(|pod| (!is_finished(pod), !has_started(pod), pod.metadata.creation_timestamp.clone()));
                 for pod in all {
                     self.apply(pod).await;
                 }
@@ -347,7 +344,7 @@ impl Sync {
 /// A pod as far as its containers' labels tell of it.
 fn remembered(observed: &[Observed]) -> Pod {
     let first = observed.first().map(|o| o.owner.clone()).unwrap_or_default();
-    let names: BTreeSet<String> = observed.iter().map(|o| o.name.clone()).filter(|n| n != SANDBOX).collect_by_insert();
+    let names: BTreeSet<String> = observed.iter().map(|o| o.name.clone()).filter(|n| n != SANDBOX).collect();
     let pod = Pod {
         metadata: ObjectMeta {
             name: Some(first.pod.clone()),

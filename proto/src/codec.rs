@@ -2,7 +2,8 @@
 
 use rmp_serde::Deserializer;
 use rmp_serde::decode::ReadRefReader;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// Content type of a MessagePack body.
 pub const MSGPACK: &str = "application/msgpack";
@@ -63,7 +64,6 @@ pub fn reader(depth: usize, bytes: &[u8]) -> Deserializer<ReadRefReader<'_, [u8]
 }
 
 /// Makes this crate compile the decoder for untyped objects, which almost every other crate uses.
-#[doc(hidden)]
 pub static SHARED: fn(usize, &[u8]) -> Result<serde_json::Value, CodecError> = decode_within;
 
 #[cfg(test)]

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The ConfigMap in `kube-system` that holds the registry of keys.
+pub const REGISTRY: &str = "kubus-credentials";
+
 /// `GET` returns the [`Registry`], and `PUT` takes a [`Registration`].
 pub const CREDENTIALS_PATH: &str = "/kubus/credentials";
 /// A node posts a token of its own here and gets [`Renewed`].

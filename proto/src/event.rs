@@ -1,6 +1,8 @@
 //! Published and replayed changes, and the bookmarks that let a watcher detect a gap.
 
-use crate::codec::{self, CodecError};
+use crate::codec::{
+    CodecError, {self},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -6,6 +6,9 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use serde_json::Value;
 use std::borrow::Borrow;
 
+pub use crate::ingress_annotations::foreign::{foreign_access_control, foreign_https_only};
+pub use crate::ingress_conflicts::*;
+
 /// The built-in controller's name in an IngressClass's `spec.controller`.
 pub const CONTROLLER: &str = "kubus.io/ingress";
 /// The IngressClass that every cluster has.

@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-#[doc(hidden)]
-pub use crate::compat::join::*;
-
 /// A host with a join token posts a [`JoinRequest`] here.
 pub const JOIN_PATH: &str = "/kubus/join";
 /// Raft membership: `PUT` and `DELETE` of `/kubus/members/<id>`.

@@ -2,10 +2,11 @@
 
 use crate::kinds::KindRow;
 use crate::kinds::versions::ServedVersion;
-use crate::path_segments::Segments;
 use crate::selector::FieldSelector;
 use serde_json::Value;
 use std::borrow::Cow;
+
+pub use crate::path_segments::{Segments, decoded};
 
 /// A path that names a resource of the kinds table.
 #[derive(Clone, Debug)]

@@ -10,8 +10,6 @@ const NAMESPACED_PLACE: usize = 6;
 
 /// The port that kubelets listen on. A node agent serves it as a stream over the bus.
 pub const KUBELET_PORT: u16 = 10_250;
-/// The paths that a node agent serves on a stream to that port, because they grow with the number of pods.
-pub const USAGE_PATHS: [&str; 3] = ["/metrics/cadvisor", "/metrics/resource", "/stats/summary"];
 
 /// A path split after its `proxy` segment.
 #[derive(Clone, Debug, PartialEq, Eq)]

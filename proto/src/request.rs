@@ -1,12 +1,11 @@
 //! API requests and responses on the bus: Kubernetes REST semantics in MessagePack.
 
-use crate::codec::{self, CodecError};
+use crate::codec::{
+    CodecError, {self},
+};
 use crate::user::OnBehalf;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-#[doc(hidden)]
-pub use crate::compat::request::*;
 
 /// HTTP method of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

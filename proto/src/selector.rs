@@ -134,7 +134,6 @@ impl Selector {
     }
 
     /// Like [`Selector::matches`], for labels that `label` looks up by key.
-    #[doc(hidden)]
     pub fn matches_with<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.requirements.iter().all(|requirement| requirement.accepts(label(&requirement.key)))
     }
@@ -270,7 +269,6 @@ impl FieldSelector {
     }
 
     /// Like [`FieldSelector::matches`], for fields that `field` looks up by path.
-    #[doc(hidden)]
     pub fn matches_with<'a>(&self, field: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.terms.iter().all(|(path, equal, value)| (field(path).unwrap_or_default() == value) == *equal)
     }

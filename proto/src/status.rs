@@ -21,7 +21,6 @@ const ELLIPSIS: &str = "...";
 
 /// Machine-readable reason of a failed request, with its HTTP code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Reason {
     BadRequest,
     Unauthorized,

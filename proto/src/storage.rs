@@ -5,9 +5,6 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use sha2::{Digest, Sha256};
 
-#[doc(hidden)]
-pub use crate::compat::storage::*;
-
 /// The legacy annotation for the class of a claim or volume. It overrides `storageClassName`.
 pub const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 /// The provisioner of volumes on a node's local disk.

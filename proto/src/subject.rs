@@ -19,9 +19,6 @@
 //! | `kubus.node.<node>.open` | API servers, to open a stream or with a query | that node |
 //! | `kubus.stream.<node>.<identity>.<session>.up`, `.down` | client, node | node, client or querying API server |
 
-#[doc(hidden)]
-pub use crate::compat::subject::*;
-
 /// The queue group of all API servers.
 pub const APISERVER_QUEUE: &str = "apiserver";
 /// Bookmarks of all resources, published by the leader.

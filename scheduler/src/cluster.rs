@@ -13,12 +13,9 @@ use kubus_client::election::LEASE_LOST;
 use kubus_client::{Bus, BusError};
 use kubus_proto::binding::{BindingBatch, BindingResults};
 use kubus_proto::clock;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::request::FencingToken;
+use kubus_proto::time::timestamp;
 use serde_json::json;
-
-#[doc(hidden)]
-pub use crate::compat::cluster::*;
 
 /// Attempts to write a condition when the pod changes concurrently.
 const CONDITION_ATTEMPTS: usize = 3;

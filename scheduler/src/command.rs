@@ -1,11 +1,12 @@
 //! `kubus-scheduler`: one replica of the scheduler.
 
 use crate::configuration;
-use crate::replica::{self, LEASE};
+use crate::replica::{
+    LEASE, {self},
+};
 use anyhow::Context;
 use clap::Parser;
-use kubus_client::election::ElectionConfig;
-use kubus_client::internal::election::Role;
+use kubus_client::election::{ElectionConfig, Role};
 use kubus_client::{Bus, Credentials};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -39,7 +40,7 @@ struct Arguments {
 
 /// Runs `kubus-scheduler` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
-    kubus_client::process::run("info", Box::pin(run()))
+    kubus_os::process::run("info", Box::pin(run()))
 }
 
 async fn run() -> anyhow::Result<()> {

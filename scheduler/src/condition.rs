@@ -3,7 +3,7 @@
 
 use crate::pod::{POD_SCHEDULED, PodInfo, Refusal};
 use jiff::Timestamp;
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 
 /// A condition to write.

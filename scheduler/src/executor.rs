@@ -15,7 +15,6 @@ use crate::storage_cache::StorageChange;
 use conditions::PendingConditions;
 use futures::StreamExt;
 use kubus_client::BusError;
-use kubus_client::internal::task::SpawnBoxed;
 use kubus_proto::binding::{BATCH_LIMIT, BindingBatch, BindingResults, PodBinding};
 use kubus_proto::{ApiError, Reason, clock, rng};
 use std::sync::Arc;
@@ -23,9 +22,6 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-
-#[doc(hidden)]
-pub use crate::compat::executor::*;
 
 /// The capacity of the input queue. Watches block when it is full.
 pub const INPUT_LIMIT: usize = 1_024;
@@ -105,7 +101,7 @@ impl<C: Cluster> Executor<C> {
         leader: watch::Receiver<bool>,
     ) -> Self {
         let (events, waiting) = mpsc::channel(EVENT_LIMIT);
-        kubus_client::internal::task::spawn(write_events(cluster.clone(), waiting));
+        tokio::spawn(write_events(cluster.clone(), waiting));
         Self {
             cluster,
             scheduler: Scheduler::new(profiles),
@@ -204,7 +200,7 @@ impl<C: Cluster> Executor<C> {
 
     fn spawn_preparation(&mut self, preparation: impl Future<Output = Preparation> + Send + 'static) {
         let permits = self.preparation_permits.clone();
-        self.preparations.spawn_boxed(async move {
+        self.preparations.spawn(async move {
             // The semaphore is never closed.
             let _permit = permits.acquire_owned().await;
             preparation.await
@@ -306,7 +302,7 @@ impl<C: Cluster> Executor<C> {
             && let Some(write) = self.conditions.take()
         {
             if is_waiting(&write.uid) {
-                self.condition_writes.spawn_boxed(write_report(self.cluster.clone(), Report::Condition(write)));
+                self.condition_writes.spawn(write_report(self.cluster.clone(), Report::Condition(write)));
             }
         }
     }

@@ -4,9 +4,6 @@ use crate::plugins::{PluginSet, Rejection};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
-pub use crate::compat::fit_error::*;
-
 /// The number of nodes per reason. A node may have several reasons.
 pub type Reasons = BTreeMap<Cow<'static, str>, usize>;
 

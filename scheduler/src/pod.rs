@@ -5,14 +5,11 @@ use crate::pod_attributes::PodAttributes;
 use crate::resources::Demand;
 use crate::spread_rule::SpreadRule;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
-use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::node_affinity::NodeAffinity;
+use kubus_proto::pod::is_terminal;
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::toleration::Toleration;
 use std::sync::Arc;
-
-#[doc(hidden)]
-pub use crate::compat::pod::*;
 
 /// The `spec.schedulerName` of pods that name none.
 pub const SCHEDULER_NAME: &str = "default-scheduler";

@@ -4,7 +4,7 @@
 use crate::cluster_event::ClusterEvent;
 use crate::plugins::{AFFECTED_BY_BINDINGS, PluginSet};
 use crate::pod::PodInfo;
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use kubus_proto::rng::HashMap;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

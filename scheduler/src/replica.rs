@@ -5,9 +5,7 @@ use crate::executor::{Executor, ExecutorError, INPUT_LIMIT};
 use crate::profile::Profile;
 use crate::watch;
 use kubus_client::Bus;
-use kubus_client::election::{Election, ElectionConfig};
-use kubus_client::internal::election::{Role, elected, standing_by};
-use kubus_client::internal::task::SpawnBoxed;
+use kubus_client::election::{Election, ElectionConfig, Role, elected, standing_by};
 use tokio::sync::mpsc;
 use tokio::sync::watch::channel;
 use tokio::task::JoinSet;
@@ -55,7 +53,7 @@ async fn lead(role: Role, bus: &Bus, election: &Election, profiles: Vec<Profile>
     let ((sender, inputs), (informed, leading)) = (mpsc::channel(INPUT_LIMIT), channel(false));
     let mut tasks = JoinSet::new();
     let progress = watch::spawn_watches(&mut tasks, bus, &sender);
-    tasks.spawn_boxed(election.inform(progress, informed));
+    tasks.spawn(election.inform(progress, informed));
     drop(sender);
     let cluster = BusCluster::new(bus, election.fencing_token());
     tokio::select! {

@@ -4,7 +4,6 @@
 use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use kubus_proto::pod_resources::PodResources;
-pub use kubus_proto::pod_resources::is_sidecar;
 use kubus_proto::quantity::Quantity;
 use std::collections::BTreeMap;
 use std::sync::Arc;

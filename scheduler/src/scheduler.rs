@@ -5,7 +5,9 @@ mod eviction;
 
 use crate::change::Listing;
 use crate::cluster_event::ClusterEvent;
-use crate::cycle::{self, Placement};
+use crate::cycle::{
+    Placement, {self},
+};
 use crate::decision::{SCHEDULER_ERROR, UNSCHEDULABLE};
 use crate::fit_error::{FitError, PreemptionFailure};
 use crate::node::NodeSpec;
@@ -23,9 +25,6 @@ use std::sync::Arc;
 
 pub use crate::change::Change;
 pub use crate::decision::{Decision, Outcome};
-
-#[doc(hidden)]
-pub use crate::compat::scheduler::*;
 
 /// How long a pod stays assumed while its binding has no response, in milliseconds. It exceeds the request timeout.
 pub const BIND_TIMEOUT_MS: u64 = 60_000;

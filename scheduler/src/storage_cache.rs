@@ -3,9 +3,9 @@
 use crate::node::NodeSpec;
 use crate::object_cache::{ObjectChange, Store};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, VolumeAttachment};
-use kubus_proto::internal::sized_volumes::Capacity;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::selector::Selector;
+use kubus_proto::sized_volumes::Capacity;
 use std::sync::Arc;
 
 /// A CSIDriver.

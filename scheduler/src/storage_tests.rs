@@ -9,9 +9,9 @@ use crate::object_cache::{CacheChange, ObjectCache};
 use crate::scheduler::Scheduler;
 use crate::storage_cache::StorageChange;
 use crate::volume::{Claim, Class, SELECTED_NODE, Volume};
-use kubus_proto::internal::local_data::MOVING_TO;
-use kubus_proto::internal::local_snapshots::SOURCE_NODE;
-use kubus_proto::internal::sized_volumes::{CAPACITY, Capacity, EXPAND_TO, FORMAT};
+use kubus_proto::local_data::MOVING_TO;
+use kubus_proto::local_snapshots::SOURCE_NODE;
+use kubus_proto::sized_volumes::{CAPACITY, Capacity, EXPAND_TO, FORMAT};
 use kubus_proto::storage::{HOSTNAME, LOCAL_PROVISIONER};
 use serde_json::{Value, from_value, json};
 

@@ -4,9 +4,6 @@ use crate::node::{NodeInfo, NodeSpec};
 use kubus_proto::rng::HashMap;
 use std::sync::Arc;
 
-#[doc(hidden)]
-pub use crate::compat::topology::*;
-
 /// The domain of a node without the label.
 pub const NO_DOMAIN: u32 = u32::MAX;
 /// Label that names a node.

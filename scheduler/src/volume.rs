@@ -5,12 +5,14 @@ use crate::node::NodeSpec;
 use crate::pod_affinity::Labels;
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::api::storage::v1::StorageClass;
-use kubus_proto::internal::local_data::{MOVING_TO, move_target};
-use kubus_proto::internal::local_snapshots::SOURCE_NODE;
-use kubus_proto::internal::sized_volumes::{self, Format};
+use kubus_proto::local_data::{MOVING_TO, move_target};
+use kubus_proto::local_snapshots::SOURCE_NODE;
 use kubus_proto::node_affinity::Term;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::selector::Selector;
+use kubus_proto::sized_volumes::{
+    Format, {self},
+};
 use kubus_proto::storage::{HOSTNAME, LOCAL_PROVISIONER, class_of_claim, class_of_volume, cloned_claim};
 use std::sync::Arc;
 

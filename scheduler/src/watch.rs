@@ -15,30 +15,26 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use kube::Resource;
 use kube::runtime::watcher::Event;
-use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::watch::{Progress, WatchError, objects_without_managed_fields};
 use kubus_client::{Bus, BusError};
 use kubus_proto::Reason;
-use kubus_proto::internal::sized_volumes::Capacity;
+use kubus_proto::sized_volumes::Capacity;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-
-#[doc(hidden)]
-pub use crate::compat::watch::*;
 
 /// Spawns all watches in `tasks`, sending their changes to `inputs`, which must be empty. Returns the progress of those
 /// that a new leader waits for.
 pub(crate) fn spawn_watches(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Update>) -> Vec<Progress> {
     // First, so that no pod is scheduled before the limits are known.
     let _ = inputs.try_send(Update::Storage(StorageChange::Readable(true)));
-    tasks.spawn_boxed(csi_objects(bus.clone(), inputs.clone()));
+    tasks.spawn(csi_objects(bus.clone(), inputs.clone()));
     let all: [Progress; 7] = std::array::from_fn(|_| Progress::default());
     let [of_nodes, of_pods, beside @ ..] = all.clone();
-    tasks.spawn_boxed(nodes(bus.clone(), inputs.clone(), of_nodes));
-    tasks.spawn_boxed(object_cache(bus.clone(), inputs.clone(), beside));
-    tasks.spawn_boxed(pods(bus.clone(), inputs.clone(), of_pods));
+    tasks.spawn(nodes(bus.clone(), inputs.clone(), of_nodes));
+    tasks.spawn(object_cache(bus.clone(), inputs.clone(), beside));
+    tasks.spawn(pods(bus.clone(), inputs.clone(), of_pods));
     all.into()
 }
 

@@ -1,8 +1,5 @@
 //! What `kubus why` is told of a pending pod.
 
-#[doc(hidden)]
-pub use crate::compat::why::*;
-
 /// The result for one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeVerdict {

@@ -153,7 +153,7 @@ impl Cluster {
                     .map(|line| text(&self.kubus(&words(line)).stdout));
                 panic!("not within {limit:?}: {what}\n{}\n{}", state.join("\n"), self.logs());
             }
-            kubus_testbed::internal::pause(began);
+            kubus_testbed::pause(began);
         }
     }
 
@@ -322,7 +322,6 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 /// The resident memory in a `/proc/PID/status`. `statm` counts in pages, whose size differs between hosts.
-#[doc(hidden)]
 pub fn resident_bytes(status: &str) -> Option<u64> {
     // A zombie has no such line.
     let Some((_, rest)) = status.split_once("\nVmRSS:") else { return Some(0) };

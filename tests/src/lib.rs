@@ -4,8 +4,8 @@ pub mod chaos;
 pub mod cluster;
 pub mod history;
 pub mod https;
-mod isolated;
-mod levels;
+pub mod isolated;
+pub mod levels;
 pub mod lookup;
 pub mod operator;
 pub mod relay;
@@ -16,19 +16,9 @@ pub mod transcript;
 pub mod tutorial;
 
 pub use cluster::Cluster;
-pub use kubus_testbed::{self as testbed, images, require};
-
-/// Shared with other crates of the workspace; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub mod isolated {
-        pub use crate::isolated::{kubectl, kubus, stdout};
-    }
-
-    pub mod levels {
-        pub use crate::levels::judge;
-    }
-}
+pub use kubus_testbed::{
+    images, require, {self as testbed},
+};
 
 /// The seed of a test: `$KUBUS_SEED`, or a new one, which is printed so that the test can be replayed.
 pub fn seed() -> u64 {

@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use kubus_tests::cluster::program;
-use kubus_tests::testbed::{Host, Link, Size, Testbed, command, internal};
-use kubus_tests::tools;
+use kubus_tests::testbed::{Host, Link, Size, Testbed, command};
+use kubus_tests::{testbed, tools};
 use nix::sys::signal::Signal;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -65,7 +65,7 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
     assert_eq!(holder("").name, first.name);
     assert_eq!(losses(), before, "{}", testbed.logs());
 
-    internal::block_port(first, 6443).unwrap();
+    testbed::block_port(first, 6443).unwrap();
     let first = holder(&first.name);
     testbed.heal().unwrap();
 

@@ -55,7 +55,7 @@ impl Shell {
         let began = Instant::now();
         while let Some((_, output)) = Some(self.attempt(script)).filter(|(_, output)| !output.contains(expected)) {
             assert!(began.elapsed() < TIMEOUT, "{script}\nexpected {expected:?}, not:\n{output}\n{}", self.log());
-            kubus_tests::testbed::internal::pause(began);
+            kubus_tests::testbed::pause(began);
         }
     }
 

@@ -4,8 +4,9 @@
 use jiff::Timestamp;
 use kubus_client::{Bus, BusError, Credentials, bus_token};
 use kubus_tests::cluster::program;
+use kubus_tests::testbed;
 use kubus_tests::testbed::command::{output, run};
-use kubus_tests::testbed::{Host, Link, Size, Testbed, internal};
+use kubus_tests::testbed::{Host, Link, Size, Testbed};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -83,7 +84,7 @@ fn a_survivor_recovers_and_refuses_the_old_members() {
     kubus(first, "create configmap before");
     testbed.wait("replication", || Ok(kubus(first, "member list").matches(" 0\n").count() == 3)).unwrap();
     assert!(survivor.kubus(&["recover"]).unwrap_err().to_string().contains("has a quorum"));
-    internal::block_port(survivor, 6222).unwrap();
+    testbed::block_port(survivor, 6222).unwrap();
     testbed
         .wait("the blocked port in the status", || {
             let status = survivor.kubus(&["status"]).unwrap_or_else(|error| error.to_string());

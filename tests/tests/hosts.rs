@@ -1,10 +1,11 @@
 //! A cluster over several hosts, each with its own network, and what happens when hosts are lost. Needs root.
 #![allow(clippy::unwrap_used)]
 
-use kubus_tests::chaos::internal::faults::{Fault, Step, mix, schedule};
-use kubus_tests::chaos::internal::runner;
+use kubus_tests::chaos::faults::{Fault, Step, mix, schedule};
 use kubus_tests::chaos::workload::Workload;
-use kubus_tests::chaos::{self, changes, pods};
+use kubus_tests::chaos::{
+    changes, pods, runner, {self},
+};
 use kubus_tests::cluster::program;
 use kubus_tests::history;
 use kubus_tests::testbed::{Host, Link, Size, Testbed};
@@ -239,7 +240,7 @@ fn every_daemon_has_the_thread_that_returns_free_memory() {
         threads.flat_map(|thread| std::fs::read(thread.path().join("comm"))).any(|name| name == b"return-memory\n")
     };
     let all_have_it = || {
-        let daemons = kubus_tests::testbed::internal::daemons(host)?;
+        let daemons = kubus_tests::testbed::daemons(host)?;
         for (name, process) in &daemons {
             anyhow::ensure!(name.starts_with("nats") || has_thread(*process), "{name} lacks it");
         }

@@ -2,8 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use kubus_tests::cluster::program;
-use kubus_tests::testbed::internal::form_cluster;
-use kubus_tests::testbed::{Host, Size, Testbed, command};
+use kubus_tests::testbed::{Host, Size, Testbed, command, form_cluster};
 use serde_json::json;
 use std::process::Command;
 

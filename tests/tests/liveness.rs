@@ -1,7 +1,7 @@
 //! Nodes that are silent, or only seem so.
 
 use futures::StreamExt;
-use kubus_client::internal::heartbeat::{Probe, inquire};
+use kubus_client::heartbeat::{Probe, inquire};
 use kubus_client::{Bus, Credentials};
 use kubus_tests::cluster::Cluster;
 use nix::sys::signal::Signal;

@@ -5,7 +5,6 @@ use crate::report::ObjectRef;
 use crate::text::{has_any, has_word};
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::history::{Change, FieldChange, Operation};
-use kubus_proto::internal::sort::SharedSort;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -101,7 +100,7 @@ pub fn preceding(finding: &Finding, histories: &BTreeMap<ObjectRef, Vec<Change>>
     };
     let referrer = far.iter().map(edits_of).find(|edits| !edits.is_empty()).filter(|_| finding.suspects.is_empty());
     let mut candidates: Vec<&Change> = near.iter().map(edits_of).chain(referrer).flatten().collect();
-    candidates.shared_sort_by_key(|change| std::cmp::Reverse(change.resource_version.parse::<u64>().ok()));
+    candidates.sort_by_key(|change| std::cmp::Reverse(change.resource_version.parse::<u64>().ok()));
     let time = |change: &Change| change.time.parse::<Timestamp>().unwrap_or_default();
     let last = candidates.first()?;
     let mut recent = candidates.iter().take_while(|change| time(last).duration_since(time(change)) <= RELEVANCE_RANGE);

@@ -8,8 +8,8 @@ use crate::typed::Pod;
 use crate::view::View;
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::history::{Change, HISTORY_PATH, History};
-use kubus_proto::internal::json::items;
-use kubus_telemetry::internal::{
+use kubus_proto::json::items;
+use kubus_telemetry::{
     DENIALS_PATH, Denial, EXITS_PATH, Exit, LOGS_PATH, Point, ROUTES_PATH, RouteHistory, RouteKey, RoutePoint,
     SOCKETS_PATH, SPACE_PATH, Sockets, Space, THROTTLING_PATH, Throttling, USAGE_PATH, UsageHistory,
 };
@@ -79,7 +79,7 @@ impl View<'_> {
     /// A pod's listening sockets, where they decide whether it accepts a connection.
     pub fn sockets(&self, pod: Pod) -> Option<Sockets> {
         // A sandboxed runtime has its own network stack, and a service mesh redirects connections.
-        let contexts = kubus_proto::internal::pod::containers(pod.spec).flat_map(|own| &own.security_context);
+        let contexts = kubus_proto::pod::containers(pod.spec).flat_map(|own| &own.security_context);
         let mut added = contexts.flat_map(|own| &own.capabilities).flat_map(|own| &own.add).flatten();
         if pod.spec.runtime_class_name.is_some() || added.any(|capability| capability.ends_with("NET_ADMIN")) {
             return None;

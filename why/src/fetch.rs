@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use kubus_proto::history::{Change, History};
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::kinds::custom::{DEFINITIONS_PATH, Definition};
 use kubus_proto::kinds::pod;
 use kubus_proto::path::{ResourcePath, encode};
@@ -22,7 +22,8 @@ use kubus_proto::{ApiRequest, ApiResponse, codec};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The most times that a rule runs again. Each link of a chain takes two or three.
 const ROUNDS_LIMIT: usize = 32;

@@ -5,7 +5,6 @@ use crate::redaction::Phrases;
 use crate::report::{Cause, Health, ObjectRef, Report};
 use crate::text::{one_line, quoted};
 use jiff::Timestamp;
-use kubus_proto::internal::sort::SharedSort;
 
 pub const DOES_NOT_EXIST: &str = "does not exist";
 
@@ -207,7 +206,7 @@ impl Finding {
 
     /// The first of the worst findings about one object, with the other problems as evidence.
     pub fn worst(mut findings: Vec<Self>) -> Option<Self> {
-        findings.shared_sort_by_key(|finding| std::cmp::Reverse(finding.health));
+        findings.sort_by_key(|finding| std::cmp::Reverse(finding.health));
         let mut findings = findings.into_iter();
         let first = findings.next()?;
         let mut others: Vec<String> = findings

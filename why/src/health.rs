@@ -1,7 +1,7 @@
 //! The one judgement of results, which `kubus why`, problems, the release guard and the dashboard share: how many failed
 //! requests and crashes are too many, and how little space and validity is too little. Pure.
 
-use kubus_telemetry::internal::{RouteCounts, Supply};
+use kubus_telemetry::{RouteCounts, Supply};
 use serde::{Deserialize, Serialize};
 
 const HOUR_S: i64 = 3_600;

@@ -11,7 +11,7 @@ mod excerpt;
 mod fetch;
 mod finding;
 mod flaw;
-mod health;
+pub mod health;
 mod logs;
 mod object;
 mod phrase;
@@ -20,7 +20,7 @@ mod pod_failure;
 mod problems;
 mod redaction;
 mod report;
-mod rollout;
+pub mod rollout;
 mod rules;
 mod secret;
 mod source;
@@ -32,24 +32,8 @@ mod workload;
 pub use report::{Cause, Health, ObjectRef, Problems, Report};
 pub use source::{Source, read_stream};
 
-#[doc(hidden)]
-pub mod internal {
-    //! For the workspace's other crates. Not API.
-
-    pub use crate::redaction::explain_redacted;
-    pub use crate::rules::event_without_values;
-
-    /// The judgement of results.
-    pub mod health {
-        pub use crate::health::{Grade, Requests, WARNINGS, is_expiring};
-    }
-
-    /// For the release guard and `kubus apply --wait`.
-    pub mod rollout {
-        pub use crate::pod_failure::{FailureKind, MEMBER_FAILED, MEMBER_UNREACHABLE, PODS_FAILING, PodFailure};
-        pub use crate::rollout::{BlockingPod, Damage, Monitor, Stage, Standing, Verdict, assess, assess_earlier};
-    }
-}
+pub use redaction::explain_redacted;
+pub use rules::event_without_values;
 
 use fetch::Fetcher;
 use futures::future::BoxFuture;

@@ -7,13 +7,13 @@ use crate::finding::{Log, StoredRun};
 use crate::source::Source;
 use crate::typed::Pod;
 use jiff::Timestamp;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::static_pod::MIRROR;
 use kubus_proto::stream::STREAM_ACCEPT;
-use kubus_telemetry::internal::LogPage;
+use kubus_proto::time::timestamp;
+use kubus_telemetry::LogPage;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use crate::report::ObjectRef;
 use crate::text::message;
 use jiff::Timestamp;
-use kubus_proto::internal::json::{items, number, text};
+use kubus_proto::json::{items, number, text};
 use kubus_proto::typed::{from_value, salvage};
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -5,7 +5,9 @@
 
 use crate::report::ObjectRef;
 use jiff::Timestamp;
-use std::fmt::{self, Display};
+use std::fmt::{
+    Display, {self},
+};
 use std::ops::Deref;
 
 /// Like `format!` with only `{}`, for arguments that are a [`Part`].

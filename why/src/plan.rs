@@ -1,7 +1,6 @@
 //! Turns the queries that rules need into few requests.
 
 use crate::cache::{Cache, Filter, Query, Resource};
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most requests for one kind before a list replaces them.
@@ -27,7 +26,7 @@ pub fn requests(cache: &Cache, needed: Vec<Query>) -> BTreeSet<Query> {
             requests.extend(queries);
             continue;
         }
-        let namespaces: BTreeSet<&str> = queries.iter().map(|query| query.namespace.as_str()).collect_by_insert();
+        let namespaces: BTreeSet<&str> = queries.iter().map(|query| query.namespace.as_str()).collect();
         for query in &queries {
             let cluster = (namespaces.len() > 1).then(|| query.all_in(""));
             let mut lists = cluster.into_iter().chain([query.all_in(&query.namespace)]);

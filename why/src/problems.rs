@@ -6,7 +6,6 @@ use crate::object::Object;
 use crate::report::ObjectRef;
 use crate::text::{enumerate, one_line};
 use crate::view::*;
-use kubus_proto::internal::sort::SharedSort;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -53,7 +52,7 @@ pub fn subjects(view: &View, namespace: &str) -> Vec<Arc<Object>> {
     }
     let custom = view.custom_kinds().unwrap_or_default().iter().map(|kind| (&*kind.api_version, &*kind.kind));
     // Kubus' own kinds repeat what is found on users' objects, or record operations that have ended.
-    let custom = custom.filter(|(api_version, _)| *api_version != kubus_api::internal::API_VERSION);
+    let custom = custom.filter(|(api_version, _)| *api_version != kubus_api::API_VERSION);
     let mut all: Vec<&Arc<Object>> = WORKLOADS.into_iter().flat_map(|kind| list(kind, Filter::All)).collect();
     let workloads: HashSet<&str> = all.iter().copied().map(|workload| workload.uid()).collect();
     all.extend(OTHERS.into_iter().chain(custom).flat_map(|kind| list(kind, Filter::All)));
@@ -127,7 +126,7 @@ fn impact(finding: &Finding) -> Impact {
 
 /// The finding nearest to the cause, with the others named in its evidence.
 fn merge(mut findings: Vec<Finding>) -> Option<Finding> {
-    findings.shared_sort_by_key(|finding| {
+    findings.sort_by_key(|finding| {
         let is_workload = WORKLOADS.iter().any(|(_, kind)| finding.path[0].kind == *kind);
         (Reverse(finding.health), finding.path.len(), !is_workload)
     });

@@ -2,7 +2,7 @@
 
 use crate::text::quoted;
 use kubus_proto::history::Change;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::kinds;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

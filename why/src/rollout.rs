@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+pub use crate::pod_failure::{FailureKind, MEMBER_FAILED, MEMBER_UNREACHABLE, PODS_FAILING, PodFailure};
+
 /// How long everything must be healthy. A container without a readiness probe is ready until it crashes.
 const SETTLE: Duration = Duration::from_secs(3);
 /// How long a misconfiguration may last, since a controller may be about to create what is missing.

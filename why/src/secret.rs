@@ -7,7 +7,7 @@ use crate::object::Object;
 use crate::text::without_login;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kubus_proto::internal::json::{entries, text};
+use kubus_proto::json::{entries, text};
 use serde_json::{Map, Value, json};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;

@@ -2,7 +2,9 @@
 
 use futures::future::BoxFuture;
 use kubus_client::Bus;
-use kubus_client::stream::{self, Received};
+use kubus_client::stream::{
+    Received, {self},
+};
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::{ApiRequest, ApiResponse};
 
@@ -19,7 +21,6 @@ pub trait Source: Send + Sync {
 
     /// Whether software acts on the reports. Checks that are costly, or that any outside client can trigger, are then
     /// left out. Not API.
-    #[doc(hidden)]
     fn is_unattended(&self) -> bool {
         false
     }

@@ -1,6 +1,8 @@
 //! `cargo xtask hosts`: the packages on a current Docker, and in QEMU guests.
 
-use crate::dist::{self, Build, Target};
+use crate::dist::{
+    Build, Target, {self},
+};
 use crate::{build, compat, tools};
 use anyhow::ensure;
 use std::path::PathBuf;

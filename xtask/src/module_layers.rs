@@ -26,8 +26,6 @@ const ORDER: &[&str] = &[
     "supervisor",
     "upgrade",
     "commands",
-    "compat",
-    "internal",
     "lib",
 ];
 

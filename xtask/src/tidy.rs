@@ -1,7 +1,9 @@
 //! Checks that the compiler does not make: dependencies, paths and links in the manual, module headers, file sizes.
 
 use super::build::root;
-use super::layers::{self, Package};
+use super::layers::{
+    Package, {self},
+};
 use anyhow::bail;
 use std::path::{Path, PathBuf};
 

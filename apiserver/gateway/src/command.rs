@@ -6,9 +6,9 @@ use crate::{Gateway, listen, tls};
 use anyhow::Context;
 use clap::Parser;
 use futures::future::LocalBoxFuture;
-use kubus_client::internal::{ShortcutSlot, panics, use_shortcut};
-use kubus_client::{Bus, Credentials, metrics, open_files};
-use kubus_proto::internal::time_span::Unit;
+use kubus_client::{Bus, Credentials, ShortcutSlot, metrics, use_shortcut};
+use kubus_os::{open_files, panics};
+use kubus_proto::time_span::Unit;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ struct Arguments {
 
 /// Runs `kubus-gateway` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
-    kubus_client::process::run_server("info", Box::pin(run(Arguments::parse(), ShortcutSlot::default())))
+    kubus_os::process::run_server("info", Box::pin(run(Arguments::parse(), ShortcutSlot::default())))
 }
 
 /// Runs a gateway inside an API server's process.
@@ -108,18 +108,18 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
         // A gateway with a certificate from another CA needs the key for nothing else.
         Err(error) => tracing::warn!(%error, "cannot read --authority-key; dashboard sign-in is disabled"),
     }
-    kubus_client::internal::task::spawn(panics::fatal(serving.clone().watch(stop.clone())));
-    let mut connecting = kubus_client::internal::task::spawn({
+    tokio::spawn(panics::fatal(serving.clone().watch(stop.clone())));
+    let mut connecting = tokio::spawn({
         let gateway = gateway.clone();
         async move {
             let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
             use_shortcut(&bus, shortcut);
-            kubus_client::internal::connection::monitor_path(&bus).await;
+            kubus_client::connection::monitor_path(&bus).await;
             gateway.connected(bus.clone());
             metrics::serve(bus, gateway.metrics().registry()).await;
         }
     });
-    let mut serving = kubus_client::internal::task::spawn(listen::serve(sockets, tls, gateway, connections));
+    let mut serving = tokio::spawn(listen::serve(sockets, tls, gateway, connections));
     let failure = tokio::select! {
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,

@@ -1,20 +1,29 @@
 //! The request handler: routes an HTTP request and forwards it to an API server.
 
-use crate::credentials::{self, Peer};
-use crate::dashboard::{self, Isolation, Sessions};
+use crate::credentials::{
+    Peer, {self},
+};
+use crate::dashboard::{
+    Isolation, Sessions, {self},
+};
 use crate::list_cache::ListCache;
-use crate::metrics::{self, Metrics};
-use crate::response::{self, Encoding, Format};
-use crate::route::{self, Route};
+use crate::metrics::{
+    Metrics, {self},
+};
+use crate::response::{
+    Encoding, Format, {self},
+};
+use crate::route::{
+    Route, {self},
+};
 use crate::tls::serving::ServingCertificate;
 use crate::unsent::Unsent;
 use crate::{body, health, preflight, upgrade, watch};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
-use kubus_client::internal::{request_in_parts, request_within};
 use kubus_client::metrics::Subject;
-use kubus_client::{Bus, BusError};
+use kubus_client::{Bus, BusError, request_in_parts, request_within};
 use kubus_http::Body;
 use kubus_proto::list_cache::CachedList;
 use kubus_proto::request::Method;
@@ -23,9 +32,6 @@ use kubus_proto::{ApiError, ApiRequest, Reason};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-
-#[doc(hidden)]
-pub use crate::compat::gateway::*;
 
 /// Maximum in-flight requests, excluding watches and streams. Further requests get 429.
 const IN_FLIGHT_LIMIT: usize = 2_048;

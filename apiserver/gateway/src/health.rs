@@ -1,12 +1,10 @@
 //! `/livez`, `/readyz` and `/healthz` in the Kubernetes format. They need no authentication and respond without NATS.
 //! <https://kubernetes.io/docs/reference/using-api/health-checks/>
 
-use crate::Gateway;
-use crate::response;
+use crate::{Gateway, response};
 use http::{Response, StatusCode};
-use kubus_client::Bus;
-use kubus_client::internal::connection::has_path;
-use kubus_client::internal::local_server;
+use kubus_client::connection::has_path;
+use kubus_client::{Bus, local_server};
 use kubus_http::Body;
 use kubus_proto::chunk::Joiner;
 use kubus_proto::path::query_pairs;
@@ -17,9 +15,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-
-#[doc(hidden)]
-pub use crate::compat::health::*;
 
 /// Timeout of the request for the API server's readiness.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,7 +3,7 @@
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use kubus_client::internal::connection::{has_path, path_lost};
+use kubus_client::connection::{has_path, path_lost};
 use kubus_client::watch::{Raw, WatchError};
 use kubus_client::{Bus, BusError};
 use kubus_proto::{ApiError, Reason};

@@ -7,39 +7,32 @@
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod body;
-pub mod body_budget;
+mod body_budget;
 mod command;
-mod compat;
 pub mod credentials;
 pub mod dashboard;
 pub mod document;
 mod event_batches;
 mod frame_batches;
-pub mod gateway;
-pub mod health;
+mod gateway;
+mod health;
 mod leader_path;
 mod list_cache;
-pub mod listen;
+mod listen;
 pub mod metrics;
 mod parts;
 mod preflight;
 pub mod protobuf;
-pub mod representation;
+mod representation;
 pub mod response;
 mod revocation;
 pub mod route;
 pub mod tls;
 mod unsent;
 pub mod upgrade;
-pub mod watch;
+mod watch;
 
 pub use command::main;
-#[doc(hidden)]
-pub use compat::root::*;
 pub use gateway::Gateway;
 
-/// For the other crates of the workspace; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::command::embedded;
-}
+pub use command::embedded;

@@ -2,18 +2,19 @@
 
 use crate::credentials::Peer;
 use crate::frame_batches::FrameBatches;
-use crate::revocation::{self, LongRequest, Revocable};
+use crate::revocation::{
+    LongRequest, Revocable, {self},
+};
 use crate::tls::Tls;
 use crate::tls::clients::ClientCertificate;
 use crate::{Gateway, leader_path, response};
 use futures::FutureExt;
 use http::Request;
 use hyper::body::Incoming;
-use kubus_client::internal::panics;
-use kubus_client::internal::task::SpawnBoxed;
 use kubus_http::{
     Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, serve_connection, tls_handshake,
 };
+use kubus_os::panics;
 use kubus_proto::{ApiError, Reason};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,9 +22,6 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-#[doc(hidden)]
-pub use crate::compat::listen::*;
 
 /// Connections that the kernel queues before they are accepted.
 const BACKLOG: u32 = 1_024;
@@ -49,7 +47,7 @@ pub async fn serve(sockets: Vec<TcpListener>, tls: Tls, gateway: Gateway, max: u
     let mut accepting = tokio::task::JoinSet::new();
     for socket in sockets {
         let (tls, gateway, connections, limit) = (tls.clone(), gateway.clone(), connections.clone(), limit.clone());
-        accepting.spawn_boxed(panics::fatal(async move {
+        accepting.spawn(panics::fatal(async move {
             let stop = gateway.stopping().clone();
             let serve = |stream, address, permit| {
                 let (tls, gateway, limit) = (tls.clone(), gateway.clone(), limit.clone());

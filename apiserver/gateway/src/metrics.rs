@@ -1,10 +1,11 @@
 //! The gateway's Prometheus metrics, and the proxy to the metrics of other components.
 
-use crate::Gateway;
 use crate::gateway::bus_error;
-use crate::response;
+use crate::{Gateway, response};
 use http::Response;
-use kubus_client::metrics::{self, Registry, RequestMetrics};
+use kubus_client::metrics::{
+    Registry, RequestMetrics, {self},
+};
 use kubus_http::Body;
 use kubus_proto::{ApiError, ApiRequest, Reason};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -12,9 +13,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
-
-#[doc(hidden)]
-pub use crate::compat::metrics::*;
 
 /// The path of the gateway's own metrics. Those of other components are below it, by identity: `/metrics/apiserver-1`,
 /// `/metrics/node:n1`.

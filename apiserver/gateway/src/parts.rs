@@ -1,7 +1,9 @@
 //! Streams a large response to an HTTP client. The next part is pulled only when the connection accepts more data.
 
 use crate::gateway::bus_error;
-use crate::response::{self, Format, YAML, encoding_error, run_encoder};
+use crate::response::{
+    Format, YAML, encoding_error, run_encoder, {self},
+};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -9,13 +11,15 @@ use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use kubus_client::internal::Parts;
+use kubus_client::Parts;
 use kubus_client::transcode::append_json;
 use kubus_formats::yaml::to_yaml;
 use kubus_http::{Body, BoxError};
-use kubus_proto::codec::{self, JSON};
-use kubus_proto::internal::parts::Split;
+use kubus_proto::codec::{
+    JSON, {self},
+};
 use kubus_proto::msgpack::Reader;
+use kubus_proto::parts::Split;
 use kubus_proto::{ApiError, ApiResponse};
 use serde_json::{Map, Value};
 use std::io::Write;

@@ -3,8 +3,7 @@
 
 use crate::gateway::bus_error;
 use bytes::Bytes;
-use kubus_client::Bus;
-use kubus_client::internal::request_within;
+use kubus_client::{Bus, request_within};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason};
 
 /// A body up to this size is parsed in less time than a further request takes.

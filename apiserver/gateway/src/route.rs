@@ -1,8 +1,7 @@
 //! Classifies a request by its method and URI.
 
 use http::Uri;
-use kubus_proto::internal::path::decoded;
-use kubus_proto::path::{ResourcePath, asks_to_watch};
+use kubus_proto::path::{ResourcePath, asks_to_watch, decoded};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, Reason};
 

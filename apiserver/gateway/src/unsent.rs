@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt;
 use kubus_http::{Body, BoxError};
-use kubus_proto::internal::parts::PART_BYTES;
+use kubus_proto::parts::PART_BYTES;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -2,7 +2,7 @@
 
 use super::definitions::{COMPONENTS, OBJECT_META};
 use super::types;
-use kubus_proto::internal::json::list;
+use kubus_proto::json::list;
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 

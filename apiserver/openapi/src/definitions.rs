@@ -1,8 +1,7 @@
 //! The OpenAPI definitions of a group version: the schemas of the Kubernetes types, plus merge strategies, enums and
 //! kinds.
 
-use super::extensions;
-use super::types;
+use super::{extensions, types};
 use kubus_proto::{KindRow, Verb};
 use serde_json::{Map, Value, json};
 

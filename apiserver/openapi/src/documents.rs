@@ -1,7 +1,9 @@
 //! Collects kinds into one document.
 
 use crate::definitions::{Definitions, KindName};
-use crate::operations::{self, PathItem};
+use crate::operations::{
+    PathItem, {self},
+};
 use crate::{v2, v3};
 use kubus_proto::KindRow;
 use serde_json::Value;

@@ -13,10 +13,6 @@ mod v2;
 mod v2_protobuf;
 mod v3;
 
-/// For Kubus' other crates; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::definitions::{KIND_EXTENSION, KindName};
-    pub use crate::documents::Builder;
-    pub use crate::v2_protobuf::{CONTENT_TYPE as V2_PROTOBUF, encode as encode_v2_protobuf};
-}
+pub use definitions::{KIND_EXTENSION, KindName};
+pub use documents::Builder;
+pub use v2_protobuf::{CONTENT_TYPE as V2_PROTOBUF, encode as encode_v2_protobuf};

@@ -4,7 +4,6 @@ use super::custom;
 use super::definitions::{COMPONENTS, KIND_EXTENSION};
 use super::operations::{Operation, Parameter, PathItem};
 use kubus_proto::VERSION;
-use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::{Map, Value, json};
 
 /// Prefix of references between definitions in OpenAPI v2.
@@ -21,7 +20,7 @@ pub fn document(mut definitions: Map<String, Value>, items: &[PathItem], is_cust
     json!({
         "swagger": "2.0",
         "info": {"title": "Kubernetes", "version": VERSION},
-        "paths": items.iter().map(|item| (item.path.clone(), path_item(item))).collect_by_insert::<Map<_, _>>(),
+        "paths": items.iter().map(|item| (item.path.clone(), path_item(item))).collect::<Map<_, _>>(),
         "definitions": definitions,
     })
 }

@@ -1,7 +1,7 @@
 //! OpenAPI v2 in protobuf (`openapi.v2.Document` of gnostic), which kubectl and helm ask for. Only the fields that
 //! [`super::v2`] writes are here; what has no field of its own goes along as an extension.
 
-use kubus_proto::internal::json::{entries, text, texts};
+use kubus_proto::json::{entries, text, texts};
 use prost::{Message, Oneof};
 use serde_json::{Map, Value};
 

@@ -4,7 +4,6 @@
 use super::definitions::KIND_EXTENSION;
 use super::operations::{Operation, Parameter, PathItem};
 use kubus_proto::VERSION;
-use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::{Map, Value, json};
 
 /// The media type of responses.
@@ -16,7 +15,7 @@ pub fn document(mut definitions: Map<String, Value>, items: &[PathItem]) -> Valu
     json!({
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": VERSION},
-        "paths": items.iter().map(|item| (item.path.clone(), path_item(item))).collect_by_insert::<Map<_, _>>(),
+        "paths": items.iter().map(|item| (item.path.clone(), path_item(item))).collect::<Map<_, _>>(),
         "components": {"schemas": definitions},
     })
 }
@@ -113,7 +112,7 @@ fn operation(operation: &Operation) -> Value {
     if !operation.body.is_empty() {
         let body = json!({"schema": reference(&operation.body)});
         let content: Map<String, Value> =
-            operation.consumes.iter().map(|media| ((*media).to_owned(), body.clone())).collect_by_insert();
+            operation.consumes.iter().map(|media| ((*media).to_owned(), body.clone())).collect();
         value["requestBody"] = json!({"content": content});
         if matches!(operation.action, "post" | "put" | "patch") {
             value["requestBody"]["required"] = json!(true);

@@ -2,7 +2,7 @@
 //! requested.
 
 use super::{Schema, Shape};
-use kubus_proto::internal::{DecodeError, Source, Token, Wanted, decode_from};
+use kubus_proto::{DecodeError, Source, Token, Wanted, decode_from};
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, Error as _, Expected};
 use std::collections::BTreeMap;

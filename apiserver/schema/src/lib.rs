@@ -17,11 +17,7 @@ pub use normalize::normalize;
 
 use std::collections::BTreeMap;
 
-/// For the other crates of the workspace; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::managed_fields::restore::{recreated, reverted};
-}
+pub use managed_fields::restore::{recreated, reverted};
 
 /// The type of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use super::{Schema, Shape};
 use jiff::Timestamp;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 
 /// Rewrites `object` in canonical form: `0.5` becomes `500m`, timestamps become UTC, and null fields are removed.

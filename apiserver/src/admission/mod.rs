@@ -8,10 +8,9 @@ pub(crate) mod plugin;
 pub(crate) mod plugins;
 mod request;
 
-#[doc(hidden)]
-pub use crate::compat::admission::*;
-pub(crate) use chain::{commit, has_commit_hook, has_delete_hook, has_dynamic_plugin};
-pub(crate) use chain::{mutate, review_delete, review_subresource, validate};
+pub(crate) use chain::{
+    commit, has_commit_hook, has_delete_hook, has_dynamic_plugin, mutate, review_delete, review_subresource, validate,
+};
 pub(crate) use plugins::own_kinds::prepare_create;
 pub(crate) use plugins::resource_quota::lock as quota_lock;
 pub(crate) use request::Request;

@@ -2,7 +2,9 @@
 
 use super::dynamic::{Operation, Write};
 use crate::authenticate::Caller;
-use crate::authorize::{self, Access, Attributes};
+use crate::authorize::{
+    Access, Attributes, {self},
+};
 use crate::objects::name_of;
 use crate::own_kinds::bookkeeping::is_bookkeeping;
 use crate::webhook::cache::{ResponseCache, Stop};

@@ -4,19 +4,6 @@ use super::DiscoveredServer;
 use crate::discovery::Document;
 use serde_json::{Value, json};
 
-/// Removes the verb `watch` from an `APIResourceList`.
-pub fn without_watch(list: &mut Value) {
-    if list["kind"] != "APIResourceList" {
-        return;
-    }
-    let resources = list.get_mut("resources").and_then(Value::as_array_mut);
-    for resource in resources.into_iter().flatten() {
-        if let Some(verbs) = resource.get_mut("verbs").and_then(Value::as_array_mut) {
-            verbs.retain(|verb| verb != "watch");
-        }
-    }
-}
-
 /// Adds the group versions of `known` to `own`, the local discovery document at `path`.
 pub fn extend(path: &str, own: Option<Document>, known: &[DiscoveredServer]) -> Option<Document> {
     let Some(rest) = path.strip_prefix("/apis") else { return own };

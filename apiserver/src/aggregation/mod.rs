@@ -10,10 +10,8 @@ pub(crate) mod remote;
 mod request_info;
 mod watches;
 
-#[doc(hidden)]
-pub use crate::compat::aggregation::*;
 pub(crate) use completed::WriteId;
-pub use documents::{extend, without_watch};
+pub use documents::extend;
 pub use identity::{FRONT_PROXY, authentication_config_map};
 pub use proxy::ProxyRequest;
 pub use remote::{Remote, find};

@@ -56,7 +56,7 @@ impl Watches {
         let id = rng::uuid().to_string();
         open.insert(id.clone(), watch.clone());
         let (watches, key) = (self.clone(), id.clone());
-        kubus_client::internal::task::spawn(async move {
+        tokio::spawn(async move {
             while watch.lock().await.polled.elapsed() < IDLE_TIMEOUT {
                 tokio::time::sleep(IDLE_TIMEOUT).await;
             }

@@ -10,10 +10,8 @@ pub mod policy;
 mod trail;
 mod writer;
 
-#[doc(hidden)]
-pub use crate::compat::audit::*;
 pub use annotations::SharedAnnotations;
-pub use kubus_client::log_file::{FileLimits, OpenError};
+pub use kubus_os::log_file::{FileLimits, OpenError};
 pub use trail::Trail;
 
 use event::Record;

@@ -2,8 +2,8 @@
 //! not wake it for each record.
 
 use super::event::Record;
-use kubus_client::log_file::{FileLimits, LogFile, OpenError};
 use kubus_client::metrics::Registry;
+use kubus_os::log_file::{FileLimits, LogFile, OpenError};
 use prometheus_client::metrics::counter::Counter;
 use std::path::Path;
 use std::sync::Arc;

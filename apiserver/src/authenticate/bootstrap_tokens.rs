@@ -1,9 +1,6 @@
 //! Bootstrap tokens: `<id>.<secret>`, held in Secrets of `kube-system`, for nodes that are about to join.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>
 
-#[doc(hidden)]
-pub use crate::compat::bootstrap_tokens::*;
-
 use super::tokens::{TokenError, authenticated, constant_time_eq, secret_text};
 use jiff::Timestamp;
 use kubus_proto::kinds::secret;

@@ -2,7 +2,10 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/user-impersonation/>
 
 use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, service_accounts};
-use crate::authorize::{self, Attributes, Context, rbac::index::SERVICE_ACCOUNT_PREFIX};
+use crate::authorize::rbac::index::SERVICE_ACCOUNT_PREFIX;
+use crate::authorize::{
+    Attributes, Context, {self},
+};
 use kubus_proto::user::UserInfo;
 use kubus_proto::{ApiError, Reason};
 

@@ -1,15 +1,12 @@
 //! Authentication: a request is from the identity that NATS verified, or from the user that a gateway forwards.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>
 
-pub mod bootstrap_tokens;
-pub mod impersonation;
+pub(crate) mod bootstrap_tokens;
+pub(crate) mod impersonation;
 pub mod jws;
 pub(crate) mod oidc;
-pub mod service_accounts;
-pub mod tokens;
-
-#[doc(hidden)]
-pub use crate::compat::authenticate::*;
+pub(crate) mod service_accounts;
+pub(crate) mod tokens;
 
 use crate::audit::SharedAnnotations;
 use crate::authorize::components::Role;

@@ -2,14 +2,11 @@
 //! pod, Secret or node that it is bound to.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#bound-service-account-tokens>
 
-#[doc(hidden)]
-pub use crate::compat::service_accounts::*;
-
 use super::AUTHENTICATED;
 use super::tokens::TokenError;
 use jiff::Timestamp;
 use kubus_proto::KindRow;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::kinds::{node, pod, secret, service_account};
 use kubus_proto::msgpack::Reader;
 use kubus_proto::user::UserInfo;
@@ -119,19 +116,6 @@ pub fn legacy_claims(namespace: &str, secret: &str, account: &Reference) -> Valu
         format!("{LEGACY_PREFIX}service-account.name"): account.name,
         format!("{LEGACY_PREFIX}service-account.uid"): account.uid,
     })
-}
-
-/// Validates a token's claims against `state` and returns its user and audiences. The caller has verified the
-/// signature.
-pub fn check(
-    claims: &Value,
-    token: &str,
-    state: &State,
-    now: Timestamp,
-) -> Result<(UserInfo, Vec<String>), TokenError> {
-    let claims = Claims::parse(claims)?;
-    claims.check(token, state, now)?;
-    Ok((claims.user, claims.audiences))
 }
 
 /// What a token says. It never changes, so it can be cached, but each request must pass [`Claims::check`].
@@ -252,6 +236,17 @@ fn parse_legacy(claims: &Value) -> Claims {
 mod tests {
     use super::*;
     use kubus_storage::state::{Action, Command, Draft, Op, RequestId, Require, Transaction};
+
+    fn check(
+        claims: &Value,
+        token: &str,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<(UserInfo, Vec<String>), TokenError> {
+        let claims = Claims::parse(claims)?;
+        claims.check(token, state, now)?;
+        Ok((claims.user, claims.audiences))
+    }
 
     /// A state with one account and one pod, which has been on its way out since second 0 if `leaving`.
     fn state(leaving: bool) -> State {

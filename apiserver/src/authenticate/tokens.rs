@@ -1,8 +1,5 @@
 //! Bearer tokens: service account tokens and bootstrap tokens.
 
-#[doc(hidden)]
-pub use crate::compat::tokens::*;
-
 use super::jws::{JwsError, KeyError, SigningKey};
 use super::service_accounts::{Claims, ISSUER, TokenSpec};
 use super::{AUTHENTICATED, bootstrap_tokens};

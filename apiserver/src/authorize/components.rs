@@ -3,7 +3,7 @@
 
 use super::rbac::PolicyRule;
 use super::{Attributes, Relations};
-use kubus_api::internal::{GROUP, gate, host};
+use kubus_api::{GROUP, gate, host};
 use kubus_proto::gateway_api;
 use kubus_proto::ingress::OWN_CLASS;
 

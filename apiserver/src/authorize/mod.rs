@@ -5,8 +5,6 @@ pub mod components;
 pub mod rbac;
 mod relations;
 
-#[doc(hidden)]
-pub use crate::compat::authorize::*;
 pub use access::Access;
 pub use kubus_validation::authorization::{Attributes, Decision};
 
@@ -34,7 +32,6 @@ pub trait Relations {
     /// Whether the Ingress controller needs this Secret.
     fn ingress_uses(&self, namespace: &str, secret: &str) -> bool;
     /// Whether it needs this ConfigMap to verify backends or clients.
-    #[doc(hidden)]
     fn ingress_trusts(&self, _namespace: &str, _config_map: &str) -> bool {
         false
     }

@@ -4,8 +4,10 @@
 use crate::authorize::Relations;
 use kubus_proto::gateway_api;
 use kubus_proto::ingress::names_secret;
-use kubus_proto::internal::json::items;
-use kubus_proto::kinds::{self, ingress, persistent_volume, pod, volume_attachment};
+use kubus_proto::json::items;
+use kubus_proto::kinds::{
+    ingress, persistent_volume, pod, volume_attachment, {self},
+};
 use kubus_proto::pod_references::refers;
 use kubus_storage::state::{Key, State, Term};
 use serde_json::Value;

@@ -2,13 +2,13 @@
 //! find the revocations that a restore would undo.
 
 use crate::pipeline::stored_registry;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::{
     cluster_role, cluster_role_binding, namespace, node, role, role_binding, secret, service_account,
 };
+use kubus_proto::time::timestamp;
 use kubus_storage::encryption::Keyring;
-use kubus_storage::internal::{Timeline, backup_excerpt};
 use kubus_storage::state::Key;
+use kubus_storage::{Timeline, backup_excerpt};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

@@ -1,8 +1,8 @@
 //! `kubus-apiserver export FILE NAMESPACE`: prints one namespace of a backup, for `kubus backup restore-namespace`.
 
 use kubus_proto::kinds::{cluster_role_binding, namespace, persistent_volume};
+use kubus_storage::backup_excerpt;
 use kubus_storage::encryption::Keyring;
-use kubus_storage::internal::backup_excerpt;
 use kubus_storage::state::Key;
 use serde_json::json;
 use std::io::Write;

@@ -1,6 +1,6 @@
 //! Writes a backup to a temporary file as it is encoded.
 
-use kubus_storage::internal::BackupPieces;
+use kubus_storage::BackupPieces;
 use std::io::Write;
 use std::path::Path;
 use tempfile::NamedTempFile;

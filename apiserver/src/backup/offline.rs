@@ -3,9 +3,9 @@
 use super::file;
 use anyhow::Context;
 use kubus_storage::encryption::Keyring;
-use kubus_storage::internal::{JOURNAL_FILE, Verified, backup_of_store, verify_backup};
 use kubus_storage::raft::{Mark, guarded};
 use kubus_storage::store::{SledDisk, StoreDirs};
+use kubus_storage::{JOURNAL_FILE, Verified, backup_of_store, verify_backup};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::NamedTempFile;

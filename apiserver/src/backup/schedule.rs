@@ -3,10 +3,9 @@
 use super::file;
 use anyhow::ensure;
 use jiff::Timestamp;
-use kubus_client::backups;
-use kubus_client::internal::backup_hold::{Hold, held};
-use kubus_client::internal::duration_flag;
-use kubus_proto::internal::time_span::Unit;
+use kubus_client::backup_hold::{Hold, held};
+use kubus_client::{backups, duration_flag};
+use kubus_proto::time_span::Unit;
 use kubus_storage::store::{Consensus, Space};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

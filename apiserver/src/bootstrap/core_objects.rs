@@ -25,7 +25,7 @@ pub(super) fn objects(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<SystemObject>
         let mut namespace = json!({"metadata": {"name": name}});
         if name == "kube-system" {
             // Nodes then apply egress policies to DNS. An upgraded cluster already has this namespace, without it.
-            let (key, value) = kubus_proto::internal::DNS_EGRESS;
+            let (key, value) = kubus_proto::DNS_EGRESS;
             namespace["metadata"]["annotations"] = json!({key: value});
         }
         (&namespace::ROW, namespace)

@@ -14,7 +14,7 @@ use built_ins::Disabled;
 use futures::future::{join, join_all};
 use futures::{FutureExt, StreamExt, stream};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use kubus_proto::kinds::{config_map, namespace, service};
 use kubus_proto::network::DEFAULT_SERVICE_CIDR;
 use kubus_proto::{ApiError, ApiRequest, Reason, codec};

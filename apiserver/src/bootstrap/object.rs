@@ -2,7 +2,7 @@
 
 use super::{built_ins, default_roles, records};
 use kubus_proto::KindRow;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_storage::state::{Key, State};

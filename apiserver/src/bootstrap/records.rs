@@ -2,7 +2,7 @@
 //! The change log has the last version of a deleted one, also for a new leader.
 
 use super::object::{Policy, SystemObject};
-use kubus_proto::internal::credentials::REGISTRY;
+use kubus_proto::credentials::REGISTRY;
 use kubus_proto::join::CONTROL_PLANES;
 use kubus_proto::kinds::config_map;
 use kubus_storage::state::{Key, Object, State};

@@ -180,7 +180,7 @@ mod tests {
             (json!([object("v2", "c")]), Err("invalid metadata of object 0: uid must not be changed")),
         ] {
             let memo = ResponseCache::default();
-            memo.keep(call.clone(), Ok(result(objects)));
+            memo.insert(call.clone(), Ok(result(objects)));
             match (convert(&kind, all.clone(), "v2", &memo), expected) {
                 (Ok(converted), Ok(())) => assert_eq!(converted, [object("v2", "a"), found.clone()]),
                 (Err(Stop::Refused(error)), Err(expected)) => {

@@ -1,6 +1,6 @@
 //! The definitions of the snapshot API that apply while the store has no CRD of the same name.
 
-use kubus_api::internal::snapshot_api::{ANNOTATION, DEFINITION, GROUP, KINDS, VERSION};
+use kubus_api::snapshot_api::{ANNOTATION, DEFINITION, GROUP, KINDS, VERSION};
 use kubus_proto::kinds::custom_resource_definition::ROW;
 use kubus_storage::state::{Key, State};
 use kubus_validation::custom::CustomKind;

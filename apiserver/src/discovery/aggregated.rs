@@ -4,7 +4,6 @@ use super::Document;
 use super::legacy::{aliases, verbs};
 use super::served::{Group, Version};
 use kubus_proto::KindRow;
-use kubus_proto::internal::sort::SharedSort;
 use serde_json::{Value, json};
 
 /// The requested version of aggregated discovery.
@@ -96,7 +95,7 @@ fn resource(row: &KindRow, group: &str, version: &str) -> Value {
         }
     }
     let mut parts: Vec<_> = row.subresources.iter().collect();
-    parts.shared_sort_by_key(|part| part.name);
+    parts.sort_by_key(|part| part.name);
     let parts = parts.into_iter().map(|part| {
         let (group, version) = match part.group_version {
             "" => (group, version),

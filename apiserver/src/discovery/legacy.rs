@@ -3,7 +3,6 @@
 use super::served::{Group, Version};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::versions;
 use kubus_proto::{KindRow, Verb};
 use serde_json::{Value, json};
@@ -72,7 +71,7 @@ fn resource(row: &KindRow, group: &str, version: &str) -> Vec<Value> {
     }
     let mut all = vec![main];
     let mut parts: Vec<_> = row.subresources.iter().collect();
-    parts.shared_sort_by_key(|part| part.name);
+    parts.sort_by_key(|part| part.name);
     for part in parts {
         let mut value = json!({
             "name": format!("{}/{}", row.plural, part.name),

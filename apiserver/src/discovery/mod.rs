@@ -7,8 +7,6 @@ mod served;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::discovery::*;
 pub use served::{Group, Version, served};
 
 use crate::crd::registry;

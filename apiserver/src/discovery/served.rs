@@ -1,7 +1,6 @@
 //! Orders kinds for discovery: groups and versions by priority, resources by name.
 
 use kubus_proto::KindRow;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::versions::SERVED_VERSIONS;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -69,7 +68,7 @@ pub fn served(kinds: impl Iterator<Item = &'static KindRow>) -> Vec<Group> {
         versions.entry(Reverse(Rank::of(served.version))).or_default().push(served.row);
     }
     let version = |(Reverse(rank), mut kinds): (Reverse<Rank>, Vec<&'static KindRow>)| {
-        kinds.shared_sort_by_key(|row| row.plural);
+        kinds.sort_by_key(|row| row.plural);
         Version { name: rank.name.0, kinds }
     };
     let group = |((_, name), versions): ((usize, &'static str), Versions)| Group {

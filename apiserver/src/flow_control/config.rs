@@ -5,8 +5,6 @@ use crate::authorize::Attributes;
 use k8s_openapi::api::flowcontrol::v1::{
     FlowSchemaSpec, PolicyRulesWithSubjects, PriorityLevelConfigurationSpec, Subject,
 };
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{flow_schema, priority_level_configuration};
 use kubus_proto::user::UserInfo;
 use kubus_proto::{KindRow, names};
@@ -54,11 +52,11 @@ impl Config {
         let levels: Vec<(Arc<str>, PriorityLevelConfigurationSpec)> = specs(state, &priority_level_configuration::ROW);
         let total = levels.iter().map(|(_, level)| shares(level).0).sum();
         let levels: BTreeMap<Arc<str>, Limits> =
-            levels.iter().map(|(name, level)| (name.clone(), limits(level, total))).collect_by_insert();
+            levels.iter().map(|(name, level)| (name.clone(), limits(level, total))).collect();
         let mut schemas: Vec<(Arc<str>, FlowSchemaSpec)> = specs(state, &flow_schema::ROW);
         schemas.retain(|(_, schema)| levels.contains_key(schema.priority_level_configuration.name.as_str()));
         // Stable, so names break ties.
-        schemas.shared_sort_by_key(|(_, schema)| schema.matching_precedence);
+        schemas.sort_by_key(|(_, schema)| schema.matching_precedence);
         Self { revision: Self::revision(state), levels, schemas }
     }
 

@@ -6,10 +6,8 @@ use super::references::owner_key;
 use super::restore::is_terminating;
 use super::set::{CRDS, NAMESPACES, Step};
 use super::snapshots::{CONTENTS as SNAPSHOT_CONTENTS, SNAPSHOTS};
-use kubus_proto::ApiError;
-use kubus_proto::internal::PLACEMENT;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
+use kubus_proto::{ApiError, PLACEMENT};
 use kubus_storage::state::{Key, State};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,9 +103,8 @@ fn candidates(changes: &BTreeMap<Key, Change>, state: &State) -> BTreeSet<Key> {
     let reaches_others = |(key, change): &(&Key, &Change)| {
         change.is_deletion() || key.resource == STATEFUL_SETS || owners(&change.before) != owners(&change.after)
     };
-    let namespaces: BTreeSet<&str> =
-        changes.iter().filter(reaches_others).map(|(key, _)| &*key.namespace).collect_by_insert();
-    let mut keys: BTreeSet<Key> = changes.keys().filter(|key| holds_data(&key.resource)).cloned().collect_by_insert();
+    let namespaces: BTreeSet<&str> = changes.iter().filter(reaches_others).map(|(key, _)| &*key.namespace).collect();
+    let mut keys: BTreeSet<Key> = changes.keys().filter(|key| holds_data(&key.resource)).cloned().collect();
     for namespace in namespaces {
         for resource in DATA.into_iter().chain([STATEFUL_SETS]) {
             let names = state.scan(resource, Some(namespace).filter(|name| !name.is_empty()), None);

@@ -1,13 +1,14 @@
 //! Compares two versions of an object field by field, and takes such a change back out of a later version.
 
-use kubus_api::internal::schedule::SCHEDULED_SINCE;
+use kubus_api::schedule::SCHEDULED_SINCE;
 use kubus_proto::history::FieldChange;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::merge_keys::{self, MergeType, PLAIN, Rule};
+use kubus_proto::merge_keys::{
+    MergeType, PLAIN, Rule, {self},
+};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use kubus_api::internal::recreate::remove;
+pub use kubus_api::recreate::remove;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Fields that change along with others and say nothing of their own.
@@ -60,7 +61,7 @@ impl<'a> Items<'a> {
             _ => None,
         };
         let order: Vec<String> = items.iter().map(key_of).collect::<Option<_>>()?;
-        let by_key: BTreeMap<_, _> = order.iter().cloned().zip(items).collect_by_insert();
+        let by_key: BTreeMap<_, _> = order.iter().cloned().zip(items).collect();
         (by_key.len() == order.len()).then_some(Self { order, by_key })
     }
 

@@ -1,6 +1,6 @@
 //! Recognizes the tools and controllers that manage an object, and that may therefore overwrite an undo.
 
-use kubus_api::internal::recreate;
+use kubus_api::recreate;
 use serde_json::Value;
 
 pub use recreate::controller;

@@ -13,9 +13,9 @@ pub(crate) mod snapshots;
 pub(crate) mod volumes;
 
 use crate::error::internal;
-use kubus_client::internal::duration_flag;
-use kubus_proto::internal::time_span::Unit;
+use kubus_client::duration_flag;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::time_span::Unit;
 use kubus_proto::{ApiError, codec};
 use kubus_storage::history::{DEFAULT_AGE_S, DEFAULT_BYTES, Retention};
 

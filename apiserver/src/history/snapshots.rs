@@ -5,8 +5,8 @@
 use super::volumes::{all, last_version, names, stored};
 use crate::crd::registry;
 use crate::objects::{encode_for_store, name_of, namespace_of};
-use kubus_api::internal::{ObjectMeta, kept_data};
-use kubus_proto::internal::json::text;
+use kubus_api::{ObjectMeta, kept_data};
+use kubus_proto::json::text;
 use kubus_proto::kinds::node;
 use kubus_proto::storage::LOCAL_PROVISIONER;
 use kubus_proto::{ApiError, KindRow, Reason, rng};

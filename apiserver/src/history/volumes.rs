@@ -3,16 +3,17 @@
 //! The volume is written in the claim's commit, with the server's authority. What entitles the claim to it is the uid that
 //! the deleted claim had, which only the server sets and history records. Nothing that a user can write decides it.
 
-use super::snapshots::{self, Content};
+use super::snapshots::{
+    Content, {self},
+};
 use super::{UNREADABLE, data_loss, decode};
 use crate::error::internal;
 use crate::objects::{encode_for_store, name_of, namespace_of};
-use kubus_api::internal::backups::{VOLUMES_LEDGER, newest_backup};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::{items, text};
-use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX, UNDELETE};
-use kubus_proto::internal::sized_volumes::{FORMAT, Format};
+use kubus_api::backups::{VOLUMES_LEDGER, newest_backup};
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
+use kubus_proto::local_data::{DELETED_VOLUMES, PURGE_PREFIX, UNDELETE};
+use kubus_proto::sized_volumes::{FORMAT, Format};
 use kubus_proto::storage::{
     CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, VOLUME_PROTECTION,
 };
@@ -210,9 +211,8 @@ pub fn drop_rebound(changes: &mut BTreeMap<Key, Vec<Arc<Record>>>) {
         (key.resource == claims || key.resource == snapshots::SNAPSHOTS)
             && records.iter().any(|record| record.before.is_none())
     });
-    let uids: BTreeSet<String> = created
-        .filter_map(|(_, records)| Some(newest(records)?["metadata"]["uid"].as_str()?.to_owned()))
-        .collect_by_insert();
+    let uids: BTreeSet<String> =
+        created.filter_map(|(_, records)| Some(newest(records)?["metadata"]["uid"].as_str()?.to_owned())).collect();
     let volumes = persistent_volume::ROW.resource_key();
     changes.retain(|key, records| {
         let reference = if key.resource == volumes { "claimRef" } else { "volumeSnapshotRef" };

@@ -3,13 +3,12 @@
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::openapi::*;
-
 use crate::crd::registry;
-use crate::discovery::{self, Group, Version, served, version_path};
+use crate::discovery::{
+    Group, Version, served, version_path, {self},
+};
 use bytes::Bytes;
-use kubus_openapi::internal::{Builder, KindName, V2_PROTOBUF, encode_v2_protobuf};
+use kubus_openapi::{Builder, KindName, V2_PROTOBUF, encode_v2_protobuf};
 use kubus_proto::{KindRow, VERSION, kinds};
 use kubus_storage::state::State;
 use serde_json::{Map, Value, json};

@@ -1,7 +1,7 @@
 //! The documents are consistent: references resolve, every kind is present, and fields have their extensions.
 
 use super::*;
-use kubus_openapi::internal::KIND_EXTENSION;
+use kubus_openapi::KIND_EXTENSION;
 use kubus_proto::KIND_TABLE;
 use kubus_storage::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
 use std::collections::BTreeSet;

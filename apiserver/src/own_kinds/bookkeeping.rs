@@ -5,9 +5,9 @@ use crate::authenticate::Caller;
 use crate::authorize::components::Role;
 use crate::objects::name_of;
 use crate::pipeline::token_uses::TOKEN_USES;
-use kubus_proto::internal::credentials::REGISTRY;
-use kubus_proto::internal::json::text;
+use kubus_proto::credentials::REGISTRY;
 use kubus_proto::join::CONTROL_PLANES;
+use kubus_proto::json::text;
 use kubus_proto::path::ResourcePath;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use super::Purpose;
 use crate::error::internal;
-use kubus_api::internal::GROUP;
+use kubus_api::GROUP;
 use kubus_proto::kinds::custom_resource_definition::ROW;
 use kubus_proto::{ApiError, KindRow};
 use kubus_storage::state::Key;

@@ -1,15 +1,17 @@
 //! Brings the stored CRDs in line with this release. They bypass admission, so no webhook can hold them up.
 
-use super::definitions::{self, FILES, File};
+use super::definitions::{
+    FILES, File, {self},
+};
 use super::{Purpose, gate, operations};
 use crate::error::internal;
 use crate::objects::{decode_stored, encode_for_store};
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use jiff::Timestamp;
-use kubus_api::internal::{gate as record, snapshot_api};
-use kubus_proto::internal::time::timestamp;
+use kubus_api::{gate as record, snapshot_api};
 use kubus_proto::kinds::custom_resource_definition::ROW;
+use kubus_proto::time::timestamp;
 use kubus_proto::{ApiError, clock, rng};
 use kubus_storage::state::{Action, Key, Op, Outcome, RequestId, Require, State, Transaction};
 use kubus_validation::custom::definition::update_status;

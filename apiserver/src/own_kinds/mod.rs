@@ -12,9 +12,9 @@ pub(crate) mod task;
 pub(crate) use definitions::is_own_definition;
 pub(crate) use install::is_gate_open;
 
-use kubus_api::internal::{API_VERSION, GROUP};
+use kubus_api::{API_VERSION, GROUP};
 use kubus_proto::KindRow;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use serde_json::Value;
 
 /// What a kind is for, which decides who writes it.

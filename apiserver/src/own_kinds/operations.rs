@@ -1,15 +1,17 @@
 //! The rules that make an operation run once, as its author requested it.
 
 use super::Purpose;
-use super::definitions::{self, FILES};
+use super::definitions::{
+    FILES, {self},
+};
 use crate::authorize::Attributes;
 use crate::crd::registry;
 use crate::objects::{encode_for_store, key_of, namespace_of};
 use jiff::Timestamp;
-use kubus_api::internal::{Author, GROUP, Phase, VERSION};
-use kubus_proto::internal::json::{items, text};
-use kubus_proto::internal::time::timestamp;
+use kubus_api::{Author, GROUP, Phase, VERSION};
+use kubus_proto::json::{items, text};
 use kubus_proto::status::Cause;
+use kubus_proto::time::timestamp;
 use kubus_proto::user::UserInfo;
 use kubus_proto::{ApiError, KindRow, Reason, Verb};
 use kubus_schema::causes;

@@ -2,11 +2,11 @@
 //! delete data. The hosts check the rest.
 
 use ipnet::IpNet;
-use kubus_api::internal::settings::{HISTORY_BYTES, LIFETIMES_S, SMALLEST_QUOTA_BYTES};
-use kubus_proto::internal::address_range::AddressRange;
-use kubus_proto::internal::time_span::Unit;
+use kubus_api::settings::{HISTORY_BYTES, LIFETIMES_S, SMALLEST_QUOTA_BYTES};
+use kubus_proto::address_range::AddressRange;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::status::Cause;
+use kubus_proto::time_span::Unit;
 use kubus_schema::causes;
 use serde_json::Value;
 use std::net::Ipv4Addr;

@@ -6,10 +6,10 @@ use super::parts::Source;
 use super::{Api, store_error};
 use bytes::Bytes;
 use futures::StreamExt;
-use kubus_proto::internal::parts::PART_BYTES;
 use kubus_proto::join::BACKUP_PATH;
+use kubus_proto::parts::PART_BYTES;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse};
-use kubus_storage::internal::BackupPieces;
+use kubus_storage::BackupPieces;
 
 /// The query that asks for a backup that release 0.2.0 can read. It is built as a whole.
 const OLD_FORMAT: &str = "format=2";

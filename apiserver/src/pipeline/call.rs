@@ -9,7 +9,9 @@ use crate::aggregation;
 use crate::audit::policy::Target;
 use crate::authenticate::Caller;
 use crate::authorize::components::Role;
-use crate::authorize::{self, Access, Attributes, verb_of};
+use crate::authorize::{
+    Access, Attributes, verb_of, {self},
+};
 use crate::crd::registry;
 use crate::webhook::cache::ResponseCache;
 use bytes::Bytes;
@@ -21,7 +23,9 @@ use kubus_proto::{ApiError, ApiRequest, KindRow, Reason, Verb, codec};
 use kubus_storage::state::{Key, RequestId, State};
 use kubus_validation::ResourceStrategy;
 use kubus_validation::custom::Custom;
-use kubus_validation::strategy::{self, FieldValidation};
+use kubus_validation::strategy::{
+    FieldValidation, {self},
+};
 use serde_json::Value;
 use std::sync::Arc;
 

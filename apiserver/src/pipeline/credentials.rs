@@ -1,19 +1,19 @@
 //! Keeps the registry of keys in a ConfigMap and renews nodes' tokens. Each control plane's supervisor applies the revocations.
 
-use super::call::{self, PathCall};
+use super::call::{
+    PathCall, {self},
+};
 use super::members::{ATTEMPTS, read};
 use super::{Api, internal, response, store_error};
 use crate::bootstrap::records;
 use kubus_client::bus_token;
 use kubus_client::identity::Role;
-use kubus_proto::credentials::{Owner, RENEWER, Registration, Registry, Renewed};
-use kubus_proto::internal::INGRESS_ROLE;
-use kubus_proto::internal::credentials::REGISTRY;
+use kubus_proto::credentials::{Owner, REGISTRY, RENEWER, Registration, Registry, Renewed};
 use kubus_proto::kinds::{config_map, node};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec, subject};
-use kubus_storage::internal::Timeline;
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, INGRESS_ROLE, Reason, codec, subject};
+use kubus_storage::Timeline;
 use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -4,9 +4,9 @@
 
 use super::Api;
 use super::call::Call;
+use kubus_proto::departures::{FIELDS_PARAMETER, LABELS_PARAMETER};
 use kubus_proto::event::{Change, ChangeType, Changes, Selectable};
-use kubus_proto::internal::departures::{FIELDS_PARAMETER, LABELS_PARAMETER};
-use kubus_proto::internal::parts::PART_BYTES;
+use kubus_proto::parts::PART_BYTES;
 use kubus_proto::selector::{FieldSelector, Selector};
 use kubus_proto::{ApiError, Reason};
 use kubus_storage::state::{Object, State};

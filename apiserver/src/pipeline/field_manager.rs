@@ -2,13 +2,12 @@
 
 use super::call::Call;
 use super::strategy::Part;
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::time::timestamp;
 use kubus_proto::{ApiError, Reason, Verb, clock};
-use kubus_schema::causes;
-use kubus_schema::internal::{recreated, reverted};
 use kubus_schema::managed_fields::{
-    self, Applied, ApplyError, Managed, Scope, Types, Writer, manager_of, wrong_manager,
+    Applied, ApplyError, Managed, Scope, Types, Writer, manager_of, wrong_manager, {self},
 };
+use kubus_schema::{causes, recreated, reverted};
 use serde_json::Value;
 use std::sync::Arc;
 

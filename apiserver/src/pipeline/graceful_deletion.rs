@@ -5,8 +5,8 @@ use super::metadata;
 use super::options::{DeleteOptions, Propagation};
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::KindRow;
-use kubus_proto::internal::pod::json::is_finished;
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::pod::json::is_finished;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 
 /// The finalizer that orphans an object's dependents.

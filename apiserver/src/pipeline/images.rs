@@ -6,13 +6,13 @@ use super::telemetry::resource_path;
 use super::{Api, response};
 use crate::audit::Trail;
 use crate::crd::registry;
-use kubus_api::internal::image::ClusterImageSpec;
-use kubus_api::internal::{GROUP, Kind, VERSION};
+use kubus_api::image::ClusterImageSpec;
+use kubus_api::{GROUP, Kind, VERSION};
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, Reason, Verb, typed};
 use kubus_storage::state::Key;
-use kubus_telemetry::internal::{IMAGES_PATH, ImageQuery, ImageRequest, query_node};
+use kubus_telemetry::{IMAGES_PATH, ImageQuery, ImageRequest, query_node};
 
 const SUBRESOURCE: &str = "data";
 

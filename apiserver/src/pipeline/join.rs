@@ -1,6 +1,8 @@
 //! Serves join requests from new hosts, which authenticate with a NATS token that allows nothing else.
 
-use super::call::{self, PathCall};
+use super::call::{
+    PathCall, {self},
+};
 use super::{Api, internal, response};
 use crate::webhook::tls::ClientCertificate;
 use kubus_client::bus_token::OperatorKeys;

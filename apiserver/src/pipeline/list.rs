@@ -6,7 +6,9 @@ use super::call::Call;
 use super::continuation::Continuation;
 use super::options::{Freshness, ListOptions};
 use super::parts::{Items, WHOLE_BYTES};
-use super::response::{self, Accept, ItemTypes};
+use super::response::{
+    Accept, ItemTypes, {self},
+};
 use super::{Api, table};
 use crate::tasks::node_leases;
 use bytes::Bytes;
@@ -14,7 +16,7 @@ use futures::FutureExt;
 use kubus_proto::list_cache::{CachedList, UNCHANGED};
 use kubus_proto::selector::FieldSelector;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, clock};
-use kubus_storage::internal::SelectableRef;
+use kubus_storage::SelectableRef;
 use kubus_storage::state::{Object, State, Stored, Term, View};
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>
 
 use jiff::Timestamp;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::status::Cause;
+use kubus_proto::time::timestamp;
 use kubus_proto::{ApiError, KindRow, Reason, names};
 use kubus_schema::causes;
 use serde_json::{Map, Value, json};

@@ -51,8 +51,6 @@ mod update;
 mod watch;
 mod write_locks;
 
-#[doc(hidden)]
-pub use crate::compat::pipeline::*;
 pub use connect::OpenStreams;
 pub use join::{JoinHandler, JoinHandlerError};
 
@@ -76,7 +74,7 @@ use crate::webhook::Webhooks;
 use call::{Call, Parsed};
 use futures::future::{BoxFuture, FutureExt};
 use kubus_client::election::LEASE_LOST;
-use kubus_client::internal::panics::contain;
+use kubus_os::panics::contain;
 use kubus_proto::kinds::review;
 use kubus_proto::request::FencingToken;
 use kubus_proto::status::Cause;
@@ -84,7 +82,7 @@ use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, Verb, deco
 use kubus_storage::history::Author;
 use kubus_storage::state::State;
 use kubus_storage::store::{Consensus, StoreError};
-use kubus_telemetry::internal::Nodes;
+use kubus_telemetry::Nodes;
 use kubus_validation::convert;
 use parts::OpenResponses;
 use std::sync::Arc;

@@ -5,20 +5,20 @@ use super::call::{PathCall, not_allowed, unknown_path};
 use super::{Api, response, store_error};
 use crate::authenticate::service_accounts;
 use crate::authorize::Attributes;
-use crate::discovery::{self, Document};
+use crate::discovery::{
+    Document, {self},
+};
 use crate::flow_control::{Flow, Request, Seat, SeatMetrics};
-use crate::openapi;
-use crate::{aggregation, bootstrap};
+use crate::{aggregation, bootstrap, openapi};
 use kubus_client::etag;
 use kubus_proto::atomic::ATOMIC_APPLY_PATH;
 use kubus_proto::binding::BINDINGS_PATH;
 use kubus_proto::credentials::{CREDENTIALS_PATH, RENEW_PATH};
-use kubus_proto::internal::INGRESS_TOKEN_PATH;
 use kubus_proto::join::{BACKUP_PATH, JOIN_PATH, MEMBERS_PATH};
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, CLOCKS_PATH, ClusterIdentity, IDENTITY_PATH, STATUS_PATH};
-use kubus_proto::{ApiError, ApiResponse, Reason};
+use kubus_proto::{ApiError, ApiResponse, INGRESS_TOKEN_PATH, Reason};
 use kubus_storage::state::{Key, State};
 use std::sync::Arc;
 

@@ -10,12 +10,9 @@ use crate::authorize;
 use crate::checker::Checker;
 use crate::objects::{decode_except, decode_stored};
 use jiff::Timestamp;
-use kubus_api::internal::host::ClusterHostSpec;
-use kubus_api::internal::{GROUP, Kind, Object};
-use kubus_problems_types::internal::{
-    NAMESPACE, Problem, ProblemList, ProblemReceiverSpec, ProblemSpec, ReceiverStatus, legacy,
-};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_api::host::ClusterHostSpec;
+use kubus_api::problems::{NAMESPACE, Problem, ProblemList, ProblemReceiverSpec, ProblemSpec, ReceiverStatus, legacy};
+use kubus_api::{GROUP, Kind, Object};
 use kubus_proto::kinds::{config_map, event, pod};
 use kubus_proto::path::query_pairs;
 use kubus_proto::request::Method;
@@ -24,12 +21,12 @@ use kubus_storage::state::{Key, State};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-pub(super) use kubus_problems_types::internal::PROBLEMS_PATH;
+pub(super) use kubus_api::problems::PROBLEMS_PATH;
 
 impl Api {
     pub(crate) fn with_checker(self, nats: async_nats::Client) -> Self {
         let checker = Checker::new(Some(nats));
-        kubus_client::internal::task::spawn(checker.clone().follow_rounds());
+        tokio::spawn(checker.clone().follow_rounds());
         Self { checker, ..self }
     }
 
@@ -53,7 +50,7 @@ impl Api {
             items.retain(|problem| {
                 problem.began.as_millisecond() >= start_ms && problem.resolved.is_none_or(|at| at >= since)
             });
-            items.shared_sort_by_key(|problem| Reverse((problem.is_open(), problem.began)));
+            items.sort_by_key(|problem| Reverse((problem.is_open(), problem.began)));
             let mut list = ProblemList { items, unknown, ..ProblemList::default() };
             if namespace.is_empty() {
                 let hosts = objects::<ClusterHostSpec>(&state)?;

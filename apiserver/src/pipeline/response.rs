@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use kubus_proto::msgpack::Reader;
 use kubus_proto::status::shortened;
-use kubus_proto::{ApiError, ApiResponse, KindRow, codec, stream::STREAM_ACCEPT};
+use kubus_proto::stream::STREAM_ACCEPT;
+use kubus_proto::{ApiError, ApiResponse, KindRow, codec};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -1,7 +1,9 @@
 //! The Table and PartialObjectMetadata response formats.
 
 use super::call::decode;
-use super::response::{self, Include};
+use super::response::{
+    Include, {self},
+};
 use bytes::Bytes;
 use jiff::Timestamp;
 use kubus_proto::{ApiError, ApiResponse, KindRow, table};

@@ -7,19 +7,22 @@ use super::history::Reach;
 use super::options::Freshness;
 use super::{Api, response};
 use crate::audit::Trail;
-use crate::authorize::{self, Attributes};
+use crate::authorize::{
+    Attributes, {self},
+};
 use crate::denials::Denials;
-use crate::flow_control::{self, Seat};
-use futures::stream::{self, StreamExt};
-use kubus_proto::internal::INGRESS_ROLE;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::sort::SharedSort;
+use crate::flow_control::{
+    Seat, {self},
+};
+use futures::stream::{
+    StreamExt, {self},
+};
 use kubus_proto::kinds::{ingress, node, node_metrics, persistent_volume_claim, pod, pod_metrics};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, Verb, clock};
+use kubus_proto::{ApiError, ApiResponse, INGRESS_ROLE, KindRow, Reason, Verb, clock};
 use kubus_storage::state::Key;
-use kubus_telemetry::internal::{
+use kubus_telemetry::{
     DENIALS_PATH, EXITS_PATH, ExitQuery, Grouping, LOGS_PATH, LogQuery, MergedRoutes, MergedUsage, MissingNode,
     NamespaceStart, NodeError, NodeLogs, NodeQuery, Nodes, ROUTES_PATH, RouteHistory, RouteQuery, RouteSeries,
     SOCKETS_PATH, SPACE_PATH, Scope, SocketQuery, Space, SpaceList, SpaceQuery, THROTTLING_PATH, ThrottlingQuery,
@@ -81,7 +84,7 @@ impl Api {
             path.access.with_context(&state, |context| authorize::authorize(&path.caller, &forward, context))?;
         }
         drop(state);
-        let text = kubus_proto::internal::json::text;
+        let text = kubus_proto::json::text;
         let (node, uid) = (text(&pod["spec"]["nodeName"]), text(&pod["metadata"]["uid"]).to_owned());
         if node.is_empty() {
             return Err(bad(format!("pod {name} is not scheduled")));
@@ -137,11 +140,10 @@ impl Api {
     fn nodes_with_space(&self, query: &SpaceQuery) -> BTreeSet<String> {
         let state = self.store.state();
         let names = state.scan(&node::ROW.resource_key(), None, None).map(|(name, _)| name.name.to_string());
-        let mut nodes: BTreeSet<String> =
-            names.filter(|name| query.node.is_empty() || *name == query.node).collect_by_insert();
+        let mut nodes: BTreeSet<String> = names.filter(|name| query.node.is_empty() || *name == query.node).collect();
         if query.node.is_empty() && !query.namespace.is_empty() {
             let pods = state.scan(&pod::ROW.resource_key(), Some(&query.namespace), None);
-            nodes = pods.filter_map(|(_, pod)| nodes.take(&pod.load().scope)).collect_by_insert();
+            nodes = pods.filter_map(|(_, pod)| nodes.take(&pod.load().scope)).collect();
         }
         nodes
     }
@@ -273,8 +275,7 @@ impl Api {
     ) -> Result<Vec<MissingNode>, ApiError> {
         let state = self.store.state();
         let names = state.scan(&node::ROW.resource_key(), None, None).map(|(name, _)| name.name.to_string());
-        let pending: BTreeSet<String> =
-            names.filter(|name| scope.node.is_empty() || *name == scope.node).collect_by_insert();
+        let pending: BTreeSet<String> = names.filter(|name| scope.node.is_empty() || *name == scope.node).collect();
         drop(state);
         if pending.is_empty() && !scope.node.is_empty() {
             return Err(ApiError::new(Reason::NotFound, format!("nodes {:?} not found", scope.node)));
@@ -304,7 +305,7 @@ impl Api {
         }
         let reason = format!("the query of all nodes exceeded {} s", timeout.as_secs());
         missing.extend(pending.into_iter().map(|node| MissingNode { node, reason: reason.clone() }));
-        missing.shared_sort_by(|a, b| a.node.cmp(&b.node));
+        missing.sort_by(|a, b| a.node.cmp(&b.node));
         Ok(missing)
     }
 }

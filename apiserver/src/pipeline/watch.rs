@@ -7,7 +7,7 @@ use super::parts::Items;
 use super::{Api, response};
 use futures::FutureExt;
 use kubus_proto::event::{Change, ChangeType, Changes};
-use kubus_proto::internal::parts::PART_BYTES;
+use kubus_proto::parts::PART_BYTES;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason};
 use kubus_storage::state::{Name, State, Stored, Term};
 use std::sync::Arc;

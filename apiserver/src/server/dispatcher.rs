@@ -147,7 +147,7 @@ impl Dispatcher {
             let (Ok(_request), Ok(_bytes)) = permits else {
                 return refuse(Reason::TooManyRequests, "the server is busy; please try again").into();
             };
-            if let Some(echo) = kubus_client::internal::connection::echo_probe(&payload, dispatcher.api.epoch) {
+            if let Some(echo) = kubus_client::connection::echo_probe(&payload, dispatcher.api.epoch) {
                 // A leader that is about to be replaced must neither keep nor attract clients.
                 let has_quorum = dispatcher.api.store.barrier().await.is_ok();
                 return Outcome::from(if has_quorum { echo } else { refuse(Reason::ServiceUnavailable, "no quorum") });
@@ -155,9 +155,7 @@ impl Dispatcher {
             match (ApiRequest::decode(&payload), subscription) {
                 (Err(error), _) => refuse(Reason::BadRequest, format!("the request cannot be read: {error}")).into(),
                 (Ok(request), Subscription::Pulls) => {
-                    let pull = kubus_client::internal::panics::contain(
-                        dispatcher.api.handle_pull(request.method, &request.path),
-                    );
+                    let pull = kubus_os::panics::contain(dispatcher.api.handle_pull(request.method, &request.path));
                     within_timeout(async { pull.await.unwrap_or_else(crate::pipeline::panicked) }).await.into()
                 }
                 (Ok(request), Subscription::Requests(Route::Read)) if request.method.is_write() => {

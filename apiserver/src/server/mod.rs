@@ -7,8 +7,6 @@ mod shortcut;
 pub(crate) mod simulation;
 mod transfers;
 
-#[doc(hidden)]
-pub use crate::compat::server::*;
 pub use dispatcher::Dispatcher;
 
 use crate::pipeline::{Api, OpenStreams};
@@ -16,14 +14,13 @@ use async_nats::connection::State;
 use dispatcher::{Delivery, Outcome, Subscription};
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_client::Bus;
-use kubus_client::internal::next_local_server;
-use kubus_client::internal::pieces;
 use kubus_client::metrics::Registry;
-use kubus_proto::internal::parts;
+use kubus_client::{Bus, next_local_server, pieces};
 use kubus_proto::stream::OpenStream;
-use kubus_proto::subject::{self, APISERVER_QUEUE, Route};
-use kubus_proto::{ApiError, Reason, chunk, codec};
+use kubus_proto::subject::{
+    APISERVER_QUEUE, Route, {self},
+};
+use kubus_proto::{ApiError, Reason, chunk, codec, parts};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

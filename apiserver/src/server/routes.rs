@@ -7,7 +7,7 @@
 use futures::StreamExt;
 use kubus_client::Bus;
 use kubus_client::bus::transport::Transport;
-use kubus_client::internal::connection::{MISSING_ROUTES, current_server};
+use kubus_client::connection::{MISSING_ROUTES, current_server};
 use kubus_proto::{codec, subject};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,9 +7,8 @@ use crate::objects::{encode_for_response, encode_for_store, name_of, namespace_o
 use crate::pipeline::Api;
 use crate::usage::UsageCache;
 use jiff::Timestamp;
-use kubus_proto::internal::sort::SharedSort;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::{lease, node};
+use kubus_proto::time::timestamp;
 use kubus_proto::usage::NodeUsage;
 use kubus_proto::{KindRow, clock, rng};
 use kubus_storage::state::{Action, Key, Object, Op, RequestId, Require, State, Transaction};
@@ -79,7 +78,7 @@ fn plan(state: &State, reports: &[Arc<NodeUsage>], renews: bool, now: Timestamp)
             Some((key, current, &node.uid, report))
         })
         .collect();
-    due.shared_sort_by_key(|(_, current, ..)| current.map(|lease| lease.revision));
+    due.sort_by_key(|(_, current, ..)| current.map(|lease| lease.revision));
     // Where one round cannot renew all Leases they last longer, so that a watcher sees none of a live node expire.
     let duration_s = ROUND_INTERVAL.as_secs() * (1 + reports.len().div_ceil(BATCH_COUNT) as u64);
     let write = |(key, current, node_uid, report): (Key, Option<&Arc<Object>>, &String, &Arc<NodeUsage>)| {

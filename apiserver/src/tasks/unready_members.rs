@@ -2,17 +2,16 @@
 //! the controller manager maintains the endpoints of the `kubernetes` Service.
 
 use crate::pipeline::Api;
-use kubus_client::internal::starvation::stretch;
-use kubus_proto::internal::collect::CollectByInsert;
+use kubus_os::starvation::stretch;
 use kubus_proto::join::{CONTROL_PLANES, UNREADY_ANNOTATION};
 use kubus_proto::kinds::config_map;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
-use kubus_storage::internal::{member_ids, poll_readiness};
 use kubus_storage::raft::Replica;
 use kubus_storage::state::Key;
 use kubus_storage::store::Consensus;
+use kubus_storage::{member_ids, poll_readiness};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +56,7 @@ impl Polls {
     }
 
     fn unready(&self) -> BTreeSet<u64> {
-        self.failures.iter().filter(|(_, count)| **count >= FAILURES_LIMIT).map(|(id, _)| *id).collect_by_insert()
+        self.failures.iter().filter(|(_, count)| **count >= FAILURES_LIMIT).map(|(id, _)| *id).collect()
     }
 
     /// The value that the annotation of `list` should have. There is none while a member of an old release could become

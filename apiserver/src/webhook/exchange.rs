@@ -3,7 +3,7 @@
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
-use kubus_client::internal::http::{Client, ClientBuilder, Idle, RequestError};
+use kubus_http::client::{Client, ClientBuilder, Idle, RequestError};
 use kubus_storage::state::{Key, State};
 use rustls::ClientConfig;
 use std::sync::Arc;
@@ -50,16 +50,6 @@ pub fn service_host(state: &State, namespace: &str, name: &str) -> Result<String
     let host = if spec["type"] == "ExternalName" { &spec["externalName"] } else { &spec["clusterIP"] };
     let host = host.as_str().filter(|host| !host.is_empty() && *host != "None");
     host.map(str::to_owned).ok_or_else(|| format!("no endpoints available for service {name:?}"))
-}
-
-/// Sends a request over a new, direct connection and reads the whole response, of at most `limit_bytes`.
-pub async fn exchange(
-    server: &Server,
-    tls: Arc<ClientConfig>,
-    request: Request<Full<Bytes>>,
-    limit_bytes: usize,
-) -> Result<Response<Bytes>, ExchangeError> {
-    collect(send(server, Location::Cluster, tls, request).await?, limit_bytes, |_| Ok(())).await
 }
 
 /// Reads a response's whole body, of at most `limit_bytes`. `charge` gets the size of each chunk, and may refuse it.

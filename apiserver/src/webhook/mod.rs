@@ -7,8 +7,6 @@ pub mod exchange;
 mod pool;
 pub mod tls;
 
-#[doc(hidden)]
-pub use crate::compat::webhook::*;
 pub use client::Webhooks;
 
 use serde_json::Value;

@@ -1,10 +1,12 @@
 //! Keeps connections to webhooks open between calls, so that a write does not wait for a TLS handshake.
 
-use super::exchange::{self, ExchangeError, Location, Server, addressed, failure};
+use super::exchange::{
+    ExchangeError, Location, Server, addressed, failure, {self},
+};
 use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
-use kubus_client::internal::http::{Client, Idle, RequestError};
+use kubus_http::client::{Client, Idle, RequestError};
 use rustls::ClientConfig;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

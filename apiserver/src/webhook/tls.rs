@@ -1,7 +1,7 @@
 //! TLS client configurations for webhooks and aggregated API servers.
 
 use super::WebhookError;
-use kubus_client::internal::tls::{ServerVerifier, certified_key, client_config};
+use kubus_http::tls::{ServerVerifier, certified_key, client_config};
 use kubus_validation::ca_bundle;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

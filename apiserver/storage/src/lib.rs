@@ -4,28 +4,23 @@
 // These macros panic when the log's disk is full or has failed.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-mod compat;
 pub mod encryption;
 pub mod history;
-pub mod publish;
+mod publish;
 mod quota;
 pub mod raft;
 pub mod state;
 pub mod store;
 
-/// For Kubus' own crates. This is not part of the public API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::history::timeline::Timeline;
-    pub use crate::quota::{Budget, Usage};
-    pub use crate::raft::backup::pieces::{BackupPieces, Verified, backup_excerpt, backup_of_store, verify_backup};
-    pub use crate::raft::direct::{Direct, ForwardHandler, PeerIdentity};
-    pub use crate::raft::readiness::{member_ids, poll_readiness};
-    pub use crate::raft::start::start_with;
-    pub use crate::raft::transfer::SNAPSHOT_STEP;
-    pub use crate::raft::usage::memory_limit;
-    pub use crate::state::object::SelectableRef;
-    pub use crate::state::verbatim::Verbatim;
-    pub use crate::store::format::FORMAT as STORE_FORMAT;
-    pub use crate::store::journal::{JOURNAL_FILE, JournaledDisk};
-}
+pub use history::timeline::Timeline;
+pub use quota::{Budget, Usage};
+pub use raft::backup::pieces::{BackupPieces, Verified, backup_excerpt, backup_of_store, verify_backup};
+pub use raft::direct::{Direct, ForwardHandler, PeerIdentity};
+pub use raft::readiness::{member_ids, poll_readiness};
+pub use raft::start::start_with;
+pub use raft::transfer::SNAPSHOT_STEP;
+pub use raft::usage::memory_limit;
+pub use state::object::SelectableRef;
+pub use state::verbatim::Verbatim;
+pub use store::format::FORMAT as STORE_FORMAT;
+pub use store::journal::{JOURNAL_FILE, JournaledDisk};

@@ -5,9 +5,8 @@
 
 use crate::raft::{SharedState, Transport};
 use crate::state::{Entry, State};
-use kubus_proto::codec;
 use kubus_proto::event::{Bookmark, ScopeBookmark};
-use kubus_proto::subject;
+use kubus_proto::{codec, subject};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -181,8 +180,6 @@ pub struct Publisher {
     pub leadership: watch::Receiver<bool>,
     /// The current Raft term.
     pub term: Arc<AtomicU64>,
-    /// Not read: the age of a change goes by the store's time.
-    pub clock: fn() -> i64,
 }
 
 impl Publisher {
@@ -369,8 +366,8 @@ mod tests {
         let shown =
             SharedState { state: ArcSwap::from_pointee(state), position: watch::Sender::new(Position::default()) };
         let recorder = Arc::new(Recorder::default());
-        let (term, clock) = (Arc::default(), (|| 0) as fn() -> i64);
-        let publisher = Publisher { carrier: recorder.clone(), shown: Arc::new(shown), leadership, term, clock };
+        let term = Arc::default();
+        let publisher = Publisher { carrier: recorder.clone(), shown: Arc::new(shown), leadership, term };
         let (outbox, mut inbox) = outbox(Arc::new(AtomicBool::new(true)));
         let mut scopes = Scopes::default();
         // Readers see both changes, but the second has not reached the publisher yet.

@@ -2,10 +2,10 @@
 
 use crate::Key;
 use k8s_openapi::api::core::v1::Secret;
-use kubus_api::internal::{Kind, Object};
+use kubus_api::{Kind, Object};
 use kubus_client::{Bus, BusError, stored};
-use kubus_gateway_api::internal::key_of;
-use kubus_proto::internal::json::{items, text};
+use kubus_gateway_api::key_of;
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::{Value, json};

@@ -3,11 +3,13 @@
 use crate::plan::{Memory, Observed, Statuses};
 use crate::requests::Source;
 use crate::stall::Stall;
-use crate::store::{self, Store};
+use crate::store::{
+    Store, {self},
+};
 use crate::tasks::Context;
 use crate::{observe, publish};
 use futures::future::BoxFuture;
-use kubus_acme_types::internal::{Report, Settings};
+use kubus_api::acme::{Report, Settings};
 use kubus_client::Bus;
 use kubus_proto::clock;
 use std::path::PathBuf;

@@ -16,13 +16,9 @@ mod store;
 mod tasks;
 mod turned_off;
 
-/// For Kubus' other crates; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::executor::{Config, EventSink, run};
-    pub use crate::requests::Source;
-    pub use crate::turned_off::run_turned_off;
-}
+pub use executor::{Config, EventSink, run};
+pub use requests::Source;
+pub use turned_off::run_turned_off;
 
 /// The namespace and the name of an object. That of its Secret identifies a certificate.
 type Key = (String, String);

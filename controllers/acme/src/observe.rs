@@ -12,7 +12,9 @@ use kube::Resource;
 use kube::runtime::watcher::Event;
 use kubus_client::Bus;
 use kubus_client::watch::{Progress, objects_without_managed_fields};
-use kubus_gateway_api::internal::{self as gateway_api, Resources, key_of};
+use kubus_gateway_api::{
+    Resources, key_of, {self as gateway_api},
+};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,12 +5,10 @@ use crate::observe::{Cache, DEBOUNCE, follow_kind};
 use crate::plan::Statuses;
 use crate::requests::Source;
 use crate::{Key, api};
-use kubus_acme_types::internal::{
-    AutoCertificate, AutoCertificateSpec, AutoCertificateStatus, Reason, Report, UP_TO_DATE,
-};
-use kubus_api::internal::{API_VERSION, Kind, condition};
-use kubus_client::internal::retry::Backoff;
+use kubus_api::acme::{AutoCertificate, AutoCertificateSpec, AutoCertificateStatus, Reason, Report, UP_TO_DATE};
+use kubus_api::{API_VERSION, Kind, condition};
 use kubus_client::{Bus, BusError};
+use kubus_os::retry::Backoff;
 use std::time::Duration;
 use tokio::sync::watch;
 

@@ -3,12 +3,12 @@
 use crate::Key;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_acme_types::internal::REQUEST_KEY;
-use kubus_gateway_api::internal::types::{Gateway, Listener, Object};
-use kubus_gateway_api::internal::{Resources, RouteKind, is_for_cert_manager, key_of};
+use kubus_api::acme::REQUEST_KEY;
+use kubus_gateway_api::types::{Gateway, Listener, Object};
+use kubus_gateway_api::{Resources, RouteKind, is_for_cert_manager, key_of};
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use kubus_proto::ingress::is_served;
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -20,7 +20,6 @@ const OF_CERT_MANAGER: &str = "an object asks cert-manager for this Secret; remo
 
 /// An object that asks for a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "the fields are those of an ObjectReference")]
 pub struct Source {
     pub api_version: &'static str,
     pub kind: &'static str,

@@ -4,7 +4,7 @@ use crate::executor::EventSink;
 use crate::plan::{EVENT_INTERVAL, Observed, Statuses, unknown_since};
 use crate::store::StoreError;
 use jiff::{SignedDuration, Timestamp};
-use kubus_acme_types::internal::{Report, event_prefix};
+use kubus_api::acme::{Report, event_prefix};
 use kubus_proto::clock;
 use std::time::Duration;
 use tokio::sync::watch;

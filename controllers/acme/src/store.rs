@@ -1,15 +1,17 @@
 //! Keeps the state in AcmeLedgers and the challenges in the AcmeChallengeSet, or both in 0.4.0's forms until every host is
 //! upgraded. These kinds are cluster-wide, so no tenant can write or delete them.
 
-use crate::api::{self, APPLY_PATCH, CLASSES_PATH, MERGE_PATCH};
+use crate::api::{
+    APPLY_PATCH, CLASSES_PATH, MERGE_PATCH, {self},
+};
 use crate::plan::State;
-use kubus_acme_types::internal::{
+use kubus_api::acme::{
     AcmeChallengeSet, AcmeLedger, CHALLENGE_SET, Challenge, Challenges, NamespaceState, Saved, legacy,
 };
-use kubus_api::internal::gate;
+use kubus_api::gate;
 use kubus_client::{Bus, BusError, stored};
 use kubus_proto::ingress::OWN_CLASS;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use serde_json::Value;
 
 #[derive(Debug, thiserror::Error)]

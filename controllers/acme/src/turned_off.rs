@@ -4,9 +4,9 @@
 use crate::api;
 use crate::store::{Store, StoreError};
 use futures::future::BoxFuture;
-use kubus_acme_types::internal::AutoCertificate;
-use kubus_client::internal::retry::Backoff;
+use kubus_api::acme::AutoCertificate;
 use kubus_client::{Bus, BusError, stored};
+use kubus_os::retry::Backoff;
 use std::time::Duration;
 use tokio::sync::watch;
 

@@ -4,10 +4,10 @@ use crate::api::{BUDGET, HASH, HUB_LABEL, POLICY, RELEASED, REMOVE_WITH_POLICY, 
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use crate::views::Service;
-use kubus_api::internal::references;
-use kubus_api::internal::release_guard::{MAX_ERROR_RATE, UNDO_ON_FAILURE};
-use kubus_api::internal::schedule::SCHEDULED_SINCE;
-use kubus_proto::internal::PLACEMENT;
+use kubus_api::references;
+use kubus_api::release_guard::{MAX_ERROR_RATE, UNDO_ON_FAILURE};
+use kubus_api::schedule::SCHEDULED_SINCE;
+use kubus_proto::PLACEMENT;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 

@@ -1,22 +1,33 @@
 //! The executor: while this host leads, it keeps a task for each member, plans after every change, and starts the plan's
 //! writes and reviews. It never waits for one of them.
 
-use crate::api::{self, HUB, MemberSpec};
-use crate::cache::{self, Cache};
+use crate::api::{
+    HUB, MemberSpec, {self},
+};
+use crate::cache::{
+    Cache, {self},
+};
 use crate::client::Client;
-use crate::credentials::{self, Access};
+use crate::credentials::{
+    Access, {self},
+};
 use crate::health::{Health, State};
 use crate::kinds::Kind;
 use crate::member::Task;
 use crate::objects::{Objects, of_kind};
-use crate::plan::{self, Cluster, Handovers, Outcome, Shortfalls, View, Write};
+use crate::plan::{
+    Cluster, Handovers, Outcome, Shortfalls, View, Write, {self},
+};
 use crate::queue::{Queue, Reason};
-use crate::reviews::{self, Review, Reviews, Verdict};
+use crate::reviews::{
+    Review, Reviews, Verdict, {self},
+};
 use crate::{install, measure, writer};
 use jiff::Timestamp;
 use kubus_client::Bus;
-use kubus_client::election::{self, ElectionConfig};
-use kubus_client::internal::task::SpawnBoxed;
+use kubus_client::election::{
+    ElectionConfig, {self},
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,10 +75,10 @@ async fn lead(bus: &Bus) -> anyhow::Result<std::convert::Infallible> {
         requests: JoinSet::new(),
     };
     let mut background = JoinSet::new();
-    background.spawn_boxed(install::restore_deleted(client.clone())?);
+    background.spawn(install::restore_deleted(client.clone())?);
     let hub = controller.hub.clone();
     let id = controller.id.clone();
-    background.spawn_boxed(async move {
+    background.spawn(async move {
         use Kind::{ControllerRevision, MemberCluster, Namespace, Node, PlacementPolicy, ReplicaSet};
         let kinds = [Namespace, Node, ReplicaSet, ControllerRevision, MemberCluster, PlacementPolicy];
         let follow = hub.follow(&client, Kind::placeable().chain(kinds).collect(), |_| String::new());
@@ -170,7 +181,7 @@ impl Controller {
                 let mut task = JoinSet::new();
                 let name = key.name.clone();
                 let hub = Client::for_controller(&self.bus);
-                task.spawn_boxed(
+                task.spawn(
                     Task { name, access: access.clone(), cache: cache.clone(), hub, hub_id: self.id.clone() }.run(),
                 );
                 // A new leader takes over its predecessor's verdict.

@@ -11,7 +11,7 @@ use crate::plan::named;
 use futures::future::BoxFuture;
 use kubus_proto::{ApiRequest, ApiResponse, Reason, codec};
 use kubus_why::Source;
-use kubus_why::internal::rollout::{PodFailure, Stage, Standing, assess};
+use kubus_why::rollout::{PodFailure, Stage, Standing, assess};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -6,7 +6,7 @@ use crate::client::{Client, path_of};
 use crate::kinds::Kind;
 use crate::objects::Key;
 use anyhow::Context;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use serde_json::{Value, json};
 use std::time::Duration;
 

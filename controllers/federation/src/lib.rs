@@ -26,10 +26,6 @@ mod views;
 mod watched;
 mod writer;
 
-/// For the CLI; not part of the API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::api::{HUB, MEMBERS_PATH};
-    pub use crate::commands::Command;
-    pub use crate::plan::locations;
-}
+pub use api::{HUB, MEMBERS_PATH};
+pub use commands::Command;
+pub use plan::locations;

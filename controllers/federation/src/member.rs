@@ -3,7 +3,9 @@
 use crate::api::HUB_LABEL;
 use crate::cache::Cache;
 use crate::client::Client;
-use crate::credentials::{self, Access};
+use crate::credentials::{
+    Access, {self},
+};
 use crate::kinds::Kind;
 use crate::measure::measure;
 use anyhow::Context;

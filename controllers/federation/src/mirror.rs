@@ -4,7 +4,7 @@ use crate::api::Labels;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, Objects};
 use kubus_proto::pod_resources::Amounts;
-use kubus_why::internal::rollout::PodFailure;
+use kubus_why::rollout::PodFailure;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

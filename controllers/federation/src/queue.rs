@@ -4,8 +4,7 @@ use crate::kinds::Kind;
 use crate::objects::Key;
 use crate::plan::{Operation, Write};
 use jiff::Timestamp;
-use kubus_client::internal::retry::Backoff;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_os::retry::Backoff;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
@@ -95,7 +94,7 @@ impl Queue {
             let due = |write: &Write| {
                 self.failures.get(&(write.cluster.clone(), write.key.clone())).map(|failure| failure.retry_at)
             };
-            retries.make_contiguous().shared_sort_by_key(due);
+            retries.make_contiguous().sort_by_key(due);
         }
     }
 

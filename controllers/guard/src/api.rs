@@ -1,6 +1,6 @@
 //! Requests through a [`Source`], which decides whose rights they have.
 
-use kubus_api::internal::release_guard::Member;
+use kubus_api::release_guard::Member;
 use kubus_proto::history::{Change, HISTORY_OBJECT_PATH};
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;

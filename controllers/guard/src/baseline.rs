@@ -1,18 +1,22 @@
 //! Records what was failing before a release. It comes from history, so a guard that starts late finds the same.
 
-use crate::api::{self, Result};
+use crate::api::{
+    Result, {self},
+};
 use crate::compare::percent;
 use crate::poll::Followed;
-use crate::routes::{self, Traffic};
+use crate::routes::{
+    Traffic, {self},
+};
 use crate::status::Status;
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::internal::release_guard::{ObjectResult, ReleaseGuard, RouteResult};
+use kubus_api::release_guard::{ObjectResult, ReleaseGuard, RouteResult};
 use kubus_proto::history::{Change, HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
-use kubus_telemetry::internal::{ROUTE_WINDOW_MS, RoutePoint};
+use kubus_telemetry::{ROUTE_WINDOW_MS, RoutePoint};
 use kubus_why::Source;
-use kubus_why::internal::rollout::{Damage, Standing, assess_earlier};
+use kubus_why::rollout::{Damage, Standing, assess_earlier};
 use serde_json::Value;
 
 /// How far back requests are read, and the windows in that time.

@@ -1,8 +1,8 @@
 //! Compares a release with the state before it. Pure.
 
 use crate::routes::{leads_to, sentence};
-use kubus_api::internal::release_guard::{ObjectResult, ReleaseGuard, RouteResult};
-use kubus_why::internal::rollout::Standing;
+use kubus_api::release_guard::{ObjectResult, ReleaseGuard, RouteResult};
+use kubus_why::rollout::Standing;
 
 /// Fewer failed requests than these are no evidence, whatever their share.
 const ERRORS_MINIMUM: u64 = 5;

@@ -1,15 +1,19 @@
 //! Advances one guard: reads what the judge needs, and executes the undo that it decides on.
 
-use crate::api::{self, READS_IN_FLIGHT, Result};
+use crate::api::{
+    READS_IN_FLIGHT, Result, {self},
+};
 use crate::judge::{Judge, Observation, RECOVERY_WATCH, is_awaited, overtime};
-use crate::poll::{self, Followed, WithoutRequests};
+use crate::poll::{
+    Followed, WithoutRequests, {self},
+};
 use crate::routes::Traffic;
 use crate::status::Status;
 use crate::{baseline, helm, take_back};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::internal::release_guard::{Outcome, ReleaseGuard, Step};
+use kubus_api::release_guard::{Outcome, ReleaseGuard, Step};
 use kubus_proto::Reason;
 use kubus_why::Source;
 use serde_json::Value;

@@ -1,8 +1,10 @@
 //! Notices that Helm is waiting for a release. After an undo it would find the workload ready, report success, and keep
 //! the release's other objects instead of rolling them back.
 
-use crate::api::{self, Result};
-use kubus_proto::internal::json::items;
+use crate::api::{
+    Result, {self},
+};
+use kubus_proto::json::items;
 use kubus_proto::path::encode;
 use kubus_why::Source;
 use serde_json::Value;

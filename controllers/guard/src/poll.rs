@@ -1,17 +1,19 @@
 //! Reads how far the objects of a release have come.
 
-use crate::api::{self, READS_IN_FLIGHT, Result};
+use crate::api::{
+    READS_IN_FLIGHT, Result, {self},
+};
 use crate::progress::progress;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
-use kubus_api::internal::release_guard::Member;
+use kubus_api::release_guard::Member;
 use kubus_proto::history::{HISTORY_PATH, History};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::{ApiRequest, ApiResponse, Reason, kinds};
-use kubus_telemetry::internal::ROUTES_PATH;
-use kubus_why::internal::rollout::{Damage, Stage, Standing, assess};
+use kubus_telemetry::ROUTES_PATH;
+use kubus_why::rollout::{Damage, Stage, Standing, assess};
 use kubus_why::{Health, Report, Source};
 use serde_json::Value;
 

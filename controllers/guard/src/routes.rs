@@ -1,12 +1,14 @@
 //! Reads the requests of the routes that lead to a release.
 
-use crate::api::{self, Result};
+use crate::api::{
+    Result, {self},
+};
 use jiff::Timestamp;
-use kubus_api::internal::release_guard::RouteResult;
-use kubus_telemetry::internal::{ROUTES_PATH, RouteCounts, RouteHistory, RouteKey, RoutePoint};
+use kubus_api::release_guard::RouteResult;
+use kubus_telemetry::{ROUTES_PATH, RouteCounts, RouteHistory, RouteKey, RoutePoint};
 use kubus_why::Source;
-use kubus_why::internal::health::Requests;
-use kubus_why::internal::rollout::Standing;
+use kubus_why::health::Requests;
+use kubus_why::rollout::Standing;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The requests of some time.

@@ -1,8 +1,8 @@
 //! Changes to a guard's status: its log, its step and its end.
 
 use jiff::Timestamp;
-use kubus_api::internal::release_guard::{Outcome, ReleaseGuardStatus, Step};
-use kubus_api::internal::{Condition, Phase, condition};
+use kubus_api::release_guard::{Outcome, ReleaseGuardStatus, Step};
+use kubus_api::{Condition, Phase, condition};
 use std::time::Duration;
 
 /// Starts a warning in the log.

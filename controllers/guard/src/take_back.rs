@@ -1,15 +1,17 @@
 //! Takes a failed release back, and finds what keeps the earlier one from serving again.
 
-use crate::api::{self, Result};
+use crate::api::{
+    Result, {self},
+};
 use crate::status::Status;
 use jiff::Timestamp;
-use kubus_api::internal::release_guard::{Member, Outcome, ReleaseGuard, Step};
+use kubus_api::release_guard::{Member, Outcome, ReleaseGuard, Step};
 use kubus_proto::history::{Change, Operation};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::status::qualified;
 use kubus_proto::{Reason, kinds};
-use kubus_why::internal::rollout::{BlockingPod, Standing};
+use kubus_why::rollout::{BlockingPod, Standing};
 use kubus_why::{ObjectRef, Source};
 use serde::Deserialize;
 use serde_json::json;

@@ -5,9 +5,9 @@ use crate::judge::{Judge, Observation};
 use crate::poll::forget_earlier_deadline;
 use crate::status::Status;
 use jiff::Timestamp;
-use kubus_api::internal::release_guard::{Member, ObjectResult, Outcome, ReleaseGuard, RouteResult, Step};
-use kubus_telemetry::internal::{RouteCounts, RoutePoint};
-use kubus_why::internal::rollout::{Damage, Stage, Standing};
+use kubus_api::release_guard::{Member, ObjectResult, Outcome, ReleaseGuard, RouteResult, Step};
+use kubus_telemetry::{RouteCounts, RoutePoint};
+use kubus_why::rollout::{Damage, Stage, Standing};
 use serde_json::json;
 
 fn at(second: i64) -> Timestamp {

@@ -2,9 +2,9 @@
 
 use crate::symptom::Symptom;
 use k8s_openapi::api::batch::v1::Job;
-use kubus_api::internal::Kind;
-use kubus_api::internal::host::ClusterHostSpec;
-use kubus_problems_types::internal::{ProblemReceiverSpec, ProblemSpec, Subject};
+use kubus_api::Kind;
+use kubus_api::host::ClusterHostSpec;
+use kubus_api::problems::{ProblemReceiverSpec, ProblemSpec, Subject};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 

@@ -5,7 +5,7 @@
 
 use crate::message::Message;
 use crate::notice::Occasion;
-use kubus_problems_types::internal::{Format, Problem};
+use kubus_api::problems::{Format, Problem};
 
 /// The most problems in one request, which then stays below the 1 MiB that proxies allow.
 pub const BATCH_LIMIT: usize = 50;

@@ -1,7 +1,7 @@
 //! The text of the messages that people read, within each service's limit. Pure.
 
 use crate::notice::{Notice, Occasion};
-use kubus_problems_types::internal::{Format, Problem, Receiver, Subject, Update};
+use kubus_api::problems::{Format, Problem, Receiver, Subject, Update};
 use kubus_proto::duration::human;
 
 /// Discord refuses more characters. The limits count bytes, of which no text has fewer.

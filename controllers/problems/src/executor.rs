@@ -5,14 +5,16 @@ use crate::evaluator::Evaluator;
 use crate::metrics::Metrics;
 use crate::notifier::Notifier;
 use crate::source::Cluster;
-use crate::store::{self, EVENTS_LIMIT, EventSink, Saved, Transition};
+use crate::store::{
+    EVENTS_LIMIT, EventSink, Saved, Transition, {self},
+};
 use crate::symptom::Symptom;
 use crate::tracker::Tracker;
 use crate::{lock, retention, text, transport};
 use futures::future::BoxFuture;
-use kubus_api::internal::gate;
+use kubus_api::gate;
+use kubus_api::problems::{NAMESPACE, SETTINGS_NAME, Settings, Subject, legacy};
 use kubus_client::{Bus, BusError};
-use kubus_problems_types::internal::{NAMESPACE, SETTINGS_NAME, Settings, Subject, legacy};
 use kubus_proto::clock;
 use kubus_proto::kinds::{config_map, custom_resource_definition, secret};
 use std::sync::{Arc, Mutex};

@@ -7,7 +7,7 @@ use crate::symptom::{Symptom, is_route};
 use crate::withdrawal::Withdrawal;
 use crate::{elapsed, retention};
 use jiff::Timestamp;
-use kubus_problems_types::internal::{Finding, Problem, Severity, Subject, Update, UpdateKind};
+use kubus_api::problems::{Finding, Problem, Severity, Subject, Update, UpdateKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

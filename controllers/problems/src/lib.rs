@@ -27,16 +27,12 @@ mod tracker;
 mod transport;
 mod withdrawal;
 
-/// For Kubus' other crates; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::agenda::{Agenda, Urgency};
-    pub use crate::executor::{Config, run};
-    pub use crate::metrics::Metrics;
-    pub use crate::progress::serve_progress;
-    pub use crate::source::Cluster;
-    pub use kubus_problems_types::internal::Subject;
-}
+pub use agenda::{Agenda, Urgency};
+pub use executor::{Config, run};
+pub use kubus_api::problems::Subject;
+pub use metrics::Metrics;
+pub use progress::serve_progress;
+pub use source::Cluster;
 
 use jiff::Timestamp;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -4,7 +4,9 @@
 //! <https://docs.slack.dev/messaging/formatting-message-text/>, <https://docs.ntfy.sh/publish/>
 
 use crate::batch::Batch;
-use crate::chat::{self, affected};
+use crate::chat::{
+    affected, {self},
+};
 use crate::notice::{Notice, Occasion};
 use crate::symptom::Symptom;
 use base64::Engine;
@@ -12,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::Request;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use jiff::{SignedDuration, Timestamp};
-use kubus_problems_types::internal::{AlertLabels, Format, Problem, Receiver, Severity, Subject};
+use kubus_api::problems::{AlertLabels, Format, Problem, Receiver, Severity, Subject};
 use kubus_proto::path::decode;
 use serde_json::{Value, json};
 

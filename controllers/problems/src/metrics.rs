@@ -2,8 +2,8 @@
 
 use crate::lock;
 use crate::progress::Progress;
-use kubus_problems_types::internal::Problem;
-use kubus_problems_types::internal::checker::Report;
+use kubus_api::problems::Problem;
+use kubus_api::problems::checker::Report;
 use kubus_proto::clock;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;

@@ -3,7 +3,7 @@
 use crate::elapsed;
 use crate::withdrawal::Withdrawal;
 use jiff::Timestamp;
-use kubus_problems_types::internal::*;
+use kubus_api::problems::*;
 use serde::Serialize;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use crate::metrics::Metrics;
 use crate::{elapsed, lock};
 use futures::StreamExt;
 use jiff::Timestamp;
+use kubus_api::problems::checker::{PAUSE_LIMIT, Report, Unknown, request_subject, response_subject};
 use kubus_client::Bus;
-use kubus_problems_types::internal::checker::{PAUSE_LIMIT, Report, Unknown, request_subject, response_subject};
 use kubus_proto::{clock, codec};
 
 #[derive(Debug)]

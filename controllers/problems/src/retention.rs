@@ -1,7 +1,7 @@
 //! Limits the history of problems. Pure.
 
 use jiff::{SignedDuration, Timestamp};
-use kubus_problems_types::internal::{Delivery, Problem};
+use kubus_api::problems::{Delivery, Problem};
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

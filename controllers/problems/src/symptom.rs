@@ -3,10 +3,10 @@
 use crate::text::line;
 use crate::withdrawal::Withdrawal;
 use k8s_openapi::api::batch::v1::Job;
-use kubus_api::internal::host::FailedCheck;
-use kubus_problems_types::internal::{Finding, Severity, Subject};
+use kubus_api::host::FailedCheck;
+use kubus_api::problems::{Finding, Severity, Subject};
 use kubus_proto::history::{Change, FieldChange, Operation};
-use kubus_why::internal::health::WARNINGS;
+use kubus_why::health::WARNINGS;
 use kubus_why::{Cause, Health, ObjectRef, Report};
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use crate::impact::{Impact, add_update};
 use crate::symptom::{NODE_FAILURES, Symptom, Verdict};
 use crate::withdrawal::Withdrawal;
 use jiff::Timestamp;
-use kubus_problems_types::internal::{Problem, Severity, Subject, UpdateKind};
+use kubus_api::problems::{Problem, Severity, Subject, UpdateKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;

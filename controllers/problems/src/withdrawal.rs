@@ -2,7 +2,7 @@
 //!
 //! The mark is the end of the finding's summary, so every release stores it and every view of the problem shows it.
 
-use kubus_problems_types::internal::Finding;
+use kubus_api::problems::Finding;
 use serde::Serialize;
 
 /// How a failing object stopped failing without working again.

@@ -1,6 +1,8 @@
 //! Evaluates all metrics of an autoscaler. The highest proposed replica count wins.
 
-use super::proposal::{self, Goal, Proposal, SharedGoal, Tolerance};
+use super::proposal::{
+    Goal, Proposal, SharedGoal, Tolerance, {self},
+};
 use super::{World, members, samples, sources};
 use crate::plan::{Found, Plan};
 use crate::{object, pods};
@@ -8,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec, MetricStatus, MetricTarget};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource;
-use kubus_proto::internal::pod::running_containers;
+use kubus_proto::pod::running_containers;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::selector::Selector;
 use serde_json::{Value, json};

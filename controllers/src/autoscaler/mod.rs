@@ -10,7 +10,9 @@ mod sources;
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::Index;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Now, Plan, Severity, Step, Target};
 use behavior::{Recommendation, Recommendations};
 use evaluation::Evaluation;
@@ -24,9 +26,6 @@ use kubus_proto::selector::Selector;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-
-#[doc(hidden)]
-pub use crate::compat::autoscaler::*;
 
 const COMPONENT: &str = "horizontal-pod-autoscaler";
 /// The interval between evaluations.

@@ -5,7 +5,6 @@ use super::samples::{Sample, Samples};
 use crate::{object, pods};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -118,7 +117,7 @@ pub fn per_pod(
     if samples.is_empty() {
         return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
     }
-    let mut values: BTreeMap<&str, i64> = samples.iter().map(|(name, s)| (name.as_str(), s.milli)).collect_by_insert();
+    let mut values: BTreeMap<&str, i64> = samples.iter().map(|(name, s)| (name.as_str(), s.milli)).collect();
     let (ratio, percent) = ratio(&values, goal)?;
     let average = values.values().sum::<i64>() / i64::try_from(values.len()).unwrap_or(1);
     let proposal = |replicas| Proposal { replicas, average, percent };

@@ -1,7 +1,7 @@
 //! Parses responses of the metrics APIs into samples in milli-units.
 
 use jiff::Timestamp;
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -2,7 +2,9 @@
 
 use super::behavior::{limit, stabilize};
 use super::proposal::{Goal, SharedGoal, Tolerance, per_pod, shared};
-use super::samples::{self, Sample};
+use super::samples::{
+    Sample, {self},
+};
 use super::*;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscalerBehavior;

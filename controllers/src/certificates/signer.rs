@@ -5,7 +5,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequestSpec;
-use kubus_proto::internal::collect::CollectByInsert;
 use rcgen::{
     CertificateSigningRequestParams, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     SanType,
@@ -105,7 +104,7 @@ impl Signer {
         let pem = std::str::from_utf8(&spec.request.0).map_err(|e| unreadable(&e))?;
         plain_subject(pem)?;
         let mut request = CertificateSigningRequestParams::from_pem(pem).map_err(|e| unreadable(&e))?;
-        let usages: BTreeSet<&str> = spec.usages.iter().flatten().map(String::as_str).collect_by_insert();
+        let usages: BTreeSet<&str> = spec.usages.iter().flatten().map(String::as_str).collect();
         rules.check(&request, &usages)?;
         let params = &mut request.params;
         // Ignore the usages and validity in the PKCS #10 request itself.

@@ -9,14 +9,15 @@ use crate::controller::{Controller, Observation, Watch, controller_key, no_first
 use crate::expectations::InFlight;
 use crate::informer::Index;
 use crate::job::status::{end, is_finished};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Now, Plan, Propagation, Severity, Step, Target};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
-use kubus_api::internal::schedule::SCHEDULED_SINCE;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_api::schedule::SCHEDULED_SINCE;
 use kubus_proto::kinds::{cron_job, job};
 use schedule::{Schedule, ScheduleError};
 use serde_json::json;
@@ -62,7 +63,7 @@ pub fn plan(now: Now, cron_job: &CronJob, mut jobs: Vec<Arc<Job>>, in_flight: &I
     if !in_flight.is_empty() {
         return plan;
     }
-    jobs.shared_sort_by_key(|job| (started(job), object::name(&job.metadata).to_owned()));
+    jobs.sort_by_key(|job| (started(job), object::name(&job.metadata).to_owned()));
     let Some(status) = status(cron_job, &jobs, live, &mut plan) else {
         return plan;
     };

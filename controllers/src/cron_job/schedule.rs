@@ -1,3 +1,3 @@
 //! Cron schedules: five crontab fields in a time zone, or `@every <duration>`.
 
-pub use kubus_api::internal::schedule::{Schedule, ScheduleError};
+pub use kubus_api::schedule::{Schedule, ScheduleError};

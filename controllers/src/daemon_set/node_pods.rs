@@ -5,7 +5,6 @@ use crate::revisions::HASH_LABEL;
 use crate::{object, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +63,7 @@ pub fn gather(placement: &Placement, nodes: &[Arc<Node>], pods: &[Arc<Pod>]) -> 
             let node = object::name(&n.metadata).to_owned();
             (node.clone(), NodePods { node, eligibility: placement.on(n), pods: Vec::new() })
         })
-        .collect_by_insert();
+        .collect();
     let mut unschedulable = Vec::new();
     for pod in pods {
         let deleting = object::is_deleting(&pod.metadata);

@@ -4,7 +4,6 @@ use crate::object;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,7 +73,7 @@ impl History {
     /// Sorts out `sets`. Of several with the right template the one with the highest revision is the new one, then the oldest:
     /// earlier releases created ReplicaSets that differ only in empty values.
     pub fn of(deployment: &Deployment, mut sets: Vec<Arc<ReplicaSet>>) -> Self {
-        sets.shared_sort_by_key(|s| (object::created(&s.metadata), object::name(&s.metadata).to_owned()));
+        sets.sort_by_key(|s| (object::created(&s.metadata), object::name(&s.metadata).to_owned()));
         let wanted = deployment.spec.as_ref().map(|s| &s.template);
         let is_new = |set: &Arc<ReplicaSet>| {
             let template = set.spec.as_ref().and_then(|s| s.template.as_ref());
@@ -101,7 +100,7 @@ impl History {
     /// Old ReplicaSets beyond the revisionHistoryLimit that have nothing left to do, oldest revision first.
     pub fn forgettable(&self, limit: i32) -> Vec<Arc<ReplicaSet>> {
         let mut alive: Vec<_> = self.old.iter().filter(|s| !object::is_deleting(&s.metadata)).collect();
-        alive.shared_sort_by_key(|s| (revision(&s.metadata), object::created(&s.metadata)));
+        alive.sort_by_key(|s| (revision(&s.metadata), object::created(&s.metadata)));
         let surplus = alive.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
         let is_idle = |s: &&&Arc<ReplicaSet>| {
             let observed = s.status.as_ref().and_then(|s| s.observed_generation).unwrap_or(0);

@@ -11,7 +11,9 @@ mod steps;
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::ownership::claim;
 use crate::plan::{Action, FailedVerb, Failure, Found, Live, Lookup, Now, Plan, Severity, Target};
 use crate::pods;
@@ -19,7 +21,6 @@ use history::History;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_proto::Reason;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{deployment, pod, replica_set};
 use kubus_proto::selector::Selector;
 use rolling::Sizes;
@@ -279,7 +280,7 @@ fn roll_out(deployment: &Deployment, sizing: &Sizing, history: &History, observe
             apply_sizes(deployment, sizing, history, &down, plan);
             return;
         }
-        let old: BTreeSet<&str> = history.old.iter().map(|s| object::uid(&s.metadata)).collect_by_insert();
+        let old: BTreeSet<&str> = history.old.iter().map(|s| object::uid(&s.metadata)).collect();
         let is_old = |p: &Arc<Pod>| object::controller(&p.metadata).is_some_and(|o| old.contains(o.uid.as_str()));
         if observed.pods.iter().any(|p| is_old(p) && !pods::is_finished(p)) {
             return;

@@ -6,7 +6,6 @@ use super::rolling::Sizes;
 use super::sizing::Sizing;
 use crate::object;
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use kubus_proto::internal::sort::SharedSort;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -56,9 +55,9 @@ fn proportional(sizing: &Sizing, mut active: Vec<Arc<ReplicaSet>>, former_total:
     let to_add = allowed - total;
     // Of two equally large ones the newer grows first and the older shrinks first.
     if to_add > 0 {
-        active.shared_sort_by_key(|s| Reverse((replicas(s), object::created(&s.metadata))));
+        active.sort_by_key(|s| Reverse((replicas(s), object::created(&s.metadata))));
     } else {
-        active.shared_sort_by_key(|s| (Reverse(replicas(s)), object::created(&s.metadata)));
+        active.sort_by_key(|s| (Reverse(replicas(s)), object::created(&s.metadata)));
     }
     let mut added = 0;
     let mut sizes = Vec::new();

@@ -4,8 +4,7 @@ use crate::informer::{Caches, Index};
 use crate::node_lifecycle::is_status_unknown;
 use crate::{object, pods};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort};
-use kubus_proto::internal::pod::target_port;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::pod::target_port;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -56,7 +55,7 @@ pub fn of(caches: &Caches, service: &Service) -> Vec<Arc<Pod>> {
     let selects = |labels: &BTreeMap<_, _>| selector.iter().all(|(key, value)| labels.get(key) == Some(value));
     let mut pods =
         caches.pods.filter(Some(&Index::Namespace(namespace)), |_, pod| !pod.is_finished && selects(pod.labels()));
-    pods.shared_sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+    pods.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     pods
 }
 

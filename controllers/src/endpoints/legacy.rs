@@ -4,11 +4,12 @@
 use super::{HEADLESS, backends, is_headless, keys_of_pod, selector};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{endpoints, pod, service};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -110,9 +111,9 @@ fn subsets(service: &Service, pods: &[Arc<Pod>]) -> (Vec<EndpointSubset>, bool) 
     let reachable = pods.iter().filter(|p| publishes_all || !object::is_deleting(&p.metadata));
     let mut reachable: Vec<_> = reachable.filter_map(|p| Some((backends::address(p, family)?, p))).collect();
     let is_cut = reachable.len() > LIMIT;
-    reachable.shared_sort_by_key(|(_, pod)| is_cut && !is_serving(pod));
+    reachable.sort_by_key(|(_, pod)| is_cut && !is_serving(pod));
     reachable.truncate(LIMIT);
-    reachable.shared_sort_by_key(|(ip, _)| ip.parse::<std::net::IpAddr>().ok());
+    reachable.sort_by_key(|(ip, _)| ip.parse::<std::net::IpAddr>().ok());
     let mut by_ports: BTreeMap<String, EndpointSubset> = BTreeMap::new();
     for (ip, pod) in reachable {
         let address = EndpointAddress {
@@ -145,6 +146,6 @@ fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
         })
     });
     let mut ports: Vec<_> = ports.collect();
-    ports.shared_sort_by(|a, b| (&a.name, a.port).cmp(&(&b.name, b.port)));
+    ports.sort_by(|a, b| (&a.name, a.port).cmp(&(&b.name, b.port)));
     ports
 }

@@ -8,7 +8,9 @@ mod packing;
 pub mod slices;
 
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use backends::PodView;
 use k8s_openapi::api::core::v1::Service;
 use std::collections::BTreeMap;

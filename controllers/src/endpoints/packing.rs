@@ -5,7 +5,6 @@ use crate::object;
 use crate::plan::{Action, Plan, Target};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::endpoint_slice;
 use kubus_proto::rng::HashMap;
 use kubus_proto::{KindRow, names};
@@ -70,7 +69,7 @@ pub fn pack(existing: &[&[Endpoint]], wanted: Vec<Endpoint>, limit: usize) -> Ve
 /// Reconciles an owner's slices with these groups. A family without endpoints keeps one empty slice as a placeholder.
 pub fn write(owner: &Owner<'_>, groups: Vec<Group>, existing: &[Arc<EndpointSlice>], seed: u64, plan: &mut Plan) {
     let mut left: Vec<&Arc<EndpointSlice>> = existing.iter().collect();
-    left.shared_sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+    left.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     let (empty, full): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.endpoints.is_empty());
     let mut number = 0;
     let mut create = |family: &str, ports: &[EndpointPort], endpoints: &[Endpoint], plan: &mut Plan| {

@@ -1,17 +1,20 @@
 //! EndpointSlices of services that select their pods.
 //! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>
 
-use super::packing::{self, Group, Owner};
+use super::packing::{
+    Group, Owner, {self},
+};
 use super::{HEADLESS, MANAGED_BY, backends, is_headless, keys_of_pod, selector};
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::Plan;
 use crate::pods;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointHints, EndpointPort, ForNode, ForZone};
 use kubus_proto::endpoints::SERVICE_LABEL;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{endpoint_slice, node, pod, service};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +66,7 @@ fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
         let service = object::controller_of_kind(&slice.metadata, &service::ROW)?;
         Some(Key::new(object::namespace(&slice.metadata), service))
     });
-    keys.collect_by_insert::<BTreeSet<_>>().into_iter().collect()
+    keys.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {

@@ -62,4 +62,6 @@ macro_rules! store_of {
     };
 }
 
-pub(crate) use {store_of, typed_kinds, with_store};
+pub(crate) use store_of;
+pub(crate) use typed_kinds;
+pub(crate) use with_store;

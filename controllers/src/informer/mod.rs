@@ -1,12 +1,12 @@
 //! Shared informers: one watch and one cache per kind.
 
-pub mod custom;
+pub(crate) mod custom;
 pub(crate) mod kinds;
 mod packed;
 #[cfg(test)]
 mod populated;
 pub mod store;
-pub mod watch;
+pub(crate) mod watch;
 
 use crate::expectations::{Seen, View};
 use crate::garbage::graph::Graph;
@@ -41,7 +41,6 @@ macro_rules! object {
     ({} $($field:ident: $kind:ident = $module:ident;)*) => {
         /// An object as its cache holds it.
         #[derive(Clone, Debug)]
-        #[allow(missing_docs)]
         pub enum Object {
             $($kind(Arc<$kind>),)*
             /// Only metadata is kept of every other kind.
@@ -100,7 +99,6 @@ macro_rules! caches {
     ({} $($field:ident: $kind:ident = $module:ident;)*) => {
         /// All caches.
         #[derive(Debug)]
-        #[allow(missing_docs)]
         pub struct Caches {
             $(pub $field: Store<$kind>,)*
             /// Metadata of all other built-in kinds, by plural.

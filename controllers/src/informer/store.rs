@@ -2,7 +2,9 @@
 
 use super::packed::{PackedPod, Packer};
 use crate::expectations::Seen;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::pods;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Resource;

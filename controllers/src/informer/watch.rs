@@ -19,7 +19,6 @@ use kube::Resource;
 use kube::core::DynamicObject;
 use kube::runtime::watcher::Event;
 use kubus_client::Bus;
-use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::watch::{Progress, objects_without_managed_fields};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{KIND_TABLE, custom_resource_definition, pod};
@@ -55,7 +54,7 @@ pub fn spawn_all<L: Listener>(
         ({} $($field:ident: $kind:ident = $module:ident;)*) => {$({
             let (bus, caches, listener, progress) = (bus.clone(), caches.clone(), listener.clone(), progress());
             let row = &kubus_proto::kinds::$module::ROW;
-            tasks.spawn_boxed(async move {
+            tasks.spawn(async move {
                 follow(&bus, progress, row, &caches, &caches.$field, listener.as_ref(), whole::<$kind>).await;
             });
         })*};
@@ -63,7 +62,7 @@ pub fn spawn_all<L: Listener>(
     typed_kinds!([typed]);
     for &row in KIND_TABLE.iter().filter(|r| is_followed(r) && caches.others.contains_key(r.plural)) {
         let (bus, caches, listener, progress) = (bus.clone(), caches.clone(), listener.clone(), progress());
-        tasks.spawn_boxed(async move {
+        tasks.spawn(async move {
             let Some(store) = caches.others.get(row.plural) else { return };
             if std::ptr::eq(row, &custom_resource_definition::ROW) {
                 follow(&bus, progress, row, &caches, store, listener.as_ref(), definition).await;
@@ -72,7 +71,7 @@ pub fn spawn_all<L: Listener>(
             }
         });
     }
-    tasks.spawn_boxed(custom::follow::follow_all(bus.clone(), caches.clone(), listener.clone()));
+    tasks.spawn(custom::follow::follow_all(bus.clone(), caches.clone(), listener.clone()));
     all
 }
 

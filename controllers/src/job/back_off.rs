@@ -2,11 +2,10 @@
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-backoff-failure-policy>
 
 use super::summary;
-use crate::object;
-use crate::pods;
+use crate::{object, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use std::sync::Arc;
 use std::time::Duration;
 

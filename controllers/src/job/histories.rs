@@ -3,8 +3,8 @@
 use super::tracking;
 use crate::api::CallError;
 use crate::simulation::Simulation;
-use kubus_proto::internal::pod::json::is_finished;
 use kubus_proto::kinds::{job, pod};
+use kubus_proto::pod::json::is_finished;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};

@@ -1,6 +1,8 @@
 //! Creates and deletes a Job's pods according to its parallelism.
 
-use super::failure_policy::{self, Verdict};
+use super::failure_policy::{
+    Verdict, {self},
+};
 use super::summary::{FAILURES, IGNORED_FAILURES, PodSummary, count_of, replaces_failed_only};
 use super::{COMPONENT, Observed, back_off, indexes, tracking};
 use crate::plan::{Action, Step};
@@ -10,7 +12,6 @@ use crate::{object, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::job;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -150,7 +151,7 @@ fn pending(spec: &JobSpec, summary: &PodSummary, count: usize) -> Option<Vec<i32
         .pods
         .iter()
         .filter(|p| pods::is_active(p) || waits_for_end && !pods::is_finished(p) && object::is_deleting(&p.metadata));
-    let busy: BTreeSet<i32> = busy.filter_map(|p| indexes::of(p, spec)).collect_by_insert();
+    let busy: BTreeSet<i32> = busy.filter_map(|p| indexes::of(p, spec)).collect();
     let mut free = Vec::new();
     let mut index = 0;
     while index < spec.completions.unwrap_or(0) && free.len() < count {

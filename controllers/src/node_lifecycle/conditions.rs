@@ -4,7 +4,7 @@ use super::heartbeats::Liveness;
 use crate::object;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
-use kubus_client::internal::heartbeat::{DUPLICATE_AGENT, POD_SYNC_STALLED};
+use kubus_client::heartbeat::{DUPLICATE_AGENT, POD_SYNC_STALLED};
 use std::time::Duration;
 
 const SILENT: &str = "Kubelet stopped posting node status.";

@@ -5,15 +5,12 @@ use super::duplicate::OtherAgent;
 use super::listening::ListeningClock;
 use super::pod_sync::PodSync;
 use super::zones::Census;
-use kubus_client::internal::heartbeat::{Probe, Report};
+use kubus_client::heartbeat::{Probe, Report};
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::rng::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
-
-#[doc(hidden)]
-pub use crate::compat::heartbeats::*;
 
 /// The grace period after an agent disconnects. It is long enough for a restart or a reconnect to another NATS server.
 const DISCONNECT_GRACE: Duration = Duration::from_millis(2_500);

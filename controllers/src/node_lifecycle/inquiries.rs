@@ -4,7 +4,7 @@ use super::heartbeats::Heartbeats;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kubus_client::Bus;
-use kubus_client::internal::heartbeat::inquire;
+use kubus_client::heartbeat::inquire;
 use kubus_proto::ApiRequest;
 use kubus_proto::request::Method;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::conditions::condition;
 use crate::object;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
-use kubus_client::internal::heartbeat::POD_SYNC_STALLED;
+use kubus_client::heartbeat::POD_SYNC_STALLED;
 
 /// Ready is False.
 pub const NOT_READY: &str = "node.kubernetes.io/not-ready";

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::simulation::{Simulation, running};
-use kubus_client::internal::heartbeat::Report;
+use kubus_client::heartbeat::Report;
 use kubus_proto::heartbeat::Heartbeat;
 use serde_json::Value;
 

@@ -5,9 +5,6 @@ use crate::settings::Settings;
 use k8s_openapi::api::core::v1::Node;
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
-pub use crate::compat::zones::*;
-
 /// A partial disruption needs more unhealthy nodes than this.
 const FEW: usize = 2;
 /// The label of nodes whose health says nothing about the others, such as those on control plane hosts.

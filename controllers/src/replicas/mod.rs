@@ -9,11 +9,12 @@ pub mod status;
 use crate::controller::Observation;
 use crate::expectations::InFlight;
 use crate::informer::Index;
-use crate::object::{self, Key};
-use crate::ownership;
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, Failure, Found, Live, Lookup, Now, Plan, Target};
 use crate::pod_steps::{Burst, PodOwner};
-use crate::pods;
+use crate::{ownership, pods};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::KindRow;

@@ -4,12 +4,13 @@ use super::status::{Condition, Status};
 use super::{Desired, Observed};
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::Plan;
 use crate::pods;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{pod, replica_set};
 use kubus_proto::selector::Selector;
 use std::collections::BTreeMap;
@@ -104,6 +105,6 @@ fn related(caches: &Caches, set: &ReplicaSet) -> Option<Vec<Arc<Pod>>> {
         .select(&Index::Owner(owner.uid.clone()))
         .into_iter()
         .map(|s| (object::uid(&s.metadata).to_owned(), s))
-        .collect_by_insert();
+        .collect();
     Some(sets.into_keys().flat_map(|uid| caches.pods.select(&Index::Owner(uid))).collect())
 }

@@ -4,7 +4,9 @@ use super::status::{Condition, Status};
 use super::{Desired, Observed};
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::Plan;
 use crate::pods;
 use k8s_openapi::api::core::v1::ReplicationController;

@@ -1,9 +1,8 @@
 //! Status of a ReplicaSet or ReplicationController: how many pods there are, and whether the last attempt failed.
 
 use super::{Desired, Observed};
-use crate::object;
 use crate::plan::{FailedVerb, Failure};
-use crate::pods;
+use crate::{object, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
@@ -13,7 +12,6 @@ use std::time::Duration;
 
 /// A condition of the status (`ReplicaFailure`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Condition {
     pub type_: String,
     pub status: String,
@@ -24,7 +22,6 @@ pub struct Condition {
 
 /// The status both kinds share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Status {
     pub replicas: i32,
     pub fully_labeled: i32,

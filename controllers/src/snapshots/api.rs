@@ -2,17 +2,19 @@
 
 use crate::informer::custom::CustomResource;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DynamicObject;
 use kubus_proto::KindRow;
-use kubus_proto::internal::local_snapshots::is_id;
+use kubus_proto::local_snapshots::is_id;
 use kubus_proto::storage::LOCAL_PROVISIONER;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-pub(crate) use kubus_api::internal::snapshot_api::GROUP;
+pub(crate) use kubus_api::snapshot_api::GROUP;
 pub(crate) const SNAPSHOT_KIND: &str = "VolumeSnapshot";
 pub(super) const CONTENT_KIND: &str = "VolumeSnapshotContent";
 pub(super) const CLASS_KIND: &str = "VolumeSnapshotClass";

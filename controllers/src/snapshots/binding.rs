@@ -2,13 +2,17 @@
 //! content with the snapshot.
 
 use super::api::{
-    self, Api, CLASS_KIND, CONTENT_KIND, Class, Content, DEFAULT_CLASS, SNAPSHOT_KIND, Snapshot, StatusError,
+    Api, CLASS_KIND, CONTENT_KIND, Class, Content, DEFAULT_CLASS, SNAPSHOT_KIND, Snapshot, StatusError, {self},
 };
-use super::{BEING_DELETED, CONTENT_FINALIZER, ERROR_PREFIX, LIST_RECHECK, RECHECK};
-use super::{add_finalizers, event, has_finalizer, look_up, patch, patch_status, remove_finalizers, restores, sources};
+use super::{
+    BEING_DELETED, CONTENT_FINALIZER, ERROR_PREFIX, LIST_RECHECK, RECHECK, add_finalizers, event, has_finalizer,
+    look_up, patch, patch_status, remove_finalizers, restores, sources,
+};
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, Found, Lookup, Plan, Severity, Step, Target};
 use crate::volumes::matching::reaches;
 use crate::volumes::room::quantity;

@@ -3,13 +3,15 @@
 use super::api::{DEFAULT_CLASS, GROUP};
 use crate::informer::custom::tests::{definition, row_of};
 use crate::simulation::Simulation;
-use crate::volumes::fixture::{self, add_claim, start_pod};
+use crate::volumes::fixture::{
+    add_claim, start_pod, {self},
+};
 use k8s_openapi::api::core::v1::Node;
 use kube::runtime::watcher::Event;
-use kubus_api::internal::node_snapshots::{NodeSnapshotSet, NodeSnapshots, legacy};
+use kubus_api::node_snapshots::{NodeSnapshotSet, NodeSnapshots, legacy};
 use kubus_proto::KindRow;
-use kubus_proto::internal::local_snapshots::{Request, State};
 use kubus_proto::kinds::{custom_resource_definition, node};
+use kubus_proto::local_snapshots::{Request, State};
 use kubus_proto::storage::LOCAL_PROVISIONER;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -21,7 +23,7 @@ pub(super) const TAKEN: i64 = 1_200_000_000_007;
 fn crd(kind: &str) -> Value {
     let plural = format!("{}{}", kind.to_lowercase(), if kind.ends_with('s') { "es" } else { "s" });
     let mut crd = definition(&plural, kind, if kind == "VolumeSnapshot" { "Namespaced" } else { "Cluster" }, &["v1"]);
-    let group = if kind == "NodeSnapshotSet" { kubus_api::internal::GROUP } else { GROUP };
+    let group = if kind == "NodeSnapshotSet" { kubus_api::GROUP } else { GROUP };
     crd["metadata"]["name"] = json!(format!("{plural}.{group}"));
     crd["spec"]["group"] = json!(group);
     crd

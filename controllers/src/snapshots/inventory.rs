@@ -3,14 +3,16 @@
 use crate::controller::Observation;
 use crate::informer::Caches;
 use crate::informer::custom::CustomResource;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use k8s_openapi::api::core::v1::Node;
-use kubus_api::internal::node_snapshots::{NodeSnapshotSet, NodeSnapshotSetSpec, NodeSnapshots, legacy};
-use kubus_api::internal::{GROUP, Kind, ObjectMeta};
+use kubus_api::node_snapshots::{NodeSnapshotSet, NodeSnapshotSetSpec, NodeSnapshots, legacy};
+use kubus_api::{GROUP, Kind, ObjectMeta};
 use kubus_proto::KindRow;
-use kubus_proto::internal::local_snapshots::{Request, State};
 use kubus_proto::kinds::node;
+use kubus_proto::local_snapshots::{Request, State};
 use serde::Deserialize;
 
 /// The name of the CRD.

@@ -1,15 +1,21 @@
 //! Claims whose data source is a snapshot: what they are restored from, and how long they need it.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#volume-snapshot-and-restore-volume-from-snapshot-support>
 
-use super::api::{self, Api, CONTENT_KIND, Content, Handle, SNAPSHOT_KIND};
-use super::inventory::{self, Inventory};
+use super::api::{
+    Api, CONTENT_KIND, Content, Handle, SNAPSHOT_KIND, {self},
+};
+use super::inventory::{
+    Inventory, {self},
+};
 use super::{DELETION_REQUESTED, ERROR_PREFIX};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::volumes::provisioning::DataSource;
 use crate::volumes::{annotation, claim_phase};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kubus_proto::internal::local_snapshots::{DIRECTORY, Request, State};
+use kubus_proto::local_snapshots::{DIRECTORY, Request, State};
 use kubus_proto::storage::{CLONE_SOURCE, CREATE_DIRECTORY, LOCAL_PROVISIONER};
 
 /// A snapshot that can be restored.

@@ -1,13 +1,14 @@
 //! Which pods of a StatefulSet to create and delete next, in ordinal order.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#deployment-and-scaling-guarantees>
 
-use super::identity::{self, revision};
+use super::identity::{
+    revision, {self},
+};
 use crate::deployment::sizing::scaled;
 use crate::{object, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::internal::sort::SharedSort;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ impl Members {
                 condemned.push((ordinal, pod.clone()));
             }
         }
-        condemned.shared_sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
+        condemned.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
         Self { wanted, present, condemned: condemned.into_iter().map(|(_, pod)| pod).collect() }
     }
 

@@ -6,12 +6,13 @@ use super::local_data::{keys_of_claim, keys_of_pod};
 use super::protection::claims_of;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolume, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{csi_driver, node, persistent_volume, persistent_volume_claim, pod, volume_attachment};
 use kubus_proto::storage::{attachment_name, unique_volume_name};
 use serde_json::json;
@@ -84,8 +85,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
             None => {}
         }
     }
-    let mut nodes: BTreeSet<&str> =
-        attached.iter().filter_map(|attachment| annotation(attachment, NODE)).collect_by_insert();
+    let mut nodes: BTreeSet<&str> = attached.iter().filter_map(|attachment| annotation(attachment, NODE)).collect();
     let Some((volume, csi)) = volume.as_ref().zip(csi) else { return plan };
     let modes = volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     let is_shared = modes.into_iter().any(|mode| mode.ends_with("Many"));

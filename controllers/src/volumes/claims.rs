@@ -2,13 +2,16 @@
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#lifecycle-of-a-volume-and-claim>
 
 use super::matching::{find, misfit};
-use super::provisioning;
-use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, annotation, claim_event, claim_phase};
-use super::{changes_labels, is_kept_for, is_local_path, referenced_claims, volume_name};
+use super::{
+    BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, annotation, changes_labels, claim_event, claim_phase,
+    is_kept_for, is_local_path, provisioning, referenced_claims, volume_name,
+};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Live, Plan, Severity, Target};
 use crate::snapshots::restores;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatus};

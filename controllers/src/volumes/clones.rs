@@ -5,7 +5,7 @@ use super::is_local_path;
 use super::matching::reaches;
 use super::room::quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use kubus_proto::internal::sized_volumes::reserved_bytes;
+use kubus_proto::sized_volumes::reserved_bytes;
 use kubus_proto::storage::{LOCAL_PROVISIONER, cloned_claim, directory_of};
 use std::sync::Arc;
 

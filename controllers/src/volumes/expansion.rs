@@ -8,14 +8,16 @@ use super::room::{capacity_for, quantity, shortage};
 use super::{claim_event, claim_phase, is_kept_for, is_local_path, referenced_claims, volume_name};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::Caches;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, Plan, Severity, Target};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition, PersistentVolumeClaimStatus,
 };
-use kubus_proto::internal::sized_volumes::{EXPAND_TO, EXPANSION, Expansion, Format, expand_to, is_sized};
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
+use kubus_proto::sized_volumes::{EXPAND_TO, EXPANSION, Expansion, Format, expand_to, is_sized};
 use kubus_proto::storage::class_of_claim;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::SELECTED_NODE;
 use crate::simulation::Simulation;
-use kubus_proto::internal::sized_volumes::CAPACITY;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, storage_class};
+use kubus_proto::sized_volumes::CAPACITY;
 use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_PROVISIONER, LOCAL_SOURCE};
 use serde_json::{Value, json};
 

@@ -2,22 +2,25 @@
 //! tells the pods of a volume whose node is down where its data can be had.
 
 use super::ephemeral::claim_name;
+use super::local_path::UNUSED;
 use super::matching::reaches;
 use super::protection::claims_of;
-use super::{COMPONENT, annotation, changes_labels, is_kept_for, local_path::UNUSED, volume_name};
+use super::{COMPONENT, annotation, changes_labels, is_kept_for, volume_name};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
 use crate::node_lifecycle::is_ready;
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Severity, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
-use kubus_api::internal::backups::{newest_backup, volumes_ledger_path};
-use kubus_api::internal::kept_data::EPHEMERAL;
-use kubus_proto::internal::json::items;
-use kubus_proto::internal::pod::{containers, statuses};
-use kubus_proto::internal::sized_volumes::is_sized;
+use kubus_api::backups::{newest_backup, volumes_ledger_path};
+use kubus_api::kept_data::EPHEMERAL;
+use kubus_proto::json::items;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, pod};
+use kubus_proto::pod::{containers, statuses};
+use kubus_proto::sized_volumes::is_sized;
 use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER, directory_of};
 use serde_json::{Value, json};
 use std::sync::Arc;

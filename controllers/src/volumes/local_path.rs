@@ -6,8 +6,8 @@ use crate::object;
 use crate::plan::Action;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::api::storage::v1::StorageClass;
-use kubus_proto::internal::sized_volumes::{FORMAT, Format, SIZED_SUFFIX};
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
+use kubus_proto::sized_volumes::{FORMAT, Format, SIZED_SUFFIX};
 use kubus_proto::storage::{
     CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, LOCAL_SOURCE, class_of_claim,
 };

@@ -71,7 +71,7 @@ fn has_labels(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool 
 
 /// Whether pods on the node can use the volume.
 pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
-    kubus_proto::internal::local_data::reaches(volume, node)
+    kubus_proto::local_data::reaches(volume, node)
 }
 
 /// The bytes that a claim requests.

@@ -4,7 +4,9 @@
 use super::ephemeral::claim_name;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
-use crate::object::{self, Key};
+use crate::object::{
+    Key, {self},
+};
 use crate::plan::{Action, Found, Live, Lookup, Plan, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::Pod;

@@ -4,9 +4,9 @@ use super::annotation;
 use super::matching::{reaches, requested};
 use crate::object;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use kubus_proto::internal::local_data::{MOVING_TO, move_target};
-use kubus_proto::internal::sized_volumes::{Capacity, Format, is_sized, reserved_bytes};
+use kubus_proto::local_data::{MOVING_TO, move_target};
 use kubus_proto::quantity::Quantity;
+use kubus_proto::sized_volumes::{Capacity, Format, is_sized, reserved_bytes};
 use std::sync::Arc;
 
 /// The bytes of the volume that the claim's request needs: an image of this format, or else a plain directory.

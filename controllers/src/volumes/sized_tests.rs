@@ -3,9 +3,9 @@
 use super::SELECTED_NODE;
 use super::fixture::{GIB, add_claim, annotations, assert_event, claim, cluster, patch_volume, volume};
 use crate::simulation::Simulation;
-use kubus_proto::internal::local_data::MOVING_TO;
-use kubus_proto::internal::sized_volumes::{CAPACITY, EXPAND_TO, EXPANSION, FORMAT};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
+use kubus_proto::local_data::MOVING_TO;
+use kubus_proto::sized_volumes::{CAPACITY, EXPAND_TO, EXPANSION, FORMAT};
 use kubus_proto::storage::{CLONE_SOURCE, CREATE_DIRECTORY};
 use serde_json::{Value, json};
 

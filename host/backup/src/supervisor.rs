@@ -1,8 +1,7 @@
 //! What this crate adds to a control plane's supervisor and to `kubus status`.
 
 use crate::offsite;
-use kubus_host::Home;
-use kubus_host::internal::{Admin, Extension};
+use kubus_host::{Admin, Extension, Home};
 
 pub const EXTENSION: Extension = Extension {
     follow: |home| Box::pin(follow(home)),

@@ -4,7 +4,6 @@ use crate::config::revocation::{Remedy, Revocation};
 use crate::refusal::unless;
 use crate::remote::Admin;
 use kubus_proto::Reason;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use serde::Deserialize;
@@ -73,10 +72,10 @@ impl std::fmt::Display for Revocation {
 
 /// What to revoke in `restored`, given the objects of a `later` state. Pure.
 pub fn plan(restored: &[Grantor], later: &[Grantor]) -> Vec<Revocation> {
-    let later: BTreeMap<_, _> = later.iter().map(|object| (object.key(), object)).collect_by_insert();
+    let later: BTreeMap<_, _> = later.iter().map(|object| (object.key(), object)).collect();
     let is_gone = |object: &&Grantor| later.get(&object.key()).is_none_or(|later| later.uid != object.uid);
     let namespaces = restored.iter().filter(|object| object.resource == "namespaces");
-    let deleted: BTreeSet<&String> = namespaces.filter(is_gone).map(|namespace| &namespace.name).collect_by_insert();
+    let deleted: BTreeSet<&String> = namespaces.filter(is_gone).map(|namespace| &namespace.name).collect();
     let revocation = |object: &Grantor| {
         let remedy = object.remedy(later.get(&object.key()).copied(), deleted.contains(&object.namespace))?;
         let Grantor { resource, namespace, name, .. } = object;

@@ -2,7 +2,9 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use crate::home::{self, OFFSITE_DIRECTORY};
+use crate::home::{
+    OFFSITE_DIRECTORY, {self},
+};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

@@ -1,18 +1,21 @@
 //! What a restore does to revocations: it repeats those that this home or the bucket knows, and names the rest.
 
 use crate::Home;
-use crate::backup::grants::{self, Grantor};
+use crate::backup::grants::{
+    Grantor, {self},
+};
 use crate::backup::{local, takeover};
 use crate::config::revocation::Revocation;
 use crate::config::spec::ClusterSpec;
 use crate::processes::process;
 use crate::progress::step;
 use crate::remote::Admin;
-use crate::security::pki::{self, REVOKED_KEYS_FILE};
+use crate::security::pki::{
+    REVOKED_KEYS_FILE, {self},
+};
 use jiff::Timestamp;
 use kubus_client::certificate::REVOKED_FILE;
 use kubus_proto::credentials::{Owner, Registry};
-use kubus_proto::internal::collect::CollectByInsert;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -68,7 +71,7 @@ pub fn keep(spec: &mut ClusterSpec, home: &Home, file: &Path, is_own_store: bool
     if let Some(later) = &later {
         spec.pending_revocations.extend(grants::plan(&restored.objects, &later.objects));
     }
-    let mut known: BTreeSet<String> = later.iter().flat_map(|later| later.keys.revoked()).cloned().collect_by_insert();
+    let mut known: BTreeSet<String> = later.iter().flat_map(|later| later.keys.revoked()).cloned().collect();
     for name in [REVOKED_FILE, REVOKED_KEYS_FILE].into_iter().filter(|name| home.pki(name).exists()) {
         known.extend(std::fs::read_to_string(home.pki(name))?.split_whitespace().map(str::to_owned));
     }

@@ -9,12 +9,11 @@ use crate::home::OFFSITE_DIRECTORY;
 use crate::refusal::unless;
 use crate::remote::Admin;
 use crate::{Home, Runtime};
-use kubus_api::internal::hold::{HELD, WHOLE_CLUSTER};
-use kubus_api::internal::recreate::controller;
-use kubus_proto::Reason;
-use kubus_proto::internal::POOL_CONDITION;
-use kubus_proto::internal::json::{items, text};
+use kubus_api::hold::{HELD, WHOLE_CLUSTER};
+use kubus_api::recreate::controller;
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
+use kubus_proto::{POOL_CONDITION, Reason};
 use serde_json::{Value, json};
 use std::path::Path;
 

@@ -4,7 +4,9 @@ use super::retry::{Failure, TRANSFER_TIMEOUT, retry};
 use super::{Bucket, SIGNATURE_LIFETIME};
 use http::{Method, StatusCode};
 use rusty_s3::S3Action;
-use std::io::{self, Read};
+use std::io::{
+    Read, {self},
+};
 
 pub struct Download<'a> {
     bucket: &'a Bucket,

@@ -11,7 +11,7 @@ pub use upload::Upload;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::{Method, Response, StatusCode};
-use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
+use kubus_http::client::{ClientBuilder, Redirects, Timeout};
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use response::{Refusal, with_s3_namespace};
 use retry::{Failure, QUERY_TIMEOUT, TRANSFER_TIMEOUT, retry};

@@ -2,7 +2,7 @@
 
 use super::retry::Failure;
 use http::{Response, StatusCode};
-use kubus_client::internal::http::excerpt;
+use kubus_http::client::excerpt;
 use std::time::Duration;
 
 const S3_NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";

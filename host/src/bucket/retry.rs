@@ -1,7 +1,7 @@
 //! Repeats the requests that fail for a temporary reason.
 
 use anyhow::anyhow;
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use std::time::{Duration, Instant};
 
 /// How long a request of a transfer is retried. Giving up would discard hours of work.

@@ -10,7 +10,9 @@ use http::Method;
 use md5::{Digest, Md5};
 use rusty_s3::S3Action;
 use rusty_s3::actions::CreateMultipartUpload;
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::time::Duration;
 
 const PARTS_LIMIT: u16 = 10_000;

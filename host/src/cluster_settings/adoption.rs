@@ -1,8 +1,12 @@
 //! Parses and tries the values of the `ClusterSettings`, and returns the spec with those that work on this host.
 
 use super::credentials;
-use super::memory::{self, Memory};
-use super::values::{self, BUCKET};
+use super::memory::{
+    Memory, {self},
+};
+use super::values::{
+    BUCKET, {self},
+};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::config::value::Clearable;
@@ -10,7 +14,7 @@ use crate::config::{HostConfig, ports};
 use crate::membership::api_address;
 use crate::volumes::restic;
 use anyhow::{Context, ensure};
-use kubus_api::internal::settings::{CREDENTIALS_SECRET, Values};
+use kubus_api::settings::{CREDENTIALS_SECRET, Values};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;

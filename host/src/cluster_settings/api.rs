@@ -1,7 +1,7 @@
 //! Typed requests for the objects of hosts and settings.
 
 use crate::refusal::unless;
-use kubus_api::internal::gate;
+use kubus_api::gate;
 use kubus_client::Bus;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};

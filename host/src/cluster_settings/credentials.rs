@@ -2,13 +2,17 @@
 //! the Secret changes, and a change of the file changes the Secret.
 
 use super::api;
-use super::memory::{self, Memory};
-use super::values::{self, BUCKET, CREDENTIALS};
+use super::memory::{
+    Memory, {self},
+};
+use super::values::{
+    BUCKET, CREDENTIALS, {self},
+};
 use crate::config::spec::ClusterSpec;
 use crate::{Home, bucket};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kubus_api::internal::settings::CREDENTIALS_SECRET;
+use kubus_api::settings::CREDENTIALS_SECRET;
 use kubus_client::Bus;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -2,15 +2,17 @@
 
 use super::memory::Memory;
 use super::proposal::Situation;
-use super::values::{self, BUCKET};
+use super::values::{
+    BUCKET, {self},
+};
 use super::{api, credentials, hosts};
 use crate::config::spec::ClusterSpec;
 use crate::membership::members;
 use crate::{Home, connection};
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
-use kubus_api::internal::host::{ClusterHost, control_plane_name};
-use kubus_api::internal::settings::{ClusterSettings, ClusterSettingsSpec, NAME, Values};
+use kubus_api::host::{ClusterHost, control_plane_name};
+use kubus_api::settings::{ClusterSettings, ClusterSettingsSpec, NAME, Values};
 use kubus_client::{Bus, Credentials};
 use serde_json::json;
 use std::time::Duration;

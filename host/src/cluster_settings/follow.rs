@@ -2,8 +2,12 @@
 
 use super::adoption::Adoption;
 use super::exchange::{Exchange, Session};
-use super::memory::{self, Memory};
-use super::restart::{self, Restarter, Restarts};
+use super::memory::{
+    Memory, {self},
+};
+use super::restart::{
+    Restarter, Restarts, {self},
+};
 use super::{api, credentials, hosts, legacy};
 use crate::backup::record::Record;
 use crate::config::retention;
@@ -16,12 +20,12 @@ use anyhow::{Context, ensure};
 use futures::StreamExt;
 use futures::stream::{BoxStream, select_all};
 use jiff::Timestamp;
-use kubus_api::internal::host::{ClusterHost, RESTARTING, SETTINGS_APPLIED};
-use kubus_api::internal::settings::{APPLIED, CREDENTIALS_SECRET, ClusterSettings};
-use kubus_api::internal::{Condition, condition};
+use kubus_api::host::{ClusterHost, RESTARTING, SETTINGS_APPLIED};
+use kubus_api::settings::{APPLIED, CREDENTIALS_SECRET, ClusterSettings};
+use kubus_api::{Condition, condition};
 use kubus_client::Bus;
-use kubus_client::internal::retry::Backoff;
 use kubus_client::watch::{EventType, WatchError, WatchEvent, watch};
+use kubus_os::retry::Backoff;
 use kubus_proto::Reason;
 use serde_json::{Value, json};
 use std::path::PathBuf;

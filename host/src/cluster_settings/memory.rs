@@ -6,7 +6,7 @@ use crate::config::{HostConfig, effective};
 use crate::{Home, home};
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_api::internal::settings::Values;
+use kubus_api::settings::Values;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::DirBuilderExt;

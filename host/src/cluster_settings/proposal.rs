@@ -1,9 +1,11 @@
 //! Decides which of a host's values go into the `ClusterSettings`. Pure.
 
 use super::memory::Memory;
-use super::values::{self, BUCKET};
+use super::values::{
+    BUCKET, {self},
+};
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::internal::settings::Values;
+use kubus_api::settings::Values;
 use serde_json::Value;
 
 /// For this long, a command's value replaces any other. If it reaches the API later, it yields to a change from elsewhere.

@@ -6,11 +6,13 @@ use super::memory::Memory;
 use crate::config::spec::ClusterSpec;
 use crate::membership::members;
 use crate::processes::control::RESTART_GRACE;
-use crate::processes::process::{self, Process};
+use crate::processes::process::{
+    Process, {self},
+};
 use crate::processes::{apiserver, components};
 use crate::refusal::unless;
 use crate::{Home, home};
-use kubus_api::internal::host::control_plane_name;
+use kubus_api::host::control_plane_name;
 use kubus_proto::Reason;
 use kubus_proto::server_status::{Health, Member};
 use serde_json::{Value, json};

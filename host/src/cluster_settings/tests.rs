@@ -7,7 +7,7 @@ use super::{legacy, restart, values};
 use crate::Home;
 use crate::config::tests::spec_of;
 use jiff::Timestamp;
-use kubus_api::internal::settings::Values;
+use kubus_api::settings::Values;
 use kubus_proto::server_status::{Health, Member};
 use serde_json::{Value, json};
 

@@ -7,8 +7,7 @@ use crate::config::spec::ClusterSpec;
 use crate::config::{FIELDS, HostConfig, effective, oidc};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kubus_api::internal::settings::Values;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_api::settings::Values;
 use ring::digest::SHA256;
 use serde_json::{Value, json};
 
@@ -72,7 +71,7 @@ pub fn reported(values: &Values) -> Values {
     let mut values = values.clone();
     for (name, value) in &mut values {
         match value {
-            Value::Array(items) => items.shared_sort_by_key(Value::to_string),
+            Value::Array(items) => items.sort_by_key(Value::to_string),
             Value::String(text) if !text.is_empty() && (name.ends_with("-ca") || name == "backup-recipient") => {
                 *text = format!("sha256:{}", digest(text));
             }

@@ -5,9 +5,9 @@ use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::security::identity;
 use anyhow::Context;
-use kubus_api::internal::host::{ClusterHost, worker_name};
-use kubus_client::internal::retry::Backoff;
+use kubus_api::host::{ClusterHost, worker_name};
 use kubus_client::{Bus, Credentials};
+use kubus_os::retry::Backoff;
 use serde_json::{Value, json};
 use std::time::Duration;
 

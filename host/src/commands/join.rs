@@ -52,7 +52,7 @@ fn assume_nat(token: &JoinToken, address: IpAddr, is_control_plane: bool) -> boo
 }
 
 /// `kubus join`
-pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension>) -> anyhow::Result<()> {
+pub async fn join(options: JoinOptions, home: &Home, extension: Extension) -> anyhow::Result<()> {
     let Joining { token, mut no_node, mut start } = options.resolve()?;
     let token = JoinToken::read(&content(&token)?)?;
     let is_control_plane = token.credentials.identity.starts_with(JOIN_CONTROL_PLANE);
@@ -229,7 +229,7 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Option<Extension
     if let Some(name) = &node {
         let credentials = Credentials {
             identity: subject::node_identity(name),
-            servers: kubus_client::internal::connection::spread(&subject::node_identity(name), &spec.servers(0)),
+            servers: kubus_client::connection::spread(&subject::node_identity(name), &spec.servers(0)),
             certificate_authority: token.credentials.certificate_authority,
             seed: pair.seed()?,
             token: response.node_token,

@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod down;
+pub mod host_command;
 mod in_docker;
 pub mod join;
 pub mod member;

@@ -3,8 +3,8 @@
 use crate::processes::components::SIM_PROCESS;
 use crate::{Home, home};
 use anyhow::{Context, ensure};
-use kubus_proto::internal::local_snapshots;
-use kubus_volumes::internal::{Snapshots, deleted, old_copies};
+use kubus_proto::local_snapshots;
+use kubus_volumes::{Snapshots, deleted, old_copies};
 use std::path::Path;
 
 /// The prefix of a node agent's data directory.

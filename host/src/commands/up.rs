@@ -12,8 +12,12 @@ use crate::config::{container, effective, kubeconfig};
 use crate::extension::Extension;
 use crate::health::stalls;
 use crate::processes::configuration::write_configuration;
-use crate::processes::control::{self, RESTART_GRACE, start_all, stop_outdated};
-use crate::processes::process::{self, Process};
+use crate::processes::control::{
+    RESTART_GRACE, start_all, stop_outdated, {self},
+};
+use crate::processes::process::{
+    Process, {self},
+};
 use crate::processes::{components, nat, nats, proxies, startup, supervise};
 use crate::progress::print_line;
 use crate::security::pki;
@@ -26,7 +30,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Instant;
 
 /// `kubus up`
-pub async fn run(options: UpOptions, home: Home, extension: Option<Extension>) -> anyhow::Result<()> {
+pub async fn run(options: UpOptions, home: Home, extension: Extension) -> anyhow::Result<()> {
     if options.stage == Some(Stage::Wait) {
         return startup::wait(&home).await;
     }
@@ -48,7 +52,7 @@ pub async fn run(options: UpOptions, home: Home, extension: Option<Extension>) -
 }
 
 /// Checks the request against this host and its saved spec, and then starts the host with exactly what was checked.
-pub async fn reconfigure(mut request: Request, home: Home, extension: Option<Extension>) -> anyhow::Result<()> {
+pub async fn reconfigure(mut request: Request, home: Home, extension: Extension) -> anyhow::Result<()> {
     if let Some(saved) = ClusterSpec::load(&home)? {
         origins::reset_removed(&mut request, &saved, &home)?;
         command::drop_repeated(&mut request, &saved, &home);
@@ -70,7 +74,7 @@ pub async fn reconfigure(mut request: Request, home: Home, extension: Option<Ext
             if plan.old.awaits_vote {
                 eprintln!("This control plane has not finished joining the cluster; continuing the join");
             }
-            return execute(plan, request, home, held, paused, extension).await;
+            return execute(plan, request, home, held, paused, Some(extension)).await;
         }
     }
 }
@@ -81,10 +85,10 @@ pub fn print_config(spec: &ClusterSpec, home: &Home) {
 }
 
 /// Starts a host whose settings have been checked.
-pub async fn start(request: Request, home: Home, extension: Option<Extension>) -> anyhow::Result<()> {
+pub async fn start(request: Request, home: Home, extension: Extension) -> anyhow::Result<()> {
     let held = create_and_lock(&home)?;
     let paused = supervise::pause(&home)?;
-    execute(Plan::new(&request, &home)?, request, home, held, paused, extension).await
+    execute(Plan::new(&request, &home)?, request, home, held, paused, Some(extension)).await
 }
 
 fn create_and_lock(home: &Home) -> anyhow::Result<Flock<File>> {
@@ -133,7 +137,7 @@ async fn execute(
     for process in stalls::frozen(&home) {
         eprintln!("Warning: {process}");
     }
-    if !request.supervise {
+    let Some(extension) = extension.filter(|_| request.supervise) else {
         begun?;
         supervise::start_background(&home)?;
         let outcome = ready::complete(&request, &home, true, started).await;
@@ -142,8 +146,8 @@ async fn execute(
             eprintln!("The new settings are saved, and apply once this host is up; see: kubus up --print-config");
         }
         return outcome;
-    }
-    kubus_client::process::queue_messages();
+    };
+    kubus_os::process::queue_messages();
     // The foreground supervisor must not fail here, or the running processes would stop with it.
     if let Err(error) = begun {
         eprintln!("{error:#}");

@@ -8,7 +8,9 @@ use crate::config::spec::ClusterSpec;
 use crate::config::{HostConfig, node_arguments, offsite, retention};
 use crate::health::exposure;
 use crate::membership::api_address;
-use crate::processes::process::{self, Process};
+use crate::processes::process::{
+    Process, {self},
+};
 use crate::processes::{components, manifests};
 use crate::volumes::restic;
 use anyhow::{Context, anyhow};

@@ -5,7 +5,7 @@ use super::oidc::read_ca;
 use super::value::Clearable;
 use crate::Home;
 use anyhow::ensure;
-use kubus_acme_types::internal::{DomainOwners, Settings};
+use kubus_api::acme::{DomainOwners, Settings};
 use serde::{Deserialize, Serialize};
 
 /// The copy of `--acme-ca-file` in `pki/`.

@@ -1,6 +1,8 @@
 //! Several clusters on one machine: their homes, their contexts, and the ports and ranges that keep them apart.
 
-use super::container::{self, ContainerSpec};
+use super::container::{
+    ContainerSpec, {self},
+};
 use super::ports::Ports;
 use super::spec::ClusterSpec;
 use super::value::Clearable;

@@ -2,11 +2,12 @@
 //! home is in a Docker volume.
 
 use super::field::Field;
-use super::ingress::{self, IngressPorts, ON_WORKERS};
+use super::ingress::{
+    IngressPorts, ON_WORKERS, {self},
+};
 use super::options::Request;
-use super::reset;
 use super::spec::GATEWAY_PORT;
-use super::{HostConfig, clusters, kubeconfig};
+use super::{HostConfig, clusters, kubeconfig, reset};
 use crate::{Home, Runtime, home};
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};

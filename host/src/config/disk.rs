@@ -4,7 +4,7 @@ use crate::Home;
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kubus_volumes::internal::Disks;
+use kubus_volumes::Disks;
 use nix::unistd::{User, geteuid};
 use ring::digest::{SHA256, digest};
 use std::os::unix::ffi::OsStrExt;

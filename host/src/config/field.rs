@@ -3,7 +3,7 @@
 use super::value::Syntax;
 use super::{FIELDS, HostConfig};
 use anyhow::{Context, anyhow, bail, ensure};
-use kubus_proto::internal::time_span::{TimeSpan, TimeSpanError};
+use kubus_proto::time_span::{TimeSpan, TimeSpanError};
 use serde_json::Value;
 use std::path::Path;
 

@@ -4,7 +4,7 @@ use super::field::{Field, scalar_text};
 use super::value::{Scalar, Syntax};
 use super::{FIELDS, HostConfig};
 use anyhow::{Context, anyhow, bail, ensure};
-use kubus_formats::internal::closest_match;
+use kubus_formats::closest_match;
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use serde_json::Value;
 use std::path::Path;

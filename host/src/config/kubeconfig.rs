@@ -2,13 +2,15 @@
 //! by which any kubeconfig can name the cluster.
 
 use crate::config::spec::ClusterSpec;
-use crate::config::sudo::{self, FileOwner};
+use crate::config::sudo::{
+    FileOwner, {self},
+};
 use crate::{Home, file_lock};
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kubus_client::internal::tls::to_sec1;
-use kubus_formats::internal::{ADMIN, KubeconfigFile, Section};
+use kubus_formats::{ADMIN, KubeconfigFile, Section};
+use kubus_http::tls::to_sec1;
 use nix::fcntl::Flock;
 use serde_json::json;
 use std::fs::File;

@@ -5,7 +5,7 @@ use super::value::Clearable;
 use anyhow::{bail, ensure};
 use clap::ValueEnum;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use kubus_proto::internal::address_range::AddressRange;
+use kubus_proto::address_range::AddressRange;
 use kubus_proto::network::{DEFAULT_POD_CIDR, DEFAULT_SERVICE_CIDR, api_address, dns_address};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

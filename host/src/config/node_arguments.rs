@@ -3,7 +3,7 @@
 use super::HostConfig;
 use super::field::Field;
 use anyhow::Context;
-use kubus_proto::internal::time_span::Unit;
+use kubus_proto::time_span::Unit;
 
 /// A flag as `--name=value` or `--name value`.
 struct Flag<'a> {

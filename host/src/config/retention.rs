@@ -8,8 +8,8 @@ use super::{HostConfig, effective, node_arguments};
 use crate::Home;
 use anyhow::ensure;
 use jiff::Timestamp;
-use kubus_client::internal::backup_hold::Hold;
-use kubus_proto::internal::time_span::TimeSpan;
+use kubus_client::backup_hold::Hold;
+use kubus_proto::time_span::TimeSpan;
 use std::time::Duration;
 
 /// The pace at which backups expire that were made while the schedule was off.

@@ -5,8 +5,7 @@ use crate::config::network::NetworkSpec;
 use crate::config::settings::Settings;
 use crate::{Home, Runtime};
 use anyhow::{Context, bail};
-use kubus_os::internal::docker::{ContextError, context_socket};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_os::docker::{ContextError, context_socket};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -375,7 +374,7 @@ impl ClusterSpec {
         let mut all: Vec<&ControlPlane> = all.collect();
         if !self.is_on_one_machine() {
             // Prefer this host's own server.
-            all.shared_sort_by_key(|one| one.address != self.advertised_address());
+            all.sort_by_key(|one| one.address != self.advertised_address());
         }
         all.iter().map(|one| format!("tls://{}", std::net::SocketAddr::new(one.address, one.client))).collect()
     }

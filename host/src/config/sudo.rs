@@ -2,7 +2,7 @@
 
 use super::clusters;
 use crate::Home;
-use kubus_os::internal::facts::find_tool;
+use kubus_os::facts::find_tool;
 use nix::unistd::{Gid, Uid, User, geteuid, setfsgid, setfsuid};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;

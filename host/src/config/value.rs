@@ -6,10 +6,12 @@ use crate::config::settings::BuiltIn;
 use anyhow::{Context, anyhow, bail};
 use clap::ValueEnum;
 use ipnet::{IpNet, Ipv4Net};
-use kubus_api::internal::settings::SMALLEST_QUOTA_BYTES;
-use kubus_proto::internal::address_range::AddressRange;
-use kubus_proto::internal::time_span::{self, Unit};
+use kubus_api::settings::SMALLEST_QUOTA_BYTES;
+use kubus_proto::address_range::AddressRange;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::time_span::{
+    Unit, {self},
+};
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU16;

@@ -4,7 +4,7 @@
 use super::HostConfig;
 use super::node_arguments::with_released_durations;
 use super::value::Clearable;
-use kubus_proto::internal::address_range::AddressRange;
+use kubus_proto::address_range::AddressRange;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

@@ -3,10 +3,10 @@
 use crate::progress::print_line;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use kubus_acme_types::internal::{AcmeLedger, AutoCertificate, Record, Saved, legacy};
-use kubus_api::internal::ConditionStatus;
+use kubus_api::ConditionStatus;
+use kubus_api::acme::{AcmeLedger, AutoCertificate, Record, Saved, legacy};
 use kubus_client::{Bus, BusError, stored};
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
 use serde_json::Value;
@@ -94,7 +94,7 @@ fn expiry_problem(record: &Record, now: Timestamp) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_acme_types::internal::{Reason, Report, Validity};
+    use kubus_api::acme::{Reason, Report, Validity};
 
     #[test]
     fn failing_or_overdue_renewal_is_a_problem() {

@@ -1,14 +1,16 @@
 //! Finds the hosts that cannot apply the cluster's settings, or that disagree about one.
 
-use crate::cluster_settings::legacy::{self, Report};
+use crate::cluster_settings::legacy::{
+    Report, {self},
+};
 use crate::cluster_settings::values::{OF_INGRESS, OF_WORKERS};
 use crate::cluster_settings::{hosts, values};
 use crate::config::spec::ClusterSpec;
 use crate::progress::summary;
-use kubus_api::internal::host::{ClusterHost, worker_name};
+use kubus_api::host::{ClusterHost, worker_name};
 use kubus_client::Bus;
-use kubus_proto::internal::INGRESS_ROLE;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::INGRESS_ROLE;
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds::node;
 use kubus_proto::server_status::{Health, Member};
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! For `kubus status`: whether the cluster checks itself, and whether its receivers get the results.
 
+use kubus_api::problems::checker::{ELECTION_POLL_INTERVAL, ELECTION_TIMEOUT};
+use kubus_api::problems::{PROBLEMS_PATH, ProblemList};
 use kubus_client::{Bus, BusError};
-use kubus_problems_types::internal::checker::{ELECTION_POLL_INTERVAL, ELECTION_TIMEOUT};
-use kubus_problems_types::internal::{PROBLEMS_PATH, ProblemList};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use std::time::Instant;

@@ -5,8 +5,7 @@ use crate::config::HostConfig;
 use crate::config::backend::is_public;
 use crate::config::spec::ClusterSpec;
 use crate::progress::{print_line, summary};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -18,7 +17,7 @@ const ENCRYPT: &str = "install wireguard-tools, and run on every host: kubus up 
 pub fn unencrypted(spec: &ClusterSpec, nodes: &Value) -> Option<String> {
     let addresses = items(&nodes["items"]).flat_map(|node| items(&node["status"]["addresses"]));
     let internal = addresses.filter(|entry| entry["type"] == "InternalIP").map(|entry| text(&entry["address"]));
-    let public: BTreeSet<&str> = internal.filter(|address| address.parse().is_ok_and(is_public)).collect_by_insert();
+    let public: BTreeSet<&str> = internal.filter(|address| address.parse().is_ok_and(is_public)).collect();
     let public: Vec<String> = public.into_iter().map(str::to_owned).collect();
     (spec.sends_plain_traffic() && public.len() > 1).then(|| {
         format!(

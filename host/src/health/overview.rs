@@ -2,9 +2,9 @@
 
 use super::{agreement, status};
 use crate::membership::members::health_text;
-use kubus_api::internal::condition;
-use kubus_api::internal::host::{ClusterHost, SETTINGS_APPLIED};
-use kubus_proto::internal::json::{items, text};
+use kubus_api::condition;
+use kubus_api::host::{ClusterHost, SETTINGS_APPLIED};
+use kubus_proto::json::{items, text};
 use kubus_proto::server_status::{Health, Member};
 use serde_json::Value;
 use std::net::IpAddr;

@@ -9,9 +9,9 @@ use crate::membership::members;
 use crate::processes::manifests;
 use crate::progress::silently;
 use crate::{Home, connection};
-use kubus_api::internal::host::FailedCheck;
+use kubus_api::host::FailedCheck;
+use kubus_api::problems::checker::ROUNDS_SUBJECT;
 use kubus_client::Bus;
-use kubus_problems_types::internal::checker::ROUNDS_SUBJECT;
 use kubus_proto::server_status::{Health, Member};
 use std::time::Duration;
 

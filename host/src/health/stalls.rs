@@ -2,7 +2,9 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use crate::membership::link::{self, Outcome};
+use crate::membership::link::{
+    Outcome, {self},
+};
 use crate::processes::{process, supervise};
 use futures::future::join_all;
 use std::path::{Path, PathBuf};

@@ -4,17 +4,18 @@ use crate::config::spec::ClusterSpec;
 use crate::extension::Extension;
 use crate::health::{agreement, network, quota, stalls, tunnels};
 use crate::membership::members;
-use crate::membership::survey::{self, Ports};
+use crate::membership::survey::{
+    Ports, {self},
+};
 use crate::processes::{components, process, supervise};
 use crate::progress::print_line;
 use crate::security::identity;
 use crate::{Home, connection};
 use jiff::Timestamp;
-use kubus_client::internal::heartbeat::{DUPLICATE_AGENT, POD_SYNC_STALLED};
-use kubus_client::internal::task;
+use kubus_client::heartbeat::{DUPLICATE_AGENT, POD_SYNC_STALLED};
 use kubus_client::{Bus, Credentials, backups, bus_token, certificate};
 use kubus_proto::duration::human;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{Health, Member};
@@ -38,7 +39,7 @@ pub async fn run(home: &Home, version: &str, extension: Extension) -> anyhow::Re
     super::exposure::print_notes(&spec);
     problems.extend(unfinished_membership(&spec));
     problems.extend(process_problem(&stopped_processes(&spec, home)?, home));
-    let links = task::spawn(network::check(spec.clone(), home.clone()));
+    let links = tokio::spawn(network::check(spec.clone(), home.clone()));
     if spec.is_control_plane() {
         print_line!("");
         let connected = async {

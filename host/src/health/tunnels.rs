@@ -2,7 +2,7 @@
 
 use crate::config::network::PodBackend;
 use crate::config::spec::{ClusterSpec, ControlPlane};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds::node;
 use kubus_proto::server_status::{Health, Member};
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use crate::pipe;
 use anyhow::{Context, ensure};
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
-use kubus_os::internal::subprocess::QUERY_TIMEOUT;
+use kubus_os::subprocess::QUERY_TIMEOUT;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::Read;

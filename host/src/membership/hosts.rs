@@ -4,8 +4,6 @@ use crate::config::spec::{ClusterSpec, ControlPlane};
 use crate::{Home, connection};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, BusError};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::join::{CONTROL_PLANES, NEXT_ID};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, typed};
@@ -33,7 +31,7 @@ pub async fn register(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Res
         return Ok(());
     }
     let mut data: BTreeMap<String, String> =
-        spec.local().map(|one| (one.id.to_string(), one.address.to_string())).collect_by_insert();
+        spec.local().map(|one| (one.id.to_string(), one.address.to_string())).collect();
     let listed = list(bus, "").await?;
     if data.iter().any(|(id, address)| listed["data"].get(id).is_some_and(|old| old != address)) {
         // A restored list names the hosts of the cluster that made the backup.
@@ -109,7 +107,7 @@ pub fn control_planes(list: &Value) -> Vec<ControlPlane> {
     let all = list["data"].as_object().into_iter().flatten();
     let one = |(id, at): (&String, &Value)| Some(ControlPlane::on_host(id.parse().ok()?, at.as_str()?.parse().ok()?));
     let mut all: Vec<ControlPlane> = all.filter_map(one).collect();
-    all.shared_sort_by_key(|one| one.id);
+    all.sort_by_key(|one| one.id);
     all
 }
 

@@ -2,7 +2,7 @@
 
 use crate::config::spec::GATEWAY_PORT;
 use futures::future::join_all;
-use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
+use kubus_http::client::{ClientBuilder, Redirects, Timeout};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};

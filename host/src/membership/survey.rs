@@ -2,11 +2,13 @@
 
 use super::{api_address, hosts, members};
 use crate::config::spec::{ClusterSpec, ControlPlane, GATEWAY_PORT};
-use crate::membership::link::{self, Outcome, PROBE_TIMEOUT};
+use crate::membership::link::{
+    Outcome, PROBE_TIMEOUT, {self},
+};
 use crate::{Home, connection};
 use futures::future::join_all;
-use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
 use kubus_client::{Bus, BusError, Credentials};
+use kubus_http::client::{ClientBuilder, Redirects, Timeout};
 use kubus_proto::proxy::KUBELET_PORT;
 use kubus_proto::server_status::{Health, Member};
 use std::net::SocketAddr;

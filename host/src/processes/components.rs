@@ -6,8 +6,7 @@ use crate::config::settings::BuiltIn;
 use crate::config::spec::ClusterSpec;
 use crate::processes::federation;
 use crate::{Home, Runtime};
-use kubus_os::internal::arp::Interface;
-use kubus_proto::internal::collect::CollectByInsert;
+use kubus_os::arp::Interface;
 use kubus_proto::subject;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -90,7 +89,7 @@ fn reserved_addresses(spec: &ClusterSpec) -> BTreeSet<IpAddr> {
     let bounds =
         subnets.filter(|subnet| subnet.addr().is_ipv4()).flat_map(|subnet| [subnet.network(), subnet.broadcast()]);
     let candidates = bounds.chain(spec.network.api_address.map(IpAddr::V4));
-    candidates.filter(|address| pool.iter().any(|range| range.contains(*address))).collect_by_insert()
+    candidates.filter(|address| pool.iter().any(|range| range.contains(*address))).collect()
 }
 
 /// A node agent with the settings that all of this host's have, even if it runs none.

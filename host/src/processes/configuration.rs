@@ -2,8 +2,7 @@
 
 use crate::config::kubeconfig;
 use crate::config::spec::ClusterSpec;
-use crate::processes::process;
-use crate::processes::{apiserver, nats};
+use crate::processes::{apiserver, nats, process};
 use crate::security::pki;
 use crate::{Home, home};
 use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};

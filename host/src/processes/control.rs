@@ -1,7 +1,9 @@
 //! Starts and stops a host's processes as a group.
 
 use crate::Home;
-use crate::processes::process::{self, Process};
+use crate::processes::process::{
+    Process, {self},
+};
 use crate::progress::step;
 use std::time::Duration;
 

@@ -2,7 +2,9 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use crate::processes::process::{self, Process};
+use crate::processes::process::{
+    Process, {self},
+};
 
 pub const PROCESS: &str = "federation";
 

@@ -7,9 +7,8 @@ use crate::{Home, home};
 use anyhow::Context;
 use jiff::Timestamp;
 use kubus_client::{Bus, Credentials, bus_token};
-use kubus_proto::internal::{INGRESS_ROLE, INGRESS_TOKEN_PATH};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec, subject};
+use kubus_proto::{ApiRequest, INGRESS_ROLE, INGRESS_TOKEN_PATH, codec, subject};
 use serde_json::Value;
 use std::time::Duration;
 

@@ -5,7 +5,9 @@ use crate::config::spec::{ClusterSpec, ControlPlane};
 use crate::progress::step;
 use anyhow::{Context, bail, ensure};
 use kubus_client::bus_token::Trust;
-use kubus_os::internal::subprocess::{self, QUERY_TIMEOUT};
+use kubus_os::subprocess::{
+    QUERY_TIMEOUT, {self},
+};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -109,7 +111,7 @@ pub fn find_server() -> anyhow::Result<PathBuf> {
         BUNDLED.iter().map(|path| own.with_file_name(path)).find(|path| path.is_file())
     };
     let named = std::env::var_os("KUBUS_NATS_SERVER").filter(|path| !path.is_empty()).map(PathBuf::from);
-    let Some(program) = named.or_else(bundled).or_else(|| kubus_os::internal::facts::find_tool("nats-server")) else {
+    let Some(program) = named.or_else(bundled).or_else(|| kubus_os::facts::find_tool("nats-server")) else {
         bail!("nats-server is not installed; {INSTALL}");
     };
     let modified = std::fs::metadata(&program).and_then(|file| file.modified()).ok();

@@ -3,7 +3,7 @@
 use crate::config::HostConfig;
 use crate::{Home, file_lock};
 use anyhow::{Context, bail};
-use kubus_os::internal::subprocess;
+use kubus_os::subprocess;
 use nix::fcntl::Flock;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

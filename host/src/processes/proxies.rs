@@ -1,6 +1,8 @@
 //! Tells the user when running processes have other proxy variables than the command, since they read them only once.
 
-use super::process::{self, Process};
+use super::process::{
+    Process, {self},
+};
 use super::supervise;
 use crate::Home;
 use std::collections::BTreeSet;

@@ -2,14 +2,15 @@
 //! with `kubus up --supervise`; a plain `kubus up` leaves one in the background.
 
 use crate::config::spec::ClusterSpec;
-use crate::processes::process::{self, Process};
+use crate::processes::process::{
+    Process, {self},
+};
 use crate::processes::{components, control, exits};
 use crate::{Home, file_lock, home};
 use anyhow::{Context, bail};
 use futures::future::BoxFuture;
-use kubus_client::internal::retry::Backoff;
-use kubus_client::internal::task;
-use kubus_os::internal::subprocess;
+use kubus_os::retry::Backoff;
+use kubus_os::subprocess;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -168,7 +169,7 @@ fn is_current(id: i32) -> bool {
 
 /// Re-executes as the installed binary. Returns only on failure.
 fn reexec(home: &Home) -> std::io::Error {
-    kubus_client::process::flush_log();
+    kubus_os::process::flush_log();
     Command::new(process::binary_path("kubus")).args(["up", "--supervise"]).env("KUBUS_HOME", home.root()).exec()
 }
 
@@ -212,7 +213,7 @@ pub fn register(home: &Home) -> anyhow::Result<Supervisor> {
 /// Keeps the processes running until SIGTERM or Ctrl-C, then stops them gracefully. Containers keep running, unless the
 /// host is shutting down; then pods are terminated first.
 pub async fn run(home: &Home, mut supervisor: Supervisor, maintenance: BoxFuture<'static, ()>) -> anyhow::Result<()> {
-    let (mut restarter, maintenance) = (Restarter::default(), task::spawn(maintenance));
+    let (mut restarter, maintenance) = (Restarter::default(), tokio::spawn(maintenance));
     protect("self");
     let mut protected = Vec::new();
     eprintln!("Supervising the processes; their logs are in {}", home.root().join("logs").display());
@@ -269,9 +270,9 @@ pub fn stop_background(home: &Home) -> anyhow::Result<()> {
 
 /// The background supervisor. It does nothing while a command holds the home's lock, and exits when the home is removed.
 pub async fn run_background(home: &Home, maintenance: BoxFuture<'static, ()>) {
-    kubus_client::process::queue_messages();
+    kubus_os::process::queue_messages();
     let mut restarter = Restarter::default();
-    task::spawn(maintenance);
+    tokio::spawn(maintenance);
     while home.spec().exists() {
         if let Some(_lock) = home::try_lock(home) {
             // Nothing would restart this process. The panic is logged.

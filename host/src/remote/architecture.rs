@@ -1,7 +1,7 @@
 //! The processor architectures of hosts, as Kubernetes and images name them.
 
 use super::Host;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use serde_json::Value;
 
 /// The kernel's name of each architecture that has a release, and Kubernetes' name.

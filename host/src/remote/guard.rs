@@ -4,7 +4,9 @@ use super::Admin;
 use super::transfer::Failure;
 use kubus_client::Bus;
 use kubus_proto::request::FencingToken;
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::sync::Arc;
 
 /// Fails once the work has to stop.

@@ -24,15 +24,17 @@ use anyhow::Context;
 use futures::StreamExt;
 use guard::Guard;
 use kubus_client::Bus;
-use kubus_client::internal::retry::{Backoff, BlockingRetryable};
-use kubus_proto::internal::json::{items, text};
+use kubus_os::retry::{Backoff, BlockingRetryable};
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::cell::RefCell;
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::time::Duration;
 use streams::{Reader, Writer};
 use tokio::runtime::Handle;
@@ -141,7 +143,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::SendVolume(pass) => return moves::send(&spec, home, &pass, output),
         Request::ReceiveVolume(pass) => moves::receive(&spec, home, &pass, input)?.into(),
         Request::PurgeVolume { node, uid } => {
-            kubus_volumes::internal::deleted::purge(&archive::directory(&spec, home, &node)?, &uid)?.into()
+            kubus_volumes::deleted::purge(&archive::directory(&spec, home, &node)?, &uid)?.into()
         }
         Request::EndMove { node, directory, sets_aside, keeps_until_purged } => {
             serde_json::json!(moves::end(

@@ -1,8 +1,7 @@
 //! Lists each host once. A control plane that does not respond cannot name its nodes, which then look like workers.
 
 use super::Host;
-use kubus_proto::internal::json::{items, text};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::json::{items, text};
 use serde_json::Value;
 
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
@@ -22,7 +21,7 @@ pub fn merge(mut members: Vec<Host>, mut workers: Vec<Host>, nodes: &Value) -> V
             |node: &Value| items(&node["status"]["addresses"]).any(|at| text(&at["address"]) == member.name);
         let mut own: Vec<Host> =
             workers.extract_if(.., |worker| silent_node(worker).is_some_and(has_address)).collect();
-        own.shared_sort_by_key(|worker| !has_label(worker));
+        own.sort_by_key(|worker| !has_label(worker));
         if own.is_empty() { unnamed.push(member) } else { adopt(member, own) }
     }
     // A simulated node may have another address than its host.

@@ -11,13 +11,14 @@ use anyhow::Context;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use kubus_client::identity::Role;
-use kubus_client::internal::task;
 use kubus_client::{Bus, Credentials, stream};
 use kubus_proto::stream::{OpenStream, Operation, StreamTicket};
 use kubus_proto::subject;
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{
+    BufRead, BufReader, Read, Write, {self},
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -54,7 +55,7 @@ impl Requests {
         let finished = self.finished.clone();
         let Some(id) = invitation.transfer else {
             let slot = self.single.clone().try_acquire_owned().ok()?;
-            task::spawn(async move { serve(home, Transfer::single(stream.await?), slot, finished).await });
+            tokio::spawn(async move { serve(home, Transfer::single(stream.await?), slot, finished).await });
             return Some(());
         };
         self.transfers.retain(|_, streams| !streams.is_closed());
@@ -62,10 +63,10 @@ impl Requests {
             let slot = self.resumable.clone().try_acquire_owned().ok()?;
             let (sender, streams) = mpsc::channel(QUEUED_STREAMS_LIMIT);
             self.transfers.insert(id, sender);
-            task::spawn(async move { serve(home, Transfer::accept(streams).await?, slot, finished).await });
+            tokio::spawn(async move { serve(home, Transfer::accept(streams).await?, slot, finished).await });
         }
         let transfer = self.transfers.get(&id).cloned();
-        task::spawn(async move {
+        tokio::spawn(async move {
             let halves = stream.await?;
             match transfer {
                 // If the queue is full, dropping the stream makes the administrator open another.

@@ -6,7 +6,6 @@ use crate::{Home, home};
 use anyhow::Context;
 use kubus_client::{Bus, Credentials, bus_token};
 use kubus_proto::credentials::{CREDENTIALS_PATH, Grant, Owner, RENEW_PATH, Registration, Registry, Renewed};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec, typed};
 use std::collections::BTreeSet;
@@ -60,8 +59,7 @@ fn revocations(registry: &Registry, revoked: &BTreeSet<String>) -> Vec<Registrat
         }
     }
     // Keys that were issued after the backup go to a member that never exists, which then gives them up.
-    let unknown: BTreeSet<String> =
-        revoked.iter().filter(|key| !registry.0.contains_key(*key)).cloned().collect_by_insert();
+    let unknown: BTreeSet<String> = revoked.iter().filter(|key| !registry.0.contains_key(*key)).cloned().collect();
     if !unknown.is_empty() {
         all.extend([unknown, BTreeSet::new()].map(|keys| Registration { owner: Owner::Member(0), keys }));
     }

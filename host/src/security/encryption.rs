@@ -6,7 +6,7 @@ use crate::home::write_private;
 use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::{ByteString, List};
 use kubus_client::Bus;
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, typed};
 use ring::signature::Ed25519KeyPair;

@@ -3,8 +3,7 @@
 use crate::backup::record::Record;
 use crate::backup::takeover;
 use crate::config::spec::ClusterSpec;
-use crate::processes::federation;
-use crate::processes::process;
+use crate::processes::{federation, process};
 use crate::{Home, home};
 use kubus_client::Bus;
 use kubus_proto::ApiRequest;

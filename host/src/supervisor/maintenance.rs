@@ -7,13 +7,12 @@ use crate::health::network;
 use crate::membership::{api_address, hosts};
 use crate::processes::{configuration, logs, manifests, nat, process};
 use crate::security::credentials;
-use crate::supervisor::{delegate, hub, role};
+use crate::supervisor::{hub, role};
 use crate::{Home, cluster_settings, home, installation, remote};
 use jiff::Timestamp;
-use kubus_client::internal::panics;
-use kubus_client::internal::starvation::stretch;
-use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::{Bus, Credentials};
+use kubus_os::panics;
+use kubus_os::starvation::stretch;
 use std::net::{IpAddr, SocketAddrV4};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -30,7 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 const HUB_CHECK_ROUNDS: u64 = 5;
 
 /// Runs until it is dropped. It starts again after a panic, since nothing restarts a background supervisor.
-pub async fn run(home: Home, extension: Option<Extension>) {
+pub async fn run(home: Home, extension: Extension) {
     if let Err(error) = installation::host::watch(&home) {
         eprintln!("Cannot watch the unfinished upgrade; if it does not end, run: kubus-host rollback: {error:#}");
     }
@@ -47,7 +46,6 @@ pub async fn run(home: Home, extension: Option<Extension>) {
 struct Tasks {
     manifests: JoinSet<()>,
     api_address: JoinSet<()>,
-    extension: Option<Extension>,
     controllers: JoinSet<()>,
     remote: JoinSet<()>,
     checks: JoinSet<()>,
@@ -61,42 +59,36 @@ struct Tasks {
 
 impl Tasks {
     /// Starts those that `spec` needs, also after a panic.
-    fn update(&mut self, spec: &ClusterSpec, home: &Home) {
+    fn update(&mut self, spec: &ClusterSpec, home: &Home, extension: Extension) {
         self.manifests.try_join_next();
         if spec.manifests_dir.is_some() && self.manifests.is_empty() {
-            self.manifests.spawn_boxed(manifests::follow(home.clone()));
+            self.manifests.spawn(manifests::follow(home.clone()));
         }
         self.controllers.try_join_next();
         if spec.is_control_plane() && self.controllers.is_empty() {
-            self.controllers.spawn(match self.extension {
-                Some(extension) => (extension.follow)(home.clone()),
-                None => Box::pin(delegate::follow(home.clone())),
-            });
+            self.controllers.spawn((extension.follow)(home.clone()));
         }
         self.checks.try_join_next();
-        if spec.is_control_plane()
-            && self.checks.is_empty()
-            && let Some(extension) = self.extension
-        {
-            self.checks.spawn_boxed(crate::health::publish::follow(home.clone(), extension));
+        if spec.is_control_plane() && self.checks.is_empty() {
+            self.checks.spawn(crate::health::publish::follow(home.clone(), extension));
         }
         self.settings.try_join_next();
         if self.settings.is_empty() && !spec.is_control_plane() {
-            self.settings.spawn_boxed(cluster_settings::worker::follow(home.clone()));
+            self.settings.spawn(cluster_settings::worker::follow(home.clone()));
         } else if self.settings.is_empty() && !spec.awaits_vote && spec.restore.is_none() {
-            self.settings.spawn_boxed(cluster_settings::follow(home.clone()));
+            self.settings.spawn(cluster_settings::follow(home.clone()));
         }
         let role_node = role::node(spec).filter(|_| !spec.awaits_vote && spec.restore.is_none());
         if self.role.try_join_next().is_some() || role_node != self.role_node.as_deref() {
             self.role = JoinSet::new();
             self.role_node = role_node.map(str::to_owned);
             if let Some(node) = role_node {
-                self.role.spawn_boxed(role::follow(home.clone(), node.to_owned()));
+                self.role.spawn(role::follow(home.clone(), node.to_owned()));
             }
         }
         self.remote.try_join_next();
         if !spec.is_on_one_machine() && self.remote.is_empty() {
-            self.remote.spawn_boxed(remote::follow(home.clone(), |home, bus, node| {
+            self.remote.spawn(remote::follow(home.clone(), |home, bus, node| {
                 Box::pin(network::serve_reports(home, bus, node))
             }));
         }
@@ -105,20 +97,20 @@ impl Tasks {
         if self.api_address.try_join_next().is_some() || addresses != self.addresses {
             (self.api_address, self.addresses) = (JoinSet::new(), addresses);
             if self.addresses.is_some() {
-                self.api_address.spawn_boxed(api_address::follow(spec.clone(), home.clone()));
+                self.api_address.spawn(api_address::follow(spec.clone(), home.clone()));
             }
         }
     }
 }
 
-async fn repeat(home: &Home, extension: Option<Extension>) {
+async fn repeat(home: &Home, extension: Extension) {
     let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
-    let mut tasks = Tasks { extension, ..Tasks::default() };
-    ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home));
+    let mut tasks = Tasks::default();
+    ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home, extension));
     for round in 0_u64.. {
         tokio::time::sleep(stretch(INTERVAL)).await;
         let Ok(spec) = ClusterSpec::existing(home) else { continue };
-        tasks.update(&spec, home);
+        tasks.update(&spec, home, extension);
         // One log that fails must not keep the others from being rotated.
         let rotated: Vec<_> = process::known(home).iter().map(|name| logs::rotate(&home.log(name))).collect();
         let rotated: std::io::Result<()> = rotated.into_iter().collect();
@@ -177,7 +169,7 @@ impl Connection {
         let mut overviews = JoinSet::new();
         let home = home.clone();
         let served = bus.clone();
-        overviews.spawn_boxed(async move {
+        overviews.spawn(async move {
             // After an error, another control plane responds.
             while network::serve_overviews(&home, &served).await.is_err() {
                 tokio::time::sleep(TIMEOUT).await;

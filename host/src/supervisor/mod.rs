@@ -1,6 +1,5 @@
 //! What a host's supervisor does besides restarting processes.
 
-pub mod delegate;
 pub mod hub;
 pub mod maintenance;
 pub mod role;

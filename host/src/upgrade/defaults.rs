@@ -1,6 +1,8 @@
 //! Lists what this release's changed defaults do to a cluster that still runs 0.5.0 or earlier.
 
-use super::routes::{self, get};
+use super::routes::{
+    get, {self},
+};
 use crate::config::spec::ClusterSpec;
 use crate::config::{HostConfig, backend, effective};
 use crate::remote::Admin;
@@ -8,9 +10,9 @@ use anyhow::Context;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::rbac::v1::RoleBinding;
-use kubus_api::internal::hold;
-use kubus_proto::internal::ingress::foreign_https_only;
-use kubus_proto::internal::json::{items, text};
+use kubus_api::hold;
+use kubus_proto::ingress::foreign_https_only;
+use kubus_proto::json::{items, text};
 use kubus_proto::typed::from_value;
 use serde_json::Value;
 

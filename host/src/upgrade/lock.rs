@@ -6,7 +6,7 @@ use crate::refusal::unless;
 use crate::remote::Admin;
 use anyhow::{Context, ensure};
 use kubus_proto::Reason;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::request::Method;
 use nix::fcntl::Flock;
 use serde_json::{Value, json};

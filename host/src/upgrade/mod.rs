@@ -15,8 +15,7 @@ use crate::remote::{Admin, Host, Request};
 use crate::{Home, connection};
 use anyhow::{Context, anyhow, bail, ensure};
 use archives::{Archive, Archives};
-use kubus_client::internal::retry::{Backoff, BlockingRetryable};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_os::retry::{Backoff, BlockingRetryable};
 use kubus_proto::server_status::Health;
 use lock::UpgradeLock;
 use std::fs::File;
@@ -172,7 +171,7 @@ impl Upgrade<'_> {
         ensure!(!hosts.included.is_empty(), "no host takes part: {}", hosts.reasons.join("; "));
         let leader = retry(HEALTH_TIMEOUT, || self.admin.wait(connection::status(&self.admin.bus)))?.leader;
         // The leader last among the control planes, so that there is one election.
-        hosts.included.shared_sort_by_key(|host| (!has_failed(host), host.member.is_none(), host.member == leader));
+        hosts.included.sort_by_key(|host| (!has_failed(host), host.member.is_none(), host.member == leader));
         Ok(hosts)
     }
 

@@ -6,7 +6,7 @@ use crate::config::spec::ClusterSpec;
 use crate::processes::components::SIM_PROCESS;
 use crate::{Home, Runtime, home, pipe};
 use anyhow::{Context, ensure};
-use kubus_volumes::internal::{Archiver, Capture, Inspection, ReserveGuard, Users, View, Volume, set_aside};
+use kubus_volumes::{Archiver, Capture, Inspection, ReserveGuard, Users, View, Volume, set_aside};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

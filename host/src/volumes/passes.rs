@@ -4,12 +4,12 @@ use crate::config::spec::ClusterSpec;
 use crate::volumes::archive::{data_directory, volume};
 use crate::{Home, pipe};
 use anyhow::Context;
-use kubus_proto::internal::sized_volumes::Format;
-use kubus_volumes::internal::{
-    Move, Pass, Protocol, Size, Users, Volume, rename_durably, set_aside, set_aside_until_purged,
-};
+use kubus_proto::sized_volumes::Format;
+use kubus_volumes::{Move, Pass, Protocol, Size, Users, Volume, rename_durably, set_aside, set_aside_until_purged};
 use serde::{Deserialize, Serialize};
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

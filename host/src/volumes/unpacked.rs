@@ -1,7 +1,7 @@
 //! What the restores of full and of incremental backups share.
 
 use anyhow::ensure;
-use kubus_volumes::internal::Volume;
+use kubus_volumes::Volume;
 use std::fs;
 use std::path::{Path, PathBuf};
 

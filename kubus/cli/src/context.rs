@@ -5,16 +5,14 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use crate::known_kinds::KnownKinds;
 use crate::server::{Server, user_agent};
-use jiff::{Timestamp, tz::TimeZone};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, codec};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Instant;
-
-#[doc(hidden)]
-pub use crate::compat::context::*;
 
 /// `Accept` header that requests a server-rendered Table.
 pub const TABLE_ACCEPT: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";

@@ -3,9 +3,6 @@
 use kubus_client::BusError;
 use kubus_proto::{ApiError, Reason};
 
-#[doc(hidden)]
-pub use crate::compat::error::*;
-
 /// The failure of a command. Its `Display` output is printed to stderr.
 #[derive(Debug)]
 pub enum CliError {

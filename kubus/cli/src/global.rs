@@ -97,7 +97,9 @@ impl GlobalArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grammar::{self, Grammar};
+    use crate::grammar::{
+        Grammar, {self},
+    };
     use clap::FromArgMatches;
 
     fn impersonated_user(line: &str) -> Result<Option<UserInfo>> {

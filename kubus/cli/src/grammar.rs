@@ -2,12 +2,9 @@
 
 use crate::commands;
 use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
-use kubus_host::internal::{HostCommand, named_home};
+use kubus_host::{HostCommand, named_home};
 use std::path::PathBuf;
 use std::time::Duration;
-
-#[doc(hidden)]
-pub use crate::compat::grammar::{Cli, Command};
 
 /// The ID of `--name`, which differs from that of any command's own argument.
 pub(crate) const CLUSTER_NAME: &str = "cluster_name";
@@ -219,11 +216,11 @@ pub(crate) enum Operation {
     Expose(commands::expose::ExposeArgs),
     /// Place this cluster's workloads in other clusters
     #[command(subcommand)]
-    Federation(kubus_federation::internal::Command),
+    Federation(kubus_federation::Command),
     Get(commands::get::GetArgs),
     History(commands::history::HistoryArgs),
     /// Move namespaces in from another Kubernetes or from an export, with their data
-    Import(kubus_backup::internal::ImportArgs),
+    Import(kubus_backup::ImportArgs),
     Kustomize(commands::kustomize::KustomizeArgs),
     Label(commands::label::LabelArgs),
     Logs(commands::logs::LogsArgs),

@@ -4,7 +4,7 @@ use crate::connection::ConnectionFlags;
 use crate::grammar::{ALL_CLUSTERS, CLUSTER_NAME, Grammar, Operation};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, FromArgMatches};
-use kubus_host::internal::home_of_context;
+use kubus_host::home_of_context;
 use std::path::PathBuf;
 
 pub(crate) struct Invocation {

@@ -2,9 +2,10 @@
 //! briefly, and fetched again when a name is not found.
 
 use crate::context::Context;
-use crate::discovery::{self, Resource};
+use crate::discovery::{
+    Resource, {self},
+};
 use crate::error::{CliError, Result};
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::{KIND_TABLE, KindRow, kinds};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -93,7 +94,7 @@ impl KnownKinds {
         let mut members: Vec<&'static KindRow> = built_in.collect();
         members.extend(custom.iter().filter(is_member).filter_map(|resource| resource.row().ok()));
         // Sort by group and name, the order in which kubectl gets them from discovery.
-        members.shared_sort_by_key(|row| (row.group, row.plural));
+        members.sort_by_key(|row| (row.group, row.plural));
         members
     }
 

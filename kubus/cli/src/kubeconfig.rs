@@ -2,13 +2,11 @@
 //! <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>
 
 use crate::error::{CliError, Result};
-use crate::fail;
-use kubus_formats::internal::{KubeconfigError, KubeconfigFile};
-use kubus_proto::user::{Credential, OnBehalf, UserInfo};
+use kubus_formats::{KubeconfigError, KubeconfigFile};
 use serde_json::Value;
 use std::path::Path;
 
-pub use kubus_formats::internal::{ADMIN, Section};
+pub use kubus_formats::{ADMIN, Section};
 
 /// A kubeconfig file and its content.
 #[derive(Clone, Debug)]
@@ -81,34 +79,6 @@ impl Kubeconfig {
             found => Ok(found),
         }
     }
-
-    /// The identity of requests in this context: the owner of the NATS credentials, unless the user entry has a token
-    /// or impersonation fields.
-    pub fn identity_of(&self, context: &Value) -> Result<OnBehalf> {
-        let name = context["user"].as_str().unwrap_or_default();
-        if name.is_empty() {
-            return Ok(OnBehalf::default());
-        }
-        let Some(user) = self.entry(Section::Users, name) else { fail!("auth info {name:?} does not exist") };
-        let text = |key: &str| user[key].as_str().unwrap_or_default().to_owned();
-        let credential = match text("token") {
-            token if !token.is_empty() => Credential::Bearer(token),
-            _ if name == ADMIN || (name.starts_with("kubus-") && name.ends_with("-admin")) => Credential::Anonymous,
-            _ => fail!(
-                "user {name:?} has no token in {}: its other credentials work only over HTTPS; use kubectl, or pass \
-                 another NATS identity with --credentials",
-                self.path().display()
-            ),
-        };
-        let acted = UserInfo {
-            name: text("as"),
-            uid: text("as-uid"),
-            groups: serde_json::from_value(user["as-groups"].clone()).unwrap_or_default(),
-            extra: serde_json::from_value(user["as-user-extra"].clone()).unwrap_or_default(),
-        };
-        let impersonate = (acted != UserInfo::default()).then_some(acted);
-        Ok(OnBehalf { credential, impersonate, ..OnBehalf::default() })
-    }
 }
 
 #[cfg(test)]
@@ -131,14 +101,6 @@ mod tests {
         assert_eq!(config.names(Section::Contexts), ["a", "b", "c"]);
         assert_eq!(config.context(None).expect("current").expect("there")["user"], "b");
         assert!(config.context(Some("z")).is_err());
-        let speaks = config.identity_of(config.context(Some("c")).expect("named").expect("there")).expect("a token");
-        assert_eq!(speaks.credential, Credential::Bearer("t".into()));
-        assert_eq!(speaks.impersonate.map(|user| (user.name, user.groups)), Some(("jane".into(), vec!["dev".into()])));
-        config.set(Section::Users, "b", json!({"client-certificate": "f"}));
-        for (name, expected) in [("a", "auth info \"a\" does not exist"), ("b", "user \"b\" has no token")] {
-            let context = config.context(Some(name)).expect("named").expect("there");
-            assert!(config.identity_of(context).expect_err(name).to_string().contains(expected), "{name}");
-        }
         assert!(config.remove(Section::Contexts, "a") && !config.remove(Section::Contexts, "a"));
         std::fs::write(&path, "- 1\n").expect("file");
         assert!(Kubeconfig::load(&path).expect_err("a list").to_string().contains("not a kubeconfig"));

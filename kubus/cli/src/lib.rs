@@ -3,12 +3,11 @@
 mod all_clusters;
 mod arguments;
 pub mod commands;
-mod compat;
 mod connection;
-pub mod console;
-pub mod context;
-pub mod describe;
-pub mod discovery;
+mod console;
+mod context;
+mod describe;
+mod discovery;
 mod documents;
 pub mod error;
 #[cfg(test)]
@@ -19,27 +18,21 @@ mod guide;
 mod help;
 mod https;
 mod invocation;
-pub mod known_kinds;
-pub mod kubeconfig;
-pub mod manifest;
+mod known_kinds;
+mod kubeconfig;
+mod manifest;
 pub mod merge;
-pub mod printer;
+mod printer;
 mod release;
-pub mod resource_args;
+mod resource_args;
 pub mod run;
-pub mod selection;
-pub mod server;
-pub mod session;
-pub mod watching;
-pub mod why;
+mod selection;
+mod server;
+mod session;
+mod watching;
+mod why;
 
-#[doc(hidden)]
-pub use compat::root::*;
 pub use kubus_proto::jsonpath;
 
-/// For the other crates of the workspace; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::release::{set_commit, version};
-    pub use kubus_host::internal::{RELEASE_FLAG, Release};
-}
+pub use kubus_host::{RELEASE_FLAG, Release};
+pub use release::{set_commit, version};

@@ -5,10 +5,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use kubus_proto::KindRow;
 
-pub use kubus_formats::internal::closest_match;
-
-#[doc(hidden)]
-pub use crate::compat::resource_args::*;
+pub use kubus_formats::closest_match;
 
 /// A kind, with an optional object name.
 #[derive(Clone, Debug)]

@@ -1,18 +1,15 @@
 //! The entry point: parses the command line, dispatches it and returns an exit code.
 
 use crate::arguments::CommandLine;
-use crate::commands;
-use crate::connection;
 use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::fail;
 use crate::grammar::{GlobalArgs, Grammar, Operation};
 use crate::invocation::Invocation;
-use crate::{all_clusters, grammar, guide, release};
+use crate::{all_clusters, commands, connection, fail, grammar, guide, release};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use kubus_guard::internal::EXTENSION;
-use kubus_host::internal::{HostCommand, SYSTEM_HOME};
+use kubus_guard::EXTENSION;
+use kubus_host::{HostCommand, SYSTEM_HOME};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +18,7 @@ use std::sync::Arc;
 pub fn main() -> i32 {
     // Logging is off unless requested, because it would mix with the command's output.
     let is_controller = std::env::args_os().skip(1).take(2).eq(["federation", "run"]);
-    kubus_client::process::init_logging(if is_controller { "info" } else { "off" });
+    kubus_os::process::init_logging(if is_controller { "info" } else { "off" });
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -29,7 +26,7 @@ pub fn main() -> i32 {
             return 1;
         }
     };
-    runtime.spawn(kubus_client::internal::starvation::monitor());
+    runtime.spawn(kubus_os::starvation::monitor());
     let code = runtime.block_on(async {
         let console = Arc::new(Console::standard());
         let words: Vec<OsString> = std::env::args_os().collect();
@@ -47,7 +44,7 @@ pub fn main() -> i32 {
     });
     // A thread may still be blocked on stdin; it must not keep the process alive.
     runtime.shutdown_background();
-    kubus_client::process::flush_log();
+    kubus_os::process::flush_log();
     code
 }
 
@@ -153,7 +150,7 @@ async fn run_on_host(command: HostCommand, global: &GlobalArgs, context: &Contex
 
 fn fail_with(error: &CliError, console: &Console) -> i32 {
     // The error must be the last line of a supervisor's log.
-    kubus_client::process::flush_log();
+    kubus_os::process::flush_log();
     let text = error.to_string();
     if !text.is_empty() {
         console.error_line(&text);

@@ -3,7 +3,9 @@
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{self, FileArgs};
+use crate::manifest::{
+    FileArgs, {self},
+};
 use crate::resource_args::ResourceArgs;
 use clap::Args;
 use kubus_proto::KindRow;
@@ -76,8 +78,6 @@ pub struct Selected {
     pub row: &'static KindRow,
     /// The object.
     pub object: Value,
-    /// The manifest that named it, or empty.
-    pub source: String,
 }
 
 impl Selected {
@@ -130,7 +130,7 @@ pub async fn select_in_chunks(
             let namespace = manifest.namespace(context.explicit_namespace.as_deref())?;
             match context.get(manifest.row, &namespace, manifest.name()).await {
                 Ok(object) if selection.selectors.selects(manifest.row, &object)? => {
-                    found.push(Selected { row: manifest.row, object, source: manifest.source });
+                    found.push(Selected { row: manifest.row, object });
                 }
                 Ok(_) => {}
                 Err(error) => errors.push(error),
@@ -151,17 +151,13 @@ pub async fn select_in_chunks(
     for arg in args.args {
         match arg.name {
             Some(name) => match context.get(arg.row, &context.namespace_of(arg.row), &name).await {
-                Ok(object) => found.push(Selected { row: arg.row, object, source: String::new() }),
+                Ok(object) => found.push(Selected { row: arg.row, object }),
                 Err(error) => errors.push(error),
             },
             None => {
                 let namespace = if selection.all_namespaces { String::new() } else { context.namespace_of(arg.row) };
                 let list = list_all(context, arg.row, &namespace, selection.selectors.query()?, chunk_size).await?;
-                found.extend(list.items.into_iter().map(|object| Selected {
-                    row: arg.row,
-                    object,
-                    source: String::new(),
-                }));
+                found.extend(list.items.into_iter().map(|object| Selected { row: arg.row, object }));
             }
         }
     }
@@ -171,8 +167,7 @@ pub async fn select_in_chunks(
 /// Reads the objects from their manifests alone, for `--local`.
 pub async fn from_files(files: &FileArgs, context: &Context) -> Result<(Vec<Selected>, Vec<CliError>)> {
     let (manifests, errors) = manifest::read(files, context).await?;
-    let selected =
-        |manifest: manifest::Manifest| Selected { row: manifest.row, object: manifest.object, source: manifest.source };
+    let selected = |manifest: manifest::Manifest| Selected { row: manifest.row, object: manifest.object };
     Ok((manifests.into_iter().map(selected).collect(), errors))
 }
 

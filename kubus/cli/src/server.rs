@@ -7,21 +7,20 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
-use kubus_client::watch::{self, EventType, Requester, WatchError};
+use kubus_client::watch::{
+    EventType, Requester, WatchError, {self},
+};
 use kubus_client::{Bus, BusError, Credentials};
 use kubus_proto::event::ChangeType;
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiRequest, ApiResponse, KindRow, codec};
-use kubus_telemetry::internal::{
+use kubus_telemetry::{
     EXITS_PATH, IMAGES_PATH, LOGS_PATH, ROUTES_PATH, SOCKETS_PATH, SPACE_PATH, THROTTLING_PATH, USAGE_PATH,
 };
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::OnceCell;
-
-#[doc(hidden)]
-pub use crate::compat::server::*;
 
 /// Default request timeout. It covers a leader election, which takes under two seconds.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
@@ -80,7 +79,6 @@ pub trait Server: Send + Sync {
     /// Connects to the stream that a ticket identifies.
     fn stream(&self, ticket: StreamTicket) -> BoxFuture<'_, Result<Duplex>>;
     /// The selected cluster and transport; `None` for a server that the command line did not select.
-    #[doc(hidden)]
     fn connection(&self) -> Result<Option<&Connection>> {
         Ok(None)
     }

@@ -5,7 +5,6 @@ use crate::error::{CliError, Result};
 use crate::server::{Duplex, StreamWriter};
 use bytes::Bytes;
 use crossterm::terminal;
-use kubus_client::internal::task;
 use kubus_client::stream::Received;
 use kubus_proto::stream::{FRAME_BYTES, STREAM_ACCEPT, StreamTicket, channel};
 use kubus_proto::{ApiRequest, typed};
@@ -14,9 +13,6 @@ use std::io::{IsTerminal, Read};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-
-#[doc(hidden)]
-pub use crate::compat::session::*;
 
 /// Capacity of the queue of stdin chunks.
 const INPUT_QUEUE: usize = 16;
@@ -187,7 +183,7 @@ fn read_input(outgoing: mpsc::Sender<Outgoing>) {
 
 fn watch_size(outgoing: mpsc::Sender<Outgoing>) -> Result<()> {
     let mut signals = signal(SignalKind::window_change())?;
-    task::spawn(async move {
+    tokio::spawn(async move {
         while signals.recv().await.is_some() {
             if outgoing.send(Outgoing::Resize).await.is_err() {
                 return;

@@ -10,7 +10,7 @@ use kubus_proto::{KindRow, Reason};
 use serde_json::Value;
 use std::time::Duration;
 
-pub use kubus_formats::internal::parse_duration;
+pub use kubus_formats::parse_duration;
 
 /// Maximum number of times that a watch is restarted.
 const RESTART_LIMIT: usize = 1_000;

@@ -1,7 +1,7 @@
 //! The backoff before a failed watch is restarted.
 
-use crate::retry;
 use kube::runtime::utils::Backoff;
+use kubus_os::retry;
 use kubus_proto::rng;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_proto::internal::time_span::Unit;
+use kubus_proto::time_span::Unit;
 use serde::{Deserialize, Serialize};
 
 /// The backups from before a change of the interval expire as they would have without it: one in each old interval.

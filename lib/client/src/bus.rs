@@ -31,9 +31,6 @@ pub(crate) use link::Link;
 use settings::Settings;
 use transport::{Subscription, Transport};
 
-#[doc(hidden)]
-pub use crate::compat::bus::*;
-
 /// The largest response that [`Bus::request`] returns, in bytes.
 const RESPONSE_LIMIT_BYTES: usize = 2 << 30;
 

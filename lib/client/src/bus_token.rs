@@ -3,19 +3,17 @@
 //! cluster's account imports disconnect events from the system account.
 //! <https://docs.nats.io/running-a-nats-service/configuration/securing_nats/jwt>
 
-use crate::identity::{self, Role};
+use crate::identity::{
+    Role, {self},
+};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::subject;
 use nkeys::{KeyPair, KeyPairType};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-#[doc(hidden)]
-pub use crate::compat::bus_token::*;
 
 /// The JWT header.
 const HEADER: &str = r#"{"typ":"JWT","alg":"ed25519-nkey"}"#;
@@ -66,7 +64,7 @@ impl OperatorKeys {
     pub fn trust(&self, cluster: &str, revoked: &[String]) -> Result<Trust, nkeys::error::Error> {
         let (operator, account) = (KeyPair::from_seed(&self.operator)?, KeyPair::from_seed(&self.account)?);
         let revocations: serde_json::Map<String, Value> =
-            revoked.iter().map(|key| (key.clone(), json!(REVOKED_BEFORE_S))).collect_by_insert();
+            revoked.iter().map(|key| (key.clone(), json!(REVOKED_BEFORE_S))).collect();
         let limits = json!({"subs": UNLIMITED, "data": UNLIMITED, "payload": UNLIMITED, "imports": UNLIMITED,
             "exports": UNLIMITED, "wildcards": true, "conn": UNLIMITED, "leaf": UNLIMITED});
         let servers = KeyPair::new_from_raw(KeyPairType::Account, Sha256::digest(&self.account).into())?;

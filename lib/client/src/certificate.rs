@@ -1,7 +1,6 @@
 //! Facts about certificates that the CLI, the gateway and the API server share.
 
 use jiff::Timestamp;
-use kubus_proto::internal::collect::CollectByInsert;
 use sha2::{Digest, Sha256};
 use std::path::Path;
 use x509_parser::prelude::{X509Certificate, parse_x509_pem};
@@ -52,7 +51,7 @@ pub fn list(directory: &Path) -> std::collections::BTreeMap<String, Summary> {
     names
         .filter(|name| name.ends_with(".crt"))
         .filter_map(|name| read(&directory.join(&name)).map(|found| (name, found)))
-        .collect_by_insert()
+        .collect()
 }
 
 /// What to check if the TLS error `text` says that a certificate is expired or not yet valid.

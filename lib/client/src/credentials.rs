@@ -4,8 +4,9 @@ mod servers;
 
 pub use servers::follow_servers;
 
+use kubus_os::files::write_private;
 use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The content of a credentials file (JSON). It is self-contained, so it can be copied to another host.
 #[derive(Clone, Serialize, Deserialize)]
@@ -71,20 +72,6 @@ impl Credentials {
     pub fn names_all_servers(&self) -> bool {
         self.servers.iter().all(|server| server.contains("//127.0.0.1:"))
     }
-}
-
-/// Writes a file atomically with mode 0600.
-pub fn write_private(path: &Path, content: &[u8]) -> std::io::Result<()> {
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut temporary = path.as_os_str().to_owned();
-    // A node agent and a command may write the same file concurrently.
-    temporary.push(format!(".{}.new", uuid::Uuid::new_v4().simple()));
-    let temporary = PathBuf::from(temporary);
-    let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    let written =
-        file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| std::fs::rename(&temporary, path));
-    written.inspect_err(|_| _ = std::fs::remove_file(&temporary))
 }
 
 impl std::fmt::Debug for Credentials {

@@ -1,6 +1,6 @@
 //! The components' duration flags that a release read as a bare number.
 
-use kubus_proto::internal::time_span::{TimeSpanError, Unit};
+use kubus_proto::time_span::{TimeSpanError, Unit};
 use std::io::Write;
 use std::str::FromStr;
 

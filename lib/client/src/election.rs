@@ -4,7 +4,6 @@ mod decision;
 pub(crate) mod role;
 
 use crate::Bus;
-use crate::starvation::{is_starved, is_throttled, stretch};
 use crate::watch::Progress;
 use decision::{Action, Deference, MAX_LEASE, Observed, Record, next_lease, valid_until};
 use futures::future::join_all;
@@ -12,14 +11,16 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
+use kubus_os::starvation::{is_starved, is_throttled, stretch};
 use kubus_proto::request::FencingToken;
 use kubus_proto::{clock, rng};
-use role::Role;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+pub use role::{Role, elected, standing_by};
 
 /// The default lease duration in milliseconds. This default grows while renewals are slow.
 pub const LEASE_MS: u64 = 4_000;
@@ -143,7 +144,7 @@ fn start_as(
     let candidate = Candidate::new(role, bus, config, sender);
     let since = candidate.since.clone();
     let holding = FencingToken { lease: candidate.config.lease.clone(), holder: candidate.me.clone() };
-    let task = crate::task::spawn(crate::panics::fatal(async move {
+    let task = tokio::spawn(kubus_os::panics::fatal(async move {
         tokio::select! {
             biased;
             () = ready => {}

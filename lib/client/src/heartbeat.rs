@@ -5,14 +5,17 @@ pub(crate) mod report;
 
 use crate::{Bus, BusError, bus_token};
 use futures::StreamExt;
-use inquiry::Closed;
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::{codec, subject, typed};
-use report::Report;
 use serde::Deserialize;
 
-#[doc(hidden)]
-pub use crate::compat::heartbeat::*;
+pub use inquiry::{Closed, Probe, closed_connections, inquire, probes, reports, witness};
+pub use report::{Report, report};
+
+/// The condition of a node whose heartbeats arrive, but which does not receive the changes of its pods.
+pub const POD_SYNC_STALLED: &str = "PodSyncStalled";
+/// The condition of a node for which two agents send heartbeats.
+pub const DUPLICATE_AGENT: &str = "DuplicateAgent";
 
 /// Disconnect reasons that mean the client's process or host is gone. Other reasons are the server's own, or timeouts
 /// that the network may have caused.

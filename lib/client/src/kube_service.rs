@@ -1,6 +1,8 @@
 //! Adapts the bus to the HTTP service that `kube::Client` expects, converting between JSON and MessagePack.
 
-use crate::stream::{self, Received, StreamError};
+use crate::stream::{
+    Received, StreamError, {self},
+};
 use crate::watch::WatchError;
 use crate::{Bus, BusError, transcode};
 use bytes::Bytes;

@@ -18,9 +18,6 @@ pub use prometheus_client::registry::Registry;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::compat::metrics::*;
-
 /// The content type of the exposition format.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Timeout of a metrics request in milliseconds.
@@ -63,7 +60,7 @@ pub fn durations() -> Histogram {
 pub fn registry() -> Registry {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(process::Process));
-    let dropped = crate::log_queue::DROPPED.clone();
+    let dropped = kubus_os::log_queue::DROPPED.clone();
     registry.register("kubus_log_lines_dropped", "Lines that this process could not write to its log", dropped);
     let bus = registry.sub_registry_with_prefix("kubus_bus");
     bus.register("requests", "API requests sent over NATS, by route and status code", BUS.requests.clone());
@@ -84,7 +81,7 @@ pub fn text(registry: &Registry) -> String {
 
 /// Serves the default [`registry`] in a new task, for components without metrics of their own.
 pub fn spawn_server(bus: &Bus) {
-    crate::task::spawn(serve(bus.clone(), Arc::new(registry())));
+    tokio::spawn(serve(bus.clone(), Arc::new(registry())));
 }
 
 /// Responds to requests for this process's metrics until the connection closes.

@@ -20,7 +20,7 @@ impl SecondaryConnection {
     /// Starts maintaining it for the agent that uses `bus` and the credentials in `file`.
     pub fn start(bus: Bus, file: PathBuf) -> Self {
         let (sender, receiver) = watch::channel(None);
-        crate::task::spawn(maintain(bus, file, sender));
+        tokio::spawn(maintain(bus, file, sender));
         Self(receiver)
     }
 

@@ -276,7 +276,7 @@ fn halves(
         peer_seen,
         keepalive,
     };
-    crate::task::spawn(pump.run());
+    tokio::spawn(pump.run());
     let sender = StreamSender { shared: shared.clone(), send_state };
     (sender, StreamReceiver { shared, ready, credit: CreditWindow::new() })
 }

@@ -18,7 +18,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
-use kubus_proto::kinds::custom::{self, DEFINITIONS_PATH, Definition};
+use kubus_proto::kinds::custom::{
+    DEFINITIONS_PATH, Definition, {self},
+};
 use kubus_proto::kinds::versions::ServedVersion;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
@@ -33,9 +35,6 @@ pub(crate) use hub::Hubs;
 pub(crate) use lines::lines;
 pub use objects::{objects, objects_without_managed_fields};
 pub use progress::Progress;
-
-#[doc(hidden)]
-pub use crate::compat::watch::*;
 
 /// The type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 
 use crate::support::apiserver::Apiserver;
 use crate::support::{Nats, eventually, soon};
-use kubus_client::election::{self, ElectionConfig};
-use kubus_client::internal::election::{Role, elected};
+use kubus_client::election::{
+    ElectionConfig, Role, elected, {self},
+};
 use std::time::{Duration, Instant};
 
 fn config(holder: &str) -> ElectionConfig {

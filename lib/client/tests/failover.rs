@@ -3,7 +3,7 @@
 
 use crate::support::apiserver::Apiserver;
 use crate::support::{Nats, eventually, soon};
-use kubus_client::internal::connection::{current_server, has_path, monitor_path, path_lost};
+use kubus_client::connection::{current_server, has_path, monitor_path, path_lost};
 use kubus_client::{Bus, Credentials};
 use kubus_proto::ApiRequest;
 use kubus_proto::request::Method;

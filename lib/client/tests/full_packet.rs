@@ -1,6 +1,6 @@
 //! The size of the messages that find an MTU black hole, on a real NATS server.
 
-use kubus_client::internal::connection::FULL_PACKET_BYTES;
+use kubus_client::connection::FULL_PACKET_BYTES;
 use kubus_testbed::NatsServer;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};

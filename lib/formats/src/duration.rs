@@ -1,6 +1,6 @@
 //! The durations of the CLI's flags.
 
-use kubus_proto::internal::time_span::TimeSpan;
+use kubus_proto::time_span::TimeSpan;
 use std::time::Duration;
 
 /// Parses the duration of a flag, such as `30s`, `1h30m` or `2w`, or a number of seconds. The sign is ignored.

@@ -1,8 +1,8 @@
 //! Reads, edits and writes one kubeconfig file, keeping the fields that it does not know.
 
 use crate::yaml::{parse_documents, to_yaml};
-use kubus_client::credentials::write_private;
 use kubus_manifest::MANIFEST_LIMIT_BYTES;
+use kubus_os::files::write_private;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 

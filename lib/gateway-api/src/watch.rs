@@ -4,7 +4,9 @@ use super::resources::{Cache, Key, Resources, key_of};
 use super::types::Object;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream};
+use futures::stream::{
+    BoxStream, {self},
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::runtime::watcher::Event;
 use kubus_client::watch::{Progress, WatchError, objects};

@@ -7,7 +7,7 @@ use http::header::{LOCATION, USER_AGENT};
 use http::{HeaderMap, Method, Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use kubus_client::internal::http::{Client, ClientBuilder, Idle, RequestError, excerpt};
+use kubus_http::client::{Client, ClientBuilder, Idle, RequestError, excerpt};
 use serde_json::Value;
 use std::time::Duration;
 use url::Url;

@@ -6,23 +6,15 @@
 mod connection;
 mod field;
 mod file;
-mod loaded;
+pub mod loaded;
 mod login;
 mod relay;
 mod settings;
 mod tls;
 mod upstream;
 
-/// For Kubus' other crates; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::connection::UpstreamError;
-    pub use crate::file::{FILE_LIMIT_BYTES, FileError, Parsed, parse};
-    pub use crate::relay::Relay;
-    pub use crate::settings::{Credentials, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, Source};
-    pub use crate::upstream::Upstream;
-
-    pub mod loaded {
-        pub use crate::loaded::*;
-    }
-}
+pub use connection::UpstreamError;
+pub use file::{FILE_LIMIT_BYTES, FileError, Parsed, parse};
+pub use relay::Relay;
+pub use settings::{Credentials, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, Source};
+pub use upstream::Upstream;

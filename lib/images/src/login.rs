@@ -6,7 +6,7 @@ use crate::settings::Credentials;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt, Limited};
-use kubus_client::internal::http::basic_authorization;
+use kubus_http::client::basic_authorization;
 use regex::Regex;
 use serde_json::Value;
 use std::sync::LazyLock;

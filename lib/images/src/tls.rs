@@ -1,7 +1,9 @@
 //! The TLS configuration for one registry.
 
 use crate::settings::Tls;
-use kubus_client::internal::tls::{self as shared, ServerVerifier, certified_key};
+use kubus_http::tls::{
+    ServerVerifier, certified_key, {self as shared},
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};

@@ -8,7 +8,7 @@ use crate::settings::{Credentials, Source, host_of};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use hyper::body::Incoming;
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -6,6 +6,8 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use serde_json::{Map, Value};
 use std::fmt;
 
+pub use crate::typed::remove_nulls;
+
 /// Parses one JSON document. The warnings are its repeated keys.
 pub fn parse_json(text: &[u8]) -> Result<(Value, Vec<Warning>), serde_json::Error> {
     document(text, &mut Budget::of_text(text))

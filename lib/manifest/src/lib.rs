@@ -11,7 +11,7 @@
 //! ```
 
 mod env_file;
-mod json;
+pub mod json;
 mod limits;
 mod list;
 mod report;
@@ -29,14 +29,6 @@ pub use text::{MANIFEST_LIMIT_BYTES, SMALL_FILE_LIMIT_BYTES, decode, read_bytes,
 pub use typed::{TypedError, from_str};
 pub use yaml::Dialect;
 pub use yaml::spelling::Spelled;
-
-/// For Kubus' own crates; not part of the API.
-#[doc(hidden)]
-pub mod internal {
-    pub mod json {
-        pub use crate::typed::remove_nulls;
-    }
-}
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! Facts about this host that the node agent and the CLI's preflight checks must agree on.
 
-use crate::docker_context::{context_socket, default_socket};
+use crate::docker::{context_socket, default_socket};
 use std::path::PathBuf;
 
 /// Exists once the `br_netfilter` kernel module is loaded.

@@ -1,31 +1,18 @@
-//! The machine that Kubus runs on: its commands, its network interfaces and its Docker daemon.
+//! The process and its machine: startup, logs, panics, retries, subprocesses, network interfaces and the Docker socket.
 
-mod arp;
-mod docker_context;
-mod facts;
-mod netlink;
-mod subprocess;
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-/// For Kubus' other crates; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub mod arp {
-        pub use crate::arp::{Interface, Mac, Packet, format_mac};
-    }
-
-    pub mod docker {
-        pub use crate::docker_context::{ContextError, context_socket, default_socket};
-    }
-
-    pub mod facts {
-        pub use crate::facts::{BRIDGE_NETFILTER, can_manage_network, docker_socket, find_tool, has_capability};
-    }
-
-    pub mod netlink {
-        pub use crate::netlink::{HEADER_BYTES, attribute, attributes, next_message, request};
-    }
-
-    pub mod subprocess {
-        pub use crate::subprocess::{Group, QUERY_TIMEOUT, output, run, run_with_input, wait};
-    }
-}
+pub mod arp;
+pub mod docker;
+pub mod facts;
+pub mod files;
+pub mod log_file;
+pub mod log_queue;
+pub mod netlink;
+pub mod open_files;
+pub mod panics;
+pub mod process;
+pub mod retry;
+pub mod starvation;
+pub mod subprocess;

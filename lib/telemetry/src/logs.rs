@@ -153,11 +153,6 @@ impl LogQuery {
         self.behind.iter().find(|(name, _)| name == node).map(|(_, position)| position).or(self.after.as_ref())
     }
 
-    /// Whether a line is serious enough.
-    pub fn has_severity(&self, line: &[u8]) -> bool {
-        self.severity.is_none() || Severity::of(line) >= self.severity
-    }
-
     /// Orders two positions, or two times, as the page does.
     pub fn order<T: Ord>(&self, first: &T, second: &T) -> std::cmp::Ordering {
         if self.is_newest_first { second.cmp(first) } else { first.cmp(second) }

@@ -6,7 +6,9 @@
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_client::internal::pieces::{self, Step, Store, Window};
+use kubus_client::pieces::{
+    Step, Store, Window, {self},
+};
 use kubus_proto::{codec, rng, subject, typed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -192,7 +194,7 @@ pub async fn serve_queries(
                     };
                     let (nats, work) = (nats.clone(), typed::decode(&message.payload).map(&handler));
                     let held = held.clone();
-                    kubus_client::internal::task::spawn(kubus_client::internal::panics::contain(async move {
+                    tokio::spawn(kubus_os::panics::contain(async move {
                         let result = match work {
                             Ok(work) => work.await,
                             Err(error) => Err(NodeError::failed(error)),

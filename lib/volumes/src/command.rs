@@ -1,7 +1,9 @@
 //! Runs the host's storage tools.
 
-use kubus_os::internal::facts::find_tool;
-use kubus_os::internal::subprocess::{self, Group};
+use kubus_os::facts::find_tool;
+use kubus_os::subprocess::{
+    Group, {self},
+};
 use std::io;
 use std::process::{Command, Stdio};
 use std::time::Duration;

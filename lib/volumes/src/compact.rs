@@ -8,9 +8,11 @@ use crate::image::{Image, btrfs};
 use crate::sync::walk;
 use crate::view::VIEWS;
 use crate::volume::Volume;
-use kubus_proto::internal::sized_volumes::Format;
+use kubus_proto::sized_volumes::Format;
 use rustix::fs::{OFlags, SeekFrom, seek};
-use std::fs::{self, File, Metadata};
+use std::fs::{
+    File, Metadata, {self},
+};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};

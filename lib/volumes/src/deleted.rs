@@ -2,7 +2,7 @@
 //! agent then removes them.
 
 use crate::old_copies;
-use kubus_proto::internal::local_snapshots::is_id;
+use kubus_proto::local_snapshots::is_id;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;

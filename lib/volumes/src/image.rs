@@ -1,13 +1,15 @@
 //! The disk image of a sized volume, and its loop device. The caller holds the lock of the image's directory.
 
 use crate::command::{run, tool};
-use kubus_os::internal::facts::find_tool;
-use kubus_proto::internal::sized_volumes::Format;
+use kubus_os::facts::find_tool;
+use kubus_proto::sized_volumes::Format;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::unistd::{SysconfVar, sysconf};
 use rustix::fs::{IFlags, SeekFrom, ioctl_getflags, ioctl_setflags, seek};
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};

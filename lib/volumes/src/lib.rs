@@ -16,11 +16,11 @@
 mod capture;
 mod command;
 mod compact;
-mod deleted;
+pub mod deleted;
 mod disks;
 mod image;
 mod moves;
-mod old_copies;
+pub mod old_copies;
 mod snapshots;
 mod space;
 mod staging;
@@ -29,29 +29,16 @@ mod users;
 mod view;
 mod volume;
 
-/// For Kubus' other crates; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::capture::{Capture, Changes};
-    pub use crate::compact::Compactor;
-    pub use crate::disks::Disks;
-    pub use crate::image::supported_formats;
-    pub use crate::moves::{Move, Pass};
-    pub use crate::old_copies::{set_aside, set_aside_until_purged};
-    pub use crate::snapshots::Snapshots;
-    pub use crate::space::{ReserveGuard, Space};
-    pub use crate::staging::{Staging, rename_durably};
-    pub use crate::sync::copy_exactly;
-    pub use crate::sync::{Archiver, Inspection, Protocol, extended_bytes_at};
-    pub use crate::users::Users;
-    pub use crate::view::View;
-    pub use crate::volume::{Size, Volume};
-
-    pub mod old_copies {
-        pub use crate::old_copies::{DIRECTORY, OldCopy, hold_newest, list};
-    }
-
-    pub mod deleted {
-        pub use crate::deleted::{DIRECTORY, PURGING, purge};
-    }
-}
+pub use capture::{Capture, Changes};
+pub use compact::Compactor;
+pub use disks::Disks;
+pub use image::supported_formats;
+pub use moves::{Move, Pass};
+pub use old_copies::{set_aside, set_aside_until_purged};
+pub use snapshots::Snapshots;
+pub use space::{ReserveGuard, Space};
+pub use staging::{Staging, rename_durably};
+pub use sync::{Archiver, Inspection, Protocol, copy_exactly, extended_bytes_at};
+pub use users::Users;
+pub use view::View;
+pub use volume::{Size, Volume};

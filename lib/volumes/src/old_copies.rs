@@ -3,11 +3,10 @@
 
 use crate::image::Image;
 use crate::staging::rename_durably;
-use kubus_proto::internal::sized_volumes::SIZED_SUFFIX;
-use std::fs;
-use std::io;
+use kubus_proto::sized_volumes::SIZED_SUFFIX;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
+use std::{fs, io};
 
 /// Where they are among the local volumes.
 pub const DIRECTORY: &str = ".replaced";

@@ -5,10 +5,12 @@ use crate::image::{FILES, Image};
 use crate::space::Space;
 use crate::staging::{Staging, rename_durably};
 use crate::volume::Volume;
-use kubus_proto::internal::local_snapshots::{DIRECTORY, SNAPSHOT_LIMIT, State};
-use kubus_proto::internal::sized_volumes::Format;
+use kubus_proto::local_snapshots::{DIRECTORY, SNAPSHOT_LIMIT, State};
+use kubus_proto::sized_volumes::Format;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};

@@ -2,11 +2,10 @@
 //! supervisor can read it. Each use is a link `pods/UID/in-use/VOLUME` to the volume's directory.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::{fs, io};
 
 const DIRECTORY: &str = "in-use";
 

@@ -6,9 +6,11 @@ use crate::image::{FILES, Image, MOUNT_POINT, Mounted, btrfs, unmount};
 use crate::staging::{Staging, lock, unlocked_entries};
 use crate::sync::copy_exactly;
 use crate::volume::Volume;
-use kubus_proto::internal::sized_volumes::Format;
+use kubus_proto::sized_volumes::Format;
 use nix::mount::{MsFlags, mount};
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};

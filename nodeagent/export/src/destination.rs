@@ -1,8 +1,8 @@
 //! Posts to a receiver, with its headers and through its proxy.
 
 use jiff::Timestamp;
-use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout, excerpt};
-use kubus_client::internal::retry_after;
+use kubus_http::client::{ClientBuilder, Redirects, Timeout, excerpt};
+use kubus_http::retry_after;
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use std::path::PathBuf;
 use std::time::Duration;

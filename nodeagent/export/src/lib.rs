@@ -10,11 +10,7 @@ mod otlp;
 mod progress;
 mod usage;
 
-/// For Kubus' other crates; not API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::logs::LogExport;
-    pub use crate::options::{Destinations, ExportOptions, Origin};
-    pub use crate::progress::register;
-    pub use crate::usage::UsageExport;
-}
+pub use logs::LogExport;
+pub use options::{Destinations, ExportOptions, Origin};
+pub use progress::register;
+pub use usage::UsageExport;

@@ -3,10 +3,12 @@
 use crate::delivery::Delivery;
 use crate::destination::{Destination, Rejected};
 use crate::options::Origin;
-use crate::progress::{self, Step};
+use crate::progress::{
+    Step, {self},
+};
 use crate::{elasticsearch, otlp};
-use kubus_archive::internal::{Block, LogStore, SourceInfo};
-use kubus_telemetry::internal::{LogEntry, Severity};
+use kubus_telemetry::archive::{Block, LogStore, SourceInfo};
+use kubus_telemetry::{LogEntry, Severity};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -190,7 +192,7 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_archive::internal::{Line, Lines, LogLimits};
+    use kubus_telemetry::archive::{Line, Lines, LogLimits};
 
     #[test]
     fn a_backlog_is_sent_once_and_does_not_hold_up_a_quiet_container() {

@@ -7,7 +7,6 @@ use ureq::http::Uri;
 
 // Not a doc comment, which clap would print as the command's summary.
 #[derive(Clone, Debug, clap::Args)]
-#[allow(missing_docs)]
 pub struct ExportOptions {
     /// Send logs by OTLP over HTTP, such as to http://collector:4318/v1/logs
     #[arg(long, value_name = "URL", value_parser = url, group = "export_logs")]

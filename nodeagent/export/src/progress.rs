@@ -1,7 +1,7 @@
 //! The loop of an exporter, its position on disk, and its metrics.
 
 use crate::destination::{Failure, Rejected};
-use kubus_archive::internal::{read_record, write_record};
+use kubus_telemetry::archive::{read_record, write_record};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;

@@ -2,14 +2,15 @@
 //! never wait for the disk. Lines are dropped and counted if it falls behind.
 //! <https://kubernetes.github.io/ingress-nginx/user-guide/nginx-configuration/log-format/>
 
-use kubus_client::log_file::{FileLimits, LogFile, OpenError};
+use kubus_os::log_file::{FileLimits, LogFile, OpenError};
 use prometheus_client::metrics::counter::Counter;
 use std::cell::RefCell;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The CAs in a Secret.
 
-use kubus_client::internal::tls::ClientCa;
+use kubus_http::tls::ClientCa;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};

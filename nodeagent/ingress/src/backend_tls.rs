@@ -6,7 +6,7 @@ use crate::proxy::{KEEPALIVE_INTERVAL, client_builder};
 use crate::secrets::Contents;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
 use hyper_util::client::legacy::Client;
-use kubus_client::internal::tls::{ServerVerifier, client_config};
+use kubus_http::tls::{ServerVerifier, client_config};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::collections::HashMap;

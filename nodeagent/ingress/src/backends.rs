@@ -11,9 +11,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
 
-#[doc(hidden)]
-pub use crate::compat::backends::*;
-
 /// Services and their EndpointSlices, indexed by namespace and name.
 pub struct Backends<'a> {
     services: HashMap<(&'a str, &'a str), &'a Service>,

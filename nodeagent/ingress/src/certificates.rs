@@ -6,7 +6,7 @@ use crate::table::{Key, Query, Table};
 use crate::termination::Termination;
 use arc_swap::ArcSwap;
 use k8s_openapi::api::core::v1::Secret;
-use kubus_client::internal::tls::{CertificateRequest, certified_key};
+use kubus_http::tls::{CertificateRequest, certified_key};
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;

@@ -2,7 +2,7 @@
 
 use futures::StreamExt;
 use kube::runtime::watcher::Event;
-use kubus_acme_types::internal::{AcmeChallengeSet, CHALLENGE_SET, Challenge};
+use kubus_api::acme::{AcmeChallengeSet, CHALLENGE_SET, Challenge};
 use kubus_client::Bus;
 use kubus_client::watch::{Progress, objects};
 use tokio::sync::watch;

@@ -2,14 +2,20 @@
 //! unreachable.
 
 use crate::rules::Observed;
-use futures::stream::{self, BoxStream};
+use futures::stream::{
+    BoxStream, {self},
+};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kube::runtime::WatchStreamExt;
-use kube::runtime::reflector::{self, Store};
-use kube::runtime::watcher::{self, Event, watcher};
+use kube::runtime::reflector::{
+    Store, {self},
+};
+use kube::runtime::watcher::{
+    Event, watcher, {self},
+};
 use kube::{Api, Client, Resource, ResourceExt};
 use kubus_client::Bus;
 use kubus_client::backoff::WatchBackoff;

@@ -1,7 +1,9 @@
 //! The `kubus-ingress` command: flags, startup and shutdown.
 
 use crate::access_log::AccessLog;
-use crate::certificates::{self, Certificates};
+use crate::certificates::{
+    Certificates, {self},
+};
 use crate::controller::Controller;
 use crate::listener::Listener;
 use crate::metrics::Metrics;
@@ -14,9 +16,10 @@ use crate::table::Table;
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use clap::Parser;
-use kubus_archive::internal::RouteWriter;
-use kubus_client::{Bus, Credentials, metrics, open_files};
+use kubus_client::{Bus, Credentials, metrics};
 use kubus_http::ConnectionLimit;
+use kubus_os::open_files;
+use kubus_telemetry::archive::RouteWriter;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -75,15 +78,15 @@ struct Arguments {
 
 /// Runs `kubus-ingress` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
-    kubus_client::internal::panics::fatal_in_threads(&["access-log", "route-store"]);
-    kubus_client::process::run_server("info", Box::pin(run()))
+    kubus_os::panics::fatal_in_threads(&["access-log", "route-store"]);
+    kubus_os::process::run_server("info", Box::pin(run()))
 }
 
 async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
     if nix::unistd::geteuid().is_root()
-        && let Err(error) = nix::unistd::setegid(kubus_proto::internal::INGRESS_GROUP.into())
+        && let Err(error) = nix::unistd::setegid(kubus_proto::INGRESS_GROUP.into())
     {
         tracing::warn!(%error, "cannot change the group; NetworkPolicies on other hosts cannot admit this controller");
     }

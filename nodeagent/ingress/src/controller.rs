@@ -1,22 +1,29 @@
 //! Compiles the watched objects whenever they change, and puts the result into effect.
 
 use crate::certificates::Certificates;
-use crate::gateway::status::{self, Context};
-use crate::gateway::{self, Endpoint};
+use crate::gateway::status::{
+    Context, {self},
+};
+use crate::gateway::{
+    Endpoint, {self},
+};
 use crate::ports::Ports;
 use crate::rules::{Compiled, Compiler, Observed};
-use crate::secrets::{self, Secrets};
+use crate::secrets::{
+    Secrets, {self},
+};
 use crate::served::{Served, Store};
 use crate::table::{Key, Regexes, Table};
 use crate::{challenges, cluster, events};
 use arc_swap::ArcSwap;
 use futures::future::OptionFuture;
-use kubus_acme_types::internal::{Challenge, DomainOwners};
+use kubus_api::acme::{Challenge, DomainOwners};
 use kubus_client::Bus;
-use kubus_gateway_api::internal::{self as gateway_api, Resources, Write};
+use kubus_gateway_api::{
+    Resources, Write, {self as gateway_api},
+};
 use kubus_proto::endpoints::SERVICE_LABEL;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::ingress::REPEAT_SECONDS;
+use kubus_proto::ingress::REPEAT_SECONDS;
 use kubus_proto::network::NODE_LOCAL_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -162,7 +169,7 @@ impl Controller {
             is_api && label(NODE_LOCAL_LABEL).is_none()
         });
         let hosts = of_api.flat_map(|slice| slice.endpoints.iter().flatten()).flat_map(|endpoint| &endpoint.addresses);
-        let hosts: BTreeSet<IpAddr> = hosts.filter_map(|address| address.parse().ok()).collect_by_insert();
+        let hosts: BTreeSet<IpAddr> = hosts.filter_map(|address| address.parse().ok()).collect();
         let addresses = match (http.ip().is_unspecified(), hosts.is_empty()) {
             (false, _) => vec![http.ip()],
             (true, false) => hosts.into_iter().collect(),

@@ -4,7 +4,7 @@ use crate::rules::Problem;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use kubus_client::events::{Limits, OnFailure, SERIES_WINDOW_SECONDS, Series, Sink, WriteError, write_all};
 use kubus_client::{Bus, BusError};
-use kubus_proto::internal::ingress::{HOST_SHARED, REASONS, RESOLVED};
+use kubus_proto::ingress::{HOST_SHARED, REASONS, RESOLVED};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use std::collections::BTreeSet;

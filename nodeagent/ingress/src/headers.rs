@@ -2,7 +2,9 @@
 //! <https://www.rfc-editor.org/rfc/rfc9110#name-message-forwarding>
 
 use http::StatusCode;
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::header::{
+    HeaderMap, HeaderName, HeaderValue, {self},
+};
 use std::net::IpAddr;
 
 /// Hop-by-hop headers, in addition to those that `Connection` lists.

@@ -14,9 +14,6 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tower::Service;
 
-#[doc(hidden)]
-pub use crate::compat::http2::*;
-
 /// How long an unused client is cached. Dropping it does not affect in-flight requests.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -8,23 +8,22 @@
 // These macros panic when the log's disk is full or has failed.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-pub mod access_log;
+mod access_log;
 mod authority;
 mod backend_tls;
-pub mod backends;
-pub mod balancer;
-pub mod certificates;
+mod backends;
+mod balancer;
+mod certificates;
 mod challenges;
 mod client_stream;
-pub mod cluster;
+mod cluster;
 mod command;
-mod compat;
 mod controller;
 mod events;
 mod filters;
 mod gateway;
-pub mod headers;
-pub mod http2;
+mod headers;
+mod http2;
 pub mod listener;
 pub mod metrics;
 mod passthrough;
@@ -33,9 +32,9 @@ mod ports;
 pub mod proxy;
 mod proxy_protocol;
 pub mod record;
-pub mod retryable_body;
-pub mod rules;
-pub mod secrets;
+mod retryable_body;
+mod rules;
+mod secrets;
 mod served;
 pub mod settings;
 pub mod table;
@@ -43,5 +42,3 @@ mod termination;
 mod traffic;
 
 pub use command::main;
-#[doc(hidden)]
-pub use compat::root::*;

@@ -67,9 +67,8 @@ impl Ports {
             None => Purpose::Gateways,
         };
         let proxies = self.proxies.clone();
-        let task = kubus_client::internal::task::spawn(kubus_client::internal::panics::fatal(async move {
-            listener.accept(&socket, purpose, proxies).await
-        }));
+        let task =
+            tokio::spawn(kubus_os::panics::fatal(async move { listener.accept(&socket, purpose, proxies).await }));
         self.open.insert(entrance, (is_tls, task));
         Ok(())
     }

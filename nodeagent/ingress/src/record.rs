@@ -11,9 +11,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-#[doc(hidden)]
-pub use crate::compat::record::*;
-
 /// nginx's status code for a client that disconnected before the response.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 

@@ -2,7 +2,9 @@
 //! subscribes to change notifications that carry no data.
 
 use crate::authority::Authority;
-use crate::certificates::{self, Certificates};
+use crate::certificates::{
+    Certificates, {self},
+};
 use crate::filters::passwords::Users;
 use crate::table::Key;
 use futures::StreamExt;
@@ -124,12 +126,8 @@ pub(crate) async fn follow_into(
         });
         for key in now {
             let follow = |key: &Key| {
-                kubus_client::internal::task::spawn(kubus_client::internal::panics::fatal(follow_one(
-                    bus.clone(),
-                    key.clone(),
-                    stores.clone(),
-                )))
-                .abort_handle()
+                tokio::spawn(kubus_os::panics::fatal(follow_one(bus.clone(), key.clone(), stores.clone())))
+                    .abort_handle()
             };
             followed.entry(key).or_insert_with_key(follow);
         }

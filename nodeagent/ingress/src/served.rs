@@ -5,7 +5,7 @@ use crate::secrets::Contents;
 use crate::table::Key;
 use anyhow::{Context, anyhow};
 use k8s_openapi::api::core::v1::Secret;
-use kubus_client::credentials::write_private;
+use kubus_os::files::write_private;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};

@@ -4,9 +4,6 @@ use k8s_openapi::api::networking::v1::Ingress;
 use kubus_proto::ingress_annotations::Annotations;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::compat::settings::*;
-
 /// The default of `proxy-read-timeout`.
 const DEFAULT_READ_TIMEOUT_S: u64 = 60;
 

@@ -4,10 +4,11 @@
 //! at once, and its length is not taken for latency.
 
 use crate::table::Route;
-use kubus_archive::internal::RouteWriter;
-use kubus_telemetry::internal::{ROUTE_WINDOW_MS, RouteCounts, RouteKey};
+use kubus_telemetry::archive::RouteWriter;
+use kubus_telemetry::{ROUTE_WINDOW_MS, RouteCounts, RouteKey};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 

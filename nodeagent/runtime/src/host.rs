@@ -8,7 +8,7 @@ const SYS_ADMIN: u32 = 21;
 /// Whether this process may mount file systems.
 pub fn can_mount() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    kubus_os::internal::facts::has_capability(&status, SYS_ADMIN) == Some(true)
+    kubus_os::facts::has_capability(&status, SYS_ADMIN) == Some(true)
 }
 
 /// The directory of a pod's files in the node's data directory.

@@ -19,7 +19,7 @@ pub mod docker;
 pub mod host;
 mod login;
 pub mod sim;
-mod statistics;
+pub mod statistics;
 pub mod subprocess;
 
 pub use devices::{DeviceNode, Devices};
@@ -49,37 +49,27 @@ pub mod label {
     pub const NODE: &str = "kubus.node";
 }
 
-/// For Kubus' own crates; not part of the API.
-#[doc(hidden)]
-pub mod internal {
-    pub mod exec {
-        /// The state of an exec session's process.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum ExecState {
-            /// The runtime is still creating it, or has failed to.
-            NotStarted,
-            Running,
-            Exited,
-        }
+pub mod exec {
+    /// The state of an exec session's process.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum ExecState {
+        /// The runtime is still creating it, or has failed to.
+        NotStarted,
+        Running,
+        Exited,
     }
-    pub mod limits {
-        /// The least memory limit that Docker accepts.
-        pub const MEMORY_MINIMUM_BYTES: i64 = 6 << 20;
-    }
-    pub mod sim {
-        pub use crate::sim::program::stated_program;
-    }
-    pub mod statistics {
-        pub use crate::docker::details::{Details, Stall, machine};
-    }
+}
+pub mod limits {
+    /// The least memory limit that Docker accepts.
+    pub const MEMORY_MINIMUM_BYTES: i64 = 6 << 20;
+}
 
-    /// The [`propagation`](crate::BindMount::propagation) of a recursively read-only mount, which must be private.
-    pub const RECURSIVE_READ_ONLY: &str = "rro";
+/// The [`propagation`](crate::BindMount::propagation) of a recursively read-only mount, which must be private.
+pub const RECURSIVE_READ_ONLY: &str = "rro";
 
-    /// The directory in a node's data directory that holds the volumes of the default StorageClass.
-    pub fn local_volumes(data_dir: &std::path::Path) -> std::path::PathBuf {
-        data_dir.join("local-volumes")
-    }
+/// The directory in a node's data directory that holds the volumes of the default StorageClass.
+pub fn local_volumes(data_dir: &std::path::Path) -> std::path::PathBuf {
+    data_dir.join("local-volumes")
 }
 
 /// The container name of a sandbox.
@@ -610,7 +600,6 @@ pub trait Runtime: Send + Sync + 'static {
     /// Disk usage of every container of this node. This is expensive for the daemon.
     fn written(&self) -> BoxFuture<'_, Result<Vec<Layer>, RuntimeError>>;
     /// The same, each with the bytes of it that are its log.
-    #[doc(hidden)]
     fn written_with_logs(&self) -> BoxFuture<'_, Result<Vec<(Layer, u64)>, RuntimeError>> {
         Box::pin(async { Ok(self.written().await?.into_iter().map(|layer| (layer, 0)).collect()) })
     }
@@ -625,12 +614,10 @@ pub trait Runtime: Send + Sync + 'static {
     /// Pulls the image, with credentials if given.
     fn pull<'a>(&'a self, reference: &'a str, login: Option<&'a Login>) -> BoxFuture<'a, Result<ImageInfo, PullError>>;
     /// Pulls the image `source` without credentials, and leaves it under the name `reference` instead.
-    #[doc(hidden)]
     fn pull_as<'a>(&'a self, _source: &'a str, _reference: &'a str) -> BoxFuture<'a, Result<ImageInfo, PullError>> {
         Box::pin(std::future::ready(Err(PullError::Refused("this runtime cannot use registry settings".to_owned()))))
     }
     /// Asks the registry whether `login` may read the image. Needed by a runtime whose pull can succeed from its cache.
-    #[doc(hidden)]
     fn confirm_access<'a>(
         &'a self,
         _reference: &'a str,
@@ -639,7 +626,6 @@ pub trait Runtime: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
     /// Loads an archive in the format of `docker save`.
-    #[doc(hidden)]
     fn load_image(&self, _archive: BoxStream<'static, io::Result<Bytes>>) -> BoxFuture<'_, Result<(), RuntimeError>> {
         Box::pin(std::future::ready(Err(RuntimeError::Refused("this runtime stores no images".to_owned()))))
     }
@@ -686,7 +672,6 @@ pub trait Runtime: Send + Sync + 'static {
         Box::pin(async { Ok(self.counters().await?.into_iter().filter(|c| c.own).map(Statistics::from).collect()) })
     }
     /// Whether it can make the mounts below a read-only mount read-only too.
-    #[doc(hidden)]
     fn has_recursive_read_only(&self) -> bool {
         false
     }
@@ -699,7 +684,6 @@ pub trait Runtime: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
     /// The contents of `/etc/passwd` and `/etc/group` of the image with this id; `None` if images have no files.
-    #[doc(hidden)]
     fn image_accounts<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<Option<[String; 2]>, RuntimeError>> {
         Box::pin(std::future::ready(Ok(None)))
     }
@@ -723,9 +707,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// session.
     fn exit_code<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<Option<i32>, RuntimeError>>;
     /// How far the process of an exec session has come.
-    #[doc(hidden)]
-    fn exec_state<'a>(&'a self, _id: &'a SessionId) -> BoxFuture<'a, Result<internal::exec::ExecState, RuntimeError>> {
-        Box::pin(std::future::ready(Ok(internal::exec::ExecState::Running)))
+    fn exec_state<'a>(&'a self, _id: &'a SessionId) -> BoxFuture<'a, Result<exec::ExecState, RuntimeError>> {
+        Box::pin(std::future::ready(Ok(exec::ExecState::Running)))
     }
     /// Kills the process of an exec session. An attached main process keeps running.
     fn abandon<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<(), RuntimeError>>;
@@ -733,12 +716,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn dial<'a>(&'a self, sandbox: &'a SandboxInfo, port: u16)
     -> BoxFuture<'a, Result<Box<dyn Connection>, DialError>>;
     /// The addresses of a pod's listening TCP and UDP sockets.
-    #[doc(hidden)]
     fn listening<'a>(&'a self, _sandbox: &'a SandboxInfo) -> BoxFuture<'a, io::Result<[Vec<SocketAddr>; 2]>> {
         Box::pin(std::future::ready(Err(io::Error::other("its runtime has no sockets"))))
     }
     /// Connects to an address as the node's host network sees it.
-    #[doc(hidden)]
     fn connect_from_node(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Connection>>> {
         Box::pin(async move { Ok(Box::new(tokio::net::TcpStream::connect(address).await?) as Box<dyn Connection>) })
     }

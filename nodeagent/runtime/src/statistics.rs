@@ -2,6 +2,8 @@
 
 use super::{Counters, Owner};
 
+pub use crate::docker::details::{Details, Stall, machine};
+
 /// The counters of a container, or of a pod's cgroup. Those that the runtime cannot read are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {

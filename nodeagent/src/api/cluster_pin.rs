@@ -1,10 +1,12 @@
 //! Ties a node to its cluster. The pod list of another cluster, or of an empty one, would remove every container.
 
 use super::Change;
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{
+    BoxStream, StreamExt, {self},
+};
 use k8s_openapi::api::core::v1::Pod;
-use kubus_client::credentials::write_private;
 use kubus_client::{Bus, BusError};
+use kubus_os::files::write_private;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{ClusterIdentity, IDENTITY_PATH};
 use kubus_proto::{ApiRequest, Reason, typed};

@@ -16,8 +16,8 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Resource;
 use kube::runtime::watcher;
-use kubus_client::internal::connection::reconnects;
-use kubus_client::internal::heartbeat::{probes, report};
+use kubus_client::connection::reconnects;
+use kubus_client::heartbeat::{probes, report};
 use kubus_client::secondary_connection::SecondaryConnection;
 use kubus_client::watch::{Progress, objects};
 use kubus_client::{Bus, BusError, stored};
@@ -217,7 +217,7 @@ impl NodeApi for KubeApi {
         let (bus, uid) = (self.bus.clone(), uid.to_owned());
         let listening = async move {
             loop {
-                match kubus_client::internal::rereads(&bus, &uid).await {
+                match kubus_client::rereads(&bus, &uid).await {
                     Ok(rereads) => return rereads,
                     Err(error) => tracing::warn!(%error, "cannot subscribe to ConfigMap and Secret changes; retrying"),
                 }

@@ -15,7 +15,7 @@ use kubus_proto::usage::NodeUsage;
 use serde_json::Value;
 
 mod cluster_pin;
-pub mod kube_api;
+pub(crate) mod kube_api;
 mod large_objects;
 
 pub use kube_api::KubeApi;
@@ -143,7 +143,6 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Publishes a heartbeat.
     fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<(), ApiFailure>>;
     /// Notifies when the control plane asks for a heartbeat, and after a reconnect. Not part of the API.
-    #[doc(hidden)]
     fn heartbeat_probes(&self) -> BoxStream<'static, ()> {
         Box::pin(futures::stream::pending())
     }

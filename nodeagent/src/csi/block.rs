@@ -3,9 +3,8 @@
 use crate::directories::unless_missing;
 use crate::mounts::KubeletDir;
 use serde::{Deserialize, Serialize};
-use std::fs;
-use std::io;
 use std::path::PathBuf;
+use std::{fs, io};
 
 const DIRECTORY: &str = "plugins/kubernetes.io/csi/volumeDevices";
 

@@ -3,7 +3,9 @@
 use super::error::{CsiError, cannot};
 use super::messages::{CapacityRange, ExpandRequest, capability};
 use super::publish::text;
-use super::records::{self, Mounted};
+use super::records::{
+    Mounted, {self},
+};
 use super::{Csi, plan};
 use crate::event::{About, News, Recorder};
 use crate::grpc::OPERATION_TIMEOUT;

@@ -20,7 +20,6 @@ use crate::event::Recorder;
 use crate::grpc::Socket;
 use crate::mounts::KubeletDir;
 use crate::weak_map::WeakMap;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +126,7 @@ impl Csi {
         let _order = self.reporting.lock().await;
         let own = records::all(&self.directory)
             .filter(|mounted| mounted.record.claim.is_some() && self.directory.owns(&mounted.uid));
-        let names: BTreeSet<String> = own.map(|mounted| mounted.record.unique_name()).collect_by_insert();
+        let names: BTreeSet<String> = own.map(|mounted| mounted.record.unique_name()).collect();
         self.api.patch_node_status(json!({"status": {"volumesInUse": names}})).await
     }
 }

@@ -1,19 +1,25 @@
 //! Stages and publishes a volume for a pod, and undoes both.
 
-use super::block::{self, Device};
+use super::block::{
+    Device, {self},
+};
 use super::error::{CsiError, cannot};
 use super::messages::{PublishRequest, StageRequest, Strings, UnmountRequest, capability};
-use super::records::{self, Mounted, PodIdentity, Publication, Record};
+use super::records::{
+    Mounted, PodIdentity, Publication, Record, {self},
+};
 use super::{Csi, Driver, plan};
 use crate::directories::unless_missing;
 use crate::grpc::OPERATION_TIMEOUT;
 use crate::pod::tokens::TokenNeed;
-use crate::pod::volumes::{self, Claimed};
+use crate::pod::volumes::{
+    Claimed, {self},
+};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Pod, SecretReference, Volume};
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::storage::{attachment_name, unique_volume_name};
+use kubus_proto::time::timestamp;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};

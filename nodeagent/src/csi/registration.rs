@@ -5,7 +5,6 @@ use super::{Csi, Driver, STORAGE_API};
 use crate::api::ApiFailure;
 use crate::event::Recorder;
 use crate::grpc::{QUERY_TIMEOUT, Socket};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -48,7 +47,7 @@ impl Sockets {
                 entry.insert(registered.ok_or_else(|| Instant::now() + RETRY));
             }
         }
-        self.0.values().flatten().cloned().collect_by_insert()
+        self.0.values().flatten().cloned().collect()
     }
 }
 
@@ -110,8 +109,8 @@ impl Csi {
             return Ok(());
         }
         let node = self.api.node().await?.ok_or(ApiFailure::Gone)?;
-        let labels: BTreeMap<_, _> = drivers.values().flat_map(topology).collect_by_insert();
-        let ids: BTreeMap<_, _> = drivers.iter().map(|(name, driver)| (name, &driver.info.node_id)).collect_by_insert();
+        let labels: BTreeMap<_, _> = drivers.values().flat_map(topology).collect();
+        let ids: BTreeMap<_, _> = drivers.iter().map(|(name, driver)| (name, &driver.info.node_id)).collect();
         let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
         self.api.patch_node(json!({"metadata": {"labels": labels, "annotations": {NODE_ID: ids}}})).await?;
         let owner = json!({"apiVersion": "v1", "kind": "Node", "name": self.node, "uid": node.metadata.uid});

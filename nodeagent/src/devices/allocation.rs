@@ -5,9 +5,10 @@ use super::{Devices, Plugin};
 use crate::grpc::{OPERATION_TIMEOUT, QUERY_TIMEOUT};
 use crate::pod::state::{Role, containers};
 use crate::record_file;
-use crate::runtime::{self, BindMount, ContainerSpec, DeviceNode};
+use crate::runtime::{
+    BindMount, ContainerSpec, DeviceNode, {self},
+};
 use k8s_openapi::api::core::v1::{Container, Pod};
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::quantity::Quantity;
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -185,7 +186,7 @@ async fn choose(
         let request = PreferenceRequest { containers: vec![choice] };
         let preferred: IdsPerContainer =
             plugin.socket.call("/v1beta1.DevicePlugin/GetPreferredAllocation", request, QUERY_TIMEOUT).await?;
-        available[reused..].shared_sort_by_key(|id| !preferred.containers.iter().any(|one| one.ids.contains(id)));
+        available[reused..].sort_by_key(|id| !preferred.containers.iter().any(|one| one.ids.contains(id)));
     }
     available.truncate(count);
     Ok(available)

@@ -9,11 +9,12 @@ mod pod_resources;
 pub use counts::Counts;
 
 use crate::grpc::{QUERY_TIMEOUT, Socket};
-use crate::grpc_server::{self, Refusal};
+use crate::grpc_server::{
+    Refusal, {self},
+};
 use crate::mounts::KubeletDir;
 use crate::record_file;
 use futures::TryStreamExt;
-use kubus_client::internal::task::SpawnBoxed;
 use messages::{DeviceList, Options, RegisterRequest, Topology};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
@@ -165,7 +166,7 @@ impl Devices {
                 () = &mut server => return,
                 Some(request) = registered.recv() => {
                     let (resource, follower) = (request.resource_name.clone(), self.clone().follow(request));
-                    following.insert(resource, followers.spawn_boxed(follower)).inspect(AbortHandle::abort);
+                    following.insert(resource, followers.spawn(follower)).inspect(AbortHandle::abort);
                 }
                 Some(_) = followers.join_next() => {}
             }

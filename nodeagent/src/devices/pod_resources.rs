@@ -5,7 +5,9 @@
 use super::messages::Topology;
 use super::{Devices, Plugin, until_unused};
 use crate::directories::unless_missing;
-use crate::grpc_server::{self, Refusal};
+use crate::grpc_server::{
+    Refusal, {self},
+};
 use crate::pod::state::{Role, containers, uid};
 use crate::sync::Pods;
 use k8s_openapi::api::core::v1::Pod;

@@ -1,9 +1,9 @@
 //! Evicts pods when the node is low on memory, disk or PIDs, or when they exceed their ephemeral storage limits.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/>
 
-pub mod rank;
+pub(crate) mod rank;
 pub mod signal;
-pub mod storage;
+pub(crate) mod storage;
 pub mod threshold;
 pub mod watch;
 
@@ -21,7 +21,6 @@ use crate::sync::Pods;
 use crate::usage::Sample;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::internal::collect::CollectByInsert;
 use rank::Candidate;
 use signal::{Amount, Pressure};
 use std::collections::BTreeMap;
@@ -94,7 +93,7 @@ impl Evictor {
     fn running(&self) -> BTreeMap<String, Arc<Pod>> {
         let all = self.pods.all().into_iter().filter(|(uid, _)| !self.context.mirrors.is_static(uid));
         let live = all.filter(|(_, handle)| handle.view.borrow().containers.iter().any(|container| container.running));
-        live.map(|(uid, handle)| (uid, handle.pod.borrow().clone())).collect_by_insert()
+        live.map(|(uid, handle)| (uid, handle.pod.borrow().clone())).collect()
     }
 
     fn is_removed(&self, uid: &str) -> bool {
@@ -109,7 +108,7 @@ impl Evictor {
     /// Evicts pods that exceed their ephemeral storage limits.
     async fn limit(&self, running: &BTreeMap<String, Arc<Pod>>) {
         let limited = running.iter().filter(|(_, pod)| storage::is_limited(pod));
-        let limited: BTreeMap<_, _> = limited.map(|(uid, pod)| (uid.clone(), pod.clone())).collect_by_insert();
+        let limited: BTreeMap<_, _> = limited.map(|(uid, pod)| (uid.clone(), pod.clone())).collect();
         if limited.is_empty() {
             return;
         }

@@ -3,8 +3,8 @@
 
 use super::signal::{Amount, Signal};
 use jiff::SignedDuration;
-use kubus_proto::internal::time_span;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::time_span;
 
 /// Kubelet's hard thresholds.
 pub const HARD: &str =

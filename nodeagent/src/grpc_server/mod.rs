@@ -7,7 +7,6 @@ use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use kubus_client::internal::task::SpawnBoxed;
 use prost::Message;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -59,7 +58,7 @@ pub async fn serve(listener: UnixListener, handler: Handler) {
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_LIMIT => match accepted {
-                Ok((stream, _)) => drop(connections.spawn_boxed(connection(stream, handler.clone()))),
+                Ok((stream, _)) => drop(connections.spawn(connection(stream, handler.clone()))),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a gRPC connection");
                     tokio::time::sleep(ACCEPT_RETRY).await;

@@ -5,11 +5,15 @@
 //! image, and each file in it grants one repository's name to one login or to every pod.
 
 use super::login::Login;
-use super::reference::{self, Reference};
+use super::reference::{
+    Reference, {self},
+};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fs;
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -3,7 +3,6 @@
 
 use super::pulled::Pulled;
 use jiff::{SignedDuration, Timestamp};
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::usage::DiskUsage;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +49,7 @@ pub fn candidates(
     let idle = |pulled: &Pulled| now.duration_since(pulled.used_at) >= SignedDuration::from_secs(policy.min_age_s);
     let mut free: Vec<_> =
         images.iter().filter(|(id, pulled)| !in_use.contains(*id) && old(pulled) && idle(pulled)).collect();
-    free.shared_sort_by_key(|(_, pulled)| (pulled.used_at, pulled.pulled_at));
+    free.sort_by_key(|(_, pulled)| (pulled.used_at, pulled.pulled_at));
     free.into_iter().map(|(id, _)| id.clone()).collect()
 }
 

@@ -10,15 +10,21 @@ use super::access::{Access, Intent, fingerprint};
 use super::host_logins;
 use super::loaded::LoadedImages;
 use super::login::{Login, Logins};
-use super::origin::{self, Served};
+use super::origin::{
+    Served, {self},
+};
 use super::pulled::PulledImages;
-use super::reference::{self, Reference};
-use super::registries::{self, RegistrySettings};
+use super::reference::{
+    Reference, {self},
+};
+use super::registries::{
+    RegistrySettings, {self},
+};
 use crate::pod::message::{Fetched, ImageFailure};
 use crate::runtime::{ImageInfo, PullError, Runtime, RuntimeError};
 use crate::weak_map::WeakMap;
 use jiff::Timestamp;
-use kubus_images::internal::Registries;
+use kubus_images::Registries;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};

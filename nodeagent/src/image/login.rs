@@ -5,7 +5,6 @@ use super::reference::Reference;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Secret;
-use kubus_proto::internal::sort::SharedSort;
 pub use kubus_runtime::Login;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -74,7 +73,7 @@ impl Logins {
         let name = image.text.split('@').next().unwrap_or_default();
         let mut found: Vec<(usize, &Login)> =
             self.0.iter().filter_map(|(place, login)| Some((fits(place, &image.registry, name)?, login))).collect();
-        found.shared_sort_by_key(|(length, _)| std::cmp::Reverse(*length));
+        found.sort_by_key(|(length, _)| std::cmp::Reverse(*length));
         found.into_iter().map(|(_, login)| login).collect()
     }
 }

@@ -3,13 +3,13 @@
 mod access;
 pub mod collection;
 pub mod collector;
-pub mod fetch;
+pub(crate) mod fetch;
 mod host_logins;
 pub(crate) mod loaded;
 pub mod login;
 mod origin;
-pub mod pulled;
-pub mod reference;
+pub(crate) mod pulled;
+pub(crate) mod reference;
 pub(crate) mod registries;
 
 pub use fetch::ImageFetcher;

@@ -1,8 +1,10 @@
 //! Whether an image on the host may stand in for a pull under `imagePullPolicy: Always` while its registry is down.
 
-use super::reference::{self, Reference};
+use super::reference::{
+    Reference, {self},
+};
 use crate::runtime::ImageInfo;
-use kubus_api::internal::image::canonical_name;
+use kubus_api::image::canonical_name;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -1,10 +1,12 @@
 //! Reads the cluster's registry settings, and tries an image's sources in their order.
 
 use super::login::Login;
-use super::reference::{self, Reference};
+use super::reference::{
+    Reference, {self},
+};
 use crate::api::{ApiFailure, NodeApi};
 use crate::runtime::{ImageInfo, PullError, Runtime};
-use kubus_images::internal::{
+use kubus_images::{
     Credentials, Registries, Relay, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, Source, Upstream, UpstreamError,
 };
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@ use super::tls::CertifiedUser;
 use crate::api::{ApiFailure, NodeApi};
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
-use kubus_proto::internal::CERTIFICATE_KEY;
+use kubus_proto::CERTIFICATE_KEY;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -166,7 +166,8 @@ impl Access {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::Relaxed;
 
     /// An API server that knows the token of `ann`, who may get `nodes/proxy`, and that hangs after `reviews`.
     fn access(reviews: usize) -> Access {

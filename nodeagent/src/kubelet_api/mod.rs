@@ -9,13 +9,15 @@ mod tls;
 pub use listeners::{Listeners, is_local};
 
 use crate::pod::context::Context;
-use crate::stats::{self, Endpoint, Stats};
+use crate::stats::{
+    Endpoint, Stats, {self},
+};
 use access::{Access, Credential, Refusal};
 use futures::future::join_all;
 use http::request::Parts;
 use http::{Response, StatusCode, header};
-use kubus_client::internal::panics::contain;
 use kubus_http::{Activity, Body, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout};
+use kubus_os::panics::contain;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

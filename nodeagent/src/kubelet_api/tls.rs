@@ -1,8 +1,10 @@
 //! TLS of the kubelet API. As with a kubelet, the serving certificate is self-signed, since nodes have no CA key.
 
 use kubus_client::certificate::key_id;
-use kubus_client::internal::tls::{CertificateRequest, ClientCa};
-use rustls::pki_types::pem::{self, PemObject};
+use kubus_http::tls::{CertificateRequest, ClientCa};
+use rustls::pki_types::pem::{
+    PemObject, {self},
+};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::{RootCertStore, ServerConfig};
 use std::sync::Arc;

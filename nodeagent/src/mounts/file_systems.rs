@@ -5,12 +5,11 @@ use k8s_openapi::api::core::v1::NFSVolumeSource;
 use kubus_runtime::subprocess;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use std::fs;
-use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 const NFS_TIMEOUT: Duration = Duration::from_secs(120);
 /// The mount options that apply to a directory.
@@ -128,7 +127,7 @@ pub async fn nfs(export: &NFSVolumeSource, target: &Path, options: &[String]) ->
     }
     let mut command = tokio::process::Command::new("mount");
     let mounted = subprocess::run(command.args(nfs_arguments(export, options)).arg(target), NFS_TIMEOUT).await;
-    let has_helper = kubus_os::internal::facts::find_tool("mount.nfs").is_some();
+    let has_helper = kubus_os::facts::find_tool("mount.nfs").is_some();
     mounted.map(drop).map_err(|error| {
         if has_helper {
             error

@@ -2,11 +2,10 @@
 
 use super::file_systems::{unmount, unmount_inside};
 use crate::directories::{entries, unless_missing};
-use kubus_volumes::internal::Volume;
-use std::fs;
-use std::io;
+use kubus_volumes::Volume;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The file in a pod's directory that names its cluster and node.
 const OWNER: &str = "kubus-owner";

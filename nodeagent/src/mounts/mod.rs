@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 
 /// Checks that the Docker daemon sees what this process mounts below `root`. Otherwise containers would get empty directories.
 pub async fn check_visible(root: &Path, socket: Option<&Path>) -> std::io::Result<()> {
-    let socket = socket.map(Path::to_owned).or_else(kubus_os::internal::facts::docker_socket);
+    let socket = socket.map(Path::to_owned).or_else(kubus_os::facts::docker_socket);
     let daemon = UnixStream::connect(socket.ok_or_else(|| std::io::Error::other("Docker is on another host"))?)
         .await?
         .peer_cred()?

@@ -4,7 +4,9 @@ use super::content::Content;
 use super::dns::records::Records;
 use super::frontend::{NodeLocation, Port, local_health, ports};
 use super::health::Health;
-use super::policy::{self, PolicyChains};
+use super::policy::{
+    PolicyChains, {self},
+};
 use super::slices::Slices;
 use super::subnet::Layout;
 use super::{NetworkConfig, Services, rules};
@@ -12,7 +14,6 @@ use crate::api::Change;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::network_policy::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -152,7 +153,7 @@ impl Cache {
             let known = self.pods.get(&joined.uid).filter(|known| known.address == Some(*address));
             known.or(joined.pod.as_ref()).map(|member| (*address, member.clone()))
         };
-        let own: BTreeMap<Ipv4Addr, Member> = self.own.iter().filter_map(newest).collect_by_insert();
+        let own: BTreeMap<Ipv4Addr, Member> = self.own.iter().filter_map(newest).collect();
         let policies = policy::enforced(&self.policies, own.values());
         let policies: Vec<_> = policies.iter().map(AsRef::as_ref).collect();
         let own = own.iter().map(|(address, member)| (*address, member)).collect();

@@ -2,11 +2,12 @@
 //! backend. Established TCP and SCTP connections are left to close by themselves.
 
 use super::netfilter;
-use kubus_os::internal::netlink::{attribute, attributes, next_message};
-use kubus_proto::internal::collect::CollectByInsert;
+use kubus_os::netlink::{attribute, attributes, next_message};
 use socket2::Socket;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// The valid backends of each UDP destination, all of one IP family. An unspecified address stands for any of the
@@ -108,7 +109,7 @@ fn list_unreplied(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
 pub fn delete_stale(wanted: &Backends, own_address: Option<Ipv4Addr>) -> io::Result<usize> {
     let interfaces =
         nix::ifaddrs::getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
-    let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect_by_insert();
+    let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect();
     let mut socket = netfilter::open()?;
     let family = family(wanted.keys());
     let stale = list(&mut socket, family, Protocols::Udp, &[], |flow| is_stale(flow, wanted, &local))?;

@@ -1,6 +1,5 @@
 //! The contents of an nftables table as data, and the script that turns one state into the next. Pure.
 
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
@@ -40,7 +39,7 @@ impl Content {
             rules.iter().for_each(|rule| say(format!("add rule ip {table} {chain} {rule}")));
         }
         let none = BTreeSet::new();
-        let names: BTreeSet<&str> = before.sets.keys().chain(self.sets.keys()).copied().collect_by_insert();
+        let names: BTreeSet<&str> = before.sets.keys().chain(self.sets.keys()).copied().collect();
         for set in names {
             let [old, new] = [before, self].map(|content| content.sets.get(set).unwrap_or(&none));
             let list = |items: Vec<&str>| items.join(", ");

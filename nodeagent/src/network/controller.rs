@@ -3,13 +3,17 @@
 
 use super::access::{Access, LOCAL_LINKS};
 use super::cache::{Cache, follow};
-use super::conntrack::{self, Backends};
+use super::conntrack::{
+    Backends, {self},
+};
 use super::content::Content;
 use super::dns::DnsState;
 use super::draining::Drains;
 use super::exposure::EXCLUDED_LABEL;
 use super::handshakes::Sweeper;
-use super::host::{self, CHECK, DOCKER_BRIDGE, enable_hairpin};
+use super::host::{
+    CHECK, DOCKER_BRIDGE, enable_hairpin, {self},
+};
 use super::listeners::Listeners;
 use super::local_ports::LocalPorts;
 use super::own_address::OwnAddress;
@@ -23,7 +27,7 @@ use super::{NetworkConfig, Notice, Services, Shared, affinity, announce, dns, ke
 use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
-use kubus_proto::internal::{INGRESS_GROUP, ingress_source};
+use kubus_proto::{INGRESS_GROUP, ingress_source};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;

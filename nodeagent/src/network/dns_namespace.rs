@@ -4,7 +4,9 @@
 use super::policy::dns::NAMESPACE;
 use crate::api::{ApiFailure, NodeApi};
 use futures::StreamExt;
-use futures::stream::{self, BoxStream};
+use futures::stream::{
+    BoxStream, {self},
+};
 use k8s_openapi::api::core::v1::Namespace;
 use kubus_client::stored;
 use kubus_proto::request::Method;

@@ -4,7 +4,9 @@
 //! <https://docs.docker.com/engine/network/firewall-nftables/>
 
 use super::firewall::Openings;
-use super::kernel::{self, KernelError};
+use super::kernel::{
+    KernelError, {self},
+};
 use super::marks::TO_POD;
 
 const TABLE: &str = "docker-bridges";

@@ -9,12 +9,8 @@ use super::topology::Scope;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kubus_proto::endpoints::{Endpoints, is_ready};
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
-
-#[doc(hidden)]
-pub use crate::compat::frontend::*;
 
 /// Default session affinity timeout.
 const AFFINITY_DEFAULT_S: u32 = 10_800;
@@ -191,7 +187,7 @@ pub fn local_health<'a>(
         let slices = proxied_slices(slices, &namespace, &name);
         let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
         let local = endpoints.filter(|endpoint| endpoint.node_name.as_deref() == Some(node) && is_ready(endpoint));
-        let addresses: BTreeSet<&String> = local.filter_map(|endpoint| endpoint.addresses.first()).collect_by_insert();
+        let addresses: BTreeSet<&String> = local.filter_map(|endpoint| endpoint.addresses.first()).collect();
         found.insert(port, Health { namespace, name, local_endpoints: addresses.len() });
     }
     found
@@ -212,7 +208,7 @@ fn affinity(spec: &ServiceSpec) -> Option<u32> {
 
 fn serving(slices: &[&EndpointSlice], port: &ServicePort) -> BTreeSet<SocketAddr> {
     let found = Endpoints::<Ipv4Addr>::find(slices, port.name.as_deref(), port.protocol.as_deref(), |_| true);
-    found.ready.into_iter().chain(found.ending).map(SocketAddr::from).collect_by_insert()
+    found.ready.into_iter().chain(found.ending).map(SocketAddr::from).collect()
 }
 
 /// The usable endpoints of a port; only those on this node if `is_local`.

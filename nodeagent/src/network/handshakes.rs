@@ -4,7 +4,6 @@
 
 use super::cache::Key;
 use super::conntrack::Handshakes;
-use kubus_client::internal::task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -51,7 +50,7 @@ impl Sweeper {
         let (wake, mut woken) = mpsc::channel(1);
         let sweeper = Self { pending: Arc::default(), wake };
         let pending = sweeper.pending.clone();
-        task::spawn(async move {
+        tokio::spawn(async move {
             while woken.recv().await.is_some() {
                 let removed = std::mem::take(&mut *pending.lock().unwrap_or_else(PoisonError::into_inner));
                 if let Err(error) = sweep(removed).await {

@@ -7,7 +7,6 @@ use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kubus_client::internal::task::SpawnBoxed;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -58,7 +57,7 @@ impl HealthPorts {
                 continue;
             }
             let (known, news) = watch::channel(health);
-            self.open.insert(port, (known, self.tasks.spawn_boxed(listen(port, news))));
+            self.open.insert(port, (known, self.tasks.spawn(listen(port, news))));
         }
         // Reap the tasks that were aborted above.
         while self.tasks.try_join_next().is_some() {}
@@ -90,7 +89,7 @@ async fn listen(port: u16, health: watch::Receiver<Health>) {
                 });
                 let mut server = hyper::server::conn::http1::Builder::new();
                 let server = server.timer(TokioTimer::new()).header_read_timeout(TIMEOUT).keep_alive(false);
-                clients.spawn_boxed(server.serve_connection(TokioIo::new(stream), respond));
+                clients.spawn(server.serve_connection(TokioIo::new(stream), respond));
             }
             Some(_) = clients.join_next() => {}
         }

@@ -1,12 +1,17 @@
 //! Host setup that Services need. The agent applies it at startup; it is undone when the node is removed.
 
-use super::firewall::{self, Openings};
-use super::kernel::{self, KernelError};
-use super::ruleset::{self, Ruleset};
+use super::firewall::{
+    Openings, {self},
+};
+use super::kernel::{
+    KernelError, {self},
+};
+use super::ruleset::{
+    Ruleset, {self},
+};
 use super::status::{Fault, Status};
 use super::{rules, subnet};
-use kubus_os::internal::facts::BRIDGE_NETFILTER;
-use kubus_proto::internal::collect::CollectByInsert;
+use kubus_os::facts::BRIDGE_NETFILTER;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -138,7 +143,7 @@ pub fn has_device(name: &str) -> bool {
 pub(super) fn local_links() -> std::io::Result<BTreeSet<String>> {
     let all = nix::net::if_::if_nameindex()?;
     let names = all.iter().filter_map(|interface| interface.name().to_str().ok());
-    Ok(names.filter(|name| crate::kubelet_api::is_local(name)).map(|name| format!("\"{name}\"")).collect_by_insert())
+    Ok(names.filter(|name| crate::kubelet_api::is_local(name)).map(|name| format!("\"{name}\"")).collect())
 }
 
 /// Whether this table of a family (`ip` or `ip6`) exists and still has its policy rules.
@@ -153,7 +158,7 @@ pub async fn remove(cluster: &str, node: Option<&str>) {
     // A firewall reload may have removed the table and left the iptables rules, or the reverse.
     let rules = kernel::output("iptables", &["-w", "-S"]).await.unwrap_or_default();
     let tables = listed.lines().filter_map(|line| line.strip_prefix("table ip "));
-    let tables: BTreeSet<&str> = tables.chain(rules.split([' ', '"'])).collect_by_insert();
+    let tables: BTreeSet<&str> = tables.chain(rules.split([' ', '"'])).collect();
     for table in tables.into_iter().filter(|table| *table == wanted || (node.is_none() && table.starts_with(&wanted))) {
         let script = format!("delete table ip {table}\nadd table ip6 {table}\ndelete table ip6 {table}\n");
         let removed =

@@ -53,7 +53,7 @@ pub async fn filter(program: &str, arguments: &[&str], input: &str) -> Result<St
 }
 
 async fn execute(program: &str, arguments: &[&str], input: &str) -> Result<Vec<u8>, KernelError> {
-    let mut command = Command::new(kubus_os::internal::facts::find_tool(program).unwrap_or_else(|| program.into()));
+    let mut command = Command::new(kubus_os::facts::find_tool(program).unwrap_or_else(|| program.into()));
     let timeout = TIMEOUT + Duration::from_secs(input.len() as u64 / BYTES_PER_SECOND);
     subprocess::run_with_input(command.args(arguments), input.as_bytes(), timeout).await.map_err(KernelError)
 }

@@ -2,7 +2,6 @@
 
 use super::protocol::Protocol;
 use super::tunnel;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -40,7 +39,7 @@ impl Listeners {
 
     /// The ports that have a listener at any address.
     pub fn ports(&self) -> BTreeSet<(Protocol, u16)> {
-        self.0.keys().copied().collect_by_insert()
+        self.0.keys().copied().collect()
     }
 
     pub fn addresses(&self, port: (Protocol, u16)) -> impl Iterator<Item = Ipv4Addr> {

@@ -62,7 +62,6 @@ use firewall::Openings;
 use host_ports::Publishing;
 use ipv6::Ipv6;
 use k8s_openapi::api::core::v1::{Pod, Service};
-use kubus_client::internal::task;
 use kubus_proto::network_policy::Member;
 use listeners::Listeners;
 use policy::hold::Hold;
@@ -176,7 +175,7 @@ impl Network {
     ) -> Self {
         let status = Status::start(&api, &config.node);
         let node_ip = config.node_ip.parse().ok();
-        if !kubus_os::internal::facts::can_manage_network() {
+        if !kubus_os::facts::can_manage_network() {
             status.set(Fault::NotPrivileged, "the node agent needs root (CAP_NET_ADMIN); see kubus doctor");
             let unenforced = Some(Unenforced::start(api, status.recorder.clone()));
             return Self { options, node_ip, status: Some(status), unenforced, ..Self::default() };
@@ -188,12 +187,12 @@ impl Network {
         let names = Arc::new(DnsState::new(layout.clone()));
         let dns = names.clone();
         let dns_api = api.clone();
-        task::spawn(async move { dns.forwarder.follow(&*dns_api).await });
+        tokio::spawn(async move { dns.forwarder.follow(&*dns_api).await });
         let (openings, wanted) = watch::channel(None::<Openings>);
-        task::spawn(host::maintain(table, wanted, status.clone()));
+        tokio::spawn(host::maintain(table, wanted, status.clone()));
         let narrow_mtu = watch::Sender::new(None);
         let shared = Shared { config, options: options.clone(), api, status: status.clone(), narrow_mtu };
-        task::spawn(subnet::run(shared.clone(), runtime, known, openings));
+        tokio::spawn(subnet::run(shared.clone(), runtime, known, openings));
         let (is_ipv6_loaded, has_ipv6_rules) = watch::channel(false);
         let ipv6 = Ipv6::start(shared.clone(), layout.clone(), is_ipv6_loaded);
         let services = Services::default();
@@ -201,7 +200,7 @@ impl Network {
         let handover = data_dir.map(Handover::load).unwrap_or_default();
         let announcer = Announcer::start(served, has_ipv6_rules, handover, shared.api.clone(), status.clone());
         let local_ports = docker.map(local_ports::LocalPorts::new);
-        task::spawn(controller::run(
+        tokio::spawn(controller::run(
             shared,
             services.clone(),
             received,

@@ -1,6 +1,6 @@
 //! Requests to netfilter over netlink.
 
-use kubus_os::internal::netlink;
+use kubus_os::netlink;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::time::Duration;
 

@@ -8,9 +8,6 @@ use k8s_openapi::api::core::v1::{Node, NodeSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-#[doc(hidden)]
-pub use crate::compat::routes::*;
-
 /// The routing protocol number that marks Kubus routes, see `rtnetlink(7)`. No other use of it is known.
 const PROTOCOL: u8 = 75;
 /// The VXLAN network identifier.

@@ -7,7 +7,9 @@ use super::content::Content;
 use super::firewall::PEER_MARK;
 use super::frontend::{Frontend, Port};
 use super::load_balancing::{INSIDE, INSIDE_EXTERNAL, INSIDE_NODE, MASQUERADE_MARK, NODE, OUTSIDE};
-use super::marks::{self, OWN, SERVICE};
+use super::marks::{
+    OWN, SERVICE, {self},
+};
 use super::policy::{PolicyChains, hold};
 use super::protocol::Protocol;
 use super::sources;
@@ -16,9 +18,6 @@ use super::wireguard::DEVICES;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-
-#[doc(hidden)]
-pub use crate::compat::rules::*;
 
 /// Every address there is.
 const EVERYTHING: &str = "0.0.0.0/0";

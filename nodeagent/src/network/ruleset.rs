@@ -1,7 +1,7 @@
 //! Detects changes of the host's packet filter, so that an idle node need not run `nft` and `iptables` to check its rules.
 
 use super::netfilter;
-use kubus_os::internal::netlink;
+use kubus_os::netlink;
 use std::io::{Read, Write};
 
 /// `NFT_MSG_GETGEN`, `NFT_MSG_NEWGEN` and `NFTA_GEN_ID` of `linux/netfilter/nf_tables.h`.

@@ -10,10 +10,11 @@ use super::handshakes::StreamBackends;
 use super::health::{Health, HealthPorts};
 use super::listeners::Listeners;
 use super::protocol::Protocol;
-use super::rules::{self, HOST_LISTENERS, HostPorts};
+use super::rules::{
+    HOST_LISTENERS, HostPorts, {self},
+};
 use super::table::{Part, Table};
 use super::udp::UdpBackends;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -68,7 +69,7 @@ impl ServiceSync {
     /// Updates the host addresses. Gateways count too, because the control plane may run on hosts without a node.
     fn update_hosts(&mut self, hosts: &BTreeSet<Ipv4Addr>, own: &BTreeSet<Ipv4Addr>, config: &NetworkConfig) {
         let all = hosts.iter().copied().chain(config.gateways.iter().map(|gateway| *gateway.ip()));
-        let others: BTreeSet<Ipv4Addr> = all.filter(|host| !own.contains(host)).collect_by_insert();
+        let others: BTreeSet<Ipv4Addr> = all.filter(|host| !own.contains(host)).collect();
         if self.host.others != others {
             self.stale.extend(self.outward.keys().cloned());
         }
@@ -82,7 +83,7 @@ impl ServiceSync {
             let served = cache.served(&key, config);
             (key, served)
         };
-        let mut all: BTreeMap<Key, Served> = std::mem::take(&mut self.stale).into_iter().map(look).collect_by_insert();
+        let mut all: BTreeMap<Key, Served> = std::mem::take(&mut self.stale).into_iter().map(look).collect();
         let mut is_outward = false;
         for (key, served) in &all {
             let ports = outward(&served.ports);
@@ -108,7 +109,7 @@ impl ServiceSync {
             table.set(Part::Service(key.clone()), &content);
             self.clashes.set(&key, &ports, &self.listeners, cache);
             self.datagrams.set(&key, &ports, &self.host);
-            self.streams.set(&key, ports.iter().flat_map(Port::stream_backends).collect_by_insert());
+            self.streams.set(&key, ports.iter().flat_map(Port::stream_backends).collect());
             self.names.set(key.clone(), names);
             let before = self.health.remove(&key).unwrap_or_default();
             health_changed |= before != health;
@@ -139,5 +140,5 @@ fn outward(ports: &[Port]) -> BTreeSet<(Protocol, u16)> {
         let outside = (!frontend.external_addresses.is_empty()).then_some(frontend.port);
         outside.into_iter().chain(frontend.node_ports.iter().copied()).map(move |port| (frontend.protocol, port))
     });
-    ports.collect_by_insert()
+    ports.collect()
 }

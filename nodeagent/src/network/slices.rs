@@ -6,7 +6,6 @@ use crate::api::Change;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kube::ResourceExt;
 use kubus_proto::endpoints::{SERVICE_LABEL, is_ready};
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A pod's state as an endpoint.
@@ -42,10 +41,8 @@ impl Slices {
             }
             Change::All(_) => self.known.keys().cloned().collect(),
         };
-        let before: BTreeMap<Key, Key> = named
-            .into_iter()
-            .filter_map(|name| Some((name.clone(), service(self.known.get(&name)?)?)))
-            .collect_by_insert();
+        let before: BTreeMap<Key, Key> =
+            named.into_iter().filter_map(|name| Some((name.clone(), service(self.known.get(&name)?)?))).collect();
         let mut services = BTreeSet::new();
         for name in follow(&mut self.known, change) {
             let now = self.known.get(&name).and_then(service);

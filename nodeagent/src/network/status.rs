@@ -7,7 +7,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use kubus_client::internal::task;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +80,7 @@ impl Status {
     /// Starts without faults, and keeps the conditions of `node` up to date.
     pub fn start(api: &Arc<dyn NodeApi>, node: &str) -> Self {
         let (faults, changes) = watch::channel(Faults::new());
-        task::spawn(publish(api.clone(), changes));
+        tokio::spawn(publish(api.clone(), changes));
         Self { faults, node: node.to_owned(), recorder: Recorder::start(api.clone(), node) }
     }
 

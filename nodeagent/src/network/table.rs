@@ -3,7 +3,6 @@
 
 use super::cache::Key;
 use super::content::Content;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -123,7 +122,7 @@ impl Table {
             Item::Clients(name) => Some(name.as_str()),
             Item::Chain(_) | Item::Element(..) => None,
         });
-        names.collect_by_insert()
+        names.collect()
     }
 
     /// Records that the kernel has every change.
@@ -142,7 +141,7 @@ fn items(content: &Content) -> BTreeMap<Item, Box<str>> {
             (Item::Element(set, key.to_owned()), value.into())
         })
     });
-    chains.chain(clients).chain(elements).collect_by_insert()
+    chains.chain(clients).chain(elements).collect()
 }
 
 /// The reverse of [`items`].

@@ -3,7 +3,9 @@
 //! <https://www.kernel.org/doc/html/latest/networking/vxlan.html>
 
 use super::host::has_device;
-use super::kernel::{self, KernelError};
+use super::kernel::{
+    KernelError, {self},
+};
 use std::net::Ipv4Addr;
 
 /// Its name.

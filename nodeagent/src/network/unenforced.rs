@@ -10,7 +10,6 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
-use kubus_client::internal::task;
 use kubus_proto::network_policy::Member;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -29,7 +28,7 @@ pub(super) struct Unenforced(watch::Receiver<Option<Policies>>);
 impl Unenforced {
     pub fn start(api: Arc<dyn NodeApi>, recorder: Recorder) -> Self {
         let (sender, receiver) = watch::channel(None);
-        task::spawn(run(api, recorder, sender));
+        tokio::spawn(run(api, recorder, sender));
         Self(receiver)
     }
 

@@ -9,9 +9,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
-#[doc(hidden)]
-pub use crate::compat::images::*;
-
 /// How often the images are listed.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Timeout of the list request.

@@ -1,6 +1,6 @@
 //! Keeps the labels that a node may not set on itself out of its Node.
 
-use kubus_proto::internal::node_labels::is_reserved;
+use kubus_proto::node_labels::is_reserved;
 use std::collections::BTreeMap;
 
 /// Why the node cannot have this label in `--labels`, and what to do instead.

@@ -5,7 +5,7 @@ mod deleted;
 mod holds;
 mod kept;
 
-pub(crate) use kubus_proto::internal::local_data::annotation;
+pub(crate) use kubus_proto::local_data::annotation;
 
 use crate::api::{ApiFailure, Change, NodeApi};
 use crate::eviction::signal::Signal;
@@ -19,13 +19,11 @@ use holds::Holds;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kept::Kept;
-use kubus_api::internal::kept_data::EPHEMERAL;
-use kubus_client::internal::task::SpawnBoxed;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::local_data::{DELETED_VOLUMES, MOVING_TO, PURGE_PREFIX, UNDELETE};
-use kubus_proto::internal::sized_volumes::is_sized;
+use kubus_api::kept_data::EPHEMERAL;
+use kubus_proto::local_data::{DELETED_VOLUMES, MOVING_TO, PURGE_PREFIX, UNDELETE};
+use kubus_proto::sized_volumes::is_sized;
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
-use kubus_volumes::internal::{Users, old_copies};
+use kubus_volumes::{Users, old_copies};
 use serde_json::{Map, Value, json};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -42,7 +40,7 @@ const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The directory that holds the local volumes.
 pub fn directory(data_dir: &Path) -> PathBuf {
-    crate::runtime::internal::local_volumes(data_dir)
+    crate::runtime::local_volumes(data_dir)
 }
 
 /// Watches local volumes and reclaims the directories of deleted ones.
@@ -259,7 +257,7 @@ impl Reclaimer {
         if self.deleted.needs_sweep() {
             let deleted = self.deleted.clone();
             let runtime = self.runtime.clone();
-            self.sweep.spawn_boxed(async move {
+            self.sweep.spawn(async move {
                 if !deleted.sweep(runtime.as_ref()).await {
                     tokio::time::sleep(INTERVAL).await;
                 }
@@ -272,8 +270,7 @@ impl Reclaimer {
         let Some(node) = &mut self.node else { return Ok(()) };
         let listing = kept::listing(&self.deleted.list(), self.retention);
         let done = deleted::purge_requests(node).into_iter().filter(|uid| !self.deleted.has_files_of(uid));
-        let mut changes: Map<String, Value> =
-            done.map(|uid| (format!("{PURGE_PREFIX}{uid}"), Value::Null)).collect_by_insert();
+        let mut changes: Map<String, Value> = done.map(|uid| (format!("{PURGE_PREFIX}{uid}"), Value::Null)).collect();
         if deleted::listed(node) != listing.as_deref() {
             changes.insert(DELETED_VOLUMES.to_owned(), json!(listing));
         }

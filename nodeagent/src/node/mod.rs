@@ -8,6 +8,3 @@ pub mod local_volumes;
 pub mod object;
 pub mod register;
 pub(crate) mod storage;
-
-#[doc(hidden)]
-pub use crate::compat::node::*;

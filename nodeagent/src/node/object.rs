@@ -9,8 +9,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::node_features::POD_LEVEL_RESIZE;
+use kubus_proto::node_features::POD_LEVEL_RESIZE;
 use kubus_proto::quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +67,7 @@ pub fn labels(facts: &NodeFacts) -> BTreeMap<String, String> {
         ("kubernetes.io/os", "linux"),
     ];
     let own = own.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned()));
-    own.chain(facts.labels.clone()).collect_by_insert()
+    own.chain(facts.labels.clone()).collect()
 }
 
 /// A new Node object.

@@ -3,7 +3,9 @@
 //! The node lifecycle controller has the last word on the Ready condition. The agent writes it when it starts and when its
 //! own health changes, and never to undo another write.
 
-use super::object::{self, Health, NodeFacts};
+use super::object::{
+    Health, NodeFacts, {self},
+};
 use crate::api::{ApiFailure, Change, NodeApi};
 use crate::devices::Counts;
 use crate::event::Recorder;
@@ -11,15 +13,11 @@ use crate::network::exposure::{EXTERNAL_IP, Exposure};
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{DaemonEndpoint, Node, NodeCondition, NodeDaemonEndpoints, NodeStatus};
-use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-#[doc(hidden)]
-pub use crate::compat::register::*;
 
 /// How often an unchanged status is written.
 const REFRESH: Duration = Duration::from_secs(300);
@@ -206,11 +204,10 @@ async fn write(
     }
     let wanted = object::labels(facts);
     let have = known.and_then(|n| n.metadata.labels.clone()).unwrap_or_default();
-    let missing: std::collections::BTreeMap<_, _> =
-        wanted.into_iter().filter(|(k, _)| !have.contains_key(k)).collect_by_insert();
+    let missing: std::collections::BTreeMap<_, _> = wanted.into_iter().filter(|(k, _)| !have.contains_key(k)).collect();
     let have = known.and_then(|n| n.metadata.annotations.clone()).unwrap_or_default();
     let annotations: std::collections::BTreeMap<_, _> =
-        facts.annotations.iter().filter(|(key, value)| have.get(*key) != Some(*value)).collect_by_insert();
+        facts.annotations.iter().filter(|(key, value)| have.get(*key) != Some(*value)).collect();
     if !missing.is_empty() || !annotations.is_empty() {
         api.patch_node(json!({"metadata": {"labels": missing, "annotations": annotations}})).await?;
     }

@@ -8,7 +8,6 @@ use super::state::{ContainerState, Ended, Intent, PodState, Role, Run, Running, 
 use crate::runtime::{Exit, ImageInfo, RunState, SANDBOX, SandboxInfo};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
-use kubus_proto::internal::sort::SharedSort;
 
 /// Puts what was observed into the state of a pod nothing was done for yet.
 pub(super) fn adopt(state: &mut PodState, mut found: Vec<Found>, now: Timestamp, out: &mut Out) {
@@ -16,7 +15,7 @@ pub(super) fn adopt(state: &mut PodState, mut found: Vec<Found>, now: Timestamp,
     let is_bare = found.iter().all(|f| f.observed.name == SANDBOX);
     // A container that was created but never started is recreated under the same name.
     found.retain(|f| f.observed.state != RunState::Created);
-    found.shared_sort_by_key(|f| std::cmp::Reverse(f.observed.attempt));
+    found.sort_by_key(|f| std::cmp::Reverse(f.observed.attempt));
     adopt_sandbox(state, &found, out);
     let api = state.pod.status.clone().unwrap_or_default();
     for container in &mut state.containers {

@@ -6,7 +6,6 @@ use super::context::NodeContext;
 use super::state::{Verdict, containers, spec, uid};
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use kubus_proto::host_port::{HostPort, collide};
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::pod_resources::{INFEASIBLE, PodResources};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -130,7 +129,7 @@ impl Allocations {
     pub fn retry(&mut self, node: &NodeContext) -> Vec<Arc<Pod>> {
         let mut waiting: Vec<Arc<Pod>> =
             self.0.values().filter_map(|one| Some(one.pending.as_ref()?.0.clone())).collect();
-        waiting.shared_sort_by_key(|pod| std::cmp::Reverse(spec(pod).priority));
+        waiting.sort_by_key(|pod| std::cmp::Reverse(spec(pod).priority));
         waiting.retain(|pod| Arc::ptr_eq(pod, &self.update(pod.clone(), node)));
         waiting
     }

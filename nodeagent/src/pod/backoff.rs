@@ -3,7 +3,7 @@
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-policy>
 
 use jiff::{SignedDuration, Timestamp};
-use kubus_client::internal::retry;
+use kubus_os::retry;
 use std::time::Duration;
 
 /// First delay in seconds.

@@ -1,16 +1,15 @@
 //! Builds the runtime's sandbox and container specs from a pod.
 
-use super::definition;
 use super::env::DownwardValues;
 use super::expansion::expand;
-use super::resources;
-use super::runtime_class;
 use super::state::spec;
-use super::user;
+use super::{definition, resources, runtime_class, user};
 use crate::network::CLUSTER_DOMAIN;
 use crate::runtime::{BindMount, ContainerSpec, HostPort, ImageInfo, MemoryMount, Owner, Processes, SandboxSpec};
 use k8s_openapi::api::core::v1::{Container, Pod};
-use kubus_proto::unsupported::{self, Effect};
+use kubus_proto::unsupported::{
+    Effect, {self},
+};
 
 /// Longest host name Linux takes.
 const HOSTNAME_LIMIT: usize = 63;

@@ -10,9 +10,6 @@ use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVar, Pod, ResourceFiel
 use kubus_proto::quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 
-#[doc(hidden)]
-pub use crate::compat::env::*;
-
 /// ConfigMaps and Secrets of the pod's namespace by name; `None` is one that is not there.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {

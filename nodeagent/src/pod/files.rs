@@ -6,7 +6,9 @@ use super::env::Sources;
 use super::perform::{blocking, pod_directory};
 use super::state::spec;
 use super::tokens;
-use super::volumes::{self, has_files};
+use super::volumes::{
+    has_files, {self},
+};
 use crate::configs::{Config, Key, Known};
 use crate::runtime::SandboxInfo;
 use futures::FutureExt;
@@ -16,9 +18,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-
-#[doc(hidden)]
-pub use crate::compat::files::*;
 
 /// The longest time after which the files are looked at though nothing has happened.
 const LOOK: Duration = Duration::from_secs(24 * 3_600);

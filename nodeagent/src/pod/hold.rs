@@ -5,7 +5,7 @@ use super::state::{spec, uid};
 use crate::api::ApiFailure;
 use crate::network::policy::hold::Hold;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, Pod};
-use kubus_api::internal::hold::{WHOLE_CLUSTER, is_held};
+use kubus_api::hold::{WHOLE_CLUSTER, is_held};
 use kubus_client::stored;
 use kubus_proto::request::Method;
 use kubus_proto::storage::LOCAL_FINALIZER;

@@ -3,20 +3,18 @@
 //! Commands depend only on the state, which marks whatever is in flight. So duplicate, late and lost events (which the
 //! next relist finds) all converge to the same result.
 
-use super::adopt;
-use super::definition;
-use super::ephemeral;
-use super::hook::{self, Hook};
+use super::hook::{
+    Hook, {self},
+};
 use super::message::{Command, Event, Fetched, Found, ImageFailure, Record, StartFailure};
-use super::probe;
-use super::resize;
-use super::restart::{self, Wants};
-use super::restart_all;
+use super::restart::{
+    Wants, {self},
+};
 use super::state::{
     Cause, ContainerState, Ended, Image, Intent, PodState, Removal, Role, Run, Running, Sandbox, Verdict, Volumes,
     Waiting, spec,
 };
-use super::stop;
+use super::{adopt, definition, ephemeral, probe, resize, restart_all, stop};
 use crate::runtime::{Exit, ImageInfo, RunState, SandboxInfo};
 use jiff::{SignedDuration, Timestamp};
 

@@ -3,9 +3,8 @@
 
 use super::machine::{Out, after, named};
 use super::message::Command;
-use super::restart;
 use super::state::{Intent, PodState, Run, Running, Sandbox};
-use super::stop;
+use super::{restart, stop};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Probe};
 

@@ -5,7 +5,7 @@ use super::oom_score;
 use super::qos::amount;
 use super::state::{containers, spec};
 use crate::runtime::Limits;
-use crate::runtime::internal::limits::MEMORY_MINIMUM_BYTES;
+use crate::runtime::limits::MEMORY_MINIMUM_BYTES;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;

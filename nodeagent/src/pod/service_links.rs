@@ -3,7 +3,6 @@
 
 use crate::network::frontend::protocol;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
-use kubus_proto::internal::sort::SharedSort;
 
 /// The namespace of the API's own Service, which every container gets variables for.
 pub const API_NAMESPACE: &str = "default";
@@ -13,7 +12,7 @@ const API_SERVICE: &str = "kubernetes";
 /// The variables for a pod of `namespace`; without `links` only those of the API.
 pub fn variables(services: &[Service], namespace: &str, links: bool) -> Vec<(String, String)> {
     let mut wanted: Vec<&Service> = services.iter().filter(|service| is_told(service, namespace, links)).collect();
-    wanted.shared_sort_by_key(|service| &service.metadata.name);
+    wanted.sort_by_key(|service| &service.metadata.name);
     wanted.into_iter().flat_map(of).collect()
 }
 

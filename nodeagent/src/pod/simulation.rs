@@ -3,7 +3,7 @@
 use super::state::{Role, containers, spec};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use kubus_runtime::internal::sim::stated_program;
+use kubus_runtime::sim::stated_program;
 
 /// Helm waits until a pod with this annotation has succeeded.
 const HELM_HOOK: &str = "helm.sh/hook";

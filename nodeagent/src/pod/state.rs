@@ -6,7 +6,7 @@ use super::probe::Probes;
 use crate::runtime::{Exit, ImageInfo, Observed, SandboxInfo};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
-use kubus_proto::internal::pod::is_sidecar;
+use kubus_proto::pod::is_sidecar;
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 

@@ -1,8 +1,7 @@
 //! Computes a pod's status from its state: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
-use super::definition;
-use super::restart;
 use super::state::{Cause, ContainerState, Ended, Intent, PodState, Role, Run, Running, Sandbox};
+use super::{definition, restart};
 use crate::runtime::ImageInfo;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
@@ -10,7 +9,7 @@ use k8s_openapi::api::core::v1::{
     ContainerStatus, HostIP, Pod, PodCondition, PodIP, PodStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kubus_proto::internal::pod::is_terminal;
+use kubus_proto::pod::is_terminal;
 use kubus_proto::pod_resources::RESIZE_PENDING;
 
 /// Conditions this node owns, in the order they are written.

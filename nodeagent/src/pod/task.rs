@@ -3,23 +3,22 @@
 mod adoption;
 mod resizes;
 
-#[doc(hidden)]
-pub use crate::compat::task::*;
-
 use super::context::AgentContext;
-use super::files;
-use super::handler::{self, Target};
+use super::handler::{
+    Target, {self},
+};
 use super::machine::step;
 use super::message::{Command, Event};
-use super::perform::{self, ContainerStart};
-use super::placement;
+use super::perform::{
+    ContainerStart, {self},
+};
 use super::planned_stop::PlannedStop;
 use super::resize_progress::{Attempt, ResizeProgress};
 use super::state::{Cause, Intent, PodState, Removal, Run, Verdict, Volumes};
 use super::status_writer::StatusWriter;
 use super::user::Identities;
 use super::view::View;
-use super::{container, volumes};
+use super::{container, files, placement, volumes};
 use crate::api::ApiFailure;
 use crate::pod_logs::LogCopies;
 use crate::runtime::{Listed, Observed, RunState, SandboxInfo};
@@ -29,9 +28,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use futures::{FutureExt, future};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kubus_client::internal::retry::Backoff;
-use kubus_client::internal::task;
-use kubus_proto::internal::pod::is_terminal;
+use kubus_os::retry::Backoff;
+use kubus_proto::pod::is_terminal;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, mpsc, watch};
@@ -129,9 +127,9 @@ pub(crate) fn start(
     };
     // Each future that wraps this one would otherwise reserve room for its own copy of the task.
     let run = Box::new(task).run(pod, observed, reception).boxed();
-    task::spawn(async move {
+    tokio::spawn(async move {
         // One pod must not end the agent of every node that it is sent to. Its containers are left as they are.
-        let Some(()) = kubus_client::internal::panics::contain(run).await else {
+        let Some(()) = kubus_os::panics::contain(run).await else {
             return;
         };
         // There is no receiver once the agent stops.

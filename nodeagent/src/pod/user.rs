@@ -7,7 +7,6 @@ use crate::runtime::{ContainerSpec, ImageInfo};
 use k8s_openapi::api::core::v1::{
     Container, ContainerStatus, ContainerUser, LinuxContainerUser, Pod, PodSecurityContext, PodStatus, SecurityContext,
 };
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
@@ -59,7 +58,7 @@ pub(super) fn identity(pod: &Pod, container: &Container, account: Account) -> Li
     let gid = own.run_as_group.or(shared.run_as_group).unwrap_or(account.gid);
     let merges = shared.supplemental_groups_policy.as_deref() != Some("Strict");
     let of_image = account.groups.into_iter().filter(|_| merges);
-    let groups: BTreeSet<i64> = of_image.chain(pod_groups(pod)).chain([gid]).collect_by_insert();
+    let groups: BTreeSet<i64> = of_image.chain(pod_groups(pod)).chain([gid]).collect();
     LinuxContainerUser { uid: account.uid, gid, supplemental_groups: Some(groups.into_iter().collect()) }
 }
 

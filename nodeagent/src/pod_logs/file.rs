@@ -1,7 +1,9 @@
 //! One container's log file, and the one before its last rotation.
 
 use jiff::Timestamp;
-use std::io::{self, SeekFrom};
+use std::io::{
+    SeekFrom, {self},
+};
 use std::path::{Path, PathBuf};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};

@@ -3,8 +3,8 @@
 
 use crate::runtime::Output;
 use jiff::fmt::temporal::{DateTimeParser, DateTimePrinter};
-use kubus_archive::internal::Line;
-use kubus_telemetry::internal::{nanoseconds, timestamp};
+use kubus_telemetry::archive::Line;
+use kubus_telemetry::{nanoseconds, timestamp};
 
 /// The most text in one record.
 pub const RECORD_LIMIT_BYTES: usize = 16 * 1024;

@@ -11,8 +11,7 @@ use crate::pod::state::{ContainerState, PodState, Run, container};
 use crate::runtime::Runtime;
 use crate::telemetry::LazyLogStore;
 use copy::LogCopy;
-use kubus_client::internal::task;
-use kubus_telemetry::internal::PodInfo;
+use kubus_telemetry::PodInfo;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -132,7 +131,7 @@ impl LogCopies {
                     store: managers.log_store.clone(),
                     file,
                 };
-                self.tasks.insert(id.to_owned(), Some(AbortOnDropHandle::new(task::spawn(copy.run()))));
+                self.tasks.insert(id.to_owned(), Some(AbortOnDropHandle::new(tokio::spawn(copy.run()))));
             }
         }
     }
@@ -147,7 +146,7 @@ impl LogCopies {
                 tracing::warn!("removing a container before its log is copied");
                 let Some(store) = store else { return };
                 // In a task, since a slow disk may be the cause.
-                task::spawn(async move {
+                tokio::spawn(async move {
                     if let Err(error) = store.abandon(ids).await {
                         tracing::warn!(%error, "cannot record the gap in the stored log");
                     }

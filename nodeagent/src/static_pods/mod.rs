@@ -1,9 +1,9 @@
 //! Static pods: run from manifests, with or without the API server, and shown there as mirror pods.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/>
 
-pub mod manifest;
-pub mod mirror;
-pub mod reconciler;
+pub(crate) mod manifest;
+pub(crate) mod mirror;
+pub(crate) mod reconciler;
 pub mod source;
 
 use crate::api::{ApiFailure, Change, NodeApi};
@@ -18,9 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
-
-#[doc(hidden)]
-pub use crate::compat::static_pods::*;
 
 /// How often static pods and their mirrors are reconciled.
 const INTERVAL: Duration = Duration::from_millis(500);

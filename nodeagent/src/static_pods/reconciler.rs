@@ -4,8 +4,7 @@ use super::mirror;
 use crate::api::Change;
 use crate::pod::state::uid;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::pod::is_terminal;
+use kubus_proto::pod::is_terminal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -131,7 +130,7 @@ impl Reconciler {
             (uid(pod).to_owned(), mirror)
         });
         let ending = self.ending.values().map(|uid| (uid.clone(), None));
-        ending.chain(running).collect_by_insert()
+        ending.chain(running).collect()
     }
 
     /// The mirrors to create and delete. A mirror stays until its pod has terminated.

@@ -1,9 +1,11 @@
 //! Polls the manifest directory and the manifest URL for static pods.
 
-use super::manifest::{self, ManifestError, Origin};
+use super::manifest::{
+    ManifestError, Origin, {self},
+};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_client::download;
+use kubus_http::download;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};

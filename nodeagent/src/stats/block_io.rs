@@ -1,6 +1,5 @@
 //! The block I/O counters of a cgroup, v1 or v2: <https://docs.kernel.org/admin-guide/cgroup-v2.html#io>.
 
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -38,7 +37,7 @@ fn unified(stat: &str) -> BTreeMap<String, Counters> {
         let counters = [value("rbytes=")?, value("wbytes=")?, value("rios=")?, value("wios=")?];
         Some((line.split(' ').next()?.to_owned(), counters))
     };
-    stat.lines().filter_map(device).collect_by_insert()
+    stat.lines().filter_map(device).collect()
 }
 
 /// Reads two files with lines such as `8:0 Read 1`.

@@ -4,15 +4,16 @@
 use crate::pod::context::Context;
 use crate::pod::perform::pod_directory;
 use crate::pod::state::{spec, uid};
-use crate::pod::volumes::{self, claim_name, volume_directory};
+use crate::pod::volumes::{
+    claim_name, volume_directory, {self},
+};
 use crate::runtime::{Layer, Statistics};
 use crate::sync::Pods;
 use futures::future::{FutureExt, join_all};
 use k8s_openapi::api::core::v1::Pod;
-use kubus_client::internal::task;
-use kubus_proto::internal::pod::statuses;
+use kubus_proto::pod::statuses;
 use kubus_proto::usage::DiskUsage;
-use kubus_volumes::internal::Volume;
+use kubus_volumes::Volume;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -105,7 +106,7 @@ fn refresh<T: Send + 'static>(
     }
     measured.is_running = true;
     let shared = shared.clone();
-    Some(task::spawn(measure.map(move |(items, took)| {
+    Some(tokio::spawn(measure.map(move |(items, took)| {
         let due = Instant::now() + INTERVAL.max(took * PAUSE_FACTOR);
         *lock(&shared) = Measured { items, due, is_running: false };
     })))

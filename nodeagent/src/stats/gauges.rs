@@ -3,7 +3,6 @@
 use super::disks::{Disks, VolumeUsage};
 use crate::sync::Pods;
 use kubus_proto::VERSION;
-use kubus_proto::internal::collect::CollectByInsert;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -72,7 +71,7 @@ impl Collector for Gauges {
         let claims: BTreeMap<_, _> = volumes
             .iter()
             .filter_map(|volume| Some(((volume.namespace.as_str(), volume.claim.as_deref()?), volume)))
-            .collect_by_insert();
+            .collect();
         for (name, help, read) in CLAIM {
             let samples = claims.iter().map(|((namespace, claim), volume)| {
                 (vec![("namespace", *namespace), ("persistentvolumeclaim", *claim)], read(volume))

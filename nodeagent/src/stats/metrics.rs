@@ -2,7 +2,7 @@
 
 use super::Snapshot;
 use super::block_io::Device;
-use crate::runtime::internal::statistics::Details;
+use crate::runtime::statistics::Details;
 use crate::runtime::{SANDBOX, Statistics};
 
 type Reading = fn(&Statistics) -> Option<f64>;

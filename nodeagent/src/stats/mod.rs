@@ -14,16 +14,19 @@ pub use endpoint::Endpoint;
 pub use operations::{Operations, PodObserver};
 
 use crate::pod::context::Context;
-use crate::runtime::internal::statistics::{Details, machine};
+use crate::runtime::statistics::{Details, machine};
 use crate::runtime::{Connection, HostCounters, RuntimeError, Statistics};
 use crate::sync::Pods;
-use crate::usage::{self, Sample};
+use crate::usage::{
+    Sample, {self},
+};
 use disks::{DiskReport, Disks, VolumeUsage};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
-use kubus_client::internal::task;
-use kubus_client::metrics::{self as exposition, Registry};
+use kubus_client::metrics::{
+    Registry, {self as exposition},
+};
 use kubus_http::Body;
 use kubus_proto::usage::NodeUsage;
 use serde_json::{Value, json};
@@ -124,7 +127,7 @@ impl Stats {
         let disks = Arc::new(Disks::new(context.clone(), pods.clone()));
         let mut registry = exposition::registry();
         crate::streams::register(&mut registry);
-        kubus_export::internal::register(&mut registry);
+        kubus_export::register(&mut registry);
         operations.register(&mut registry);
         let gauges = gauges::Gauges { node: context.node.name.clone(), pods: pods.clone(), disks: disks.clone() };
         registry.register_collector(Box::new(gauges));
@@ -183,7 +186,7 @@ impl Stats {
                 })
             }
         });
-        task::spawn(
+        tokio::spawn(
             hyper::server::conn::http1::Builder::new().half_close(true).serve_connection(TokioIo::new(server), service),
         );
         Box::new(client)

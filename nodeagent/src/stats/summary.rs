@@ -4,7 +4,7 @@ use super::Snapshot;
 use super::disks::VolumeUsage;
 use crate::runtime::{SANDBOX, Statistics};
 use jiff::Timestamp;
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::time::timestamp;
 use kubus_proto::usage::DiskUsage;
 use serde_json::{Value, json};
 

@@ -6,9 +6,10 @@ use crate::stats::Stats;
 use crate::sync::Pods;
 use futures::StreamExt;
 use kubus_client::Bus;
-use kubus_client::internal::task;
 use kubus_client::metrics::Registry;
-use kubus_client::stream::{self, StreamReceiver, StreamSender};
+use kubus_client::stream::{
+    StreamReceiver, StreamSender, {self},
+};
 use kubus_proto::proxy::KUBELET_PORT;
 use kubus_proto::request::REQUEST_TIMEOUT_MS;
 use kubus_proto::stream::{OpenStream, Operation};
@@ -139,7 +140,7 @@ impl Server {
             return;
         }
         let server = self.clone();
-        task::spawn(async move {
+        tokio::spawn(async move {
             let accepted = stream::accept(&server.bus, &open).await;
             let was_served = accepted.is_ok();
             match accepted {
@@ -148,7 +149,7 @@ impl Server {
                     drop(opening);
                     let mut client = halves.0.watcher();
                     let session = server.session(open, halves, slot.is_some());
-                    let mut session = std::pin::pin!(kubus_client::internal::panics::contain(session));
+                    let mut session = std::pin::pin!(kubus_os::panics::contain(session));
                     OPEN.inc();
                     let is_detached = tokio::select! {
                         _ = &mut session => false,

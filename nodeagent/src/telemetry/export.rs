@@ -3,11 +3,11 @@
 use super::{LazyLogStore, MAINTENANCE_INTERVAL};
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Namespace;
-use kubus_archive::internal::UsageStore;
 use kubus_client::Bus;
-use kubus_export::internal::{Destinations, LogExport, Origin, UsageExport};
+use kubus_export::{Destinations, LogExport, Origin, UsageExport};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, typed};
+use kubus_telemetry::archive::UsageStore;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

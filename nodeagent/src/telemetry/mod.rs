@@ -16,12 +16,11 @@ use crate::runtime::Runtime;
 use crate::sync::Pods;
 use futures::FutureExt;
 use jiff::Timestamp;
-use kubus_archive::internal::{LogLimits, LogStore, UsageStore};
 use kubus_client::Bus;
-use kubus_client::internal::panics::fatal;
-use kubus_client::internal::task;
-use kubus_export::internal::Destinations;
-use kubus_telemetry::internal::{
+use kubus_export::Destinations;
+use kubus_os::panics::fatal;
+use kubus_telemetry::archive::{LogLimits, LogStore, UsageStore};
+use kubus_telemetry::{
     Envelope, ExitQuery, ImageQuery, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, RouteQuery, STORES_NO_LOGS,
     SocketQuery, Sockets, SpaceQuery, ThrottlingQuery, UsageQuery, nanoseconds, serve_queries,
 };
@@ -66,7 +65,7 @@ impl LazyLogStore {
             })
         };
         // In a task, since opening repairs files and must not be started twice if its caller is cancelled.
-        task::spawn(async move { cell.get_or_try_init(open).await.cloned() }).await?
+        tokio::spawn(async move { cell.get_or_try_init(open).await.cloned() }).await?
     }
 
     /// Records that these containers are removed although their logs may not be stored to the end.
@@ -137,18 +136,18 @@ impl Telemetry {
         let journal = Arc::new(journal::Journal::default());
         // A simulated node has no directory.
         if !directory.as_os_str().is_empty() {
-            task::spawn(fatal(journal.clone().record(directory.clone(), node.clone(), pods.clone(), agent.stats())));
+            tokio::spawn(fatal(journal.clone().record(directory.clone(), node.clone(), pods.clone(), agent.stats())));
         }
         let export = export::Export { destinations, directory, logs: logs.clone(), usage: usage.clone() };
-        task::spawn(export.start(bus.clone(), node.clone()));
+        tokio::spawn(export.start(bus.clone(), node.clone()));
         if let Some(logs) = &logs {
-            task::spawn(fatal(logs.clone().maintain()));
+            tokio::spawn(fatal(logs.clone().maintain()));
         }
         if let Some(store) = &usage {
-            task::spawn(fatal(usage::record(store.clone(), context.clone(), pods.clone(), agent.stats())));
+            tokio::spawn(fatal(usage::record(store.clone(), context.clone(), pods.clone(), agent.stats())));
         }
         if let Some(routes) = &routes {
-            task::spawn(fatal(routes.clone().maintain()));
+            tokio::spawn(fatal(routes.clone().maintain()));
         }
         let Some(nats) = bus.nats().cloned() else { return };
         let turns = Arc::new(Semaphore::new(QUERIES_IN_FLIGHT));
@@ -202,7 +201,7 @@ impl Telemetry {
             };
             served.boxed()
         };
-        task::spawn(fatal(serve_queries(nats, node, handler)));
+        tokio::spawn(fatal(serve_queries(nats, node, handler)));
     }
 }
 

@@ -1,8 +1,8 @@
 //! The node agent's flags for stored logs and usage.
 
-use kubus_export::internal::{Destinations, ExportOptions};
-use kubus_proto::internal::time_span;
+use kubus_export::{Destinations, ExportOptions};
 use kubus_proto::quantity::Quantity;
+use kubus_proto::time_span;
 use std::time::Duration;
 
 /// The smallest disk limit, which leaves room for the uncompressed lines of a few containers.

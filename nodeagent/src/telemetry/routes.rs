@@ -1,8 +1,8 @@
 //! Maintains and serves the requests that this host's Ingress controller stores.
 
 use super::{MAINTENANCE_INTERVAL, blocking};
-use kubus_archive::internal::RouteStore;
-use kubus_telemetry::internal::{NodeError, QUERY_TIME_LIMIT, RouteQuery, RouteSeries};
+use kubus_telemetry::archive::RouteStore;
+use kubus_telemetry::{NodeError, QUERY_TIME_LIMIT, RouteQuery, RouteSeries};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

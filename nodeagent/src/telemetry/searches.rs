@@ -3,7 +3,7 @@
 //! A namespace may have only a few searches under way. Those of all namespaces take short turns on the cores, so a quick
 //! search never waits for the end of a slow one.
 
-use kubus_telemetry::internal::NodeError;
+use kubus_telemetry::NodeError;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -3,16 +3,12 @@
 use crate::pod::context::{AgentContext, Context};
 use crate::runtime::{Counters, HostCounters, SANDBOX};
 use jiff::Timestamp;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::usage::{ContainerUsage, NodeUsage, PodUsage, USAGE_INTERVAL_MS, Usage};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
-
-#[doc(hidden)]
-pub use crate::compat::usage::*;
 
 /// The time between the first two samples. The node's first report creates its Lease.
 const FIRST_WINDOW: Duration = Duration::from_secs(2);
@@ -91,7 +87,7 @@ pub fn between(node: &str, before: &Sample, now: &Sample) -> NodeUsage {
         }
     }
     let pods = pods.into_iter().map(|(uid, mut containers)| {
-        containers.shared_sort_by(|a, b| a.name.cmp(&b.name));
+        containers.sort_by(|a, b| a.name.cmp(&b.name));
         PodUsage { uid: uid.to_owned(), containers }
     });
     NodeUsage {

@@ -1,6 +1,6 @@
 //! Generates `docs/reference/kinds-reference.md` from the CRDs and `keys.tsv`, and compares that table with the code.
 
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,6 @@
 //! <https://kubernetes.io/docs/reference/using-api/deprecation-guide/#endpointslice-v125>
 
 use super::{Conversion, rename};
-use crate::collect::CollectByInsert;
 use serde_json::{Map, Value, json};
 
 /// EndpointSlice of the first version.
@@ -24,10 +23,8 @@ pub static SLICE_V1BETA1: Conversion = Conversion {
         for endpoint in endpoints(slice) {
             rename(endpoint, "deprecatedTopology", "topology");
             let own = [(ZONE, endpoint.remove("zone")), (HOSTNAME, endpoint.get("nodeName").cloned())];
-            let own: Map<String, Value> = own
-                .into_iter()
-                .filter_map(|(label, value)| value.map(|value| (label.to_owned(), value)))
-                .collect_by_insert();
+            let own: Map<String, Value> =
+                own.into_iter().filter_map(|(label, value)| value.map(|value| (label.to_owned(), value))).collect();
             if own.is_empty() {
                 continue;
             }

@@ -1,6 +1,5 @@
 //! Small readers that the cells of several kinds share.
 
-use crate::collect::CollectByInsert;
 use crate::json::{entries, items};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -15,7 +14,7 @@ pub(super) fn string(value: &Value) -> String {
 }
 
 pub(super) fn string_map(value: &Value) -> BTreeMap<String, String> {
-    entries(value).map(|(k, v)| (k.clone(), string(v))).collect_by_insert()
+    entries(value).map(|(k, v)| (k.clone(), string(v))).collect()
 }
 
 pub(super) fn name(object: &Value) -> Value {

@@ -1,7 +1,6 @@
 //! Ingress: HTTP routes into the cluster by host and path.
 
 use super::{KindRow, PLAIN, cells, status};
-use crate::collect::CollectByInsert;
 use crate::json::items;
 use crate::table::{AGE, NAME, text};
 use jiff::Timestamp;
@@ -27,7 +26,7 @@ fn ingress_cells(ingress: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &ingress["spec"];
     let addresses: std::collections::BTreeSet<String> = items(&ingress["status"]["loadBalancer"]["ingress"])
         .filter_map(|own| [&own["ip"], &own["hostname"]].map(cells::string).into_iter().find(|text| !text.is_empty()))
-        .collect_by_insert();
+        .collect();
     let ports = if items(&spec["tls"]).next().is_some() { "80, 443" } else { "80" };
     vec![
         cells::name(ingress),

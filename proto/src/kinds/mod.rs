@@ -75,7 +75,6 @@ pub mod volume_attributes_class;
 
 /// What can be done with a kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs)]
 pub enum Verb {
     Create,
     Delete,

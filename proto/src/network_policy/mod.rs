@@ -4,7 +4,7 @@
 
 mod annotation;
 pub(crate) mod ingress_pods;
-pub(crate) mod snapshot;
+pub mod snapshot;
 
 use crate::selector::Selector;
 use ipnet::IpNet;

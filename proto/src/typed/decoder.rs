@@ -2,14 +2,13 @@
 //!
 //! It reads from a `dyn` source, so a type's decoder is compiled once for all
 //! sources, and its methods keep their logic in functions that are not generic.
-#![allow(missing_docs, reason = "the variants are named after the types that they hold")]
 
 use crate::codec::{CodecError, DEPTH_LIMIT};
 use rmp_serde::decode::Error as Cause;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, MapAccess, SeqAccess, Unexpected,
-    Visitor,
+    DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, MapAccess, SeqAccess, Unexpected, Visitor,
+    {self},
 };
 use serde::forward_to_deserialize_any;
 

@@ -5,12 +5,14 @@
 
 pub(crate) mod decoder;
 mod input;
-pub(crate) mod msgpack;
+pub mod msgpack;
 mod salvage;
 
 pub use salvage::{fill_condition_times, salvage};
 
-use crate::codec::{self, CodecError};
+use crate::codec::{
+    CodecError, {self},
+};
 use k8s_openapi::api::{
     apps, autoscaling, batch, certificates, coordination, core, discovery, networking, policy, rbac, storage,
 };
@@ -36,7 +38,6 @@ fn encode(value: &Value) -> Result<Vec<u8>, CodecError> {
 macro_rules! instantiate {
     ($($kind:ty),* $(,)?) => {
         /// Makes this crate compile the decoders that several components use.
-        #[doc(hidden)]
         pub static SHARED: &[fn(&[u8]) -> bool] = &[$(|bytes| decode::<$kind>(bytes).is_ok()),*];
     };
 }

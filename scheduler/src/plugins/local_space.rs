@@ -2,9 +2,9 @@
 
 use crate::snapshot::Snapshot;
 use crate::volume::Claim;
-use kubus_proto::internal::sized_volumes::{Capacity, Format};
 use kubus_proto::quantity::Quantity;
 use kubus_proto::rng::{HashMap, HashSet};
+use kubus_proto::sized_volumes::{Capacity, Format};
 use kubus_proto::storage::HOSTNAME;
 use std::sync::Arc;
 

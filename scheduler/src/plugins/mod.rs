@@ -25,9 +25,6 @@ use std::borrow::Cow;
 
 pub use volume_binding::VolumeStep;
 
-#[doc(hidden)]
-pub use crate::compat::plugins::*;
-
 /// The highest score of one plugin, before weighting.
 pub const MAX_SCORE: i64 = 100;
 

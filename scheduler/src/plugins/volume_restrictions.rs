@@ -60,13 +60,12 @@ mod tests {
     use super::super::testing::{cluster, refusals};
     use super::*;
     use crate::change::Change;
-    use crate::cycle;
     use crate::fixtures::{PodFixture, node, pod};
     use crate::object_cache::CacheChange;
-    use crate::preemption;
     use crate::profile::Profile;
     use crate::snapshot::Snapshot;
     use crate::volume::{Claim, Class};
+    use crate::{cycle, preemption};
     use serde_json::json;
 
     fn using(name: &str, claim: &str) -> PodFixture {

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use kubus_client::Bus;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec, rng};
-use kubus_tests::internal::levels;
+use kubus_tests::levels;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

@@ -1,6 +1,8 @@
 //! Gateway benchmarks: HTTPS compared with direct NATS requests, and memory per watch.
 
-use crate::api::{self, CONFIG_MAPS, LIST_OBJECTS, config_map, create_one, megabytes};
+use crate::api::{
+    CONFIG_MAPS, LIST_OBJECTS, config_map, create_one, megabytes, {self},
+};
 use crate::load;
 use crate::measurement::print_value;
 use anyhow::ensure;

@@ -1,6 +1,8 @@
 //! A large cluster: simulated nodes with live agents, and Deployments whose pods are all Running.
 
-use crate::api::{self, CONFIG_MAPS, create_one, expect_ok};
+use crate::api::{
+    CONFIG_MAPS, create_one, expect_ok, {self},
+};
 use crate::measurement::{Measurement, print_value};
 use crate::processes::{Processes, cpu_per_operation, memory_summary};
 use crate::recovery;
@@ -13,7 +15,9 @@ use kubus_tests::Cluster;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{
+    RecvTimeoutError, {self},
+};
 use std::time::{Duration, Instant};
 
 /// Pods are added in steps of this many, each step in its own namespace.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kubus_client::election::ElectionConfig;
-use kubus_client::internal::{Destination, Shortcut, use_shortcut};
+use kubus_client::{Destination, Shortcut, use_shortcut};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, codec};
 use kubus_scheduler::profile::Profile;
 use kubus_tests::Cluster;

@@ -1,6 +1,8 @@
 //! Runs a target on seeded inputs. A failing input is minimized and saved to the corpus.
 
-use crate::trial::{self, Fault};
+use crate::trial::{
+    Fault, {self},
+};
 use crate::{Target, corpus, mutation};
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -3,9 +3,6 @@
 use crate::Target;
 use std::path::{Path, PathBuf};
 
-#[doc(hidden)]
-pub use crate::compat::corpus::*;
-
 /// The corpus directory of a target.
 pub fn directory(target: &Target) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target.name)

@@ -6,7 +6,6 @@
 #![forbid(unsafe_code)]
 
 pub mod campaign;
-mod compat;
 pub mod corpus;
 pub mod mutation;
 mod targets;

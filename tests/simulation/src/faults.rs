@@ -3,7 +3,9 @@
 use super::cluster::Cluster;
 use super::disk::FaultyDisk;
 use super::network::FaultRates;
-use super::runtime::{self, random};
+use super::runtime::{
+    random, {self},
+};
 use kubus_storage::store::MemberChange;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_storage::raft::CallError;
-use kubus_storage::raft::Transport;
 use kubus_storage::raft::simulation::SimulatedReplica;
+use kubus_storage::raft::{CallError, Transport};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};

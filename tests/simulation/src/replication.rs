@@ -4,12 +4,14 @@
 use crate::cluster::{Cluster, INITIAL_MEMBERS};
 use crate::disk::FaultyDisk;
 use crate::history::History;
-use crate::network::{self, Network};
+use crate::network::{
+    Network, {self},
+};
 use crate::{RECOVERY_TIMEOUT, Report, bootstrapped, clients, explore, faults, log, number, runtime, simulate};
 use kubus_proto::kinds::config_map;
 use kubus_proto::server_status::Health;
+use kubus_storage::SNAPSHOT_STEP;
 use kubus_storage::history::{Filter, is_recorded};
-use kubus_storage::internal::SNAPSHOT_STEP;
 use kubus_storage::state::{Action, Draft, Key, Op, RequestId, Require, Transaction};
 use kubus_storage::store::{Consensus, MemberChange};
 use openraft::Membership;

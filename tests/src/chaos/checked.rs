@@ -4,7 +4,8 @@
 use super::injection::{Fault, Step};
 use super::workload::Workload;
 use super::{RECOVERY_TIMEOUT, tenant};
-use crate::testbed::{Host, Link, Testbed, internal};
+use crate::testbed;
+use crate::testbed::{Host, Link, Testbed};
 use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
@@ -101,7 +102,7 @@ impl CheckedFault {
         let (host, id) = (&testbed.hosts[on], on + 1);
         match self.kind {
             Kind::NoSpace | Kind::ReadOnly => {
-                let set = if self.kind == Kind::NoSpace { internal::exhaust_disk } else { internal::protect_disk };
+                let set = if self.kind == Kind::NoSpace { testbed::exhaust_disk } else { testbed::protect_disk };
                 let during = async {
                     set(host, true)?;
                     // Fewer members have no quorum without this one.
@@ -118,7 +119,7 @@ impl CheckedFault {
             Kind::NatsCut | Kind::DirectCut => {
                 wait_for_direct_peers(testbed, on, control_planes - 1)?;
                 let during = async {
-                    internal::block_port(host, if self.kind == Kind::NatsCut { ROUTE_PORT } else { PEER_PORT })?;
+                    testbed::block_port(host, if self.kind == Kind::NatsCut { ROUTE_PORT } else { PEER_PORT })?;
                     if self.kind == Kind::NatsCut {
                         steps_aside(testbed, &testbed.hosts[id % control_planes], id)?;
                     } else {

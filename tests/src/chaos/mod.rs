@@ -1,17 +1,16 @@
 //! Chaos tests: injects seeded faults into a multi-host cluster under load, and checks what clients observed.
 
-mod availability;
+pub mod availability;
 pub mod changes;
 mod checked;
-mod compat;
 mod duplicates;
 mod injection;
-mod logs;
+pub mod logs;
 mod operator;
 pub mod outages;
 pub mod pods;
 pub mod report;
-mod runner;
+pub mod runner;
 mod tenant;
 pub mod workload;
 
@@ -19,28 +18,9 @@ use crate::testbed::Testbed;
 use kubus_client::Credentials;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use compat::root::*;
-
-/// What `kubus-chaos` and the tests need beyond the public API. It may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub mod availability {
-        pub use crate::chaos::availability::{Runner, SCENARIOS, Scenario, Verdict, markdown};
-    }
-
-    pub mod logs {
-        pub use crate::chaos::logs::keep;
-    }
-
-    pub mod faults {
-        pub use crate::chaos::checked::{CheckedFault, mix};
-        pub use crate::chaos::injection::{Fault, Step, schedule};
-    }
-
-    pub mod runner {
-        pub use crate::chaos::runner::{FaultResult, Outcome, run, run_paced};
-    }
+pub mod faults {
+    pub use crate::chaos::checked::{CheckedFault, mix};
+    pub use crate::chaos::injection::{Fault, Step, schedule};
 }
 
 /// How long writes may take to resume after a fault is cleared.

@@ -7,9 +7,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-#[doc(hidden)]
-pub use super::compat::pods::*;
-
 /// Replicas of the Deployment under test.
 pub(super) const REPLICAS: usize = 6;
 pub(super) const NAME: &str = "steady";

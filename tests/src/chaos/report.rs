@@ -9,9 +9,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use super::compat::report::*;
-
 /// The build profile, which the cluster's binaries share with this one unless `$KUBUS_BINARIES` names others.
 const BUILD: &str = if cfg!(debug_assertions) { "debug (slow, with assertions)" } else { "release" };
 

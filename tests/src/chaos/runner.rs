@@ -3,7 +3,9 @@
 use super::duplicates::DuplicateMonitor;
 use super::injection::{Fault, Step};
 use super::outages::Outage;
-use super::report::{self, Sample};
+use super::report::{
+    Sample, {self},
+};
 use super::workload::{CLIENTS, PAUSE, Record, Workload};
 use super::{RECOVERY_TIMEOUT, credentials};
 use crate::history;

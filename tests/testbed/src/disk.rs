@@ -3,7 +3,9 @@
 use crate::command::{output, run};
 use anyhow::Context;
 use nix::sys::statvfs::statvfs;
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -28,38 +28,33 @@ pub use nats::NatsServer;
 pub use network::Link;
 pub use testbed::{Size, Testbed};
 
-/// What the tests need beyond the public API. It may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::cpu_limit::limit_cpu;
-    pub use crate::impairment::{change_address, daemons, drop_incoming, drop_outgoing, limit_bandwidth};
-    pub use crate::machine::{clear_volatile_state, reinstall};
-    pub use crate::poll::pause;
-    use crate::{Host, Size, Testbed, disk};
+pub use cpu_limit::limit_cpu;
+pub use impairment::{change_address, daemons, drop_incoming, drop_outgoing, limit_bandwidth};
+pub use machine::{clear_volatile_state, reinstall};
+pub use poll::pause;
 
-    /// Forms a cluster on the hosts of [`Testbed::without_cluster`], for `flags` that depend on their addresses.
-    pub fn form_cluster(testbed: &Testbed, size: Size, flags: &[&str]) -> anyhow::Result<()> {
-        testbed.form_cluster(size, flags)
-    }
+/// Forms a cluster on the hosts of [`Testbed::without_cluster`], for `flags` that depend on their addresses.
+pub fn form_cluster(testbed: &Testbed, size: Size, flags: &[&str]) -> anyhow::Result<()> {
+    testbed.form_cluster(size, flags)
+}
 
-    /// Makes every write to the host's dedicated disk hang, or continue.
-    pub fn freeze_disk(host: &Host, is_frozen: bool) -> anyhow::Result<()> {
-        disk::freeze(&host.dedicated_disk()?, is_frozen)
-    }
+/// Makes every write to the host's dedicated disk hang, or continue.
+pub fn freeze_disk(host: &Host, is_frozen: bool) -> anyhow::Result<()> {
+    disk::freeze(&host.dedicated_disk()?, is_frozen)
+}
 
-    /// Partitions one TCP port of the host, until [`Host::set_link`].
-    pub fn block_port(host: &Host, port: u16) -> anyhow::Result<()> {
-        crate::network::block_port(&host.name, port)
-    }
+/// Partitions one TCP port of the host, until [`Host::set_link`].
+pub fn block_port(host: &Host, port: u16) -> anyhow::Result<()> {
+    crate::network::block_port(&host.name, port)
+}
 
-    /// Takes the last byte of the host's dedicated disk, or frees the space again.
-    pub fn exhaust_disk(host: &Host, is_exhausted: bool) -> anyhow::Result<()> {
-        host.fill_disk(is_exhausted)?;
-        if is_exhausted { disk::exhaust(&host.dedicated_disk()?) } else { Ok(()) }
-    }
+/// Takes the last byte of the host's dedicated disk, or frees the space again.
+pub fn exhaust_disk(host: &Host, is_exhausted: bool) -> anyhow::Result<()> {
+    host.fill_disk(is_exhausted)?;
+    if is_exhausted { disk::exhaust(&host.dedicated_disk()?) } else { Ok(()) }
+}
 
-    /// Makes every write to the host's dedicated disk fail, or succeed again.
-    pub fn protect_disk(host: &Host, is_protected: bool) -> anyhow::Result<()> {
-        disk::protect(&host.dedicated_disk()?, is_protected)
-    }
+/// Makes every write to the host's dedicated disk fail, or succeed again.
+pub fn protect_disk(host: &Host, is_protected: bool) -> anyhow::Result<()> {
+    disk::protect(&host.dedicated_disk()?, is_protected)
 }

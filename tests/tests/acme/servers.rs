@@ -49,7 +49,7 @@ impl AcmeServers {
         let listens = |port: &u16| TcpStream::connect((address, *port)).is_ok();
         while !([ACME_PORT, MANAGEMENT_PORT].iter().all(listens) && servers.knotc("zone-read test").is_ok()) {
             assert!(began.elapsed() < START_TIMEOUT, "Pebble or Knot has not started");
-            kubus_testbed::internal::pause(began);
+            kubus_testbed::pause(began);
         }
         servers.write("root.pem", &servers.manage("roots/0", &[]));
         servers

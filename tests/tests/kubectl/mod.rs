@@ -3,7 +3,7 @@
 mod commands;
 mod files;
 
-use kubus_tests::internal::isolated::{kubectl, kubus, stdout};
+use kubus_tests::isolated::{kubectl, kubus, stdout};
 use serde_json::Value;
 use std::process::Output;
 

@@ -3,7 +3,7 @@
 use super::differential::{compare, differing};
 use super::requests::{CRDS, Servers, crd, send, wait_for};
 use super::{TIMEOUT, setting, source};
-use kubus_proto::internal::json::{entries, items, list, text};
+use kubus_proto::json::{entries, items, list, text};
 use kubus_tests::https::Answer;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

@@ -2,11 +2,13 @@
 //!
 //! Each kind's object is stored on both. Its mutations are dry runs against it, so every case starts from the same state.
 
-use super::cases::{self, Mutation};
+use super::cases::{
+    Mutation, {self},
+};
 use super::{definitions, known_differences, reference, requests, setting, stop_controllers};
 use kubus_proto::go_types::{Table, canonicalize};
-use kubus_proto::internal::protobuf;
 use kubus_proto::path::ResourcePath;
+use kubus_proto::protobuf;
 use kubus_tests::Cluster;
 use kubus_tests::https::{Answer, Connection, request};
 use rand::SeedableRng;

@@ -1,7 +1,7 @@
 //! The objects of `quotas.yaml` are refused in the same words, and add up to the same usage, as in Kubernetes.
 
 use super::{Process, REFERENCE_PORT, TIMEOUT, merge_patch, reference, source, stop_controllers};
-use kubus_proto::internal::json::{entries, items, text};
+use kubus_proto::json::{entries, items, text};
 use kubus_tests::Cluster;
 use kubus_tests::https::Https;
 use serde_json::{Map, Value, json};

@@ -7,7 +7,8 @@ use super::site::{Site, current_release, eventually, manifest};
 use anyhow::{Context, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::Timestamp;
-use kubus_tests::testbed::{Link, internal};
+use kubus_tests::testbed;
+use kubus_tests::testbed::Link;
 use nix::sys::signal::Signal;
 use std::ops::Range;
 use std::time::Duration;
@@ -75,7 +76,7 @@ impl Executor<'_> {
             Action::Reboot => {
                 let host = site.host(self.victim()?);
                 host.power_off()?;
-                internal::clear_volatile_state(host)?;
+                testbed::clear_volatile_state(host)?;
                 host.power_on()
             }
             Action::Partition => {
@@ -183,7 +184,7 @@ impl Executor<'_> {
             self.restore(&format!("--to-node={}", self.database_node()))?;
         }
         site.kubus(&format!("delete node {}", host.name))?;
-        internal::reinstall(host, &current_release())?;
+        testbed::reinstall(host, &current_release())?;
         site.testbed.join(host, site.host(site.admin), member.is_some())
     }
 }

@@ -11,7 +11,7 @@ mod verdict;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::ValueEnum;
-use kubus_tests::chaos::internal::logs;
+use kubus_tests::chaos::logs;
 use plan::Action;
 use run::Run;
 use site::Site;

@@ -1,8 +1,8 @@
 //! Samples what could leak, whenever the cluster is at rest.
 
 use anyhow::Context;
-use kubus_tests::internal::levels;
-use kubus_tests::testbed::{Host, command, internal};
+use kubus_tests::testbed::{Host, command};
+use kubus_tests::{levels, testbed};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -72,7 +72,7 @@ impl Resources {
         let mut mounts = 0;
         let mut node_data = 0;
         for host in hosts {
-            for (name, id) in internal::daemons(host)? {
+            for (name, id) in testbed::daemons(host)? {
                 let component = name.split('-').next().unwrap_or_default();
                 note(Unit::Memory, component, heap_mebibytes(id)?);
                 note(Unit::Descriptors, component, fs::read_dir(format!("/proc/{id}/fd"))?.count() as u64);

@@ -6,7 +6,8 @@ use crate::acme::servers::AcmeServers;
 use crate::offsite::bucket::Bucket;
 use anyhow::{Context, ensure};
 use kubus_tests::cluster::program;
-use kubus_tests::testbed::{Host, Size, Testbed, command, internal};
+use kubus_tests::testbed;
+use kubus_tests::testbed::{Host, Size, Testbed, command};
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -121,7 +122,7 @@ impl Site {
 
     /// The Raft ID of a host, unless it is a worker.
     pub fn member(&self, host: usize) -> anyhow::Result<Option<String>> {
-        let daemons = internal::daemons(self.host(host))?;
+        let daemons = testbed::daemons(self.host(host))?;
         Ok(daemons.iter().find_map(|(name, _)| name.strip_prefix("apiserver-")).map(str::to_owned))
     }
 
@@ -137,7 +138,7 @@ impl Site {
             self.acme.flags(),
             self.bucket.url
         );
-        internal::form_cluster(&self.testbed, Self::size(), &Vec::from_iter(flags.split_whitespace()))?;
+        testbed::form_cluster(&self.testbed, Self::size(), &Vec::from_iter(flags.split_whitespace()))?;
 
         let others = format!("-l kubernetes.io/hostname!={}", self.host(FIRST_DATABASE_HOST).name);
         self.kubus(&format!("cordon {others}"))?;

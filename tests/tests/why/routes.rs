@@ -1,6 +1,7 @@
 //! Requests as evidence: from the Ingress controller's counts to `kubus top route` and `kubus why`.
 
-use super::{SOON, apply, case::Case, has_cause};
+use super::case::Case;
+use super::{SOON, apply, has_cause};
 use kubus_tests::{Cluster, images};
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -6,7 +6,7 @@ use crate::object::Object;
 use crate::report::ObjectRef;
 use crate::text::is_similar;
 use crate::view::{Lookup, SERVICE_ACCOUNT, View};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 
 pub const RBAC: &str = "rbac.authorization.k8s.io/v1";
 

@@ -5,8 +5,8 @@ use crate::finding::Finding;
 use crate::object::Object;
 use crate::phrase::{Name, Quote, phrase};
 use crate::view::View;
-use kubus_acme_types::internal::{AutoCertificateSpec, REQUEST_KEY, Reason, event_prefix};
-use kubus_api::internal::{API_VERSION, Kind};
+use kubus_api::acme::{AutoCertificateSpec, REQUEST_KEY, Reason, event_prefix};
+use kubus_api::{API_VERSION, Kind};
 use serde_json::Value;
 
 /// Whether the annotations of an Ingress, or the TLS options of a listener, ask for a certificate.

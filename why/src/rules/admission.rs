@@ -11,7 +11,7 @@ use crate::typed::{Event, Quota};
 use crate::view::*;
 use k8s_openapi::api::core::v1::LimitRange;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
 

@@ -8,7 +8,6 @@ use crate::phrase::{Name, Quote, phrase};
 use crate::typed::{CronJob, Event, Job, OrEmpty, time};
 use crate::view::{JOB, View};
 use kubus_proto::duration::human;
-use kubus_proto::internal::sort::SharedSort;
 
 /// How long a Job without a deadline of its own may run, in seconds.
 const LONG_RUN_S: i64 = 12 * 3_600;
@@ -107,7 +106,7 @@ pub fn cron_job(view: &View, cron_job: CronJob) -> Finding {
     let Some(mut jobs) = view.list(JOB, cron_job.namespace(), Filter::Owner(cron_job.uid().into())) else {
         return Finding::unknown("has Jobs that could not be read");
     };
-    jobs.shared_sort_by_key(|job| std::cmp::Reverse((job.created(), job.name())));
+    jobs.sort_by_key(|job| std::cmp::Reverse((job.created(), job.name())));
     let scheduled = time(&status.last_schedule_time);
     let succeeded = time(&status.last_successful_time);
     // The history limits can keep a failed Job for longer than the success after it.

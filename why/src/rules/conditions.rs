@@ -8,7 +8,7 @@ use crate::report::Health;
 use crate::text::{enumerate, message};
 use crate::typed::Event;
 use crate::view::*;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use serde_json::Value;
 
 /// Endings of the types of conditions that should be True.

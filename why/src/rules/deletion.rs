@@ -10,7 +10,7 @@ use crate::report::group_of;
 use crate::text::{enumerate, quoted};
 use crate::typed::{Claim, Event, OrEmpty, Pod, Volume};
 use crate::view::*;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds;
 use kubus_proto::storage::VOLUME_PROTECTION;
 use serde_json::json;

@@ -5,7 +5,7 @@ use crate::finding::Finding;
 use crate::object::{Object, conditions_in};
 use crate::phrase::{Name, Phrase, phrase};
 use crate::view::{Kind, Lookup, View};
-use kubus_proto::internal::json::{items, list, text};
+use kubus_proto::json::{items, list, text};
 use serde_json::Value;
 
 pub const GROUP: &str = "gateway.networking.k8s.io";

@@ -3,7 +3,7 @@
 use crate::finding::Finding;
 use crate::object::Object;
 use crate::view::View;
-use kubus_proto::internal::ingress::{HOST_RESERVED, HOST_SHARED, REASONS, REPEAT_SECONDS, RESOLVED, RULE_SHADOWED};
+use kubus_proto::ingress::{HOST_RESERVED, HOST_SHARED, REASONS, REPEAT_SECONDS, RESOLVED, RULE_SHADOWED};
 use std::collections::BTreeMap;
 
 pub const KINDS: [&str; 6] = ["Ingress", "Gateway", "ListenerSet", "HTTPRoute", "GRPCRoute", "TLSRoute"];

@@ -8,7 +8,7 @@ use crate::phrase::{Name, phrase};
 use crate::text::enumerate;
 use crate::typed::{Ingress, OrEmpty};
 use crate::view::{Lookup, SECRET, View};
-use kubus_proto::internal::json::entries;
+use kubus_proto::json::entries;
 
 /// Annotations that name a Secret, and the key that it needs.
 const KEYS: [(&str, &str); 2] = [("auth-secret", "auth"), ("auth-tls-secret", "ca.crt")];

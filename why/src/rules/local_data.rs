@@ -8,7 +8,7 @@ use crate::report::ObjectRef;
 use crate::typed::{Claim, Event, OrEmpty, Pod};
 use crate::view::{CLAIM, Lookup, NODE, View};
 use k8s_openapi::api::core::v1;
-use kubus_api::internal::backups::{VOLUMES_LEDGER, newest_backup};
+use kubus_api::backups::{VOLUMES_LEDGER, newest_backup};
 use kubus_proto::selector::is_dns_label;
 use kubus_proto::storage::{HOSTNAME, LOCAL_FINALIZER, directory_of};
 
@@ -57,7 +57,7 @@ fn outage(view: &View, claim: Claim) -> Option<Finding> {
         Lookup::Missing(_) => None,
         Lookup::Found(_) | Lookup::Unknown => return None,
     };
-    let ledger = view.optional(|| view.get((kubus_api::internal::API_VERSION, "BackupLedger"), "", VOLUMES_LEDGER));
+    let ledger = view.optional(|| view.get((kubus_api::API_VERSION, "BackupLedger"), "", VOLUMES_LEDGER));
     let is_unknown = matches!(ledger, Lookup::Unknown);
     let ledger = ledger.found().map_or(&serde_json::Value::Null, |ledger| &ledger.json);
     let (advice, next) = match newest_backup(ledger, volume.name(), |key| volume.annotation(key)) {

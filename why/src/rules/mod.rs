@@ -43,7 +43,7 @@ use crate::text::enumerate;
 use crate::typed::{Parts, Typed};
 use crate::view::{Lookup, View};
 use crate::workload::Workload;
-use kubus_proto::internal::PLACEMENT;
+use kubus_proto::PLACEMENT;
 use std::ops::Deref;
 
 /// How long a controller may take to act on a new object, in seconds.

@@ -14,9 +14,9 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::internal::pod::{protocol, resolve_port};
-use kubus_proto::internal::{ingress_pods, policy_snapshot};
-use kubus_proto::network_policy::{Member, Namespaces, Rules};
+use kubus_proto::ingress_pods;
+use kubus_proto::network_policy::{Member, Namespaces, Rules, snapshot};
+use kubus_proto::pod::{protocol, resolve_port};
 use std::net::{IpAddr, Ipv4Addr};
 
 pub const BLOCKED: &str = "BlockedByNetworkPolicy";
@@ -275,7 +275,7 @@ fn has_port(port: &NetworkPolicyPort, flow: &Flow) -> bool {
 }
 
 pub fn diagnose(view: &View, policy: Policy) -> Finding {
-    if let Some((namespace, name)) = policy_snapshot::source(policy.whole) {
+    if let Some((namespace, name)) = snapshot::source(policy.whole) {
         return Finding::healthy(format!("holds the resolved peers of networkpolicy/{name} in {namespace}"));
     }
     let (own, selector) = (policy.reference(), policy.spec.pod_selector.as_ref());

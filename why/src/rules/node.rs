@@ -8,7 +8,7 @@ use crate::text::quoted;
 use crate::typed::{Budget, Node, OrEmpty, Pod};
 use crate::view::{Lookup, View};
 use k8s_openapi::api::core::v1;
-use kubus_client::internal::heartbeat::POD_SYNC_STALLED;
+use kubus_client::heartbeat::POD_SYNC_STALLED;
 
 pub fn diagnose(view: &View, node: Node) -> Finding {
     let mut problems = Vec::from_iter(not_ready(view, node));

@@ -6,8 +6,8 @@ use crate::object::Object;
 use crate::phrase::{Name, Quote, phrase};
 use crate::pod_failure::{FailureKind, PodFailure};
 use crate::view::{Kind, Lookup, View};
-use kubus_proto::internal::PLACEMENT;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::PLACEMENT;
+use kubus_proto::json::{items, text};
 
 /// How many further problems are quoted.
 const PROBLEMS_LIMIT: usize = 5;

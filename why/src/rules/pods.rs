@@ -1,6 +1,7 @@
 //! Finds the pods of a selector, and diagnoses many pods by one of each state.
 
-use super::{pod, pod::Status};
+use super::pod;
+use super::pod::Status;
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::phrase::Phrase;
@@ -8,8 +9,7 @@ use crate::report::ObjectRef;
 use crate::typed::{Labels, OrEmpty, Pod};
 use crate::view::{DEPLOYMENT, View};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kubus_proto::internal::pod as rules;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::pod as rules;
 use kubus_proto::selector::Selector;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -94,15 +94,14 @@ pub fn problem(view: &View, pods: &[Pod], summary: impl Into<Phrase>) -> Option<
         view.skip(format!("pods in more than {STATES_LIMIT} different states"));
     }
     let mut states: Vec<Vec<Pod>> = states.into_values().collect();
-    states.shared_sort_by_key(|pods| pods[0].is_ready());
+    states.sort_by_key(|pods| pods[0].is_ready());
     let diagnose_oldest = |pods: &Vec<Pod>| {
         let oldest = pods.iter().min_by_key(|pod| (pod.created(), pod.object.name()))?;
         Some((super::diagnose(view, oldest), pods.len() - 1, oldest.is_deleting()))
             .filter(|found| found.0.is_problem() && !found.0.is_latent)
     };
     let mut problems: Vec<_> = states.iter().take(STATES_LIMIT).filter_map(diagnose_oldest).collect();
-    problems
-        .shared_sort_by_key(|(finding, alike, is_deleting)| (Reverse(finding.health), *is_deleting, Reverse(*alike)));
+    problems.sort_by_key(|(finding, alike, is_deleting)| (Reverse(finding.health), *is_deleting, Reverse(*alike)));
     let evidence = problems.iter().flat_map(|(finding, alike, _)| finding.as_evidence(*alike)).collect();
     let mut finding = Finding::through(summary, problems.into_iter().next()?.0);
     finding.evidence = evidence;
@@ -113,7 +112,7 @@ pub fn problem(view: &View, pods: &[Pod], summary: impl Into<Phrase>) -> Option<
 pub fn latent_problem(view: &View, pods: &[Pod], summary: impl Into<Phrase>) -> Option<Finding> {
     let mut ready: Vec<Pod> = pods.iter().copied().filter(|pod| pod.is_ready()).collect();
     // The container that started first has the oldest configuration.
-    ready.shared_sort_by_key(|pod| (pod.statuses().filter_map(Status::running_since).min(), pod.object.name()));
+    ready.sort_by_key(|pod| (pod.statuses().filter_map(Status::running_since).min(), pod.object.name()));
     // The newest may have another role, such as a database's replica.
     let is_sample = |index: usize| index == 0 || index + 1 == ready.len() && !view.cache.is_routine;
     let suspects = ready.iter().enumerate().filter(|(index, pod)| is_sample(*index) || !view.denials(**pod).is_empty());

@@ -10,8 +10,7 @@ use crate::typed::{Ingress, OrEmpty, Pod, Service};
 use crate::view::{INGRESS, Lookup, View};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::internal::sort::SharedSort;
-use kubus_telemetry::internal::{RouteCounts, RouteKey, RoutePoint, RouteSeries};
+use kubus_telemetry::{RouteCounts, RouteKey, RoutePoint, RouteSeries};
 
 /// The verdict is about the latest requests: at least this many, and those of at least this time.
 const SAMPLE_REQUESTS: u64 = 10;
@@ -146,7 +145,7 @@ impl<'a> Backend<'a> {
         let mut pods = if selector.is_empty() { Vec::new() } else { pods::labelled(view, namespace, selector)? };
         pods.retain(|pod| pod.is_ready());
         let ready_since = |pod: &Pod| pod.condition("Ready", "True").and_then(|ready| ready.since);
-        pods.shared_sort_by_key(|pod| std::cmp::Reverse(ready_since(pod)));
+        pods.sort_by_key(|pod| std::cmp::Reverse(ready_since(pod)));
         // A release or an edit may have been the fix.
         let mut changes = view.optional(|| [view.changes(&route), view.changes(&service.reference())].concat());
         changes.retain(|change| change.diff.iter().any(|field| affects_requests(&field.path)));

@@ -13,7 +13,7 @@ use crate::text::counted;
 use crate::typed::{Job, OrEmpty, Pod, Service, time};
 use crate::view::{REPLICA_SET, View};
 use crate::workload::Workload;
-use kubus_proto::internal::PLACEMENT;
+use kubus_proto::PLACEMENT;
 
 const DEPLOYMENT_REVISION: &str = "deployment.kubernetes.io/revision";
 /// Reasons of findings that describe what the manifests ask for.

@@ -6,7 +6,7 @@ use crate::phrase::{Name, phrase};
 use crate::typed::{CronJob, time};
 use crate::view::View;
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::internal::schedule::{SCHEDULED_SINCE, Schedule};
+use kubus_api::schedule::{SCHEDULED_SINCE, Schedule};
 
 /// How late a run may start, in seconds.
 const START_TIMEOUT_S: i64 = 300;

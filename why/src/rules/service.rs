@@ -1,7 +1,9 @@
 //! Diagnoses Services: their endpoints, their ports, the policies in front of them and their external address.
 
 use super::pod::probe_port;
-use super::sockets::{self, Listening};
+use super::sockets::{
+    Listening, {self},
+};
 use super::{CONTROLLER_TIMEOUT_S, follow, hosts, ingress, network_policy, node, pods, requests, success, unused};
 use crate::cache::{Connection, Filter};
 use crate::finding::Finding;
@@ -12,11 +14,13 @@ use crate::text::{counted, enumerate, labels_text, port_text};
 use crate::typed::{Event, OrEmpty, Pod, Service};
 use crate::view::*;
 use crate::workload::Workload;
-use k8s_openapi::api::core::v1::{self, ContainerPort, ServicePort};
+use k8s_openapi::api::core::v1::{
+    ContainerPort, ServicePort, {self},
+};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::endpoints::{SERVICE_LABEL, is_ready};
-use kubus_proto::internal::pod::{containers, ports, protocol, resolve_port, target_port};
+use kubus_proto::pod::{containers, ports, protocol, resolve_port, target_port};
 use kubus_proto::selector::Selector;
 use serde_json::Value;
 use std::collections::BTreeMap;

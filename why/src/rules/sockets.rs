@@ -3,7 +3,7 @@
 use crate::text::enumerate;
 use crate::typed::{OrEmpty, Pod};
 use crate::view::View;
-use kubus_telemetry::internal::Sockets;
+use kubus_telemetry::Sockets;
 use std::net::SocketAddr;
 
 /// How a pod listens on a port.

@@ -11,7 +11,6 @@ use crate::view::{Lookup, STORAGE_CLASS, VOLUME, View};
 use k8s_openapi::api::core::v1;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::storage::CLASS_ANNOTATION;
 use std::collections::BTreeMap;
 
@@ -26,7 +25,7 @@ pub fn consumers<'a>(view: &View<'a>, claim: Claim) -> Option<Vec<Pod<'a>>> {
         let mut sources = pod.spec.volumes.or_empty().iter().flat_map(|volume| &volume.persistent_volume_claim);
         claim.is_controlled_by(pod) || sources.any(|source| source.claim_name == claim.name())
     });
-    all.shared_sort_by_key(|pod| pod.is_finished());
+    all.sort_by_key(|pod| pod.is_finished());
     Some(all)
 }
 

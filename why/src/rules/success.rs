@@ -8,7 +8,7 @@ use crate::view::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServicePort;
 use kubus_proto::selector::Selector;
-use kubus_telemetry::internal::{RouteCounts, RouteKey};
+use kubus_telemetry::{RouteCounts, RouteKey};
 
 /// The fewest served requests that count as success.
 const SERVED_MINIMUM: u64 = 3;

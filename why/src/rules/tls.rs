@@ -10,7 +10,7 @@ use crate::view::{Lookup, SECRET, View};
 use base64::Engine;
 use jiff::Timestamp;
 use kubus_proto::duration::human;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use x509_parser::prelude::{GeneralName, parse_x509_pem};
 
 /// The parts of a certificate that clients check.

@@ -7,7 +7,7 @@ use crate::typed::{Labels, OrEmpty, Pod, Service};
 use crate::view::{DAEMON_SET, DEPLOYMENT, JOB, STATEFUL_SET, View};
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kubus_proto::internal::pod::ports;
+use kubus_proto::pod::ports;
 use serde::Deserialize;
 
 /// Values of a label for a role that no pod needs to have.

@@ -65,7 +65,7 @@ async fn lost_local_data_is_named_with_its_node_and_backup() {
     let found = crate::problems(&Fake::with([&pending, &claim, &volume].map(Value::clone)), None).await;
     assert!(found.items.iter().any(|report| verdict(report) == "node/n1 VolumeUnavailable"), "{found:#?}");
     let fake = Fake::with([waiting.clone(), claim.clone(), node(), event("FailedMount", "is missing:")]);
-    assert_eq!(crate::internal::explain_redacted(&fake, &waiting).await.next.as_deref(), Some("kubus why pod/p -n a"));
+    assert_eq!(crate::explain_redacted(&fake, &waiting).await.next.as_deref(), Some("kubus why pod/p -n a"));
     // A node that may come back is the cause, also for a user who has only the event.
     let reported = event("VolumeUnavailable", "is out of reach: /v/d on node n1, which is not ready;");
     for (pod, forbidden, reason) in [

@@ -3,10 +3,10 @@
 use super::clues::log;
 use super::evidence::crashed;
 use super::*;
-use crate::internal::explain_redacted;
+use crate::explain_redacted;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kubus_telemetry::internal::SOCKETS_PATH;
+use kubus_telemetry::SOCKETS_PATH;
 
 /// The data of a TLS Secret with a new key.
 pub fn tls_data(parameters: &rcgen::CertificateParams) -> String {

@@ -2,7 +2,7 @@
 
 use super::evidence::{crashed, edit, with_history};
 use super::*;
-use kubus_telemetry::internal::{LOGS_PATH, LogLine, LogPage, THROTTLING_PATH};
+use kubus_telemetry::{LOGS_PATH, LogLine, LogPage, THROTTLING_PATH};
 
 pub fn log(text: &str) -> (&'static str, Value) {
     let lines = text.lines().rev().map(|text| LogLine { text: text.into(), ..LogLine::default() }).collect();
@@ -36,7 +36,7 @@ async fn errors_lead_to_the_setting_that_explains_them() {
             let Some(line) = case[field].as_str() else { continue };
             let objects = std::iter::once(pod.clone()).chain(neighbours());
             let fake = Fake { documents: vec![log(line)], ..Fake::with(objects) };
-            let sent = json!(crate::internal::explain_redacted(&fake, &pod).await).to_string();
+            let sent = json!(crate::explain_redacted(&fake, &pod).await).to_string();
             if sent.contains(line) || sent.contains("hunter2") || sent.contains('…') {
                 wrong.push(sent);
             }
@@ -134,7 +134,7 @@ async fn policy_that_blocks_a_named_service_fails_a_task_and_is_evidence_for_a_s
         let others = [pod("p", ""), node(), object("networking.k8s.io/v1 NetworkPolicy closed", policy)];
         let mut fake = Fake::with([client].into_iter().chain(others).chain(service(true)));
         let sockets = json!({"tcp": ["0.0.0.0:80"], "udp": []});
-        fake.documents.push((kubus_telemetry::internal::SOCKETS_PATH, sockets));
+        fake.documents.push((kubus_telemetry::SOCKETS_PATH, sockets));
         let report = fake.explain().await;
         assert_eq!(verdict(&report), expected, "{report:#?}");
         assert!(json!(report).to_string().contains("does not allow pod/client to reach port 80"), "{report:#?}");

@@ -2,7 +2,7 @@
 
 use super::*;
 use kubus_proto::history::{Change, FieldChange, Operation};
-use kubus_telemetry::internal::{DENIALS_PATH, SOCKETS_PATH, USAGE_PATH};
+use kubus_telemetry::{DENIALS_PATH, SOCKETS_PATH, USAGE_PATH};
 
 pub fn edit(seconds: i64, resource: &str, name: &str, path: &str, [before, after]: [&str; 2]) -> Change {
     Change {

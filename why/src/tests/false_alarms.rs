@@ -3,7 +3,7 @@
 use super::clues::log;
 use super::routes::{PLAIN, shop};
 use super::*;
-use kubus_telemetry::internal::SOCKETS_PATH;
+use kubus_telemetry::SOCKETS_PATH;
 
 #[tokio::test]
 async fn requests_that_pods_served_since_the_last_change_outweigh_a_closed_port() {

@@ -45,7 +45,7 @@ async fn mistakes_are_named_only_with_evidence() {
         let documents = vec![log(case["log"].as_str().unwrap_or_default())];
         let fake = Fake { documents, ..Fake::with([pod_for(&case), node(), files.clone(), event]) };
         let report = fake.explain().await;
-        let sent = json!(crate::internal::explain_redacted(&fake, &fake.objects[0]).await).to_string();
+        let sent = json!(crate::explain_redacted(&fake, &fake.objects[0]).await).to_string();
         let has = |text: &str, field: &str| text.contains(case[field].as_str().unwrap_or_default());
         let is_right = json!(report.health) == case["health"].as_str().unwrap_or("unhealthy")
             && has(&report.summary, "summary")

@@ -1,7 +1,7 @@
 //! Objects whose present state looks fine, judged by their results over time.
 
 use super::*;
-use kubus_telemetry::internal::{EXITS_PATH, SPACE_PATH};
+use kubus_telemetry::{EXITS_PATH, SPACE_PATH};
 
 fn with_space(objects: impl IntoIterator<Item = Value>, patch: &str) -> Fake {
     let now_ms = jiff::Timestamp::now().as_millisecond();

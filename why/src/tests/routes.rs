@@ -1,7 +1,7 @@
 //! Routes whose objects look healthy, judged by their requests.
 
 use super::*;
-use kubus_telemetry::internal::ROUTES_PATH;
+use kubus_telemetry::ROUTES_PATH;
 
 fn ingress(name: &str, annotation: &str) -> Value {
     let rest = format!(

@@ -8,7 +8,9 @@ mod target;
 
 pub use target::Target;
 
-use crate::build::{self, root};
+use crate::build::{
+    root, {self},
+};
 use anyhow::{Context, ensure};
 use kubus_testbed::command::output;
 use std::fs;

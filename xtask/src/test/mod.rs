@@ -8,7 +8,9 @@ mod selection;
 mod suite;
 mod times;
 
-use crate::layers::{self, Package};
+use crate::layers::{
+    Package, {self},
+};
 use crate::{build, features, tidy, tools};
 use anyhow::ensure;
 use nextest::Runner;

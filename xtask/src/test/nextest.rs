@@ -2,11 +2,15 @@
 
 use super::privilege::Privilege;
 use super::selection::{Selection, Stage};
-use super::suite::{self, LEFT_OUT};
+use super::suite::{
+    LEFT_OUT, {self},
+};
 use super::times;
 use crate::build;
 use anyhow::ensure;
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::path::PathBuf;
 use std::process::Command;
 

@@ -3,7 +3,9 @@
 use super::suite::Suite;
 use crate::features;
 use crate::layers::Package;
-use crate::tools::{self, Tool};
+use crate::tools::{
+    Tool, {self},
+};
 use anyhow::{Context, ensure};
 
 /// The crate of the cluster tests.

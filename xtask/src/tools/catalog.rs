@@ -1,7 +1,6 @@
 //! Every tool that Kubus, its tests and its benchmarks need.
 
-use super::install;
-use super::{Probe, Source, Tool, folder, in_path, nats};
+use super::{Probe, Source, Tool, folder, in_path, install, nats};
 use crate::wheels;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,7 +1,9 @@
 //! Decides whose credentials a request carries: a dashboard session's, or its own.
 
 use super::{Sessions, browser, owns, session};
-use crate::credentials::{self, Peer};
+use crate::credentials::{
+    Peer, {self},
+};
 use crate::tls::clients::ClientCertificate;
 use http::{HeaderMap, Request};
 use kubus_proto::proxy::ProxyPath;

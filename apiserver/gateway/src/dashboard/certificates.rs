@@ -5,7 +5,7 @@ use super::user::User;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use kubus_proto::selector::is_dns_subdomain;
 use kubus_proto::{ApiError, ApiRequest, Reason};

@@ -3,7 +3,7 @@
 
 use super::user::User;
 use jiff::Timestamp;
-use kubus_problems_types::internal::{NAMESPACE, Receiver, SETTINGS_NAME, Settings, Silence};
+use kubus_api::problems::{NAMESPACE, Receiver, SETTINGS_NAME, Settings, Silence};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, Reason};
 use serde::Deserialize;

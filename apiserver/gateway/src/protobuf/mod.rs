@@ -5,4 +5,4 @@
 mod encode;
 pub(crate) mod response;
 
-pub use kubus_proto::internal::protobuf::{ProtobufError, decode};
+pub use kubus_proto::protobuf::{ProtobufError, decode};

@@ -2,9 +2,9 @@
 
 use super::encode::{bytes, message, nested};
 use kubus_proto::go_types::Table;
-use kubus_proto::internal::protobuf::MAGIC;
 use kubus_proto::msgpack::Reader;
 use kubus_proto::path::ResourcePath;
+use kubus_proto::protobuf::MAGIC;
 
 pub(crate) const CONTENT_TYPE: &str = "application/vnd.kubernetes.protobuf";
 pub(crate) const WATCH_CONTENT_TYPE: &str = "application/vnd.kubernetes.protobuf;stream=watch";

@@ -1,7 +1,11 @@
 //! Authenticates and authorizes an open watch or stream again. Deleting its binding revokes an issued kubeconfig.
 
-use crate::credentials::{self, Peer};
-use crate::route::{self, Route};
+use crate::credentials::{
+    Peer, {self},
+};
+use crate::route::{
+    Route, {self},
+};
 use crate::{Gateway, dashboard};
 use http::{Method, Request, Response, StatusCode, Uri};
 use kubus_http::Body;
@@ -56,7 +60,7 @@ impl LongRequest {
         // An upgraded request lasts as long as its connection.
         let response =
             if is_upgraded { response } else { kubus_http::with_guard(response, ended.clone().drop_guard()) };
-        kubus_client::internal::task::spawn(async move {
+        tokio::spawn(async move {
             if ended.run_until_cancelled(self.until_refused()).await.is_some() {
                 tracing::info!(address = %self.peer.address, path = self.head.uri().path(), "access has ended; closing");
                 connection.cancel();

@@ -25,7 +25,7 @@ pub(crate) fn follow_certificate(
     certificate: CertificateDer<'static>,
     connection: CancellationToken,
 ) {
-    kubus_client::internal::task::spawn(async move {
+    tokio::spawn(async move {
         while connection.run_until_cancelled(tokio::time::sleep(CERTIFICATE_INTERVAL)).await.is_some() {
             if let Err(reason) = verifier.check_again(&certificate) {
                 tracing::info!(reason, "closing a connection whose client certificate is no longer valid");

@@ -1,6 +1,8 @@
 //! A connection that can be closed from outside, also after an upgrade has moved it to another task.
 
-use std::io::{self, IoSlice};
+use std::io::{
+    IoSlice, {self},
+};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

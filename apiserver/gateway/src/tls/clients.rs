@@ -5,16 +5,13 @@
 
 use super::{TlsError, read_certificates};
 use kubus_client::certificate::{REVOKED_FILE, key_id};
-use kubus_client::internal::tls::{CertificateRequest, ClientCa};
+use kubus_http::tls::{CertificateRequest, ClientCa};
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, X509Certificate};
-
-#[doc(hidden)]
-pub use crate::compat::clients::*;
 
 /// The result of verifying a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]

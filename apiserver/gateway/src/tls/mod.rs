@@ -1,8 +1,8 @@
 //! The gateway's TLS configuration: its serving certificate and client certificate verification.
 
 pub mod clients;
-pub mod issue;
-pub mod serving;
+pub(crate) mod issue;
+pub(crate) mod serving;
 
 use clients::ClientVerifier;
 use rustls::ServerConfig;

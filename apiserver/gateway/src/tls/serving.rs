@@ -12,9 +12,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-#[doc(hidden)]
-pub use crate::compat::serving::*;
-
 /// How often the files and the expiry time are checked.
 const POLL_INTERVAL_MS: u64 = 1_000;
 

@@ -4,7 +4,9 @@
 use super::StreamOpener;
 use super::channels::{Decoded, PROTOCOLS as CHANNELS, Protocol};
 use super::draining::unless_stalled;
-use super::web_socket::{self, Incoming, Messages};
+use super::web_socket::{
+    Incoming, Messages, {self},
+};
 use bytes::Bytes;
 use futures::future::join_all;
 use hyper::upgrade::Upgraded;

@@ -6,9 +6,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio_tungstenite::tungstenite::Message;
 
-#[doc(hidden)]
-pub use crate::compat::channels::*;
-
 /// The error channel, which carries the exit status as text or as a `Status`.
 pub const ERROR: u8 = 3;
 /// In v5, closes the channel whose number follows.

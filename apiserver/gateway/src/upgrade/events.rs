@@ -10,9 +10,6 @@ use kubus_http::Body;
 use kubus_proto::ApiError;
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
-#[doc(hidden)]
-pub use crate::compat::events::*;
-
 /// Upgrades to a WebSocket and sends `events` until they end or the client disconnects. As in Kubernetes, any offered
 /// subprotocol is accepted, because browsers require the server to select one.
 pub fn handle<B>(

@@ -5,9 +5,6 @@ use kubus_http::Body;
 use kubus_proto::{ApiError, Reason};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-#[doc(hidden)]
-pub use crate::compat::handshake::*;
-
 /// The header that Kubernetes uses to negotiate the protocol inside SPDY.
 const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
 /// The `Upgrade` token for SPDY.

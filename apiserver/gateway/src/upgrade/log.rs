@@ -1,11 +1,12 @@
 //! Streams a container's log as plain text or as WebSocket messages.
 
-use super::handshake::{self, UpgradeRequest};
+use super::handshake::{
+    UpgradeRequest, {self},
+};
 use super::{StreamOpener, spawn, stream_error, web_socket};
-use crate::Gateway;
 use crate::gateway::api_request;
-use crate::response;
 use crate::route::not_allowed;
+use crate::{Gateway, response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

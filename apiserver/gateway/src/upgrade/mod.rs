@@ -17,21 +17,19 @@ mod spdy_process;
 mod tunnel;
 mod web_socket;
 
-use crate::Gateway;
 use crate::gateway::bus_error;
-use crate::response;
+use crate::{Gateway, response};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use kubus_client::stream::{self, StreamError, StreamReceiver, StreamSender};
+use kubus_client::stream::{
+    StreamError, StreamReceiver, StreamSender, {self},
+};
 use kubus_client::{Bus, BusError};
 use kubus_http::Body;
 use kubus_proto::proxy::ProxyPath;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, ApiRequest, Reason};
 use tokio::sync::{Semaphore, SemaphorePermit};
-
-#[doc(hidden)]
-pub use crate::compat::upgrade::*;
 
 /// Request header with a port that a SPDY port-forward connects to before it is upgraded, for its first streams.
 /// SPDY itself never confirms a connection, and `kubus` needs to know whether a port is open.
@@ -77,7 +75,7 @@ fn slot() -> Result<SemaphorePermit<'static>, ApiError> {
 /// Runs `serving` in a task until it finishes or the gateway stops.
 fn spawn(gateway: &Gateway, slot: SemaphorePermit<'static>, serving: impl Future<Output = ()> + Send + 'static) {
     let stop = gateway.stopping().clone();
-    kubus_client::internal::task::spawn(async move {
+    tokio::spawn(async move {
         let _slot = slot;
         tokio::select! {
             () = serving => {}

@@ -1,7 +1,9 @@
 //! Port-forward over SPDY, either direct or tunnelled through a WebSocket. Each forwarded connection uses a pair of
 //! streams: data and error.
 
-use super::handshake::{self, UpgradeRequest};
+use super::handshake::{
+    UpgradeRequest, {self},
+};
 use super::spdy::{Connection, Stream};
 use super::tunnel::Tunnel;
 use super::{CONNECT_FIRST, StreamOpener, channel_ports, failure, spawn, web_socket};
@@ -10,7 +12,6 @@ use crate::gateway::{api_request, bus_error};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
 use kubus_http::Body;
 use kubus_proto::ApiError;
@@ -149,7 +150,7 @@ async fn serve(mut connection: Connection, opener: Arc<StreamOpener>, mut first:
             Some(other) => {
                 let (data, error) = if member.is_data { (stream, other.stream) } else { (other.stream, stream) };
                 let open = first.take_if(|(port, _)| *port == member.port).map(|(_, bus)| bus);
-                forwards.spawn_boxed(forward(opener.clone(), member.port, open, data, error));
+                forwards.spawn(forward(opener.clone(), member.port, open, data, error));
             }
         }
     }

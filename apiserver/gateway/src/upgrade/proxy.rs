@@ -1,7 +1,7 @@
 //! The `proxy` subresource: forwards an HTTP request to a pod or Service over a connection tunnelled through NATS. The
 //! `node` module serves node health and metrics, which need no tunnel.
 
-use super::{StreamOpener, links, node, not_found, slot, spawn, stream_error};
+use super::{StreamOpener, links, node, slot, spawn, stream_error};
 use crate::Gateway;
 use crate::gateway::api_request;
 use http::uri::PathAndQuery;
@@ -10,9 +10,8 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use kubus_client::insecure_tls;
 use kubus_client::stream::{Connection, StreamError};
-use kubus_http::{Body, BoxError};
+use kubus_http::{Body, BoxError, insecure_tls};
 use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, Reason};
@@ -39,7 +38,7 @@ pub async fn handle(
     request: Request<Incoming>,
 ) -> Result<Response<Body>, ApiError> {
     let path = request.uri().path().to_owned();
-    let cut = ProxyPath::cut(&path).ok_or_else(not_found)?;
+    let cut = ProxyPath::cut(&path).ok_or_else(ApiError::unknown_path)?;
     let mut api = api_request(on_behalf, &request)?;
     (api.path, api.query) = (cut.resource.to_owned(), String::new());
     let mut opener = StreamOpener::new(gateway, api)?;
@@ -49,7 +48,7 @@ pub async fn handle(
         if !node::is_streamed(&method, &cut) {
             return node::handle(&opener, &method, &cut).await;
         }
-        let target = ProxyTarget::parse(&cut.name).ok_or_else(not_found)?;
+        let target = ProxyTarget::parse(&cut.name).ok_or_else(ApiError::unknown_path)?;
         if cut.rest.contains("logs") {
             node::authorize_logs(&opener, target.name).await?;
         }
@@ -60,7 +59,7 @@ pub async fn handle(
     if cut.rest.is_empty() && matches!(*request.method(), http::Method::GET | http::Method::HEAD) {
         return Ok(with_slash(request.uri()));
     }
-    let target = ProxyTarget::parse(&cut.name).ok_or_else(not_found)?;
+    let target = ProxyTarget::parse(&cut.name).ok_or_else(ApiError::unknown_path)?;
     let connection = Connection::new(sender, receiver);
     if target.https {
         let connection = insecure_tls::connect(connection).await.map_err(|error| failed(&error))?;
@@ -108,7 +107,7 @@ where
     let handshake = http1::handshake(TokioIo::new(connection)).await;
     let (mut sender, driver) = handshake.map_err(|error| failed(&error))?;
     // The task ends with the response body, or when the request is dropped.
-    kubus_client::internal::task::spawn(async move {
+    tokio::spawn(async move {
         if let Err(error) = driver.with_upgrades().await {
             tracing::debug!(%error, "proxied connection failed");
         }

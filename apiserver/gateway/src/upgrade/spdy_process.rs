@@ -5,7 +5,9 @@ use super::process::{Disconnected, FromClient, StreamOptions, ToClient, exit_mes
 use super::spdy::{Connection, Stream, StreamReader, StreamWriter};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use futures::stream::{self, BoxStream};
+use futures::stream::{
+    BoxStream, {self},
+};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use kubus_client::stream::{StreamReceiver, StreamSender};

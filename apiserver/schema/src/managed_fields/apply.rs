@@ -2,16 +2,17 @@
 //! ownership.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 
-use super::Writer;
 use super::compare::compare;
 use super::conflict::{Conflict, Conflicts};
 use super::describe::{check, describe};
-use super::entry::{self, Entry, Operation};
-use super::last_applied;
+use super::entry::{
+    Entry, Operation, {self},
+};
 use super::merge::{merge, remove};
 use super::scope::Scope;
 use super::set::FieldSet;
 use super::types::{Type, Types};
+use super::{Writer, last_applied};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

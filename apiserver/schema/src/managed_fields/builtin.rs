@@ -2,7 +2,6 @@
 
 use super::types::{Field, Key, Node, Relation, Scalar, Struct, Types};
 use crate::{ListRule, Schema, Shape, is_atomic, is_present, key_default, own_rule};
-use kubus_proto::internal::sort::SharedSort;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -19,7 +18,7 @@ impl Types {
                     present: is_present(schema.root, type_name, name),
                 })
                 .collect();
-            fields.shared_sort_by(|a, b| a.name.cmp(&b.name));
+            fields.sort_by(|a, b| a.name.cmp(&b.name));
             Struct { fields, others: None }
         });
         Self { structs: structs.collect(), root: node(&numbers, &Shape::Struct(schema.root), None) }

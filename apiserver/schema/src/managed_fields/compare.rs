@@ -4,7 +4,7 @@ use super::scope::Scope;
 use super::set::{FieldSet, Mark};
 use super::step;
 use super::types::{Key, Type, View};
-use kubus_proto::internal::json::list;
+use kubus_proto::json::list;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, HashSet};
 

@@ -4,8 +4,7 @@
 use super::types::{Field, Key, Node, Relation, Scalar, Struct, Types};
 use crate::learn;
 use k8s_openapi::api::core::v1::ConfigMap;
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::json::text;
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -100,7 +99,7 @@ impl Compiler {
             .iter()
             .map(|(name, schema)| Field { name: name.clone(), node: self.node(schema, depth + 1), present: false })
             .collect();
-        fields.shared_sort_by(|a, b| a.name.cmp(&b.name));
+        fields.sort_by(|a, b| a.name.cmp(&b.name));
         self.structs.push(Struct { fields, others });
         Node::Struct { number: self.structs.len() - 1, atomic }
     }
@@ -124,7 +123,7 @@ impl Compiler {
             ] {
                 object.fields.push(Field { name: name.to_owned(), node, present: name == METADATA });
             }
-            object.fields.shared_sort_by(|a, b| a.name.cmp(&b.name));
+            object.fields.sort_by(|a, b| a.name.cmp(&b.name));
         }
         Node::Struct { number, atomic: false }
     }
@@ -137,6 +136,6 @@ fn keys(schema: &Value) -> Vec<Key> {
         (!value.is_null()).then(|| value.clone())
     };
     let mut keys: Vec<Key> = names.map(|name| Key { name: name.to_owned(), default: default(name) }).collect();
-    keys.shared_sort_by(|a, b| a.name.cmp(&b.name));
+    keys.sort_by(|a, b| a.name.cmp(&b.name));
     keys
 }

@@ -1,7 +1,9 @@
 //! Updates field ownership for an undo: a field that gets its earlier value back also gets its earlier managers.
 
 use super::compare::compare;
-use super::entry::{self, Entry};
+use super::entry::{
+    Entry, {self},
+};
 use super::scope::Scope;
 use super::types::Types;
 use super::update::{add, finish, take_over};

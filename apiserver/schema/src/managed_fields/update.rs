@@ -2,7 +2,9 @@
 //! lose their managers.
 
 use super::compare::{compare, everything};
-use super::entry::{self, Entry, Operation};
+use super::entry::{
+    Entry, Operation, {self},
+};
 use super::scope::Scope;
 use super::set::FieldSet;
 use super::types::Types;

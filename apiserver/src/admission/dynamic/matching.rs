@@ -3,8 +3,7 @@
 use super::{Objects, Operation, Write};
 use crate::crd::{convert, registry};
 use crate::webhook::cache::{ResponseCache, Stop};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::texts;
+use kubus_proto::json::texts;
 use kubus_proto::kinds::namespace;
 use kubus_proto::kinds::versions::{SERVED_VERSIONS, ServedVersion};
 use kubus_proto::selector::Selector;
@@ -135,7 +134,7 @@ impl Matcher {
     fn selects(&self, write: &Write<'_>, objects: Objects<'_>, state: &State) -> bool {
         let labels = |object: &Value| -> BTreeMap<String, String> {
             let labels = object["metadata"]["labels"].as_object().into_iter().flatten();
-            labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect_by_insert()
+            labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
         };
         let by_object = self.objects.is_empty()
             || [objects.new, objects.old].iter().any(|o| o.is_object() && self.objects.matches(&labels(o)));

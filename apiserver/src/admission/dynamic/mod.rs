@@ -9,9 +9,6 @@ pub mod policies;
 mod request;
 pub mod webhooks;
 
-#[doc(hidden)]
-pub use crate::compat::dynamic::*;
-
 use crate::authenticate::Caller;
 use crate::authorize::Access;
 use crate::webhook::cache::ResponseCache;
@@ -21,7 +18,6 @@ use std::sync::Arc;
 
 /// The operation of an admission request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Operation {
     Create,
     Update,

@@ -7,7 +7,6 @@ use crate::webhook::cache::Stop;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::unsupported;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::{ingress, ingress_class};
 use kubus_proto::typed::from_value;
 use serde_json::Value;
@@ -24,7 +23,7 @@ fn warn(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<()
     let classes: Vec<_> = classes.iter().filter_map(|class| from_value::<IngressClass>(class).ok()).collect();
     if is_served(&ingress, &classes) {
         let mut found: Vec<_> = unsupported(&ingress).collect();
-        found.shared_sort_by_key(|annotation| std::cmp::Reverse(annotation.effect));
+        found.sort_by_key(|annotation| std::cmp::Reverse(annotation.effect));
         output.outcome.warnings.extend(found.iter().take(WARNING_LIMIT).map(ToString::to_string));
     }
     Ok(())

@@ -8,7 +8,7 @@ use crate::webhook::cache::Stop;
 use kubus_proto::ApiError;
 use kubus_proto::kinds::namespace;
 use kubus_proto::status::Cause;
-use kubus_storage::internal::SelectableRef;
+use kubus_storage::SelectableRef;
 use kubus_storage::state::{Action, Key, Op, Require};
 use serde_json::Value;
 

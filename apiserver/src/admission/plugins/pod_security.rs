@@ -5,10 +5,10 @@ use crate::admission::plugin::{ANY_RESOURCE, CREATE, Hook, Output, Plugin, Step,
 use crate::objects::namespace_of;
 use crate::webhook::cache::Stop;
 use kubus_proto::kinds::namespace;
-use kubus_storage::internal::SelectableRef;
+use kubus_storage::SelectableRef;
 use kubus_storage::state::{Key, Object};
 use kubus_validation::admission::pod_security;
-use kubus_validation::internal::pod_security::LEVEL_LABELS;
+use kubus_validation::pod_security::LEVEL_LABELS;
 use serde_json::{Value, json};
 use std::sync::Arc;
 

@@ -11,15 +11,14 @@ use crate::objects::{encode_for_store, key_of, name_of, namespace_of};
 use crate::own_kinds::is_gate_open;
 use crate::pipeline::FIRST_STAGED_REVISION;
 use crate::webhook::cache::Stop;
-use kubus_api::internal::release_guard::{
+use kubus_api::release_guard::{
     MAX_ERROR_RATE, Member, RESOURCE_KEY, ReleaseGuard, ReleaseGuardSpec, UNDO_ON_FAILURE, percentage, whole_seconds,
 };
-use kubus_api::internal::{GROUP, Kind, VERSION};
-use kubus_proto::internal::time::timestamp;
-use kubus_proto::internal::time_span;
+use kubus_api::{GROUP, Kind, VERSION};
 use kubus_proto::kinds::{cron_job, daemon_set, deployment, job, stateful_set};
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, clock, names, rng, typed};
+use kubus_proto::time::timestamp;
+use kubus_proto::{ApiError, clock, names, rng, time_span, typed};
 use kubus_schema::causes;
 use kubus_storage::state::{Action, Op, Require};
 use serde_json::{Value, json};
@@ -190,7 +189,7 @@ fn taken_back_by(hash: &str, earlier: impl Iterator<Item = ReleaseGuard>) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_api::internal::release_guard::Step;
+    use kubus_api::release_guard::Step;
 
     #[test]
     fn invalid_annotations_are_refused() {

@@ -8,13 +8,13 @@ use crate::authorize::components::Role;
 use crate::crd::registry;
 use crate::objects::{encode_for_store, key_of, name_of, namespace_of};
 use crate::webhook::cache::Stop;
-use kubus_api::internal::recreate::is_automatic;
+use kubus_api::recreate::is_automatic;
 use kubus_proto::kinds::{persistent_volume_claim, pod, resource_quota, service};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiError, KIND_TABLE};
 use kubus_storage::state::{Action, Key, Op, Require, State};
 use kubus_validation::admission::{Amounts, quota};
-use kubus_validation::internal::quota::{Item, Quota};
+use kubus_validation::quota::{Item, Quota};
 use serde_json::Value;
 use std::cell::LazyCell;
 

@@ -1,9 +1,6 @@
 //! The audit policy, which selects how much of a request is logged. The first matching rule decides; without one
 //! nothing is logged. <https://kubernetes.io/docs/reference/config-api/apiserver-audit.v1/>
 
-#[doc(hidden)]
-pub use crate::compat::audit_policy::*;
-
 use crate::authorize::{Attributes, in_group};
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::user::UserInfo;

@@ -10,7 +10,7 @@ use http::{Request, Uri, header};
 use http_body_util::Full;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey};
-use kubus_client::internal::http::status_with_reason;
+use kubus_http::client::status_with_reason;
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::PathBuf;

@@ -1,6 +1,5 @@
 //! Checks that a user's permissions cover those that it grants.
 
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::policy_rule::{PolicyRule, quoted};
 pub use kubus_proto::policy_rule::{compact, missing};
 use kubus_proto::user::UserInfo;
@@ -12,7 +11,7 @@ pub fn confirm(user: &UserInfo, held: &[&PolicyRule], granted: &[PolicyRule]) ->
     if missing.is_empty() {
         return Ok(());
     }
-    let texts: BTreeSet<String> = compact(missing).iter().map(PolicyRule::to_string).collect_by_insert();
+    let texts: BTreeSet<String> = compact(missing).iter().map(PolicyRule::to_string).collect();
     let texts: Vec<String> = texts.into_iter().collect();
     Err(format!(
         "user {:?} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",

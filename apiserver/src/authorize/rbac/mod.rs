@@ -5,9 +5,7 @@ pub mod cover;
 pub mod index;
 pub mod rule;
 
-#[doc(hidden)]
-pub use crate::compat::rbac::*;
-pub use index::{Grant, Index};
+pub use index::Index;
 pub use kubus_proto::policy_rule::PolicyRule;
 
 use super::Attributes;

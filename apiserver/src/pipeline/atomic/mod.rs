@@ -19,7 +19,6 @@ use super::{Api, RETRY_AFTER_SECONDS, response, store_error};
 use crate::authenticate::UNAUTHENTICATED;
 use item::Target;
 use kubus_proto::atomic::{Committed, Effect, WriteResult};
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::resource_quota;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, Reason};
@@ -130,7 +129,7 @@ impl Api {
         let state = api.current();
         let mut results = api.results(&targets, &Span { state: &state, revisions: start..state.revision() }).await?;
         // Staged revisions do not exist in the cluster.
-        targets.shared_sort_by_key(|target| target.index);
+        targets.sort_by_key(|target| target.index);
         for (result, target) in results.iter_mut().zip(&targets) {
             let Some(metadata) = result.object.get_mut("metadata").and_then(|m| m.as_object_mut()) else { continue };
             match base.get(&target.key) {
@@ -191,7 +190,7 @@ impl Api {
         for target in targets {
             results.push((target.index, self.write_result(target, span).await?));
         }
-        results.shared_sort_by_key(|(index, _)| *index);
+        results.sort_by_key(|(index, _)| *index);
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 }

@@ -4,8 +4,7 @@ use crate::authenticate::Caller;
 use crate::authorize::components::Role;
 use crate::history::diff;
 use crate::pipeline::Api;
-use kubus_proto::codec;
-use kubus_proto::internal::FEDERATION_CONTROLLER;
+use kubus_proto::{FEDERATION_CONTROLLER, codec};
 use kubus_storage::history::{Author, Class, StatusUpdates};
 use kubus_storage::state::{Action, Key, Op, State, Transaction};
 

@@ -3,7 +3,7 @@
 use crate::pipeline::Api;
 use kubus_proto::clock;
 use kubus_proto::server_status::Clocks;
-use kubus_storage::internal::Timeline;
+use kubus_storage::Timeline;
 
 /// How far this API server's clock may be from the date of the last write before it asks the leader, in milliseconds.
 const TRUSTED_MS: u64 = 10_000;

@@ -3,7 +3,7 @@
 
 use crate::pipeline::options::Query;
 use k8s_openapi::api::rbac::v1::RoleBinding;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::kinds::{namespace, role_binding};
 use kubus_proto::{ApiError, KindRow, Reason, typed};
 use kubus_storage::state::State;

@@ -6,11 +6,13 @@ use super::{UNREADABLE, unreadable};
 use crate::authenticate::Caller;
 use crate::authorize::rbac::index::{Binding, Holder, Role};
 use crate::authorize::rbac::rule;
-use crate::authorize::{self, Access, Attributes};
+use crate::authorize::{
+    Access, Attributes, {self},
+};
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::Call;
-use kubus_api::internal::KUBECONFIG_GROUP_PREFIX;
+use kubus_api::KUBECONFIG_GROUP_PREFIX;
 use kubus_proto::kinds::{cluster_role, cluster_role_binding, role, role_binding, secret};
 use kubus_proto::user::UserInfo;
 use kubus_proto::{ApiError, Reason, typed};

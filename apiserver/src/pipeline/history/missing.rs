@@ -3,9 +3,11 @@
 use super::read_of;
 use crate::objects::namespace_of;
 use crate::pipeline::call::PathCall;
-use kubus_api::internal::recreate::is_automatic;
-use kubus_api::internal::references::{self, Reference};
-use kubus_proto::internal::json::text;
+use kubus_api::recreate::is_automatic;
+use kubus_api::references::{
+    Reference, {self},
+};
+use kubus_proto::json::text;
 use kubus_storage::state::{Key, State};
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -2,7 +2,9 @@
 
 use super::visible::Visible;
 use super::{UNREADABLE, bad, grant, unreadable};
-use crate::history::past::{self, Evidence, Past, Point};
+use crate::history::past::{
+    Evidence, Past, Point, {self},
+};
 use crate::history::time;
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::Call;
@@ -10,8 +12,8 @@ use crate::pipeline::options::Query;
 use crate::pipeline::{Api, response};
 use bytes::Bytes;
 use kubus_proto::{ApiError, ApiResponse, Reason};
+use kubus_storage::Timeline;
 use kubus_storage::history::{Class, Filter, Reader};
-use kubus_storage::internal::Timeline;
 use kubus_storage::state::State;
 
 /// The warning for a version whose status may have been another.

@@ -2,7 +2,9 @@
 
 use super::visible::Visible;
 use super::{UNREADABLE, bad, grant, object, unreadable};
-use crate::history::past::{self, Evidence, Past, Point};
+use crate::history::past::{
+    Evidence, Past, Point, {self},
+};
 use crate::history::time;
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::Call;
@@ -11,7 +13,6 @@ use crate::pipeline::parts::Items;
 use crate::pipeline::{Api, response};
 use bytes::Bytes;
 use futures::FutureExt;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use kubus_storage::history::{Class, Filter, Reader, Record};
 use kubus_storage::state::{Key, Name};
@@ -78,8 +79,7 @@ fn find(read: &Call, point: Point, reader: &Reader) -> Result<(Vec<Bytes>, Vec<S
     }
     let key = |name: &Name| Key::new(filter.resource.as_str(), &*name.namespace, &*name.name);
     let current = state.scan(&filter.resource, namespace, None);
-    let mut objects: BTreeMap<Key, Around> =
-        current.map(|(name, _)| (key(name), Around::default())).collect_by_insert();
+    let mut objects: BTreeMap<Key, Around> = current.map(|(name, _)| (key(name), Around::default())).collect();
     let (mut scan, mut bytes) = (reader.scan(&filter, u64::MAX, i64::MIN), 0);
     for found in scan.by_ref() {
         let (_, record) = found.map_err(unreadable)?;

@@ -6,12 +6,13 @@ use crate::authenticate::Caller;
 use crate::authorize::Access;
 use crate::history::past::Point;
 use crate::history::restore::is_terminating;
-use crate::history::set::{self, NAMESPACES, Step, Verdict};
+use crate::history::set::{
+    NAMESPACES, Step, Verdict, {self},
+};
 use crate::history::{data_loss, decode, managers, references, time};
-use kubus_api::internal::release_guard;
+use kubus_api::release_guard;
 use kubus_proto::atomic::{ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::status::qualified;
 use kubus_proto::{ApiError, Reason};
 use kubus_storage::history::{Class, Filter, Reader, Record};
@@ -208,7 +209,7 @@ impl Selector {
         changes.retain(|key, _| key.resource != release_guard::RESOURCE_KEY);
         changes.iter().try_for_each(|(key, records)| self.require_visible(key, records))?;
         let namespaces = changes.keys().map(|key| if key.resource == NAMESPACES { &key.name } else { &key.namespace });
-        for namespace in namespaces.filter(|name| !name.is_empty()).collect_by_insert::<BTreeSet<_>>() {
+        for namespace in namespaces.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>() {
             self.refuse_reused(namespace, end)?;
         }
         let (state, users) = (self.reader.state().clone(), [Class::User, Class::ServiceAccount]);

@@ -3,14 +3,16 @@
 
 use super::{grant, unreadable};
 use crate::authenticate::Caller;
-use crate::authorize::{self, Access, Attributes};
+use crate::authorize::{
+    Access, Attributes, {self},
+};
 use crate::history::past::created_ms;
 use crate::history::set::NAMESPACES;
 use kubus_proto::ApiError;
 use kubus_proto::kinds::namespace;
 use kubus_storage::history::{Filter, Horizon, Reader, Record};
 use kubus_storage::state::{Key, State};
-use kubus_telemetry::internal::NamespaceStart;
+use kubus_telemetry::NamespaceStart;
 
 /// Which records of some objects a caller may read.
 pub(super) struct Visible {

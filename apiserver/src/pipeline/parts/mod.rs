@@ -1,4 +1,4 @@
-//! Serves large responses in parts; see [`kubus_proto::internal::parts`]. A part is built only when the client pulls
+//! Serves large responses in parts; see [`kubus_proto::parts`]. A part is built only when the client pulls
 //! it, so a slow client costs one part of memory, and a client that has left costs no more work.
 
 mod open;
@@ -12,7 +12,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use kubus_proto::internal::parts::{self, Head, PART_BYTES, Whole};
+use kubus_proto::parts::{
+    Head, PART_BYTES, Whole, {self},
+};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, Reason, codec};
 use kubus_storage::state::State;
@@ -102,7 +104,7 @@ impl Api {
         let (server, content_type) = (self.responses.server().to_owned(), source.content_type.to_owned());
         let head = Head { server, token, content_type, field: source.field.map(str::to_owned) };
         let api = self.clone();
-        kubus_client::internal::task::spawn(async move {
+        tokio::spawn(async move {
             Cursor { source, next: 0, last: Ok(None) }.serve(&api, pulls).await;
             api.responses.release(token);
         });

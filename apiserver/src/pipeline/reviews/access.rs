@@ -2,11 +2,12 @@
 
 use super::Review;
 use crate::authorize::components::Role;
-use crate::authorize::{self, Attributes, Decision};
-use kubus_proto::ApiError;
-use kubus_proto::internal::CERTIFICATE_KEY;
+use crate::authorize::{
+    Attributes, Decision, {self},
+};
 use kubus_proto::status::Cause;
 use kubus_proto::user::UserInfo;
+use kubus_proto::{ApiError, CERTIFICATE_KEY};
 use kubus_schema::causes;
 use serde_json::{Value, json};
 

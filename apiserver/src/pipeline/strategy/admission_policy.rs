@@ -5,7 +5,7 @@ use crate::crd::registry;
 use crate::pipeline::Api;
 use kubus_proto::ApiError;
 use kubus_storage::state::State;
-use kubus_validation::internal::type_checking;
+use kubus_validation::type_checking;
 use serde_json::Value;
 
 pub const STRATEGY: StorageStrategy = StorageStrategy { complete: Some(update_status), ..DEFAULT };

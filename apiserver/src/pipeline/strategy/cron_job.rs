@@ -3,9 +3,9 @@
 
 use super::{DEFAULT, StorageStrategy};
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::internal::recreate::remove;
-use kubus_api::internal::schedule::SCHEDULED_SINCE;
-use kubus_proto::internal::time::timestamp;
+use kubus_api::recreate::remove;
+use kubus_api::schedule::SCHEDULED_SINCE;
+use kubus_proto::time::timestamp;
 use serde_json::Value;
 
 pub const STRATEGY: StorageStrategy = StorageStrategy { stamp: stamp_schedule, ..DEFAULT };

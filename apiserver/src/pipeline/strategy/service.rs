@@ -5,21 +5,20 @@
 use super::service_cidr::{STATIC_ADDRESSES, ServiceCidr, reserved};
 use super::{DEFAULT, StorageStrategy};
 use crate::pipeline::Api;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, KindRow, Reason, rng};
 use kubus_schema::causes;
 use kubus_storage::state::claims::{address, node_port};
 use kubus_storage::state::{Key, State};
-use kubus_validation::strategy::service::families::{self, IPV4, IPV6, family};
+use kubus_validation::strategy::service::families::{
+    IPV4, IPV6, family, {self},
+};
 use kubus_validation::strategy::service::{NO_ADDRESS, kind, needs_address, needs_health_port, needs_node_ports};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The address of the Service `kubernetes`.
-pub const API_ADDRESS: &str = "10.96.0.1";
 const FIRST_PORT: i64 = 30_000;
 const LAST_PORT: i64 = 32_767;
 /// Size of the lower band of node ports, which dynamic allocation uses last.
@@ -155,7 +154,7 @@ impl Allocator<'_> {
             }
             // Entries that differ only in protocol share a node port.
             let mut given: BTreeMap<i64, i64> =
-                ports.iter().filter_map(|port| Some((port["port"].as_i64()?, chosen(port)?))).collect_by_insert();
+                ports.iter().filter_map(|port| Some((port["port"].as_i64()?, chosen(port)?))).collect();
             for (i, port) in ports.iter().enumerate().filter(|(_, port)| chosen(port).is_none()) {
                 let number = port["port"].as_i64().unwrap_or_default();
                 let node = match given.get(&number) {

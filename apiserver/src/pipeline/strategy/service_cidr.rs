@@ -7,8 +7,6 @@ use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR, api_address, dns_
 use kubus_storage::state::{Key, State};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The default IPv4 Service CIDR.
-pub const SERVICE_NETWORK: &str = "10.96.0.0/12";
 /// Size of the lower band of addresses, which dynamic allocation uses last.
 pub const STATIC_ADDRESSES: u64 = 256;
 /// Maximum number of host bits that allocation uses.

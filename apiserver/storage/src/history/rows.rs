@@ -4,8 +4,10 @@ use super::segment::{Body, HistoryError, Segment, Summary, damaged};
 use super::{Class, Head, History};
 use crate::encryption::Keyring;
 use crate::store::disk::{Batch, Disk, DiskError};
-use crate::store::layout::{self, HISTORY_BODY, HISTORY_HEAD, HISTORY_SUMMARY};
-use kubus_proto::internal::decoding;
+use crate::store::layout::{
+    HISTORY_BODY, HISTORY_HEAD, HISTORY_SUMMARY, {self},
+};
+use kubus_proto::typed;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -31,7 +33,7 @@ pub(super) fn put_segment(batch: &mut Batch, generation: u32, summary: &Summary,
 
 fn summaries(disk: &dyn Disk, generation: u32) -> Result<Vec<Summary>, HistoryError> {
     let (start, end) = (layout::kind_key(generation, HISTORY_SUMMARY), layout::kind_end(generation, HISTORY_SUMMARY));
-    disk.range(&start, &end).map(|row| decoding::from_slice(&row?.1).map_err(damaged)).collect()
+    disk.range(&start, &end).map(|row| typed::msgpack::from_slice(&row?.1).map_err(damaged)).collect()
 }
 
 /// Loads the history of the state at `revision`.
@@ -42,7 +44,7 @@ pub(crate) fn load(
     keyring: &Keyring,
 ) -> Result<History, HistoryError> {
     let head = disk.get(&layout::kind_key(generation, HISTORY_HEAD))?;
-    let head: Option<(u64, Head)> = head.map(|row| decoding::from_slice(&row)).transpose().map_err(damaged)?;
+    let head: Option<(u64, Head)> = head.map(|row| typed::msgpack::from_slice(&row)).transpose().map_err(damaged)?;
     // If a binary without history has written the state since, history has a gap and must start afresh.
     let Some((_, head)) = head.filter(|(written_at, _)| *written_at == revision) else { return Ok(History::default()) };
     assemble(disk, generation, head, keyring)

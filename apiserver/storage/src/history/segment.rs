@@ -5,7 +5,7 @@ use crate::encryption::{Keyring, UnsealError};
 use crate::state::{Entry, Key, Name};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -194,6 +194,6 @@ impl Summary {
         if size > UNPACKED_LIMIT {
             return Err(damaged("a segment is too large"));
         }
-        decoding::from_slice(&lz4_flex::block::decompress(block, size).map_err(damaged)?).map_err(damaged)
+        typed::msgpack::from_slice(&lz4_flex::block::decompress(block, size).map_err(damaged)?).map_err(damaged)
     }
 }

@@ -1,6 +1,8 @@
 //! History in the state, on a disk and in an archive.
 
-use super::rows::{self, Rows};
+use super::rows::{
+    Rows, {self},
+};
 use super::segment::Body;
 use super::*;
 use crate::encryption::Keyring;

@@ -5,7 +5,6 @@
 
 use crate::history::{Author, Class, StatusUpdates};
 use crate::state::{Action, Draft, Key, LEASES, State, Stored, Transaction};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::typed;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -107,7 +106,7 @@ impl<'a> Proposed<'a> {
                 Action::Check => None,
             });
             // The last write of an object counts.
-            let writes: BTreeMap<_, _> = writes.collect_by_insert();
+            let writes: BTreeMap<_, _> = writes.collect();
             let first = changes.len();
             changes.extend(writes.into_iter().map(|(key, new)| Change { key, old: state.stored(key), new }));
             let sum = |bytes: fn(&Change<'a>) -> u64| changes[first..].iter().map(bytes).sum::<u64>();

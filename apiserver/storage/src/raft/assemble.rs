@@ -2,17 +2,13 @@
 
 use super::barrier::Barrier;
 use super::bulk::EventCarrier;
-use super::campaign;
 use super::clock::StoreClock;
-use super::compact;
 use super::config::LEASE_MS;
 use super::early_election::EarlyElection;
 use super::health::Reporter;
 use super::leadership::Leadership;
-use super::leadership_transfer;
 use super::log::Log;
 use super::network::Peers;
-use super::pressure;
 use super::propose::Proposer;
 use super::readiness::Readiness;
 use super::rollback::RollbackGuard;
@@ -21,12 +17,11 @@ use super::server::Server;
 use super::state_machine::StateMachine;
 use super::transport::Transport;
 use super::types::TypeConfig;
-use super::{Replica, spawn, types};
+use super::{Replica, campaign, compact, leadership_transfer, pressure, spawn, types};
 use crate::encryption::Keyring;
 use crate::publish::{Inbox, Publisher};
 use crate::quota::Budget;
 use crate::store::disk::Disk;
-use kubus_proto::internal::collect::CollectByInsert;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use std::collections::BTreeMap;
@@ -81,7 +76,6 @@ impl Components {
             shown: shared.clone(),
             leadership: leadership.clone(),
             term: term.clone(),
-            clock,
         };
         let position = shared.position.subscribe();
         let (leader_contact, last_leader_contact) = watch::channel(Instant::now());
@@ -148,7 +142,7 @@ impl Replica {
             return Ok(());
         }
         let members: BTreeMap<u64, openraft::EmptyNode> =
-            members.iter().map(|id| (*id, openraft::EmptyNode::new())).collect_by_insert();
+            members.iter().map(|id| (*id, openraft::EmptyNode::new())).collect();
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::<TypeConfig, _>::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(error.to_string()),

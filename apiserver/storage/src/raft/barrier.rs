@@ -7,7 +7,7 @@ use super::state_machine::Position;
 use super::types::{Raft, TypeConfig};
 use super::wire::rpc;
 use crate::store::StoreError;
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};

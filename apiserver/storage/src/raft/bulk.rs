@@ -4,12 +4,18 @@
 use super::Transport;
 use super::hedge::Hedge;
 use super::network::{CallError, Peers, response_of};
-use super::quorum_first::{self, Progress};
+use super::quorum_first::{
+    Progress, {self},
+};
 use super::server::UNKNOWN_REQUEST;
-use super::wire::{self, Message, rpc};
+use super::wire::{
+    Message, rpc, {self},
+};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_client::internal::pieces::{self, Piece, Store, Window};
+use kubus_client::pieces::{
+    Piece, Store, Window, {self},
+};
 use kubus_proto::rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -4,7 +4,7 @@
 use super::CallError;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -6,9 +6,11 @@ use super::watermark::Watermark;
 use crate::encryption::Keyring;
 use crate::store::compression;
 use crate::store::disk::Disk;
-use crate::store::layout::{self, LoadError};
+use crate::store::layout::{
+    LoadError, {self},
+};
 use crate::store::writer::{Closed, Done, Write, Writer};
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
@@ -87,7 +89,7 @@ fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
 
 /// Decodes a row of the log.
 pub(super) fn entry_of(row: &[u8]) -> Result<Entry, LoadError> {
-    Ok(decoding::from_slice(&compression::unpack(row)?)?)
+    Ok(typed::msgpack::from_slice(&compression::unpack(row)?)?)
 }
 
 fn closed(error: Closed) -> io::Error {
@@ -114,8 +116,8 @@ impl Log {
     /// Opens the log that `disk` holds.
     pub fn open(disk: Arc<dyn Disk>, keyring: Arc<Keyring>, writer: Writer) -> Result<Self, LoadError> {
         let read = |name| disk.get(&layout::meta_key(name));
-        let vote = read(layout::VOTE)?.map(|row| decoding::from_slice(&row)).transpose()?;
-        let purged: Option<LogId> = read(layout::PURGED)?.map(|row| decoding::from_slice(&row)).transpose()?;
+        let vote = read(layout::VOTE)?.map(|row| typed::msgpack::from_slice(&row)).transpose()?;
+        let purged: Option<LogId> = read(layout::PURGED)?.map(|row| typed::msgpack::from_slice(&row)).transpose()?;
         let last = disk.last(&layout::log_key(0), &layout::log_end())?;
         let last: Option<Entry> = last.map(|(_, row)| entry_of(&row)).transpose()?;
         let last = last.map(|entry| entry.log_id()).max(purged);

@@ -4,13 +4,14 @@
 //! The members test their direct connections. On a NATS route, a large response delays a ping just as a loss does.
 
 use super::hedge::Hedge;
-use super::leadership_transfer;
 use super::network::Peers;
 use super::readiness::Readiness;
 use super::types::Raft;
-use super::wire;
+use super::{leadership_transfer, wire};
 use futures::future::{FutureExt, join_all, select_ok, try_join};
-use kubus_client::internal::starvation::{self, stretch};
+use kubus_os::starvation::{
+    stretch, {self},
+};
 use kubus_proto::rng;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,9 @@
 //! The Raft messages whose encoding in the releases differs from that of openraft's current types.
 
 use super::types::{LogId, TypeConfig, Vote};
-use super::wire::{self, Message, WireError};
+use super::wire::{
+    Message, WireError, {self},
+};
 use bytes::Bytes;
 use openraft::raft::{AppendError, AppendResult, VoteRequest};
 use serde::{Deserialize, Serialize};

@@ -54,21 +54,18 @@ mod suite;
 #[cfg(test)]
 pub(crate) mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::raft::*;
 pub use backup::BackupError;
 pub use network::CallError;
 pub use open::guarded;
-pub use start::{RaftOptions, StartError};
-pub use start::{Safeguards, start};
+pub use start::{RaftOptions, Safeguards, StartError, start};
 pub use state_machine::{Position, SharedState};
 pub use transport::Transport;
 pub use types::{Proposal, TypeConfig};
 pub use watermark::Mark;
 
+use crate::BackupPieces;
 use crate::encryption::Keyring;
 use crate::history::{Author, Reader, Retention};
-use crate::internal::BackupPieces;
 use crate::state::{Outcome, State, Transaction};
 use crate::store::disk::Disk;
 use crate::store::{Consensus, MemberChange, StoreError};
@@ -105,7 +102,7 @@ pub struct Replica {
 
 /// Spawns a task without which the replica cannot work.
 fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-    kubus_client::internal::task::spawn(kubus_client::internal::panics::fatal(task)).abort_handle()
+    tokio::spawn(kubus_os::panics::fatal(task)).abort_handle()
 }
 
 impl Replica {
@@ -121,7 +118,6 @@ impl Replica {
     }
 
     /// The store quota of this replica.
-    #[doc(hidden)]
     pub fn budget(&self) -> Arc<crate::quota::Budget> {
         self.proposer.budget.clone()
     }

@@ -1,18 +1,23 @@
 //! The client side of Raft RPCs: requests on a direct connection, or on the NATS subject `kubus.raft.<id>.<rpc>`.
 
-use super::bulk::{self, Transfers};
+use super::bulk::{
+    Transfers, {self},
+};
 use super::campaign::disown_early_vote;
 use super::config::HEARTBEAT_MS;
 use super::hedge::Hedge;
-use super::messages::{self, AppendResponse};
+use super::messages::{
+    AppendResponse, {self},
+};
 use super::notices::Notices;
-use super::rollback;
 use super::router::Router;
 use super::state_machine::SnapshotData;
-use super::transfer;
 use super::transport::Transport;
 use super::types::{LogId, Raft, TypeConfig, Vote};
-use super::wire::{self, rpc};
+use super::wire::{
+    rpc, {self},
+};
+use super::{rollback, transfer};
 use crate::encryption::Keyring;
 use crate::store::disk::Disk;
 use bytes::Bytes;

@@ -8,7 +8,7 @@ use super::wire::rpc;
 use crate::quota::Budget;
 use crate::store::Pressure;
 use futures::future::join_all;
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeSet;
 use std::sync::Arc;

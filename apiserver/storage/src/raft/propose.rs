@@ -5,7 +5,9 @@ use super::clock::StoreClock;
 use super::config::LEASE_MS;
 use super::leadership::quorum_age;
 use super::network::Peers;
-use super::notices::{self, Notices};
+use super::notices::{
+    Notices, {self},
+};
 use super::state_machine::SharedState;
 use super::types::{Proposal, Raft, TypeConfig};
 use crate::encryption::Keyring;
@@ -14,7 +16,7 @@ use crate::quota::{Budget, Reservation};
 use crate::state::{Command, Outcome, Transaction};
 use crate::store::StoreError;
 use arc_swap::ArcSwap;
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};

@@ -3,14 +3,16 @@
 
 use super::Replica;
 use super::barrier::Barrier;
-use super::campaign::{self, SLOWEST_COMMIT};
+use super::campaign::{
+    SLOWEST_COMMIT, {self},
+};
 use super::log::{Log, VoteWrite};
 use super::network::{CallError, Peers};
 use super::state_machine::Position;
 use super::types::Raft;
 use crate::store::disk::Disk;
 use futures::future::join_all;
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -9,7 +9,7 @@ use super::log::Log;
 use super::network::{CallError, Peers};
 use super::types::{LogId, Raft};
 use futures::future::join_all;
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -4,12 +4,14 @@
 //! after a request has gone without a response.
 
 use super::hedge::Hedge;
-use super::wire::{self, rpc};
+use super::wire::{
+    rpc, {self},
+};
 use super::{CallError, Transport};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -197,7 +199,7 @@ impl Router {
             return;
         }
         let router = self.clone();
-        kubus_client::internal::task::spawn(async move {
+        tokio::spawn(async move {
             let started = Instant::now();
             let current = route.borrow().via;
             let found = router.probe(target, current).await;

@@ -33,7 +33,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(kubus_client::internal::panics::fatal(future))
+        TokioRuntime::spawn(kubus_os::panics::fatal(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

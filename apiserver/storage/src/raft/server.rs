@@ -1,24 +1,27 @@
 //! The server side of Raft RPCs.
 
-use super::barrier;
 use super::bulk::Collector;
 use super::direct::{Direct, INTRODUCE};
-use super::early_election::{self, EarlyElection};
+use super::early_election::{
+    EarlyElection, {self},
+};
 use super::health::Reporter;
-use super::lossy_leader;
-use super::messages::{self, AppendResponse};
+use super::messages::{
+    AppendResponse, {self},
+};
 use super::network::Peers;
-use super::readiness;
-use super::rollback::{self, RollbackGuard};
-use super::starved_leader;
+use super::rollback::{
+    RollbackGuard, {self},
+};
 use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::{Raft, Vote};
 use super::wire::{Message, Reassembler, rpc};
+use super::{barrier, lossy_leader, readiness, starved_leader};
 use crate::encryption::Keyring;
 use crate::quota::Budget;
 use bytes::Bytes;
 use futures::StreamExt;
-use kubus_client::internal::connection::FULL_PACKET_BYTES;
+use kubus_client::connection::FULL_PACKET_BYTES;
 use kubus_proto::subject;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};

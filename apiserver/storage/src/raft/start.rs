@@ -4,13 +4,15 @@ use super::assemble::Components;
 use super::direct::{Direct, DirectFirst};
 use super::epoch::InEpoch;
 use super::log::Log;
-use super::lossy_leader;
 use super::network::Peers;
-use super::open::{self, Damage, Opened};
-use super::starved_leader;
+use super::open::{
+    Damage, Opened, {self},
+};
 use super::state_machine::{StateMachine, decode_applied};
 use super::types::Raft;
-use super::{BackupError, Replica, Transport, config, health, history_start, server, spawn};
+use super::{
+    BackupError, Replica, Transport, config, health, history_start, lossy_leader, server, spawn, starved_leader,
+};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
 use crate::store::disk::DiskError;
@@ -18,7 +20,6 @@ use crate::store::layout::LoadError;
 use crate::store::writer::Writer;
 use crate::store::{Consensus, OpenError};
 use futures::future::BoxFuture;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -236,7 +237,7 @@ async fn stop_if_rolled_back(server: Arc<server::Server>, raft: Raft, options: R
 /// Restarting with another member list does not change the membership.
 fn warn_if_members_differ(replica: &Replica, options: &RaftOptions) {
     let known = replica.status().members;
-    let configured: std::collections::BTreeSet<u64> = options.members.iter().copied().collect_by_insert();
+    let configured: std::collections::BTreeSet<u64> = options.members.iter().copied().collect();
     if !known.is_empty() && !configured.is_empty() && !known.iter().copied().eq(configured.iter().copied()) {
         tracing::warn!(?known, ?configured, "the configured members differ from the Raft membership and are ignored");
     }

@@ -12,7 +12,7 @@ use crate::store::staging::Staged;
 use crate::store::writer::{Done, Write, Writer};
 use arc_swap::ArcSwap;
 use futures::{Stream, TryStreamExt};
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
@@ -55,7 +55,7 @@ fn position(applied: Option<LogId>) -> Position {
 
 /// Decodes [`Applied::raft`].
 pub(super) fn decode_applied(raft: &[u8]) -> Result<(Option<LogId>, Membership), rmp_serde::decode::Error> {
-    if raft.is_empty() { Ok(Default::default()) } else { decoding::from_slice(raft) }
+    if raft.is_empty() { Ok(Default::default()) } else { typed::msgpack::from_slice(raft) }
 }
 
 /// The state machine of one replica.

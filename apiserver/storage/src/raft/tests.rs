@@ -408,7 +408,7 @@ fn the_previous_release_reads_entries_and_snapshots_that_have_a_trailer() {
             frames.iter().find_map(|frame| reassembler.push(frame).expect("a frame")).expect("a message")
         };
         assert_eq!(receive().decode::<u8>().expect("decodes"), 7);
-        let mut reader = kubus_proto::internal::decoding::Reader::from_stream(receive());
+        let mut reader = kubus_proto::typed::msgpack::Reader::from_stream(receive());
         assert_eq!(reader.value::<u8>().expect("decodes"), 7);
         assert!(reader.trailer::<String>().expect("decodes") == trailer);
     }

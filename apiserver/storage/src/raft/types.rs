@@ -5,7 +5,7 @@ use crate::encryption::{Keyring, UnsealError};
 use crate::history::Origin;
 use crate::state::{Command, Outcome};
 use bytes::Bytes;
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use serde::{Deserialize, Serialize};
 
 /// Associated data for encrypted proposals. A constant is enough: a proposal names its objects, and a replayed one is
@@ -58,12 +58,12 @@ impl Proposal {
 
     /// Decrypts and decodes the command.
     pub fn open(&self, keyring: &Keyring) -> Result<Command, ProposalError> {
-        Ok(decoding::from_slice(&keyring.open(AAD, &self.0)?)?)
+        Ok(typed::msgpack::from_slice(&keyring.open(AAD, &self.0)?)?)
     }
 
     pub(super) fn open_with_origin(&self, keyring: &Keyring) -> Result<(Command, Option<Origin>), ProposalError> {
         let plain = keyring.open(AAD, &self.0)?;
-        let mut reader = decoding::Reader(&plain[..]);
+        let mut reader = typed::msgpack::Reader(&plain[..]);
         let command = reader.value()?;
         let origin = reader.trailer::<Origin>()?;
         let change_log_bytes = reader.trailer()?;

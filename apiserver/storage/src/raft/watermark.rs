@@ -5,10 +5,12 @@
 //! one fsync. After a power cut it may be behind the store, and is never ahead.
 
 use super::types::{LogId, Vote};
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -39,7 +41,7 @@ impl Mark {
             other => other?,
         };
         let record = bytes.split_last_chunk().filter(|(record, sum)| crc32fast::hash(record).to_be_bytes() == **sum);
-        let mark = record.and_then(|(record, _)| decoding::from_slice(record).ok());
+        let mark = record.and_then(|(record, _)| typed::msgpack::from_slice(record).ok());
         let text =
             "the watermark is damaged, so the store cannot be verified; to trust the store as it is, delete this file";
         mark.map(Some).ok_or_else(|| io::Error::new(ErrorKind::InvalidData, text))
@@ -77,7 +79,7 @@ impl Watermark {
     pub fn create(path: &Path, mark: Mark) -> io::Result<Arc<Self>> {
         // Replacing an existing file would need free space.
         if !path.try_exists()? {
-            kubus_client::credentials::write_private(path, &mark.encode()?)?;
+            kubus_os::files::write_private(path, &mark.encode()?)?;
             File::open(path.with_file_name("."))?.sync_all()?;
         }
         let watermark =

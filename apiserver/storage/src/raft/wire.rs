@@ -1,22 +1,19 @@
 //! The wire format of Raft RPCs: MessagePack, split into frames that each have a short header.
 
-#[doc(hidden)]
-pub use crate::compat::wire::*;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kubus_proto::internal::decoding;
 use kubus_proto::request::CHUNK_BYTES;
+use kubus_proto::typed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{HashMap, VecDeque};
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// RPC names, used as the last token of the NATS subject.
 pub mod rpc {
-    #[doc(hidden)]
-    pub use crate::compat::rpc::*;
 
     /// AppendEntries
     pub const APPEND: &str = "append";
@@ -142,7 +139,7 @@ impl Write for FrameWriter {
 
 /// Decodes a contiguous message.
 pub fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, WireError> {
-    Ok(decoding::from_slice(message)?)
+    Ok(typed::msgpack::from_slice(message)?)
 }
 
 /// A received message: the payloads of its frames, in order.
@@ -159,14 +156,14 @@ impl Message {
         if let [only] = self.0.as_slices().0 {
             return decode(only);
         }
-        Ok(decoding::Reader::from_stream(self).value()?)
+        Ok(typed::msgpack::Reader::from_stream(self).value()?)
     }
 
     /// Decodes a message of [`frames_with_trailer`].
     pub(super) fn decode_with_trailer<T: DeserializeOwned, U: DeserializeOwned>(
         self,
     ) -> Result<(T, Option<U>), WireError> {
-        let mut reader = decoding::Reader::from_stream(self);
+        let mut reader = typed::msgpack::Reader::from_stream(self);
         Ok((reader.value()?, reader.trailer()?))
     }
 

@@ -20,8 +20,6 @@ mod view;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::state::*;
 pub use apply::Applied;
 pub use command::{Action, Command, Conflict, Op, Outcome, RequestId, Require, Transaction};
 pub(crate) use encoding::SnapshotRef;
@@ -145,7 +143,6 @@ impl State {
     }
 
     /// What the objects of each resource count for against the store quota, in bytes.
-    #[doc(hidden)]
     pub fn resource_bytes(&self) -> impl Iterator<Item = (&str, u64)> {
         self.resources.iter().map(|(resource, rows)| (&**resource, rows.objects.bytes()))
     }
@@ -161,7 +158,6 @@ impl State {
     }
 
     /// Whether there is an object of this kind.
-    #[doc(hidden)]
     pub fn has_any(&self, row: &KindRow) -> bool {
         self.resources.get(&ResourceRef(row)).is_some_and(|rows| rows.objects.len() > 0)
     }

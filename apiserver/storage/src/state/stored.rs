@@ -3,7 +3,7 @@
 
 use super::Object;
 use crate::store::layout;
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use std::sync::{Arc, OnceLock};
 
 /// Larger objects stay plain, in bytes. LZ4 cannot use more than this of a dictionary.
@@ -38,7 +38,7 @@ struct Compressed {
 impl Compressed {
     fn decompress(&self) -> Arc<Object> {
         let row = lz4_flex::block::decompress_with_dict(&self.block, self.size as usize, &self.dictionary);
-        match row.ok().and_then(|row| decoding::from_slice(&row).ok()) {
+        match row.ok().and_then(|row| typed::msgpack::from_slice(&row).ok()) {
             Some(object) => Arc::new(object),
             // Going on without the object would make this replica diverge.
             None => unreachable!("the object of revision {} is damaged in memory", self.revision),
@@ -62,7 +62,6 @@ impl Stored {
     }
 
     /// About the object's encoded size in bytes, without decompressing it.
-    #[doc(hidden)]
     pub fn encoded_size(&self) -> usize {
         match &self.0 {
             Form::Plain(object) => object.bytes.len(),

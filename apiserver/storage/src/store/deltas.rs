@@ -6,10 +6,12 @@
 
 use super::compression;
 use super::disk::{Batch, Disk, DiskError};
-use super::layout::{self, DELTA, LoadError};
+use super::layout::{
+    DELTA, LoadError, {self},
+};
 use crate::encryption::Keyring;
 use crate::state::{Entry, Key, Object, ResourceRevisions, Snapshot, Undo};
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -52,7 +54,7 @@ fn segments(disk: &dyn Disk, generation: u32) -> super::disk::Rows<'_> {
 }
 
 fn unpack(key: &[u8], row: &[u8], keyring: &Keyring) -> Result<Vec<Delta>, LoadError> {
-    Ok(decoding::from_slice(&compression::unpack(&keyring.open(key, row)?)?)?)
+    Ok(typed::msgpack::from_slice(&compression::unpack(&keyring.open(key, row)?)?)?)
 }
 
 fn size(entry: &Entry) -> usize {

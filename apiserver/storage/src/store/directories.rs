@@ -2,7 +2,9 @@
 //! atomically and removes the other.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{
+    ErrorKind, Write, {self},
+};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

@@ -77,7 +77,6 @@ pub trait Disk: Send + Sync + 'static {
     fn range(&self, start: &[u8], end: &[u8]) -> Rows<'_>;
 
     /// The keys of [`Disk::range`], without reading large values.
-    #[doc(hidden)]
     fn keys(&self, start: &[u8], end: &[u8]) -> Result<Vec<Vec<u8>>, DiskError> {
         self.range(start, end).map(|row| Ok(row?.0)).collect()
     }
@@ -92,13 +91,11 @@ pub trait Disk: Send + Sync + 'static {
     fn exhausted(&self) -> bool;
 
     /// Measures the space of a disk that is in a file system.
-    #[doc(hidden)]
     fn room(&self) -> Option<Room> {
         None
     }
 
     /// Tells such a disk the size of the objects, so that it keeps room for their deletion.
-    #[doc(hidden)]
     fn note_objects(&self, _bytes: u64) {}
 }
 

@@ -19,16 +19,13 @@
 //! A snapshot is written under a new generation and becomes current when [`Applied`] names that generation, so the
 //! switch is atomic however large the snapshot is.
 
-#[doc(hidden)]
-pub use crate::compat::layout::*;
-
 use super::disk::{Batch, Disk, DiskError, Row};
 use super::records;
 use super::staging::Staged;
 use crate::encryption::{KeyId, Keyring, UnsealError};
 use crate::history::{HistoryError, rows};
 use crate::state::{Entry, Key, Limits, Object, ResourceRevisions, Snapshot, SnapshotError, State, Undo};
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
@@ -208,7 +205,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
-    Ok(decoding::from_slice(bytes)?)
+    Ok(typed::msgpack::from_slice(bytes)?)
 }
 
 /// Adds the changes in `entries` to a batch as rows of their own, encrypted according to `keyring`.

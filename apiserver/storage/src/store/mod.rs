@@ -20,15 +20,13 @@ mod restore;
 mod sled_disk;
 mod space;
 pub(crate) mod staging;
-pub mod writer;
+pub(crate) mod writer;
 
 #[cfg(test)]
 mod recorder;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::store::*;
 pub use compaction::{CHECK_INTERVAL, CompactingDisk, SLACK_BYTES, is_bloated};
 pub use directories::StoreDirs;
 pub(crate) use directories::Switch;
@@ -39,8 +37,8 @@ pub use local::Local;
 pub use sled_disk::{OpenError, SledDisk};
 pub use space::Space;
 
+use crate::BackupPieces;
 use crate::history::{Author, Reader};
-use crate::internal::BackupPieces;
 use crate::state::{Outcome, State, Transaction};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -130,7 +128,6 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// Like [`Consensus::backup`], but each piece of the file is encoded when it is asked for. The default suits a store
     /// that is small.
-    #[doc(hidden)]
     fn backup_in_pieces(&self) -> BoxFuture<'_, Result<BackupPieces, StoreError>> {
         Box::pin(async { Ok(Box::new(std::iter::once(self.backup().await?)) as BackupPieces) })
     }
@@ -151,13 +148,11 @@ pub trait Consensus: Send + Sync + 'static {
     }
 
     /// The id and wall clock of each member that responds. The default suits a store with one replica.
-    #[doc(hidden)]
     fn clocks(&self) -> BoxFuture<'_, Vec<(u64, i64)>> {
         Box::pin(std::future::ready(vec![(self.status().id, kubus_proto::clock::now().as_millisecond())]))
     }
 
     /// Waits until the state is past `revision`. It may return earlier, as the default does, so callers pause in between.
-    #[doc(hidden)]
     fn changed_since(&self, _revision: u64) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }

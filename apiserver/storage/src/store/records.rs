@@ -3,9 +3,13 @@
 
 use super::compression;
 use super::disk::Disk;
-use super::layout::{self, LoadError};
+use super::layout::{
+    LoadError, {self},
+};
 use crate::encryption::Keyring;
-use crate::history::archive::{self, Part};
+use crate::history::archive::{
+    Part, {self},
+};
 use crate::state::{Key, Object, Snapshot, State, Undo};
 use bytes::Bytes;
 use kubus_proto::codec;

@@ -3,8 +3,8 @@
 
 use super::{Amounts, decoded_value};
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod, PodSpec};
-use kubus_proto::internal::json::items;
-use kubus_proto::internal::pod::{containers, quantities};
+use kubus_proto::json::items;
+use kubus_proto::pod::{containers, quantities};
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::status::CAUSES_LIMIT;

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/containers/runtime-class/>
 
 use kubus_proto::ApiError;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::pod_resources::amounts;
 use serde_json::{Value, json};
 use std::cmp::Ordering;

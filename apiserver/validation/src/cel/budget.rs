@@ -3,11 +3,10 @@
 //! before they run.
 
 use super::{EvaluationError, struct_literals, value};
-use cel::ExecutionError;
 use cel::common::ast::{CallExpr, Expr, IdedEntryExpr, IdedExpr, LiteralValue, operators};
 use cel::common::types::{CelBool, CelInt, CelString, DYN_TYPE, INT_TYPE, LIST_TYPE, STRING_TYPE};
 use cel::common::value::{CowVal, Val};
-use cel::{DeclarationError, Env};
+use cel::{DeclarationError, Env, ExecutionError};
 use std::cell::Cell;
 
 /// Cost limit per expression. A unit is about one evaluation step, or ten bytes copied.

@@ -10,7 +10,6 @@ use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, L
 
 /// The inferred type of an expression.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)]
 pub enum Kind<'s> {
     /// Unknown until run time.
     Dyn,

@@ -3,7 +3,7 @@
 use super::rules::Rules;
 use super::schema::{Structural, prune, prune_defaults};
 use kubus_proto::KindRow;
-use kubus_proto::internal::json::{text, texts};
+use kubus_proto::json::{text, texts};
 use kubus_proto::kinds::custom::{CustomColumn, Definition, ScalePaths, TooManyKinds, intern};
 use kubus_schema::managed_fields::Types;
 use serde_json::{Value, json};

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::time::timestamp;
 use kubus_proto::user::UserInfo;
 use kubus_schema::causes::{Causes, duplicate, not_supported};
 use serde_json::{Value, json};

@@ -9,8 +9,8 @@ use super::workload::{default_template, not_negative};
 use super::{Strategy, WITH_STATUS, prepare, schema_of, warnings};
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec};
+use kubus_proto::cron;
 use kubus_proto::defaulting::{object_or_new, put, put_empty, put_filled};
-use kubus_proto::internal::cron;
 use kubus_schema::causes::{Causes, invalid, not_supported, required};
 use serde_json::{Value, json};
 

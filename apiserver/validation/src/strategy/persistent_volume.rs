@@ -9,7 +9,7 @@ use super::workload::{immutable, without_empties};
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use kubus_proto::defaulting::{object, object_or_new, put, put_filled};
-use kubus_proto::internal::local_data::MOVING_TO;
+use kubus_proto::local_data::MOVING_TO;
 use kubus_proto::storage::VOLUME_PROTECTION;
 use kubus_schema::causes::{Causes, forbidden, not_supported, required};
 use serde_json::{Value, json};

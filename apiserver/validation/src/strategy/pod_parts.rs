@@ -4,7 +4,7 @@
 use super::path::FieldPath;
 use super::pod_spec::{default_pod_requests, differences, qos_class, validate_pod_budget};
 use super::prepare::take_over;
-use kubus_proto::internal::json::entries;
+use kubus_proto::json::entries;
 use kubus_proto::static_pod::is_mirror;
 use kubus_schema::causes::{Causes, forbidden, invalid};
 use serde_json::{Value, json};

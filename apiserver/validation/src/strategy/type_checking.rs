@@ -5,7 +5,6 @@ use super::admission_rules::POLICY_VARIABLES;
 use crate::cel::{Expression, Kind};
 use crate::custom::Custom;
 use crate::custom::schema::{Additional, Structural, Type};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::{KindRow, kinds};
 use kubus_schema::{Schema, Shape};
 use serde_json::{Value, json};
@@ -30,7 +29,7 @@ pub fn type_checking(policy: &Value, custom: impl Fn(&str, &str, &str) -> Option
         Some(custom) => Some((custom.row(), custom.version().schema.clone())),
         None => kinds::by_plural(group, plural).filter(|row| row.version == version).map(|row| (row, built_in(row))),
     };
-    let resources: BTreeSet<_> = resources.take(LOOKUPS_LIMIT).collect_by_insert();
+    let resources: BTreeSet<_> = resources.take(LOOKUPS_LIMIT).collect();
     let kinds: Vec<(&KindRow, Structural)> = resources.into_iter().filter_map(find).take(KINDS_LIMIT).collect();
     let mut warnings = Vec::new();
     for (i, validation) in policy["spec"]["validations"].as_array().into_iter().flatten().enumerate() {

@@ -3,7 +3,7 @@
 
 use super::names::dns_label;
 use super::path::FieldPath;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
 use std::collections::{HashMap, HashSet};

@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::defaulting::{object_or_new, put, put_empty};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::selector::Selector;
 use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use serde_json::{Value, json};
@@ -184,7 +183,7 @@ pub fn without_empties(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
             let pruned = fields.iter().map(|(key, value)| (key.clone(), without_empties(value)));
-            let kept: serde_json::Map<String, Value> = pruned.filter(|(_, value)| !value.is_null()).collect_by_insert();
+            let kept: serde_json::Map<String, Value> = pruned.filter(|(_, value)| !value.is_null()).collect();
             if kept.is_empty() { Value::Null } else { Value::Object(kept) }
         }
         Value::Array(items) if items.is_empty() => Value::Null,

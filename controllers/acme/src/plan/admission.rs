@@ -3,7 +3,7 @@
 use super::Names;
 use crate::hash;
 use crate::requests::{Request, Requests};
-use kubus_acme_types::internal::{DomainOwners, Reason, Record, Report, Settings};
+use kubus_api::acme::{DomainOwners, Reason, Record, Report, Settings};
 use kubus_proto::selector::is_dns_subdomain;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -3,8 +3,7 @@
 
 use super::State;
 use jiff::{SignedDuration, Timestamp};
-use kubus_acme_types::internal::{Order, Reason, Report};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_api::acme::{Order, Reason, Report};
 
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
 const THREE_HOURS: SignedDuration = SignedDuration::from_hours(3);
@@ -105,7 +104,7 @@ pub fn name_delay(state: &State, ca: u64, name: &str) -> Option<(Timestamp, Repo
         order.ca == ca && order.is_issued != Some(true) && names.contains(&hashed)
     };
     let mut failed = Vec::from_iter(state.values().flat_map(|state| &state.orders).filter(has_failed));
-    failed.shared_sort_by_key(|order| order.time);
+    failed.sort_by_key(|order| order.time);
     let until = failed.iter().nth_back(FAILURES_PER_NAME_AND_HOUR - 1)?.time.checked_add(HOUR).ok()?;
     let cause = format!("{name} has reached its limit of {FAILURES_PER_NAME_AND_HOUR} failed orders in 1 h");
     Some((until, Report::new(Reason::RateLimited, format!("{cause}; the next order is at {until:.0}"))))
@@ -120,7 +119,7 @@ pub fn delay(state: &State, namespace: &str, new: &Order) -> Option<(Timestamp, 
     let of_limits = LIMITS.iter().filter_map(|Limit { count, what, window, scope, counts }| {
         let mut counted = orders(scope);
         counted.retain(|earlier| counts(new, earlier));
-        counted.shared_sort_by_key(|order| order.time);
+        counted.sort_by_key(|order| order.time);
         let until = counted.iter().nth_back(count - 1)?.time.checked_add(*window).ok()?;
         let who = if *scope == Scope::Cluster { "cluster" } else { "namespace" };
         Some((until, format!("the {who} has reached its limit of {count} {what} in {} h", window.as_hours())))

@@ -20,10 +20,7 @@ use crate::requests::{NAMES_LIMIT, Request, Requests, Source};
 use crate::{Key, hash};
 use admission::Admission;
 use jiff::{SignedDuration, Timestamp};
-use kubus_acme_types::internal::{
-    DomainOwners, NamespaceState, Order, Reason, Record, Report, Settings, Validity, event_prefix,
-};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_api::acme::{DomainOwners, NamespaceState, Order, Reason, Record, Report, Settings, Validity, event_prefix};
 use names::{Names, Need, Renewal, covers};
 use renewal::Advice;
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,7 +121,7 @@ impl Memory {
         self.forget(&observed.requests, now);
         let mut requests = Vec::from_iter(&observed.requests.by_secret);
         // An order takes over the place of its check. Then the longest wait comes first, so that failures starve nothing.
-        requests.shared_sort_by_key(|(key, _)| {
+        requests.sort_by_key(|(key, _)| {
             let record = self.state.get(&key.0).and_then(|state| state.certificates.get(&key.1));
             let name_retry_at = record.and_then(|record| record.failing.values().map(|failing| failing.until).min());
             (!self.checked.contains_key(key), record.and_then(|record| record.retry_at).max(name_retry_at))

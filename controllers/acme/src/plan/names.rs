@@ -1,7 +1,7 @@
 //! Chooses the names of the next order, so that a name that fails delays no other. Pure.
 
 use crate::hash;
-use kubus_acme_types::internal::Record;
+use kubus_api::acme::Record;
 use std::collections::BTreeSet;
 
 /// One failure may be a lost packet, and removes no name from a certificate.

@@ -1,10 +1,12 @@
 //! Applies the outcome of a task, and backs off after a failure.
 
-use super::renewal::{self, Advice, Window};
+use super::renewal::{
+    Advice, Window, {self},
+};
 use super::{Memory, Step, Task, limits};
 use crate::hash;
 use jiff::{SignedDuration, Timestamp};
-use kubus_acme_types::internal::{Order, Reason, Record, Report};
+use kubus_api::acme::{Order, Reason, Record, Report};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The seconds between failed checks, which count against none of the CA's limits.

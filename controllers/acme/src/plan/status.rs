@@ -4,8 +4,8 @@ use super::{Observed, State, covers};
 use crate::Key;
 use crate::requests::NAMES_LIMIT;
 use jiff::Timestamp;
-use kubus_acme_types::internal::{AutoCertificateStatus, READY, Reason, Record, Report, UP_TO_DATE};
-use kubus_api::internal::{Condition, ConditionStatus, condition};
+use kubus_api::acme::{AutoCertificateStatus, READY, Reason, Record, Report, UP_TO_DATE};
+use kubus_api::{Condition, ConditionStatus, condition};
 use std::collections::BTreeMap;
 
 /// What the AutoCertificates should show.

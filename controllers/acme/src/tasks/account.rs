@@ -3,13 +3,15 @@
 use super::Attempt;
 use super::ca::{explain, problem_kind, request_failed};
 use super::order::{ATTEMPTS, RETRY_INTERVAL, failed};
-use crate::api::{self, Mode};
+use crate::api::{
+    Mode, {self},
+};
 use crate::hash;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use instant_acme::{Account, AccountBuilder, Error, ExternalAccountKey, Key, NewAccount};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kubus_acme_types::internal::Report;
+use kubus_api::acme::Report;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use std::fmt::Display;
 

@@ -4,7 +4,7 @@ use super::Attempt;
 use super::transport::TransportError;
 use crate::plan::{Outcome, Window};
 use instant_acme::{Error, Problem};
-use kubus_acme_types::internal::{Reason, Report};
+use kubus_api::acme::{Reason, Report};
 use serde::Deserialize;
 use std::fmt::Display;
 

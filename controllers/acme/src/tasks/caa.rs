@@ -5,7 +5,7 @@ use super::Attempt;
 use super::delegation::Solver;
 use hickory_proto::rr::rdata::CAA;
 use hickory_proto::rr::{RData, RecordType};
-use kubus_acme_types::internal::{Reason, Report};
+use kubus_api::acme::{Reason, Report};
 
 impl Attempt<'_> {
     pub async fn check_caa(&self, name: &str, solver: &Solver) -> Result<(), Report> {

@@ -1,11 +1,13 @@
 //! Finds where the CA will look for a name's TXT record: at the end of its CNAMEs, and in the zone that DNS delegates it to.
 
 use super::Attempt;
-use super::dns::{self, DnsError};
+use super::dns::{
+    DnsError, {self},
+};
 use super::dns01::failed;
 use crate::plan::{Validation, challenge_name};
 use hickory_proto::rr::{Name, RData, RecordType};
-use kubus_acme_types::internal::{Reason, Report};
+use kubus_api::acme::{Reason, Report};
 use std::net::SocketAddr;
 
 /// It also ends a loop.

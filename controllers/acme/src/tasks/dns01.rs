@@ -2,14 +2,16 @@
 //! stay, since another ACME client may need them.
 
 use super::Attempt;
-use super::dns::{self, DnsError};
+use super::dns::{
+    DnsError, {self},
+};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::join_all;
 use hickory_proto::op::{Message, ResponseCode, update_message};
 use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::rdata::tsig::{TSIG, TsigAlgorithm, make_tsig_record, message_tbs};
 use hickory_proto::rr::{Name, RData, Record, RecordSet, RecordType};
-use kubus_acme_types::internal::{DNS_PORT, Reason, Report, parse_server};
+use kubus_api::acme::{DNS_PORT, Reason, Report, parse_server};
 use ring::hmac;
 use std::net::SocketAddr;
 use std::time::Duration;

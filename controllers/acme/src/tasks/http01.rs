@@ -3,8 +3,8 @@
 use super::Attempt;
 use crate::store;
 use futures::future::join_all;
-use kubus_acme_types::internal::{Challenge, Reason, Report};
-use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
+use kubus_api::acme::{Challenge, Reason, Report};
+use kubus_http::client::{ClientBuilder, Redirects, Timeout};
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr};

@@ -12,7 +12,9 @@ mod order;
 mod transport;
 
 use crate::Key;
-use crate::api::{self, Mode};
+use crate::api::{
+    Mode, {self},
+};
 use crate::certificate::{Certificate, to_secret};
 use crate::executor::Config;
 use crate::plan::{Outcome, Problems, Step, Task};
@@ -20,7 +22,7 @@ use delegation::Solver;
 use dns::Resolver;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
-use kubus_acme_types::internal::{Challenge, Reason, Report, Settings};
+use kubus_api::acme::{Challenge, Reason, Report, Settings};
 use kubus_client::{Bus, BusError};
 use std::collections::BTreeMap;
 use std::net::IpAddr;

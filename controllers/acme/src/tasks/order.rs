@@ -3,15 +3,17 @@
 use super::ca::explain;
 use super::delegation::Solver;
 use super::{Attempt, not_writable};
-use crate::api::{self, Mode};
+use crate::api::{
+    Mode, {self},
+};
 use crate::certificate::{Certificate, to_secret};
 use crate::plan::Outcome;
 use instant_acme::{
     AuthorizationHandle, AuthorizationStatus, ChallengeHandle, ChallengeType, Error, Identifier, NewOrder, Order,
     OrderStatus, RetryPolicy,
 };
-use kubus_acme_types::internal::{Challenge, Reason, Report};
-use kubus_client::internal::tls::certified_key;
+use kubus_api::acme::{Challenge, Reason, Report};
+use kubus_http::tls::certified_key;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::time::Duration;

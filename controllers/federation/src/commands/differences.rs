@@ -3,7 +3,9 @@
 use super::{all, retry};
 use crate::api::{Change, Consent, Difference, Member};
 use crate::client::Client;
-use crate::credentials::{self, Access};
+use crate::credentials::{
+    Access, {self},
+};
 use crate::health::State;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};

@@ -3,7 +3,9 @@
 use super::{ignore_missing, member, retry};
 use crate::api::{HASH, HUB_LABEL, IMPORT_LABEL, Member, POLICY, SOURCE};
 use crate::client::{Client, Propagation};
-use crate::credentials::{self, Access};
+use crate::credentials::{
+    Access, {self},
+};
 use crate::kinds::Kind;
 use crate::objects::Object;
 use crate::plan::deletes_claims;

@@ -10,10 +10,10 @@ use crate::controller;
 use crate::kinds::Kind;
 use crate::objects::Object;
 use anyhow::{Context, ensure};
-use kubus_client::internal::retry::{Backoff, Retryable};
 use kubus_client::{Bus, Credentials};
-use kubus_formats::internal::parse_duration;
+use kubus_formats::parse_duration;
 use kubus_host::Home;
+use kubus_os::retry::{Backoff, Retryable};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::{copies, fields, put};
 use crate::api::{BUDGET, MANAGER, POLICY, RELEASED};
 use crate::body::LAST_APPLIED;
 use crate::objects::{Key, Object};
-use kubus_proto::internal::PLACEMENT;
+use kubus_proto::PLACEMENT;
 use serde_json::Value;
 
 /// The field manager of an adoption. It is a user's tool, so its fields count as chosen.

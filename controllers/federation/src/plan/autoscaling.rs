@@ -9,10 +9,10 @@ use crate::mirror::PodUsage;
 use crate::objects::{Key, Object, decode, of_kind};
 use crate::views::{Autoscaler, AutoscalerSpec, Condition, ResourceMetric};
 use jiff::{SignedDuration, Timestamp};
-use kubus_manifest::internal::json::remove_nulls;
-use kubus_proto::internal::json::items;
-use kubus_proto::internal::time::timestamp;
+use kubus_manifest::json::remove_nulls;
+use kubus_proto::json::items;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 
 /// Its time is that of the sample, and its message begins with the number of replicas that the sample stands for.

@@ -7,7 +7,7 @@ use crate::health::State;
 use crate::kinds::Kind;
 use crate::mirror::Mirror;
 use crate::objects::{Key, Object};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use serde_json::Value;
 
 type Choice<'a> = Result<Vec<&'a Cluster<'a>>, String>;

@@ -6,7 +6,7 @@ use super::{Cluster, Plan, replicas};
 use crate::api::{BUDGET, HUB, Replicas};
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, decode, in_namespace, of_kind};
-use kubus_proto::internal::json::number;
+use kubus_proto::json::number;
 use kubus_proto::selector::Selector;
 use serde_json::{Value, json};
 

@@ -7,8 +7,8 @@ use crate::body::{Body, Drift, digest};
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use crate::reviews::{Check, Review, Verdict};
-use kubus_api::internal::recreate::is_automatic;
-use kubus_proto::internal::json::items;
+use kubus_api::recreate::is_automatic;
+use kubus_proto::json::items;
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ pub fn is_cluster_specific(key: &Key, object: &Object) -> bool {
         Kind::Service => key.namespace == "default" && key.name == "kubernetes",
         Kind::Secret => object.json["type"] == "kubernetes.io/service-account-token",
         Kind::CustomResourceDefinition => {
-            let own_groups = [Kind::PlacementPolicy.group(), kubus_api::internal::GROUP];
+            let own_groups = [Kind::PlacementPolicy.group(), kubus_api::GROUP];
             key.name.split_once('.').is_some_and(|(_, group)| own_groups.contains(&group))
         }
         Kind::ClusterRole | Kind::ClusterRoleBinding | Kind::Role | Kind::RoleBinding => {

@@ -1,6 +1,8 @@
 //! Places the objects that are not workloads, and what an object depends on.
 
-use super::copies::{self, Copy};
+use super::copies::{
+    Copy, {self},
+};
 use super::policies::{CHANGE, Policy, READ};
 use super::{Blocked, Cluster, FOREIGN, Plan, Progress, autoscaling, budgets, prerequisites, restore};
 use crate::api::HUB;
@@ -9,7 +11,7 @@ use crate::kinds::Kind;
 use crate::mirror::Unlisted;
 use crate::objects::{Key, Object, Objects, decode, of_kind};
 use crate::views::{Binding, Identity, Reference};
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! The placement decision: how many of a workload's replicas each cluster runs.
 
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::pod_resources::Amounts;
 
 /// A cluster, for one workload.
@@ -78,7 +77,7 @@ pub fn targets(desired: u64, sites: &[Site], offset: usize) -> Vec<u64> {
     let mut order: Vec<usize> = (0..sites.len()).filter(|index| sites[*index].weight > 0).collect();
     let turn = offset % order.len();
     order.rotate_left(turn);
-    order.shared_sort_by_key(|index| std::cmp::Reverse(exact(*index) % total));
+    order.sort_by_key(|index| std::cmp::Reverse(exact(*index) % total));
     let rest = desired - shares.iter().sum::<u64>();
     order.into_iter().take(rest as usize).for_each(|index| shares[index] += 1);
     shares

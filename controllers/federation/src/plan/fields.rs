@@ -4,7 +4,7 @@ use crate::api::REPLACED;
 use crate::body::{Drift, digest};
 use crate::objects::Object;
 use crate::views::Manager;
-use kubus_proto::internal::json::entries;
+use kubus_proto::json::entries;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

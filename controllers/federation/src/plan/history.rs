@@ -7,8 +7,7 @@ use crate::body::{LAST_APPLIED, REVISION, digest};
 use crate::client::Propagation;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
-use kubus_proto::internal::json::number;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::json::number;
 use serde_json::{Value, json};
 
 const DEFAULT_HISTORY_LIMIT: usize = 10;
@@ -70,7 +69,7 @@ pub fn record(plan: &mut Plan<'_>, source: &Object, owned: &[&Object], ready: i6
         }
     }
     let mut revisions: Vec<&Object> = of_kind(kind).collect();
-    revisions.shared_sort_by_key(|revision| number_of(revision));
+    revisions.sort_by_key(|revision| number_of(revision));
     let newest = revisions.last().map_or(0, |revision| number_of(revision));
     let Some(position) = revisions.iter().rposition(|revision| is_current(revision, source)) else {
         return create(plan, kind, source, source, newest + 1);

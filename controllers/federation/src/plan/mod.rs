@@ -44,9 +44,11 @@ use crate::kinds::Kind;
 use crate::mirror::{Mirror, Needs};
 use crate::objects::{Key, Object};
 use crate::queue::{Queue, Reason};
-use crate::reviews::{self, Reviews};
+use crate::reviews::{
+    Reviews, {self},
+};
 use jiff::{SignedDuration, Timestamp};
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use policies::{Policies, Report};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

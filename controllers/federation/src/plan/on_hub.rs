@@ -1,7 +1,9 @@
 //! The hub's side of a placed object: the annotation that stops its controllers, its status, and its earlier pods.
 
 use super::policies::Policy;
-use super::status::{self, PLACED, Share};
+use super::status::{
+    PLACED, Share, {self},
+};
 use super::summary::Summary;
 use super::{Blocked, Cluster, Operation, Plan, batch, copies, history, stateful};
 use crate::api::{HUB, POLICY, REMOVE_WITH_POLICY, Replicas};
@@ -10,8 +12,8 @@ use crate::health::State;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, Objects, decode, of_kind};
 use crate::views::Claim;
-use kubus_proto::internal::PLACEMENT;
-use kubus_proto::internal::json::{entries, number, text};
+use kubus_proto::PLACEMENT;
+use kubus_proto::json::{entries, number, text};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

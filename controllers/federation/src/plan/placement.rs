@@ -5,7 +5,6 @@ use super::{Blocked, Plan, batch, cleanup, copies, dependencies, on_hub, workloa
 use crate::api::HUB;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, of_kind};
-use kubus_proto::internal::sort::SharedSort;
 use std::collections::BTreeSet;
 
 pub fn plan(plan: &mut Plan<'_>) {
@@ -107,7 +106,7 @@ fn workload<'a>(
         }
         return;
     }
-    candidates.shared_sort_by_key(|policy| source.placement() != Some(&policy.key.name));
+    candidates.sort_by_key(|policy| source.placement() != Some(&policy.key.name));
     let current = source.placement().and_then(|name| plan.policies.get(&key.namespace, name));
     // Its policy is checked even if that no longer selects it, because giving it up changes it too.
     if let Some(policy) = current

@@ -7,7 +7,6 @@ use crate::objects::{Key, Object, Objects, decode, in_namespace, of_kind};
 use crate::reviews::{Check, Review, Verdict};
 use crate::views::Definition;
 use kubus_proto::KIND_TABLE;
-use kubus_proto::internal::sort::SharedSort;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +65,7 @@ pub fn resolve(hub: &Objects, group: Option<&str>, name: &str) -> Option<Kind> {
     if let Some(row) = KIND_TABLE.iter().find(|row| is_meant(row.group, row.kind)) {
         return Kind::OTHER_BUILT_IN.contains(&name).then(|| Kind::from_row(row))?;
     }
-    let own_groups = [Kind::PlacementPolicy.group(), Kind::ServiceImport.group(), kubus_api::internal::GROUP];
+    let own_groups = [Kind::PlacementPolicy.group(), Kind::ServiceImport.group(), kubus_api::GROUP];
     let group = group.filter(|group| !own_groups.contains(group))?;
     let in_group = of_kind(hub, Kind::CustomResourceDefinition).filter(|(key, _)| key.name.ends_with(group));
     let mut specs = in_group.map(|(_, definition)| definition.view::<Definition>().spec);
@@ -188,7 +187,7 @@ impl<'a> Policies<'a> {
                 !cluster.spec.drained && spec.clusters.matches(cluster.name, labels)
             };
             let mut clusters: Vec<_> = view.clusters.iter().filter(is_selected).collect();
-            clusters.shared_sort_by_key(|cluster| spec.clusters.names.iter().position(|name| name == cluster.name));
+            clusters.sort_by_key(|cluster| spec.clusters.names.iter().position(|name| name == cluster.name));
             let resource_kinds = spec.resources.iter().map(|selector| kind_of(hub, selector)).collect();
             let override_kinds = spec.overrides.iter().map(|item| kind_of(hub, &item.objects)).collect();
             let policy = Policy { key, object, spec, clusters, resource_kinds, override_kinds };

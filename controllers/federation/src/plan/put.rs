@@ -1,6 +1,8 @@
 //! Makes one object in a Ready cluster equal to its copy.
 
-use super::copies::{self, Copy};
+use super::copies::{
+    Copy, {self},
+};
 use super::{Blocked, Cluster, Operation, Plan, Progress, fields, namespaces};
 use crate::api::{HUB, HUB_LABEL, REPLACED, SOURCE};
 use crate::body::{Drift, JOB_LABELS, REVISION};
@@ -11,7 +13,7 @@ use crate::objects::{Key, Object, decode};
 use crate::queue::Reason;
 use crate::stamp::Stamp;
 use crate::views::Service;
-use kubus_proto::internal::json::entries;
+use kubus_proto::json::entries;
 use serde_json::{Value, json};
 
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";

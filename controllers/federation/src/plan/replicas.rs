@@ -1,6 +1,8 @@
 //! Gathers what the division of a workload's replicas depends on. `divide` has the arithmetic.
 
-use super::divide::{self, Site};
+use super::divide::{
+    Site, {self},
+};
 use super::policies::Policy;
 use super::{Cluster, Plan, shortfall, stateful};
 use crate::api::Replicas;

@@ -12,10 +12,9 @@ use crate::kinds::Kind;
 use crate::objects::{Key, Object, of_kind, with_prefix};
 use crate::views::{EndpointSlice, ImportCluster, Node, Service, ServiceImport, ServicePort};
 use ipnet::IpNet;
-use kubus_manifest::internal::json::remove_nulls;
+use kubus_manifest::json::remove_nulls;
+use kubus_proto::IMPORTED_SUFFIX;
 use kubus_proto::endpoints::SERVICE_LABEL;
-use kubus_proto::internal::IMPORTED_SUFFIX;
-use kubus_proto::internal::sort::SharedSort;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,7 +48,7 @@ pub fn plan(plan: &mut Plan<'_>) {
     }
     for (key, mut exports) in exports {
         // The oldest export decides the type and the ports.
-        exports.shared_sort_by_key(|export| export.object.meta.creation_timestamp.as_str());
+        exports.sort_by_key(|export| export.object.meta.creation_timestamp.as_str());
         let problems: Vec<String> =
             members.iter().filter_map(|cluster| import(plan, cluster, key, &exports).err()).collect();
         let first = exports[0].service;

@@ -7,9 +7,9 @@ use crate::kinds::Kind;
 use crate::objects::Object;
 use crate::views::{Condition, WorkloadStatus};
 use jiff::Timestamp;
-use kubus_proto::internal::json::number;
-use kubus_proto::internal::time::timestamp;
-use kubus_why::internal::rollout::{MEMBER_FAILED, MEMBER_UNREACHABLE, PODS_FAILING, PodFailure};
+use kubus_proto::json::number;
+use kubus_proto::time::timestamp;
+use kubus_why::rollout::{MEMBER_FAILED, MEMBER_UNREACHABLE, PODS_FAILING, PodFailure};
 use serde_json::{Value, json};
 
 /// The condition that lists each cluster's part. `kubus why` and the dashboard read it.

@@ -3,8 +3,8 @@
 use super::status::has_conditions;
 use crate::objects::Object;
 use crate::views::Condition;
-use kubus_manifest::internal::json::remove_nulls;
-use kubus_proto::internal::json::number;
+use kubus_manifest::json::remove_nulls;
+use kubus_proto::json::number;
 use serde::Serialize;
 use serde_json::{Value, json};
 

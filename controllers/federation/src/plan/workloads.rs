@@ -1,17 +1,23 @@
 //! Places one workload, and takes it out of the clusters that its policy no longer selects.
 
 use super::policies::Policy;
-use super::replicas::{self, Count};
-use super::status::{self, Share};
-use super::{Blocked, Cluster, HELD, Operation, Plan, Progress};
-use super::{batch, copies, dependencies, history, on_hub, prerequisites, restore, shortfall, stateful};
+use super::replicas::{
+    Count, {self},
+};
+use super::status::{
+    Share, {self},
+};
+use super::{
+    Blocked, Cluster, HELD, Operation, Plan, Progress, batch, copies, dependencies, history, on_hub, prerequisites,
+    restore, shortfall, stateful,
+};
 use crate::api::{HUB, Replicas, Rollout};
 use crate::body::Drift;
 use crate::client::Propagation;
 use crate::health::State;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use serde_json::json;
 
 /// One workload and its policy.

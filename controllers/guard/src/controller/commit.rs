@@ -1,9 +1,11 @@
 //! Finds a guard's release: the changes to its objects that were committed together with the guard.
 
-use crate::api::{self, Result};
+use crate::api::{
+    Result, {self},
+};
 use crate::status::Status;
-use kubus_api::internal::release_guard::{ReleaseGuard, ReleaseGuardSpec};
-use kubus_api::internal::{GROUP, Kind};
+use kubus_api::release_guard::{ReleaseGuard, ReleaseGuardSpec};
+use kubus_api::{GROUP, Kind};
 use kubus_proto::atomic::ATOMIC_OBJECTS_LIMIT;
 use kubus_proto::history::{Change, HISTORY_PATH, History, Operation};
 use kubus_proto::{ApiError, Reason};

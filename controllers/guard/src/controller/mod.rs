@@ -10,13 +10,14 @@ use crate::guard::{Guard, POLL_INTERVAL};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use kubus_api::internal::release_guard::{ReleaseGuard, ReleaseGuardSpec};
-use kubus_api::internal::{Author, List, ObjectMeta};
-use kubus_backup::internal::EXTENSION as BACKUPS;
-use kubus_backup::internal::runner::{self, Controller, Job, Plan};
+use kubus_api::release_guard::{ReleaseGuard, ReleaseGuardSpec};
+use kubus_api::{Author, List, ObjectMeta};
+use kubus_backup::EXTENSION as BACKUPS;
+use kubus_backup::runner::{
+    Controller, Job, Plan, {self},
+};
 use kubus_client::Bus;
-use kubus_host::Home;
-use kubus_host::internal::{Extension, unless};
+use kubus_host::{Extension, Home, unless};
 use kubus_proto::request::Method;
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::user::OnBehalf;

@@ -1,7 +1,7 @@
 //! Which finished guards are deleted. Pure.
 
 use jiff::Timestamp;
-use kubus_api::internal::release_guard::ReleaseGuard;
+use kubus_api::release_guard::ReleaseGuard;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub fn expired<'a>(all: &[&'a ReleaseGuard], now: Timestamp) -> Vec<&'a ReleaseG
 mod tests {
     use super::*;
     use crate::status::Status;
-    use kubus_api::internal::release_guard::{Outcome, Step};
+    use kubus_api::release_guard::{Outcome, Step};
 
     #[test]
     fn record_of_an_undo_outlasts_other_guards() {

@@ -1,16 +1,18 @@
 //! One step of a stored guard: it runs with the author's rights, and its status and Events are written with the controller's.
 
 use super::{Client, NAME, commit};
-use crate::api::{self, Result};
+use crate::api::{
+    Result, {self},
+};
 use crate::guard::Guard;
 use crate::judge::overtime;
 use crate::status::Status;
 use jiff::Timestamp;
-use kubus_api::internal::Phase;
-use kubus_api::internal::release_guard::{Outcome, ReleaseGuard, Step};
-use kubus_backup::internal::runner::Job;
-use kubus_proto::internal::time::timestamp;
+use kubus_api::Phase;
+use kubus_api::release_guard::{Outcome, ReleaseGuard, Step};
+use kubus_backup::runner::Job;
 use kubus_proto::request::Method;
+use kubus_proto::time::timestamp;
 use kubus_why::Source;
 use serde_json::json;
 use std::time::Duration;

@@ -2,10 +2,10 @@
 
 use super::saved::Statuses;
 use super::{Api, delete, get};
-use kubus_api::internal::host::FailedCheck;
+use kubus_api::host::FailedCheck;
+use kubus_api::problems::{Problem, legacy};
 use kubus_client::BusError;
-use kubus_problems_types::internal::{Problem, legacy};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,11 +8,11 @@ pub use events::{EVENTS_LIMIT, EventSink, Transition};
 pub use saved::Saved;
 
 use futures::future::BoxFuture;
-use kubus_api::internal::host::{ClusterHostSpec, FailedCheck};
-use kubus_api::internal::{Kind, Object};
+use kubus_api::host::{ClusterHostSpec, FailedCheck};
+use kubus_api::problems::{NAMESPACE, SETTINGS_NAME, Settings, SettingsError};
+use kubus_api::{Kind, Object};
 use kubus_client::{Bus, BusError};
-use kubus_problems_types::internal::{NAMESPACE, SETTINGS_NAME, Settings, SettingsError};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde::Deserialize;

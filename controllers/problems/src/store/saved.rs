@@ -3,9 +3,9 @@
 
 use super::legacy::ConfigMaps;
 use super::{Api, Transition, delete, get, list, put};
-use kubus_api::internal::gate;
+use kubus_api::gate;
+use kubus_api::problems::*;
 use kubus_client::BusError;
-use kubus_problems_types::internal::*;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most unchanged problems that one step writes, so that a long history delays no notification.

@@ -18,7 +18,7 @@ use crate::notifier::{Failure, Notifier};
 use crate::symptom::{Circumstances, Symptom, Verdict};
 use crate::tracker::Tracker;
 use jiff::Timestamp;
-use kubus_problems_types::internal::*;
+use kubus_api::problems::*;
 use kubus_why::{Cause, Report};
 use serde_json::json;
 use std::time::Duration;

@@ -6,7 +6,9 @@ use crate::elapsed;
 use crate::executor::UNSAVED_TIMEOUT;
 use crate::progress::Progress;
 use futures::executor::block_on;
-use kubus_problems_types::internal::checker::{self, PAUSE_LIMIT};
+use kubus_api::problems::checker::{
+    PAUSE_LIMIT, {self},
+};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

@@ -2,7 +2,7 @@
 
 use crate::progress::Progress;
 use jiff::Timestamp;
-use kubus_problems_types::internal::checker::{LeaseTimes, Report, judge};
+use kubus_api::problems::checker::{LeaseTimes, Report, judge};
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).expect("a time")

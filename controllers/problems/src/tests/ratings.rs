@@ -1,7 +1,7 @@
 //! The severity and the delay of findings about results.
 
 use crate::symptom::{Circumstances, Symptom, subject};
-use kubus_problems_types::internal::Severity::{Critical, Warning};
+use kubus_api::problems::Severity::{Critical, Warning};
 use kubus_why::Health::{Progressing, Unhealthy};
 use kubus_why::{Cause, ObjectRef, Report};
 

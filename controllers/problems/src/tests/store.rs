@@ -5,7 +5,7 @@ use crate::lock;
 use crate::store::{Api, Saved};
 use futures::executor::block_on;
 use futures::future::BoxFuture;
-use kubus_api::internal::gate;
+use kubus_api::gate;
 use kubus_client::BusError;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, Reason, codec};

@@ -6,7 +6,6 @@ use crate::informer::watch::{Listener, bare, follow, whole};
 use crate::snapshots;
 use kube::core::DynamicObject;
 use kubus_client::Bus;
-use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::watch::Progress;
 use kubus_proto::KindRow;
 use kubus_proto::rng::HashMap;
@@ -67,7 +66,7 @@ pub async fn follow_all<L: Listener>(bus: Bus, caches: Arc<Caches>, listener: Ar
                     );
                     let (bus, caches, listener) = (bus.clone(), caches.clone(), listener.clone());
                     let former = running.remove(&name).map(|(_, watch)| watch).inspect(AbortHandle::abort);
-                    let watch = watches.spawn_boxed(async move {
+                    let watch = watches.spawn(async move {
                         // The old watch may be in the middle of a list. Two lists into one cache would mix, and objects
                         // missing from the mix would count as deleted.
                         while former.as_ref().is_some_and(|former| !former.is_finished()) {

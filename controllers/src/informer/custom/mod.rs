@@ -6,7 +6,7 @@ pub mod follow;
 
 use super::{Change, Object, Store};
 use kube::core::DynamicObject;
-use kubus_api::internal::snapshot_api;
+use kubus_api::snapshot_api;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::custom::{Definition, intern};
 use serde_json::{Value, json};
@@ -15,9 +15,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::sync::watch;
-
-#[doc(hidden)]
-pub use crate::compat::custom::*;
 
 /// How long to wait for a custom resource's first list. One that cannot be listed, for example because its conversion
 /// webhook is down, must not block garbage collection of the others.

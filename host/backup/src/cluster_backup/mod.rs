@@ -7,14 +7,15 @@ mod schedule;
 pub use crate::offsite::attempt::wait_for_claims;
 
 use crate::offsite::{attempt, configured, index, volume_ledger};
-use crate::runner::{self, Controller, Job, Plan};
+use crate::runner::{
+    Controller, Job, Plan, {self},
+};
 use jiff::Timestamp;
-use kubus_api::internal::ObjectMeta;
-use kubus_api::internal::backups::ClusterBackup;
-use kubus_client::internal::retry::Backoff;
-use kubus_host::Home;
-use kubus_host::internal::record::are_hosts_upgraded;
-use kubus_host::internal::{Admin, ClusterSpec, Progress, Record};
+use kubus_api::ObjectMeta;
+use kubus_api::backups::ClusterBackup;
+use kubus_host::record::are_hosts_upgraded;
+use kubus_host::{Admin, ClusterSpec, Home, Progress, Record};
+use kubus_os::retry::Backoff;
 use plan::{HostState, Settings};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -3,10 +3,10 @@
 use crate::offsite::attempt::FINALIZER;
 use crate::runner::Plan;
 use jiff::Timestamp;
-use kubus_api::internal::Phase;
-use kubus_api::internal::backups::{Action, ClusterBackup};
-use kubus_client::internal::retry::Backoff;
-use kubus_host::internal::Offsite;
+use kubus_api::Phase;
+use kubus_api::backups::{Action, ClusterBackup};
+use kubus_host::Offsite;
+use kubus_os::retry::Backoff;
 use std::time::Duration;
 
 // The jobs that are not ClusterBackups, whose names have no slash.
@@ -178,7 +178,7 @@ fn age(time: Timestamp, now: Timestamp) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_api::internal::backups::OwedCommand;
+    use kubus_api::backups::OwedCommand;
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).expect("a time")

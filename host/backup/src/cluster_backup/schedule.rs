@@ -1,14 +1,16 @@
 //! Compares the bucket with the cluster, and creates the ClusterBackups that are due.
 
-use crate::offsite::catalog::{self, Backup};
+use crate::offsite::catalog::{
+    Backup, {self},
+};
 use crate::offsite::restic::DAMAGED;
 use crate::offsite::survey::Survey;
 use crate::offsite::{attempt, configured, is_same_url};
 use crate::runner::Job;
 use anyhow::ensure;
 use jiff::Timestamp;
-use kubus_api::internal::backups::{Action, ClusterBackup};
-use kubus_host::internal::{Admin, ClusterSpec, Offsite, Record, summary};
+use kubus_api::backups::{Action, ClusterBackup};
+use kubus_host::{Admin, ClusterSpec, Offsite, Record, summary};
 use kubus_proto::request::Method;
 use serde_json::json;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use crate::mapping::{Mapping, builtin_kind, group, name, pod_spec};
 use crate::offsite::restore::namespace::target::{NODES, Target};
 use k8s_openapi::api::networking::v1::Ingress;
 use kubus_client::stored::from_value;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::storage::LOCAL_PROVISIONER;
 use kubus_proto::{ingress, ingress_annotations, unsupported};
 use serde_json::Value;

@@ -6,20 +6,21 @@ use super::plan::Plan;
 use super::reader::Reader;
 use super::source::SourceCluster;
 use super::{directory, namespace, title};
-use crate::offsite::restore::namespace::Author;
 use crate::offsite::restore::namespace::contents::is_bound;
 use crate::offsite::restore::namespace::data::create_volume;
 use crate::offsite::restore::namespace::target::{claims_path, pods_path};
-use crate::offsite::restore::namespace::{marks, unpack};
+use crate::offsite::restore::namespace::{Author, marks, unpack};
 use crate::offsite::restore::{earlier_contents, facts, reservation};
 use crate::offsite::survey::{LocalVolume, Presence, Survey, VOLUMES_PATH};
 use anyhow::{Context, ensure};
-use kubus_host::internal::import::{ARCHIVE_SCRIPT, CHECKSUM_SCRIPT, ImportRequest, read_checksum};
-use kubus_host::internal::{Admin, Request, Step, step, unless};
+use kubus_host::import::{ARCHIVE_SCRIPT, CHECKSUM_SCRIPT, ImportRequest, read_checksum};
+use kubus_host::{Admin, Request, Step, step, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
-use std::io::{self, Read};
+use std::io::{
+    Read, {self},
+};
 use std::path::PathBuf;
 
 /// The annotation of a volume with the checksum of the data that it was given.

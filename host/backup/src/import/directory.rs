@@ -2,10 +2,12 @@
 
 use super::locate::Directories;
 use anyhow::{Context, ensure};
-use kubus_host::internal::import::shell;
-use kubus_host::internal::pipe;
+use kubus_host::import::shell;
+use kubus_host::pipe;
 use std::fs;
-use std::io::{self, Read};
+use std::io::{
+    Read, {self},
+};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;

@@ -5,12 +5,16 @@ use crate::mapping::selection::omission;
 use crate::mapping::{current_group, differs, group, name};
 use anyhow::{Context, bail, ensure};
 use kubus_manifest::Warning;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs::{
+    File, {self},
+};
+use std::io::{
+    Read, {self},
+};
 use std::path::{Path, PathBuf};
 
 /// For all files together, whose objects are in memory at once.

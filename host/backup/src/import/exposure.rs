@@ -9,7 +9,7 @@ use crate::mapping::{Mapping, builtin_kind, group, name};
 use crate::offsite::restore::namespace::target::{NODES, Target};
 use anyhow::bail;
 use kubus_proto::ingress;
-use kubus_proto::internal::json::{entries, items, text};
+use kubus_proto::json::{entries, items, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::IpAddr;

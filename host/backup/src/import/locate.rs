@@ -4,7 +4,7 @@ use super::selection::Selection;
 use super::{full_name, namespace};
 use crate::mapping::name;
 use anyhow::{Context, bail, ensure};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

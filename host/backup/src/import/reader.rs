@@ -7,14 +7,16 @@ use super::{IMPORTER, ImportArgs, namespace, title};
 use crate::mapping::name;
 use crate::offsite::restore::namespace::target::pods_path;
 use anyhow::{Context, ensure};
-use kubus_host::internal::{step, unless};
-use kubus_proto::internal::json::{items, text};
+use kubus_host::{step, unless};
+use kubus_proto::json::{items, text};
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::io::{self, Read};
+use std::io::{
+    Read, {self},
+};
 use std::time::{Duration, Instant};
 
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";

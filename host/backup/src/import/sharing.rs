@@ -4,7 +4,7 @@ use super::locate::{are_on_different_nodes, overlap, source_path};
 use super::selection::Selection;
 use super::title;
 use crate::mapping::{name, pod_spec};
-use kubus_proto::internal::json::{entries, items, text};
+use kubus_proto::json::{entries, items, text};
 use serde_json::Value;
 use std::path::Path;
 

@@ -2,8 +2,8 @@
 
 use super::IMPORTER;
 use crate::mapping::builtin_kind;
-use kubus_api::internal::recreate::remove;
-use kubus_proto::internal::json::text;
+use kubus_api::recreate::remove;
+use kubus_proto::json::text;
 use serde_json::{Value, json};
 
 /// The annotation with the earlier values of the changed fields. As a node selector, it matches no node.

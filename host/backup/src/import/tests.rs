@@ -4,7 +4,7 @@ use super::*;
 use crate::offsite::restore::namespace::marks::{RESTORED_FROM, RESTORING, STARTED};
 use crate::offsite::restore::namespace::target::{NODES, Target, claims_path};
 use clap::{Args, FromArgMatches};
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,12 +1,12 @@
 //! Keeps a copy from taking the original's host names and addresses, and from doing its work a second time.
 
 use super::{builtin_kind, group, pod_spec};
-use kubus_api::internal::recreate::{release_taken, remove};
-use kubus_proto::internal::json::{entries, items};
+use kubus_api::recreate::{release_taken, remove};
+use kubus_proto::json::{entries, items};
 use serde_json::{Value, json};
 
 // It also marks an object that [`restrict`] has changed. On a namespace, `false` records the end of its hold.
-pub use kubus_api::internal::hold::HELD;
+pub use kubus_api::hold::HELD;
 
 const EXTERNAL_DNS_PREFIX: &str = "external-dns.";
 const HOST_NAME_GROUPS: [&str; 6] = [

@@ -9,8 +9,10 @@ pub mod selection;
 #[cfg(test)]
 mod tests;
 
-use kubus_api::internal::recreate::{self, SERVER_METADATA, remove};
-use kubus_proto::internal::json::{items, text};
+use kubus_api::recreate::{
+    SERVER_METADATA, remove, {self},
+};
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds;
 use kubus_proto::storage::CLASS_ANNOTATION;
 use rename::Rename;

@@ -1,7 +1,7 @@
 //! Returns owners and field managers to objects that were created again. Owners come last, since a claim or a Secret has
 //! to exist before its owner, and the garbage collector deletes an object whose owner is missing.
 
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use super::{Mapping, builtin_kind};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! Which objects are created again, in which order, and what they need from their cluster.
 
 use super::{CLAIM, builtin_kind, group, name, pod_spec};
-use kubus_api::internal::GROUP;
-use kubus_api::internal::recreate::{controller, is_derived, is_terminating};
-use kubus_proto::internal::json::{items, text};
+use kubus_api::GROUP;
+use kubus_api::recreate::{controller, is_derived, is_terminating};
+use kubus_proto::json::{items, text};
 use serde_json::Value;
 
 #[derive(Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Which claims a backup captures together, and which of them need a snapshot. Pure.
 
 use super::survey::{LocalVolume, uses_claim};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use serde_json::Value;
 
 /// Images of databases whose files are unusable after a copy that took a while.

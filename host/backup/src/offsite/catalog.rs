@@ -4,8 +4,7 @@
 //! for the cluster, which appears last and so shows that the backup is finished. Release 0.3.0 wrote no manifest.
 
 use jiff::{SignedDuration, Timestamp};
-use kubus_client::internal::backup_hold::{Hold, held};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_client::backup_hold::{Hold, held};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
@@ -112,7 +111,7 @@ pub fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>, now: Timestamp)
     let is_own = |backup: &&Backup| backup.cluster == retention.cluster && backup.epoch <= Some(retention.epoch);
     let mut own: Vec<&Backup> = all.iter().rev().filter(is_own).collect();
     // Those from a clock that was ahead count as the oldest.
-    own.shared_sort_by_key(|backup| backup.time.duration_since(now) > ABANDONED_AFTER);
+    own.sort_by_key(|backup| backup.time.duration_since(now) > ABANDONED_AFTER);
     let mut kept = Vec::new();
     for partial in retention.claims.iter().chain([&BTreeSet::new()]) {
         let usable = own.iter().filter(|backup| backup.state == State::Complete || partial.contains(&backup.name()));

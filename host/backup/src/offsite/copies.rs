@@ -9,9 +9,9 @@ use crate::operations;
 use crate::volume_move::repoint;
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_host::internal::{Admin, Host, Request, step, summary, unless};
+use kubus_host::{Admin, Host, Request, step, summary, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::local_data::MOVING_TO;
+use kubus_proto::local_data::MOVING_TO;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 

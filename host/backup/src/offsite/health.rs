@@ -4,14 +4,15 @@ use super::restore::namespace::Unfinished;
 use super::survey::{LocalVolume, Presence, Survey};
 use super::{attempt, copies, run_file};
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::internal::backups::ClusterBackup;
-use kubus_api::internal::settings::{self, ClusterSettings};
+use kubus_api::backups::ClusterBackup;
+use kubus_api::settings::{
+    ClusterSettings, {self},
+};
 use kubus_client::Bus;
-use kubus_host::Home;
-use kubus_host::internal::{Admin, ClusterSpec, Progress, Record, is_overdue, print_line, summary, unless};
+use kubus_host::{Admin, ClusterSpec, Home, Progress, Record, is_overdue, print_line, summary, unless};
 use kubus_proto::Reason;
 use kubus_proto::duration::human;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::request::Method;
 use serde_json::Value;
 

@@ -1,19 +1,21 @@
 //! Publishes what the bucket has, for users without its credentials: the ledger's listing and each claim's ClaimBackup.
 
-use super::catalog::{self, Backup, State};
+use super::catalog::{
+    Backup, State, {self},
+};
 use super::manifest::{Manifest, fingerprint};
 use super::restore::{is_damaged, own_manifest};
 use super::survey::{LocalVolume, Survey};
 use super::{signing, volume_ledger};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kubus_api::internal::backups::{
+use kubus_api::backups::{
     ClaimBackup, ClaimBackupSpec, ClaimBackupStatus, LedgerStatus, ListedBackup, Listing, RestorePoint,
 };
-use kubus_api::internal::{Condition, List, condition};
-use kubus_host::internal::{Admin, Offsite, Record, unless};
+use kubus_api::{Condition, List, condition};
+use kubus_host::{Admin, Offsite, Record, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

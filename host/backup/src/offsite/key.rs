@@ -3,7 +3,7 @@
 use age::pq::Identity;
 use age::secrecy::ExposeSecret;
 use anyhow::Context;
-use kubus_host::internal::print_line;
+use kubus_host::print_line;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -22,7 +22,7 @@ pub fn create(file: &Path) -> anyhow::Result<()> {
 }
 
 pub fn read(file: &Path) -> anyhow::Result<Identity> {
-    let text = kubus_host::internal::bucket::read_small_file(file).context("--key")?;
+    let text = kubus_host::bucket::read_small_file(file).context("--key")?;
     let key = text.split_whitespace().find_map(|word| word.parse().ok());
     key.with_context(|| format!("--key: {} has no intact line that starts with AGE-SECRET-KEY-PQ-1", file.display()))
 }

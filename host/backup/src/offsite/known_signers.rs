@@ -5,7 +5,7 @@
 //! drill beside the cluster, and a restore after `kubus down --purge`.
 
 use super::manifest::fingerprint;
-use kubus_host::internal::home;
+use kubus_host::home;
 use std::path::PathBuf;
 
 /// Below the user's home directory.

@@ -22,10 +22,9 @@ pub use key::create as create_key;
 pub use restore::release_pods;
 
 use anyhow::Context;
-use kubus_api::internal::backups::ListedBackup;
-use kubus_host::Home;
-use kubus_host::internal::bucket::{Bucket, Location};
-use kubus_host::internal::{ClusterSpec, DEFAULT_REGION, Offsite};
+use kubus_api::backups::ListedBackup;
+use kubus_host::bucket::{Bucket, Location};
+use kubus_host::{ClusterSpec, DEFAULT_REGION, Home, Offsite};
 use std::path::PathBuf;
 
 #[derive(clap::Args, Clone, Debug, Default)]

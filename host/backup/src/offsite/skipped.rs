@@ -3,7 +3,7 @@
 use super::restic::{ENABLED, Policy};
 use super::survey::{LocalVolume, VOLUMES_PATH, warn_claim};
 use super::upload::Uploader;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use serde_json::Value;
 

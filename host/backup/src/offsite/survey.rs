@@ -2,17 +2,16 @@
 
 use super::restic::Policy;
 use super::volume_ledger;
-use kubus_api::internal::backups::VolumeEntry;
-use kubus_host::internal::archive::Listing;
-use kubus_host::internal::{Admin, Host, Request, UNKNOWN_REQUEST, unless};
+use kubus_api::backups::VolumeEntry;
+use kubus_host::archive::Listing;
+use kubus_host::{Admin, Host, Request, UNKNOWN_REQUEST, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::{items, text};
-use kubus_proto::internal::sized_volumes::{CAPACITY, SIZED_SUFFIX};
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
+use kubus_proto::sized_volumes::{CAPACITY, SIZED_SUFFIX};
 use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER};
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -252,9 +251,9 @@ impl Survey {
         let mut survey = Self { hosts: admin.hosts()?, ..Self::of_objects(admin)? };
         let claims = admin.api(Method::Get, "/api/v1/persistentvolumeclaims", &Value::Null)?;
         let claims: BTreeMap<&str, &Value> =
-            items(&claims["items"]).map(|claim| (text(&claim["metadata"]["uid"]), claim)).collect_by_insert();
+            items(&claims["items"]).map(|claim| (text(&claim["metadata"]["uid"]), claim)).collect();
         survey.volumes.iter_mut().for_each(|volume| volume.read_policy(&claims));
-        let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect_by_insert();
+        let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect();
         survey.listings =
             nodes.into_iter().filter_map(|node| Some((node.clone(), survey.list(admin, &node)?))).collect();
         Ok(survey)
@@ -294,7 +293,7 @@ impl Survey {
             let is_sized = |volume: &&LocalVolume| volume.directory().ends_with(SIZED_SUFFIX);
             let unconfirmed =
                 |volume: &LocalVolume| (volume.directory().to_owned(), "its host no longer responds".to_owned());
-            return self.volumes_of(node).filter(is_sized).map(unconfirmed).collect_by_insert();
+            return self.volumes_of(node).filter(is_sized).map(unconfirmed).collect();
         };
         listing.names.retain(|name| now.names.contains(name));
         listing.omissions = now.omissions;
@@ -404,7 +403,7 @@ mod tests {
         let listings = [("a".to_owned(), Some(listing)), ("b".to_owned(), None)].into();
         let survey = Survey { volumes: volumes.into_iter().flatten().collect(), listings, ..Survey::default() };
         assert_eq!(
-            kubus_host::internal::summary(&survey.gaps()),
+            kubus_host::summary(&survey.gaps()),
             "the claim shop/lost, which is missing on a; the claim shop/of-deleted-node, which is missing on c"
         );
     }

@@ -2,20 +2,21 @@
 
 use super::application::{LIVE_DATABASE, NOT_ONE_TIME, runs_database};
 use super::attempt::Attempt;
-use super::catalog::{self, Backup, Retention, State};
-use super::manifest::{self, Hashed, Manifest, fingerprint};
+use super::catalog::{
+    Backup, Retention, State, {self},
+};
+use super::manifest::{
+    Hashed, Manifest, fingerprint, {self},
+};
 use super::restic::{Contents, Incremental, Saved};
 use super::restore::signed_manifest;
-use super::run_file;
 use super::skipped::Skipped;
 use super::survey::{LocalVolume, Survey};
-use super::{signing, volume_ledger};
+use super::{run_file, signing, volume_ledger};
 use jiff::Timestamp;
-use kubus_host::internal::bucket::{Bucket, Upload};
-use kubus_host::internal::{
-    Admin, ClusterSpec, OBJECTS_FILE, Offsite, Record, Request, effective, home, local, summary,
-};
-use kubus_proto::internal::sized_volumes::{FORMAT, Format};
+use kubus_host::bucket::{Bucket, Upload};
+use kubus_host::{Admin, ClusterSpec, OBJECTS_FILE, Offsite, Record, Request, effective, home, local, summary};
+use kubus_proto::sized_volumes::{FORMAT, Format};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +63,7 @@ impl<'a> Uploader<'a> {
         let key = signing::key_for_upload(self.controller, &self.bucket, earlier)?;
         let mut backup = self.new_backup(earlier);
         let progress = self.attempt.begin("Reading the cluster's objects")?;
-        let directory = self.admin.home.root().join(kubus_host::internal::OFFSITE_DIRECTORY);
+        let directory = self.admin.home.root().join(kubus_host::OFFSITE_DIRECTORY);
         std::fs::create_dir_all(&directory)?;
         self.admin.wait(local::download(&self.admin.bus, &directory.join(OBJECTS_FILE), &progress))?;
         drop(progress);
@@ -307,7 +308,7 @@ impl<'a> Uploader<'a> {
         key: &Ed25519KeyPair,
     ) -> anyhow::Result<()> {
         let home = &self.admin.home;
-        let directory = home.root().join(kubus_host::internal::OFFSITE_DIRECTORY);
+        let directory = home.root().join(kubus_host::OFFSITE_DIRECTORY);
         let hosts = Hosts {
             control_planes: self.spec.control_planes.iter().map(|member| member.address).collect(),
             nodes: survey.nodes.iter().filter_map(|(name, node)| Some((name.clone(), node.address?))).collect(),

@@ -1,10 +1,10 @@
 //! Records each volume's newest backup and the generation of its repository.
 
-use kubus_api::internal::backups::{VOLUMES_LEDGER, VolumeEntry, legacy};
-use kubus_host::internal::record::{are_hosts_upgraded, read_ledger, retry_conflicts, write_ledger};
-use kubus_host::internal::{Admin, unless};
+use kubus_api::backups::{VOLUMES_LEDGER, VolumeEntry, legacy};
+use kubus_host::record::{are_hosts_upgraded, read_ledger, retry_conflicts, write_ledger};
+use kubus_host::{Admin, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -5,8 +5,8 @@ use crate::offsite::restore::has_data;
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::offsite::{copies, release_pods};
 use anyhow::{Context, ensure};
-use kubus_host::internal::summary;
-use kubus_proto::internal::json::text;
+use kubus_host::summary;
+use kubus_proto::json::text;
 
 pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
     let operation = run.operation();

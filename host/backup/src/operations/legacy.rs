@@ -1,8 +1,8 @@
 //! Purges as release 0.4.0 requested them: with an annotation on the Node, which its agent removes when it is done.
 
 use k8s_openapi::api::core::v1::Node;
-use kubus_host::internal::Admin;
-use kubus_proto::internal::local_data::{PURGE_PREFIX, annotation};
+use kubus_host::Admin;
+use kubus_proto::local_data::{PURGE_PREFIX, annotation};
 use kubus_proto::request::Method;
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use crate::runner::Plan;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kubus_api::internal::Phase;
-use kubus_api::internal::volume_operation::{FINALIZER, OperationType, VolumeOperation};
+use kubus_api::Phase;
+use kubus_api::volume_operation::{FINALIZER, OperationType, VolumeOperation};
 use std::time::Duration;
 
 /// How often a move or a restore is started. One that kills its controller must not do so for ever.
@@ -140,7 +140,7 @@ fn age(time: &Option<Time>, now: Timestamp) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_api::internal::volume_operation::VolumeOperationSpec;
+    use kubus_api::volume_operation::VolumeOperationSpec;
     use rand::prelude::*;
 
     const START: Timestamp = Timestamp::UNIX_EPOCH;

@@ -1,6 +1,6 @@
 //! One piece of a controller's work: its connections, and the signals that stop it.
 
-use kubus_host::internal::Admin;
+use kubus_host::Admin;
 use kubus_proto::request::FencingToken;
 use std::io;
 use std::sync::Arc;

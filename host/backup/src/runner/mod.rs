@@ -9,12 +9,12 @@ pub use job::Job;
 use futures::StreamExt;
 use jiff::Timestamp;
 use kube::runtime::watcher::Event;
-use kubus_api::internal::ObjectMeta;
-use kubus_client::election::{self, Election, ElectionConfig};
-use kubus_client::internal::task::SpawnBoxed;
+use kubus_api::ObjectMeta;
+use kubus_client::election::{
+    Election, ElectionConfig, {self},
+};
 use kubus_client::{Bus, watch};
-use kubus_host::Home;
-use kubus_host::internal::{Admin, ClusterSpec, Progress, connection};
+use kubus_host::{Admin, ClusterSpec, Home, Progress, connection};
 use queue::Queue;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -136,7 +136,7 @@ impl<C: Controller> Runner<C> {
             let token = campaign.election.fencing_token();
             let job_key = key.clone();
             let work = move |admin: &Admin| controller.execute(&Job::new(admin, token, signals)?, &job_key);
-            self.tasks.spawn_boxed(async move {
+            self.tasks.spawn(async move {
                 let result = Admin::run(&home, work).await;
                 if let Err(error) = &result {
                     eprintln!("{}: {key}: {error:#}", C::LEASE);

@@ -2,7 +2,7 @@
 
 use super::Plan;
 use super::job::Signals;
-use kubus_client::internal::retry::Backoff;
+use kubus_os::retry::Backoff;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

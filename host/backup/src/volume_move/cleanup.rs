@@ -5,7 +5,7 @@ use crate::offsite::release_pods;
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::operations::Run;
 use anyhow::Context;
-use kubus_host::internal::{Host, Request, UNKNOWN_REQUEST};
+use kubus_host::{Host, Request, UNKNOWN_REQUEST};
 use std::path::PathBuf;
 
 /// Removes the partial copies of volumes that stay where they are.

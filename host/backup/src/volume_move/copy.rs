@@ -4,10 +4,12 @@ use super::checks::{Target, capacity_bytes};
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::operations::Run;
 use anyhow::Context;
-use kubus_host::internal::Request;
-use kubus_host::internal::passes::PassRequest;
-use kubus_proto::internal::sized_volumes::FORMAT;
-use std::io::{self, Write};
+use kubus_host::Request;
+use kubus_host::passes::PassRequest;
+use kubus_proto::sized_volumes::FORMAT;
+use std::io::{
+    Write, {self},
+};
 
 /// The most passes while the pods run.
 const LIVE_PASS_LIMIT: u32 = 4;

@@ -7,13 +7,15 @@ use super::plan::Holder;
 use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, VOLUMES_PATH};
 use crate::operations::Transient;
 use anyhow::{Context, bail, ensure};
-use kubus_host::internal::{Admin, record};
-use kubus_proto::internal::local_data::{MOVE_HOLD_TIMEOUT, MOVING_TO};
+use kubus_host::{Admin, record};
+use kubus_proto::local_data::{MOVE_HOLD_TIMEOUT, MOVING_TO};
 use kubus_proto::request::Method;
 use kubus_proto::storage::CREATE_DIRECTORY;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{
+    RecvTimeoutError, {self},
+};
 use uuid::Uuid;
 
 /// Renewals in the time after which a hold expires.

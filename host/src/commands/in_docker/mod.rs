@@ -6,7 +6,9 @@ mod docker;
 pub use docker::is_running;
 
 use super::{next_steps, purge};
-use crate::config::container::{self, ContainerSpec};
+use crate::config::container::{
+    ContainerSpec, {self},
+};
 use crate::config::options::{Request, UpOptions};
 use crate::config::ports::Ports;
 use crate::config::value::Syntax;
@@ -15,7 +17,7 @@ use crate::processes::process;
 use crate::progress::{print_line, step};
 use crate::{Home, home};
 use anyhow::{Context, ensure};
-use kubus_os::internal::facts::docker_socket;
+use kubus_os::facts::docker_socket;
 use serde_json::Value;
 use std::io::Seek;
 use std::os::unix::fs::DirBuilderExt;

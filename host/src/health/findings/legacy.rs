@@ -2,10 +2,10 @@
 
 use super::{Findings, Scope, Store, patch};
 use crate::membership::members;
-use kubus_api::internal::gate;
-use kubus_api::internal::host::FailedCheck;
+use kubus_api::gate;
+use kubus_api::host::FailedCheck;
+use kubus_api::problems::legacy::{CHECKS_NAME, apply_request, entries, path};
 use kubus_client::{Bus, BusError};
-use kubus_problems_types::internal::legacy::{CHECKS_NAME, apply_request, entries, path};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 mod legacy;
 
 use crate::Home;
-use kubus_api::internal::host::{ClusterHost, FailedCheck, control_plane_name};
+use kubus_api::host::{ClusterHost, FailedCheck, control_plane_name};
 use kubus_client::{Bus, Credentials};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};

@@ -3,7 +3,9 @@
 use super::facts::Facts;
 use crate::config::network::{PodBackend, overlap};
 use crate::config::spec::ClusterSpec;
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 
 /// Shorter prefixes are default routes, or a VPN's halves of one.
 const SHORTEST_PREFIX: u8 = 8;
@@ -201,7 +203,7 @@ fn kernel(facts: &Facts) -> [Check; 3] {
 mod tests {
     use super::*;
     use crate::config::HostConfig;
-    use kubus_os::internal::docker::ContextError;
+    use kubus_os::docker::ContextError;
 
     fn healthy() -> Facts {
         Facts {

@@ -5,10 +5,9 @@ mod facts;
 mod untested;
 
 use crate::Home;
-use crate::config::HostConfig;
 use crate::config::options::Request;
-use crate::config::ports;
 use crate::config::spec::ClusterSpec;
+use crate::config::{HostConfig, ports};
 use anyhow::ensure;
 use checks::{Check, Level};
 use facts::Facts;

@@ -3,7 +3,9 @@
 use super::checks::{Check, Level};
 use super::facts::{DOCKER_TIMEOUT, Facts};
 use serde_json::Value;
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 

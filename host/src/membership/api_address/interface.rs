@@ -3,8 +3,10 @@
 //! The holder extends the address's lifetime every second, so it uses netlink instead of starting `ip` each time.
 
 use anyhow::Context;
-use kubus_os::internal::arp::{Interface, Packet};
-use kubus_os::internal::netlink::{self, HEADER_BYTES, attribute};
+use kubus_os::arp::{Interface, Packet};
+use kubus_os::netlink::{
+    HEADER_BYTES, attribute, {self},
+};
 use nix::libc;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
 use std::io;

@@ -1,13 +1,15 @@
 //! The Lease of the API's address: reads it, and executes what `decision.rs` decides.
 
-use super::complaints::{self, Verdict};
+use super::complaints::{
+    Verdict, {self},
+};
 use super::decision::{ACCEPT_TIMEOUT, Action, DURATION, HOLD_LIMIT, Observed, QUIET_RENEWAL, decide, is_own};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
 use anyhow::Context;
-use kubus_client::internal::starvation::{is_starved, stretch};
 use kubus_client::{Bus, BusError};
-use kubus_proto::internal::json::text;
+use kubus_os::starvation::{is_starved, stretch};
+use kubus_proto::json::text;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use super::decision::HOLD_LIMIT;
 use super::interface;
 use crate::config::spec::ClusterSpec;
 use anyhow::{Context, bail};
-use kubus_os::internal::arp::{Interface, Mac, Packet, format_mac};
+use kubus_os::arp::{Interface, Mac, Packet, format_mac};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, LinkAddr, SockFlag, SockProtocol, SockType, recvfrom, socket};
 use std::collections::BTreeSet;

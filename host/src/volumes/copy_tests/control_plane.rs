@@ -1,10 +1,14 @@
 //! The control plane's side of incremental backups, with a repository in memory.
 
-use crate::volumes::restic::conversation::{self, Message};
+use crate::volumes::restic::conversation::{
+    Message, {self},
+};
 use crate::volumes::restic::listener::{Request, Response};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 
 #[derive(Default)]
 pub struct Repository {

@@ -6,12 +6,16 @@ use crate::Home;
 use crate::config::spec::{ClusterSpec, NodeSpec};
 use crate::volumes::restic::{conversation, group, host as restic, program};
 use crate::volumes::{archive, passes};
-use kubus_proto::internal::local_snapshots;
-use kubus_proto::internal::sized_volumes::Format;
-use kubus_volumes::internal::{Size, Snapshots, Volume};
+use kubus_proto::local_snapshots;
+use kubus_proto::sized_volumes::Format;
+use kubus_volumes::{Size, Snapshots, Volume};
 use serde_json::{from_value, json};
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::{
+    File, {self},
+};
+use std::io::{
+    Read, Write, {self},
+};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

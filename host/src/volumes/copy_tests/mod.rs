@@ -8,7 +8,9 @@ mod tree;
 use host::{Host, TARGET};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::io::{Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;

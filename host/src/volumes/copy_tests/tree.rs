@@ -6,7 +6,9 @@ use rand::seq::IndexedRandom;
 use rustix::fs::{CWD, FileType, IFlags, Mode, XattrFlags};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, PermissionsExt, lchown, symlink};

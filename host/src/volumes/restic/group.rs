@@ -9,7 +9,7 @@ use crate::config::spec::ClusterSpec;
 use crate::volumes::archive::{data_directory, volume};
 use crate::{Home, pipe};
 use anyhow::ensure;
-use kubus_volumes::internal::{Capture, Users, View};
+use kubus_volumes::{Capture, Users, View};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::io::{Read, Write};

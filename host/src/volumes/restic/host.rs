@@ -8,7 +8,7 @@ use crate::config::spec::ClusterSpec;
 use crate::volumes::archive::{data_directory, volume};
 use crate::{Home, pipe};
 use anyhow::bail;
-use kubus_volumes::internal::{Archiver, Capture, Changes, Inspection, Users, View, Volume};
+use kubus_volumes::{Archiver, Capture, Changes, Inspection, Users, View, Volume};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::io::{Read, Write};

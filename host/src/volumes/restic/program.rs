@@ -1,10 +1,14 @@
 //! Runs the `restic` program on a repository that the caller serves.
 
-use super::listener::{self, Request, Response};
+use super::listener::{
+    Request, Response, {self},
+};
 use crate::{Home, pipe};
 use anyhow::{Context, anyhow};
-use kubus_os::internal::facts::find_tool;
-use kubus_os::internal::subprocess::{self, Group};
+use kubus_os::facts::find_tool;
+use kubus_os::subprocess::{
+    Group, {self},
+};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};

@@ -8,11 +8,13 @@ use crate::volumes::archive::volume;
 use crate::volumes::unpacked::{FILES, arrange, lost_attributes, only_entry};
 use crate::{Home, pipe};
 use anyhow::Context;
-use kubus_proto::internal::sized_volumes::Format;
-use kubus_volumes::internal::{Size, Space, Staging, Volume, rename_durably, set_aside};
+use kubus_proto::sized_volumes::Format;
+use kubus_volumes::{Size, Space, Staging, Volume, rename_durably, set_aside};
 use serde_json::{Value, json};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::path::Path;
 use std::process::{Command, Output};
 

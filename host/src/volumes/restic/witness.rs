@@ -2,8 +2,8 @@
 //! a tag that names the file whose attributes are largest.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use kubus_proto::internal::json::{items, text};
-use kubus_volumes::internal::{Inspection, extended_bytes_at};
+use kubus_proto::json::{items, text};
+use kubus_volumes::{Inspection, extended_bytes_at};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

@@ -2,7 +2,7 @@
 
 use super::{no_effect, takes_next_word};
 use clap::{Arg, Command};
-use kubus_proto::internal::time_span::Unit;
+use kubus_proto::time_span::Unit;
 use std::ffi::OsString;
 
 /// Flags whose values `--record` must not store in the cluster.

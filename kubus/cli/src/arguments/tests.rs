@@ -2,7 +2,9 @@
 
 use super::CommandLine;
 use crate::fake::FakeServer;
-use crate::grammar::{self, Grammar};
+use crate::grammar::{
+    Grammar, {self},
+};
 use clap::FromArgMatches;
 use serde_json::{Value, json};
 use std::ffi::OsString;

@@ -1,13 +1,14 @@
 //! `kubus api-resources`: the resource types from API discovery.
 
 use crate::context::Context;
-use crate::discovery::{self, Resource};
+use crate::discovery::{
+    Resource, {self},
+};
 use crate::error::Result;
 use crate::fail;
 use crate::printer::Output;
 use crate::printer::tabwriter::TabWriter;
 use clap::Args;
-use kubus_proto::internal::sort::SharedSort;
 use serde_json::{Value, json};
 
 /// List the resource types that the API server serves
@@ -60,7 +61,7 @@ pub async fn run(args: ApiResourcesArgs, context: &Context) -> Result<()> {
             && all(&args.verbs, &resource.verbs)
             && all(&args.categories, &resource.categories)
     });
-    resources.shared_sort_by(|a, b| (sort(a), &a.plural).cmp(&(sort(b), &b.plural)));
+    resources.sort_by(|a, b| (sort(a), &a.plural).cmp(&(sort(b), &b.plural)));
     if output == "name" {
         resources.iter().for_each(|resource| context.console.line(&resource.qualified()));
         return Ok(());

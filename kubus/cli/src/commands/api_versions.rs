@@ -3,13 +3,12 @@
 use crate::context::Context;
 use crate::discovery;
 use crate::error::Result;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;
 
 /// Runs the command.
 pub async fn run(context: &Context) -> Result<()> {
     let versions: BTreeSet<String> =
-        discovery::fetch(context).await?.iter().map(discovery::Resource::api_version).collect_by_insert();
+        discovery::fetch(context).await?.iter().map(discovery::Resource::api_version).collect();
     versions.iter().for_each(|version| context.console.line(version));
     Ok(())
 }

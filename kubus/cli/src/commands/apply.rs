@@ -6,7 +6,7 @@ pub mod client_side;
 mod guard;
 mod last_applied;
 mod migration;
-pub mod server_side;
+pub(crate) mod server_side;
 mod undo_rights;
 mod wait;
 
@@ -14,15 +14,19 @@ pub use last_applied::{LAST_APPLIED, keep_last_applied, with_last_applied, witho
 
 use super::change::ChangeArgs;
 use super::dry_run::DryRun;
-use super::prune::{self, Named};
+use super::prune::{
+    Named, {self},
+};
 use super::record::RecordArgs;
 use super::removal::RemovalArgs;
 use crate::context::{APPLY_MANAGER, Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{self, FileArgs, Manifest};
+use crate::manifest::{
+    FileArgs, Manifest, {self},
+};
 use clap::Args;
-use kubus_api::internal::release_guard::ReleaseGuard;
+use kubus_api::release_guard::ReleaseGuard;
 use kubus_proto::selector::Selector;
 use serde_json::{Value, json};
 

@@ -1,15 +1,17 @@
 //! `kubus attach`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_attach/>.
 
 use super::detach::DetachArgs;
-use super::pod_of::{self, PodTimeoutArgs};
+use super::pod_of::{
+    PodTimeoutArgs, {self},
+};
 use crate::context::{Context, Query};
 use crate::error::Result;
 use crate::{fail, session};
 use clap::Args;
 use kubus_proto::ApiRequest;
-use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
+use kubus_proto::pod::is_terminal;
 use kubus_proto::request::Method;
 use serde_json::Value;
 

@@ -1,6 +1,8 @@
 //! `kubus autoscale`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_autoscale/>.
 
-use super::create::{self, CommonArgs};
+use super::create::{
+    CommonArgs, {self},
+};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;

@@ -1,17 +1,20 @@
 //! `kubus backup`. An upload or a check creates a ClusterBackup, and shows its progress.
 
 use super::operation;
-use super::restore_namespace::{self, RestoreNamespaceArgs};
-use crate::connection::{self, Client};
+use super::restore_namespace::{
+    RestoreNamespaceArgs, {self},
+};
+use crate::connection::{
+    Client, {self},
+};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
-use kubus_api::internal::Phase;
-use kubus_api::internal::backups::{Action, BackupLedger, ClusterBackup, ListedBackup, UPLOADS_LEDGER};
-use kubus_backup::internal::{BucketArgs, RestoreArgs, create_key};
-use kubus_host::Home;
-use kubus_host::internal::{ClusterSpec, Progress, local, step};
+use kubus_api::Phase;
+use kubus_api::backups::{Action, BackupLedger, ClusterBackup, ListedBackup, UPLOADS_LEDGER};
+use kubus_backup::{BucketArgs, RestoreArgs, create_key};
+use kubus_host::{ClusterSpec, Home, Progress, local, step};
 use kubus_proto::Reason;
 use kubus_proto::duration::human;
 use std::path::PathBuf;

@@ -4,12 +4,14 @@
 use crate::context::{Context, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{self, FileArgs};
+use crate::manifest::{
+    FileArgs, {self},
+};
 use crate::printer::{OutputArgs, full_name};
 use clap::{Args, Subcommand};
 use kubus_proto::Reason;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::certificate_signing_request::ROW;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 
 /// Maximum attempts to update a request that is modified concurrently.

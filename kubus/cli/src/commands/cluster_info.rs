@@ -2,7 +2,9 @@
 
 mod dump;
 
-use crate::connection::{self, Client};
+use crate::connection::{
+    Client, {self},
+};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::grammar::GlobalArgs;

@@ -24,7 +24,9 @@ use super::record::RecordArgs;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{self, FileArgs, Manifest};
+use crate::manifest::{
+    FileArgs, Manifest, {self},
+};
 use clap::{Args, Subcommand};
 use kubus_proto::request::Method;
 use kubus_proto::selector::Selector;

@@ -6,16 +6,20 @@ mod ephemeral;
 mod node;
 mod profile;
 
-use super::attach::{self, AttachArgs};
+use super::attach::{
+    AttachArgs, {self},
+};
 use super::logs;
 use crate::context::{Context, Query, Target};
 use crate::error::Result;
 use crate::fail;
-use crate::manifest::{self, FileArgs};
+use crate::manifest::{
+    FileArgs, {self},
+};
 use crate::resource_args::ResourceArgs;
 use crate::watching::wait_until;
 use clap::Args;
-use kubus_formats::internal::path_list;
+use kubus_formats::path_list;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::pod::ROW;
 use kubus_proto::names::generate;

@@ -1,12 +1,11 @@
 //! `kubus describe`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_describe/>.
 
 use crate::context::Context;
-use crate::describe;
 use crate::error::{CliError, Result};
-use crate::fail;
 use crate::manifest::FileArgs;
 use crate::resource_args::ResourceArgs;
 use crate::selection::{ChunkArgs, Selected, Selection, SelectorArgs, list_all, select_in_chunks};
+use crate::{describe, fail};
 use clap::Args;
 use kubus_proto::Reason;
 
@@ -84,7 +83,7 @@ async fn by_prefix(
         .items
         .into_iter()
         .filter(|object| object["metadata"]["name"].as_str().is_some_and(|name| name.starts_with(prefix.as_str())))
-        .map(|object| Selected { row: arg.row, object, source: String::new() })
+        .map(|object| Selected { row: arg.row, object })
         .collect();
     Ok((!matching.is_empty()).then_some(matching))
 }

@@ -6,12 +6,15 @@ mod mask;
 use super::apply::client_side::difference;
 use super::apply::server_side::Request;
 use super::apply::{manager, warn_if_deleting, without_last_applied};
-use super::prune::{self, Named};
+use super::prune::{
+    Named, {self},
+};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
-use crate::fail;
-use crate::manifest::{self, FileArgs, Manifest};
-use crate::merge;
+use crate::manifest::{
+    FileArgs, Manifest, {self},
+};
+use crate::{fail, merge};
 use clap::Args;
 use directories::Directories;
 use futures::{StreamExt, TryStreamExt};

@@ -2,7 +2,9 @@
 
 mod filter;
 
-use super::cordon::{self, CordonArgs};
+use super::cordon::{
+    CordonArgs, {self},
+};
 use super::dry_run::DryRunArgs;
 use super::volume::{Destination, move_claims_of};
 use crate::context::{Context, Query};

@@ -1,17 +1,21 @@
 //! `kubus exec`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_exec/>.
 
-use super::pod_of::{self, PodTimeoutArgs};
+use super::pod_of::{
+    PodTimeoutArgs, {self},
+};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
-use crate::manifest::{self, FileArgs};
+use crate::manifest::{
+    FileArgs, {self},
+};
 use crate::printer::full_name;
 use crate::{fail, session};
 use clap::Args;
-use kubus_formats::internal::path_list;
+use kubus_formats::path_list;
 use kubus_proto::ApiRequest;
-use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
+use kubus_proto::pod::is_terminal;
 use kubus_proto::request::Method;
 
 /// Run a command in a container

@@ -6,7 +6,9 @@ mod plaintext_v2;
 mod wrap;
 
 use crate::context::{Context, Query};
-use crate::discovery::{self, Resource};
+use crate::discovery::{
+    Resource, {self},
+};
 use crate::error::{CliError, Result};
 use crate::fail;
 use clap::Args;

@@ -1,6 +1,8 @@
 //! `kubus expose`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_expose/>.
 
-use super::create::{self, CommonArgs, match_labels};
+use super::create::{
+    CommonArgs, match_labels, {self},
+};
 use super::overrides::OverrideArgs;
 use crate::context::Context;
 use crate::describe::selector_text;

@@ -9,7 +9,7 @@ use crate::resource_args::{ResourceArg, ResourceArgs};
 use crate::selection::CHUNK_LIMIT;
 use clap::Args;
 use jiff::Timestamp;
-use kubus_formats::internal::parse_duration;
+use kubus_formats::parse_duration;
 use kubus_proto::history::{Change, FieldChange, HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
 use kubus_proto::status::qualified;
 use kubus_proto::{KindRow, codec};

@@ -8,10 +8,12 @@ use crate::grammar::GlobalArgs;
 use crate::server::Duplex;
 use crate::{connection, fail, session};
 use bytes::{Buf, Bytes};
-use kubus_backup::internal::{ImportArgs, SourceCluster, import, restart_source};
+use kubus_backup::{ImportArgs, SourceCluster, import, restart_source};
 use kubus_client::stream::Received;
 use kubus_proto::stream::channel;
-use std::io::{self, Read};
+use std::io::{
+    Read, {self},
+};
 use std::time::Duration;
 use tokio::runtime::Handle;
 

@@ -3,7 +3,9 @@
 mod stored;
 
 use super::history::{duration_ago, time};
-use super::pod_of::{self, PodTimeoutArgs};
+use super::pod_of::{
+    PodTimeoutArgs, {self},
+};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;

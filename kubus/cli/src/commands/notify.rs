@@ -1,17 +1,21 @@
 //! `kubus notify`: sets, tests and silences the receivers of problems.
 
-use super::problems::{self, columns, local};
+use super::problems::{
+    columns, local, {self},
+};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use kubus_api::internal::{List, gate};
-use kubus_formats::internal::parse_duration;
-use kubus_problems_types::internal::*;
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::time_span::{self, TimeSpan};
+use kubus_api::problems::*;
+use kubus_api::{List, gate};
+use kubus_formats::parse_duration;
+use kubus_proto::json::text;
 use kubus_proto::kinds::{config_map, secret};
+use kubus_proto::time_span::{
+    TimeSpan, {self},
+};
 use kubus_proto::{KindRow, Reason};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

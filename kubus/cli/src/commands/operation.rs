@@ -3,10 +3,10 @@
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
-use kubus_api::internal::Phase;
-use kubus_api::internal::volume_operation::{VolumeOperation, VolumeOperationSpec};
-use kubus_client::internal::retry::Backoff;
-use kubus_host::internal::step;
+use kubus_api::Phase;
+use kubus_api::volume_operation::{VolumeOperation, VolumeOperationSpec};
+use kubus_host::step;
+use kubus_os::retry::Backoff;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde::de::DeserializeOwned;

@@ -2,7 +2,9 @@
 
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::merge::{self, NewItems};
+use crate::merge::{
+    NewItems, {self},
+};
 use clap::Args;
 use kubus_proto::merge_keys;
 use serde_json::Value;

@@ -5,7 +5,9 @@ use crate::connection::{ConnectionFlags, Environment, Selector};
 use crate::context::Context;
 use crate::error::{CliError, Result, go_error_text};
 use crate::fail;
-use crate::grammar::{self, GlobalArgs};
+use crate::grammar::{
+    GlobalArgs, {self},
+};
 use clap::{Args, Subcommand};
 use std::collections::HashMap;
 use std::ffi::OsString;

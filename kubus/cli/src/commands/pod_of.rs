@@ -3,12 +3,10 @@
 use crate::context::{Context, Query};
 use crate::describe::selector_text;
 use crate::error::Result;
-use crate::fail;
-use crate::resource_args;
 use crate::selection::{CHUNK_SIZE, SelectorArgs, list_all};
 use crate::watching::{parse_duration, wait_for_any};
+use crate::{fail, resource_args};
 use clap::Args;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::pod;
 use serde_json::Value;
 use std::time::Duration;
@@ -60,7 +58,7 @@ pub(super) async fn of_workload(
         }
         fail!("cannot find the pods of {word}: it has no selector");
     };
-    let is_placed = workload["metadata"]["annotations"].get(kubus_proto::internal::PLACEMENT).is_some();
+    let is_placed = workload["metadata"]["annotations"].get(kubus_proto::PLACEMENT).is_some();
     if let Some(limit) = pod_timeout.pod_running_timeout.filter(|_| !is_placed) {
         let query = Query::new().with("labelSelector", &selector);
         let waiting = wait_for_any(context, &pod::ROW, context.namespace(), query);
@@ -77,7 +75,7 @@ pub(super) async fn of_workload(
         fail!("timed out waiting for the condition: {word} has no pods");
     }
     // Prefer running pods.
-    pods.shared_sort_by_key(|pod| (pod["status"]["phase"] != "Running", pod["metadata"]["name"].to_string()));
+    pods.sort_by_key(|pod| (pod["status"]["phase"] != "Running", pod["metadata"]["name"].to_string()));
     Ok(pods)
 }
 

@@ -2,14 +2,15 @@
 
 mod ports;
 
-use super::pod_of::{self, PodTimeoutArgs};
+use super::pod_of::{
+    PodTimeoutArgs, {self},
+};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::server::Duplex;
 use crate::{fail, resource_args, session};
 use bytes::BytesMut;
 use clap::Args;
-use kubus_client::internal::task::SpawnBoxed;
 use kubus_client::stream::Received;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
@@ -70,7 +71,7 @@ pub async fn run(args: PortForwardArgs, context: &Context) -> Result<()> {
     let mut serving = JoinSet::new();
     for (socket, forward) in sockets {
         let end = End { context: context.clone(), pod: name.clone(), forward, stopping: stopping.clone() };
-        serving.spawn_boxed(serve(socket, end, lost.clone()));
+        serving.spawn(serve(socket, end, lost.clone()));
     }
     let result = tokio::select! {
         interrupted = tokio::signal::ctrl_c() => interrupted.map_err(CliError::from),
@@ -167,7 +168,7 @@ async fn serve(socket: TcpListener, end: End, lost: tokio::sync::mpsc::Sender<()
         match accepted {
             Ok((local, _)) => {
                 end.context.console.print(&format!("Handling connection for {}\n", end.forward.local));
-                connections.spawn_boxed(connection(local, end.clone(), lost.clone()));
+                connections.spawn(connection(local, end.clone(), lost.clone()));
             }
             Err(error) => {
                 end.context.console.error_line(&format!("cannot accept a connection: {error}"));

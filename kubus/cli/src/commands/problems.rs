@@ -8,12 +8,12 @@ use crate::printer::Output;
 use crate::printer::tabwriter::TabWriter;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
-use kubus_problems_types::internal::checker::{ELECTION_POLL_INTERVAL, ELECTION_TIMEOUT};
-use kubus_problems_types::internal::{Delivery, PROBLEMS_PATH, Problem, ProblemList, Subject};
+use kubus_api::problems::checker::{ELECTION_POLL_INTERVAL, ELECTION_TIMEOUT};
+use kubus_api::problems::{Delivery, PROBLEMS_PATH, Problem, ProblemList, Subject};
 use kubus_proto::Reason;
 use kubus_proto::duration::human;
 use kubus_proto::history::{HISTORY_PATH, History};
-use kubus_telemetry::internal::{LOGS_PATH, LogPage};
+use kubus_telemetry::{LOGS_PATH, LogPage};
 use serde_json::json;
 use std::time::Instant;
 

@@ -4,11 +4,15 @@
 mod files;
 mod filter;
 
-use crate::connection::{self, Client};
+use crate::connection::{
+    Client, {self},
+};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::grammar::GlobalArgs;
-use crate::https::{self, HttpsServer};
+use crate::https::{
+    HttpsServer, {self},
+};
 use crate::server::Caller;
 use clap::Args;
 use files::{Files, FilesArgs};
@@ -19,7 +23,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use kubus_client::Bus;
-use kubus_client::internal::task;
 use kubus_gateway::Gateway;
 use kubus_gateway::credentials::Peer;
 use kubus_gateway::tls::clients::ClientCertificate;
@@ -101,7 +104,7 @@ pub async fn run(args: ProxyArgs, global: &GlobalArgs, context: &Context) -> Res
         context.console.line(&format!("Starting to serve on {}", path.display()));
         let serving = async {
             while let Ok((stream, _)) = socket.accept().await {
-                task::spawn(proxy.clone().serve(stream, SocketAddr::from(([127, 0, 0, 1], 0))));
+                tokio::spawn(proxy.clone().serve(stream, SocketAddr::from(([127, 0, 0, 1], 0))));
             }
         };
         tokio::select! { () = serving => {}, _ = interrupted => {} }
@@ -114,7 +117,7 @@ pub async fn run(args: ProxyArgs, global: &GlobalArgs, context: &Context) -> Res
     let serving = async {
         while let Ok((stream, peer)) = socket.accept().await {
             let _ = stream.set_nodelay(true);
-            task::spawn(proxy.clone().serve(stream, peer));
+            tokio::spawn(proxy.clone().serve(stream, peer));
         }
     };
     tokio::select! { () = serving => {}, _ = interrupted => {} }
@@ -139,7 +142,7 @@ impl Proxy {
         let peer = Arc::new(Peer { address, shown: ClientCertificate::Nothing, paced: TimeoutSwitch::default() });
         let service = service_fn(|request| {
             let (proxy, peer) = (self.clone(), peer.clone());
-            let filter = kubus_http::internal::body::head_filter(&request);
+            let filter = kubus_http::body::head_filter(&request);
             async move { Ok::<_, std::convert::Infallible>(filter(proxy.respond(&peer, request).await)) }
         });
         let builder = auto::Builder::new(TokioExecutor::new());

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
-use kubus_backup::internal::{Author, NamespaceArgs, restore_namespace};
+use kubus_backup::{Author, NamespaceArgs, restore_namespace};
 use kubus_client::BusError;
 use kubus_host::Home;
 

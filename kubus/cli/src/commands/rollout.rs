@@ -12,8 +12,8 @@ use crate::printer::OutputArgs;
 use crate::selection::{Selected, Selection, SelectorArgs, select};
 use crate::watching::parse_duration;
 use clap::{Args, Subcommand};
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::kinds::deployment;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 use std::time::Duration;
 

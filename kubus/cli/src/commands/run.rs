@@ -2,7 +2,9 @@
 
 mod attached;
 
-use super::create::{self, CommonArgs};
+use super::create::{
+    CommonArgs, {self},
+};
 use super::overrides::OverrideArgs;
 use crate::context::Context;
 use crate::error::Result;

@@ -11,11 +11,12 @@ use super::dry_run::DryRunArgs;
 use super::record::RecordArgs;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
-use crate::manifest::{self, FileArgs};
-use crate::merge;
+use crate::manifest::{
+    FileArgs, {self},
+};
 use crate::printer::{OutputArgs, full_name};
 use crate::selection::{Selected, Selection, SelectorArgs, select};
-use crate::{fail, selection};
+use crate::{fail, merge, selection};
 use clap::{Args, Subcommand};
 use kubus_proto::KindRow;
 use serde_json::Value;
@@ -91,11 +92,8 @@ impl TargetArgs {
             return select(context, &selection).await;
         }
         let (manifests, errors) = manifest::read(&self.files, context).await?;
-        let found = manifests.into_iter().map(|manifest| selection::Selected {
-            row: manifest.row,
-            object: manifest.object,
-            source: manifest.source,
-        });
+        let found =
+            manifests.into_iter().map(|manifest| selection::Selected { row: manifest.row, object: manifest.object });
         Ok((found.collect(), errors))
     }
 

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use jiff::SignedDuration;
 use kubus_proto::KindRow;
 use kubus_proto::duration::human;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::kinds::{node, node_metrics, pod, pod_metrics};
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;

@@ -11,7 +11,6 @@ use crate::resource_args::{ResourceArg, ResourceArgs};
 use crate::selection::{Selected, Selection, SelectorArgs, from_files, select};
 use crate::watching::{parse_duration, wait_for_any, wait_until};
 use clap::Args;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::{KindRow, Reason};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -108,7 +107,7 @@ pub async fn run(args: WaitArgs, context: &Context) -> Result<()> {
     let mut conditions: Vec<Condition> =
         args.conditions.iter().map(|text| Condition::parse(text)).collect::<Result<_>>()?;
     // Wait for creation first, since the other conditions need the object to exist.
-    conditions.shared_sort_by_key(|condition| !matches!(condition, Condition::Create));
+    conditions.sort_by_key(|condition| !matches!(condition, Condition::Create));
     // Validate the output format before waiting.
     args.output.parse()?;
     let change = ChangeArgs { output: args.output.clone(), ..ChangeArgs::default() };
@@ -200,7 +199,7 @@ async fn targets(
             // The object may not exist yet.
             let expected = |arg: ResourceArg| {
                 let metadata = json!({"name": arg.name?, "namespace": context.namespace_of(arg.row)});
-                Some(Selected { row: arg.row, object: json!({"metadata": metadata}), source: String::new() })
+                Some(Selected { row: arg.row, object: json!({"metadata": metadata}) })
             };
             return Ok(named.args.into_iter().filter_map(expected).collect());
         }

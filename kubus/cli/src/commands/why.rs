@@ -8,7 +8,7 @@ use crate::printer::Output;
 use crate::selection::{Selection, SelectorArgs, select};
 use crate::why::{Diagnosis, named, unchecked_lines};
 use clap::Args;
-use kubus_problems_types::internal::Problem;
+use kubus_api::problems::Problem;
 use kubus_why::{Health, Problems, Report};
 use serde_json::{Value, json};
 

@@ -2,9 +2,8 @@
 
 use super::entries::{Cluster, User};
 use kubus_client::certificate::valid_identity;
-use kubus_client::internal::tls::to_sec1;
-use kubus_host::Home;
-use kubus_host::internal::ApiAddresses;
+use kubus_host::{ApiAddresses, Home};
+use kubus_http::tls::to_sec1;
 use kubus_proto::user::{Credential, OnBehalf};
 
 /// The cluster of a control plane's home directory.

@@ -166,7 +166,7 @@ fn the_admin_key_selects_nats_in_either_encoding() {
     let machine = machine();
     let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
     write(&machine.path().join(".kubus/pki/admin.key"), &key);
-    for encoded in [key.as_bytes(), &kubus_client::internal::tls::to_sec1(key.as_bytes())] {
+    for encoded in [key.as_bytes(), &kubus_http::tls::to_sec1(key.as_bytes())] {
         let admin = json!({"client-certificate-data": "Y2VydA==", "client-key-data": STANDARD.encode(encoded)});
         write(&machine.path().join("admin"), &kubeconfig(OWN, &admin));
         assert_eq!(select(machine.path(), "admin", ""), "NATS admin");

@@ -2,7 +2,6 @@
 
 use super::pod::field_value;
 use super::writer::{Description, list, map, number, or_none, text};
-use kubus_proto::internal::sort::SharedSort;
 use serde_json::Value;
 
 /// The indentation of containers and volumes: one level deeper in a template than in a pod.
@@ -216,7 +215,7 @@ fn describe_env(container: &Value, pod: Option<&Value>, out: &mut Description) {
 
 fn describe_mounts(mounts: &Value, out: &mut Description) {
     let mut mounts = list(mounts).to_vec();
-    mounts.shared_sort_by_key(|mount| text(&mount["mountPath"]));
+    mounts.sort_by_key(|mount| text(&mount["mountPath"]));
     out.line(2, if mounts.is_empty() { "Mounts:\t<none>" } else { "Mounts:" });
     for mount in mounts {
         let mut flags = vec![if mount["readOnly"] == true { "ro".to_owned() } else { "rw".to_owned() }];

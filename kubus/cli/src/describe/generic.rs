@@ -1,7 +1,6 @@
 //! The fallback description for other kinds: every field, with its name split into words.
 
 use super::writer::{Description, text};
-use kubus_proto::internal::sort::SharedSort;
 use serde_json::Value;
 
 /// Metadata fields that are printed in the header or hidden.
@@ -22,7 +21,7 @@ pub(super) fn describe(object: &Value, out: &mut Description) {
 
 fn describe_map(value: &Value, level: usize, top: bool, out: &mut Description) {
     let mut entries: Vec<(&String, &Value)> = value.as_object().into_iter().flatten().collect();
-    entries.shared_sort_by(|a, b| a.0.cmp(b.0));
+    entries.sort_by(|a, b| a.0.cmp(b.0));
     for (key, value) in entries {
         let name = words(key);
         match value {

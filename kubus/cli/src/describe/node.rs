@@ -1,9 +1,8 @@
 //! Description of a Node: its system information, capacity and pods.
 
 use super::writer::{Description, list, map, or_none, text};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::pod::json::is_finished;
 use kubus_proto::kinds::node;
+use kubus_proto::pod::json::is_finished;
 use kubus_proto::pod_resources::{Amounts, PodResources, add, amounts};
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
@@ -143,10 +142,8 @@ fn describe_pods(status: &Value, pods: &[&Value], out: &mut Description) {
         let of = |amounts: &Amounts| share(amounts.get(name), allocatable.get(name));
         out.line(1, &format!("{name}\t{}\t{}", of(&requests), of(&limits)));
     }
-    let others: BTreeSet<&String> = allocatable
-        .keys()
-        .filter(|name| !MAIN_RESOURCES.contains(&name.as_str()) && *name != "pods")
-        .collect_by_insert();
+    let others: BTreeSet<&String> =
+        allocatable.keys().filter(|name| !MAIN_RESOURCES.contains(&name.as_str()) && *name != "pods").collect();
     for name in others {
         let of = |amounts: &Amounts| amounts.get(name).copied().unwrap_or(Quantity::ZERO);
         out.line(1, &format!("{name}\t{}\t{}", of(&requests), of(&limits)));

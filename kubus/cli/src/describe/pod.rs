@@ -1,10 +1,11 @@
 //! Description of a Pod.
 
-use super::container::{self, Indent};
+use super::container::{
+    Indent, {self},
+};
 use super::volume;
 use super::writer::{Description, controller, list, map, number, or_none, text};
-use kubus_proto::internal::pod::json::is_finished;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::pod::json::is_finished;
 use serde_json::Value;
 
 /// Adds the pod.
@@ -78,7 +79,7 @@ fn describe_conditions(spec: &Value, status: &Value, out: &mut Description) {
 /// Adds the tolerations of a pod or a template.
 pub(super) fn describe_tolerations(tolerations: &Value, indent: &str, out: &mut Description) {
     let mut all = list(tolerations).to_vec();
-    all.shared_sort_by_key(|toleration| text(&toleration["key"]));
+    all.sort_by_key(|toleration| text(&toleration["key"]));
     if all.is_empty() {
         out.field(0, &format!("{indent}Tolerations"), "<none>");
     }

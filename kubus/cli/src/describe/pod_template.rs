@@ -1,9 +1,10 @@
 //! Pod templates in the descriptions of workloads.
 
-use super::container::{self, Indent};
+use super::container::{
+    Indent, {self},
+};
 use super::volume;
 use super::writer::{Description, list, text};
-use kubus_proto::internal::sort::SharedSort;
 use serde_json::Value;
 
 /// Adds a pod template.
@@ -33,7 +34,7 @@ pub(crate) fn describe(template: &Value, out: &mut Description) {
 /// Adds topology spread constraints, if there are any.
 pub(super) fn describe_spread(constraints: &Value, indent: &str, out: &mut Description) {
     let mut all = list(constraints).to_vec();
-    all.shared_sort_by_key(|constraint| text(&constraint["topologyKey"]));
+    all.sort_by_key(|constraint| text(&constraint["topologyKey"]));
     for (i, constraint) in all.iter().enumerate() {
         let head = if i == 0 { format!("{indent}Topology Spread Constraints:") } else { indent.to_owned() };
         let selector = serde_json::from_value(constraint["labelSelector"].clone())

@@ -1,7 +1,6 @@
 //! Descriptions of ResourceQuota and LimitRange, also within that of their namespace.
 
 use super::writer::{Description, list, map, text};
-use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -36,7 +35,7 @@ pub(super) fn describe_quota(quota: &Value, out: &mut Description) {
 }
 
 fn describe_use(quota: &Value, level: usize, rule: &str, out: &mut Description) {
-    let scopes: BTreeSet<String> = list(&quota["spec"]["scopes"]).iter().map(text).collect_by_insert();
+    let scopes: BTreeSet<String> = list(&quota["spec"]["scopes"]).iter().map(text).collect();
     if !scopes.is_empty() {
         out.field(level, "Scopes", &scopes.iter().map(String::as_str).collect::<Vec<_>>().join(", "));
         for scope in &scopes {
@@ -67,7 +66,7 @@ fn describe_ranges(ranges: &[&Value], indent: &str, out: &mut Description) {
     out.line(0, &format!("{indent}----\t--------\t---\t---\t---------------\t-------------\t-----------------------"));
     for limit in ranges.iter().flat_map(|range| list(&range["spec"]["limits"])) {
         let columns = ["min", "max", "defaultRequest", "default", "maxLimitRequestRatio"].map(|key| map(&limit[key]));
-        let resources: BTreeSet<&String> = columns.iter().flat_map(|column| column.keys()).collect_by_insert();
+        let resources: BTreeSet<&String> = columns.iter().flat_map(|column| column.keys()).collect();
         for resource in resources {
             let cells = columns.each_ref().map(|column| column.get(resource).map_or("-", String::as_str));
             out.line(0, &format!("{indent}{}\t{resource}\t{}", text(&limit["type"]), cells.join("\t")));

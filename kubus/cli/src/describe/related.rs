@@ -5,7 +5,6 @@ use super::writer::{list, selector_text, text};
 use crate::context::{Context, Query};
 use crate::error::Result;
 use crate::selection::{CHUNK_SIZE, list_all};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::kinds::{
     controller_revision, endpoint_slice, event, limit_range, pod, replica_set, resource_quota, service,
 };
@@ -100,7 +99,7 @@ pub(super) async fn backends_of(ingress: &Value, context: &Context) -> Result<Ba
     let spec = &ingress["spec"];
     let paths = list(&spec["rules"]).iter().flat_map(|rule| list(&rule["http"]["paths"])).map(|path| &path["backend"]);
     let names = paths.chain([&spec["defaultBackend"]]).filter_map(|backend| backend["service"]["name"].as_str());
-    let names: BTreeSet<&str> = names.collect_by_insert();
+    let names: BTreeSet<&str> = names.collect();
     let mut found = Backends::new();
     for name in names {
         let service = match context.get(&service::ROW, &text(&ingress["metadata"]["namespace"]), name).await {

@@ -2,9 +2,9 @@
 
 use crate::context::Context;
 use crate::printer::tabwriter::TabWriter;
-use jiff::{Timestamp, tz::TimeZone};
-use kubus_proto::internal::collect::CollectByInsert;
-pub(crate) use kubus_proto::internal::json::{list, number};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+pub(crate) use kubus_proto::json::{list, number};
 use kubus_proto::selector::Selector;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -154,7 +154,7 @@ pub(super) fn joined(value: &Value, separator: &str) -> String {
 
 /// A map of texts in order.
 pub(crate) fn map(value: &Value) -> BTreeMap<String, String> {
-    value.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value))).collect_by_insert()
+    value.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value))).collect()
 }
 
 /// The controller of an object as `Kind/name`.

@@ -1,14 +1,16 @@
 //! The user's current credentials. Token files and credential plugins are read again when their result expires, so that
 //! long commands outlive short tokens.
 
-use super::connect::{self, Client};
+use super::connect::{
+    Client, {self},
+};
 use super::exec_plugin;
 use crate::connection::Endpoint;
 use crate::error::{Result, go_error_text};
 use crate::fail;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use jiff::{SignedDuration, Timestamp};
-use kubus_client::internal::http::basic_authorization;
+use kubus_http::client::basic_authorization;
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::user::UserInfo;
 use std::sync::Arc;

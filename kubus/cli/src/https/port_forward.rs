@@ -10,7 +10,6 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use kubus_client::internal::task;
 use kubus_client::stream::Received;
 use kubus_gateway::upgrade::CONNECT_FIRST;
 use kubus_gateway::upgrade::spdy::{Decoder, Encoder, Frame, Headers};
@@ -40,7 +39,7 @@ pub(super) async fn open(server: &HttpsServer, request: ApiRequest) -> Result<Du
     let connection = server.upgrade(&ApiRequest { query: String::new(), ..request }, &headers).await?;
     let (read, write) = tokio::io::split(connection);
     let (frames, queue) = mpsc::channel(QUEUE_LIMIT);
-    let writer = Writer { frames, task: task::spawn(write_frames(write, queue)) };
+    let writer = Writer { frames, task: tokio::spawn(write_frames(write, queue)) };
     for (stream, kind) in [(ERROR_STREAM, "error"), (DATA_STREAM, "data")] {
         let headers = Headers::new(&[("streamtype", kind), ("port", &port), ("requestid", "0")]);
         writer.queue(Frame::SynStream { stream, fin: false, unidirectional: false, headers }).await?;

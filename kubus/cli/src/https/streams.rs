@@ -11,7 +11,6 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use kubus_client::internal::task;
 use kubus_client::stream::Received;
 use kubus_http::{Body, BoxError};
 use kubus_proto::stream::{StreamTicket, channel};
@@ -113,7 +112,7 @@ impl HttpsServer {
         };
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let server = hyper::upgrade::on(&mut response);
-            task::spawn(async move {
+            tokio::spawn(async move {
                 if let Ok((client, server)) = tokio::try_join!(client, server) {
                     // Either side sees a failure as the end of its connection.
                     let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await;

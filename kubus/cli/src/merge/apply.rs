@@ -1,7 +1,6 @@
 //! Applies strategic merge patches locally: for `patch --local`, kustomizations and client-side dry runs.
 //! <https://github.com/kubernetes/community/blob/master/contributors/devel/sig-api-machinery/strategic-merge-patch.md>
 
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::merge_keys::{MergeType, Rule};
 use serde_json::{Map, Value};
 
@@ -189,7 +188,7 @@ fn put_in_order(items: &mut [Value], order: &[Value], merge_key: Option<&str>) {
     };
     let places: Vec<usize> = (0..items.len()).filter(|at| rank(&items[*at]).is_some()).collect();
     let mut named: Vec<Value> = places.iter().map(|at| items[*at].clone()).collect();
-    named.shared_sort_by_key(rank);
+    named.sort_by_key(rank);
     for (at, item) in places.into_iter().zip(named) {
         items[at] = item;
     }

@@ -11,11 +11,10 @@ use crate::context::PatchKind;
 use diff::{States, diff_maps};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::custom;
-use kubus_proto::merge_keys::{self, MergeType};
+use kubus_proto::merge_keys::{
+    MergeType, {self},
+};
 use serde_json::Value;
-
-#[doc(hidden)]
-pub use crate::compat::merge::*;
 
 /// The patch type for a kind. Custom resources have no merge keys, so they get JSON merge patches.
 pub fn language(row: &KindRow) -> PatchKind {

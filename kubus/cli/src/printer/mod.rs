@@ -11,14 +11,14 @@ pub use table::{TableOptions, TablePrinter, table_of};
 
 use crate::error::{CliError, Result, go_error_text};
 use crate::fail;
-use crate::jsonpath::{self, Missing};
+use crate::jsonpath::{
+    Missing, {self},
+};
 use custom_columns::CustomColumns;
 use kubus_formats::go_template;
 use kubus_formats::yaml::{to_kyaml, to_yaml};
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::go_format::{quoted, syntax};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::{KindRow, kinds};
 use serde_json::Value;
 
@@ -178,8 +178,8 @@ pub fn sorted(value: &Value) -> Value {
     match value {
         Value::Object(map) => {
             let mut entries: Vec<_> = map.iter().collect();
-            entries.shared_sort_by(|a, b| a.0.cmp(b.0));
-            Value::Object(entries.into_iter().map(|(k, v)| (k.clone(), sorted(v))).collect_by_insert())
+            entries.sort_by(|a, b| a.0.cmp(b.0));
+            Value::Object(entries.into_iter().map(|(k, v)| (k.clone(), sorted(v))).collect())
         }
         Value::Array(items) => Value::Array(items.iter().map(sorted).collect()),
         other => other.clone(),

@@ -3,7 +3,6 @@
 use crate::error::Result;
 use crate::fail;
 use crate::jsonpath::Path;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
 use std::cmp::Ordering;
@@ -25,7 +24,7 @@ fn sort_items(items: &mut Vec<Value>, path: &str, object: impl Fn(&Value) -> &Va
     if !keyed.is_empty() && keyed.iter().all(|(key, _)| key.is_none()) {
         fail!("couldn't find any field with path {path:?} in the list of objects");
     }
-    keyed.shared_sort_by(|a, b| match (&a.0, &b.0) {
+    keyed.sort_by(|a, b| match (&a.0, &b.0) {
         (Some(a), Some(b)) => compare(a, b),
         (a, b) => a.is_some().cmp(&b.is_some()),
     });

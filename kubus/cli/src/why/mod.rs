@@ -8,12 +8,9 @@ use crate::error::{CliError, Result};
 use futures::future::BoxFuture;
 use kubus_client::stream::Received;
 use kubus_proto::stream::StreamTicket;
-use kubus_proto::{ApiRequest, ApiResponse, KindRow};
+use kubus_proto::{ApiRequest, ApiResponse};
 use kubus_why::{Health, Report, Source};
-use serde_json::Value;
 
-#[doc(hidden)]
-pub use crate::compat::why::*;
 pub(crate) use format::unchecked_lines;
 
 /// The diagnosis of one object, as text.
@@ -52,16 +49,6 @@ impl Diagnosis {
         }
         lines
     }
-}
-
-/// Diagnoses any object, fetching the related objects that this needs.
-pub async fn explain(row: &KindRow, object: &Value, context: &Context) -> Result<Diagnosis> {
-    let mut object = object.clone();
-    if let Some(fields) = object.as_object_mut() {
-        fields.entry("apiVersion").or_insert_with(|| row.api_version().into());
-        fields.entry("kind").or_insert_with(|| row.kind.into());
-    }
-    Ok(Diagnosis::of(&kubus_why::explain(context, &object).await, context))
 }
 
 impl Source for Context {

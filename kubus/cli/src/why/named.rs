@@ -6,7 +6,7 @@ use crate::fail;
 use crate::resource_args::ResourceArgs;
 use crate::selection::Selected;
 use futures::StreamExt;
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use kubus_proto::{Reason, kinds};
 use serde_json::{Value, json};
 
@@ -59,7 +59,7 @@ async fn of_type(kind: &str, name: &str, all_namespaces: bool, context: &Context
     };
     let selected = |mut object: Value| {
         (object["apiVersion"], object["kind"]) = (json!(row.api_version()), json!(row.kind));
-        Selected { row, object, source: String::new() }
+        Selected { row, object }
     };
     Ok(objects.into_iter().map(selected).collect())
 }

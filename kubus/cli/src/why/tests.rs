@@ -1,8 +1,8 @@
 //! The output of `kubus why`, on a fake API server.
 
 use crate::fake::FakeServer;
+use kubus_proto::ApiError;
 use kubus_proto::history::HISTORY_PATH;
-use kubus_proto::{ApiError, kinds};
 use serde_json::{Value, json};
 
 fn pod(name: &str, spec: &Value, status: &Value) -> Value {
@@ -221,19 +221,10 @@ async fn a_failing_check_is_named_for_the_cluster_until_it_ends() {
         {"id": "b", "object": {"kind": "Check", "name": "links"}, "ended": "2022-09-28T09:12:09Z"},
         {"id": "c", "object": {"apiVersion": "v1", "kind": "Node", "name": "n1"}},
     ]});
-    let path = kubus_problems_types::internal::PROBLEMS_PATH;
+    let path = kubus_api::problems::PROBLEMS_PATH;
     server.responses.lock().expect("responses").insert(("GET", path.into()), recorded);
     let outcome = server.run("why -A").await;
     assert!(outcome.out.starts_with("No problems found in the cluster's objects"), "{}", outcome.out);
     assert_eq!(outcome.err, "Warning: check/backups: uploads fail; see: kubus problems a\n");
     assert_eq!(server.run("why -n default").await.err, "");
-}
-
-#[tokio::test]
-async fn the_released_function_runs_the_same_engine() {
-    let objects = broken_deployment();
-    let context = FakeServer::with(&objects).context();
-    let diagnosis = super::explain(&kinds::deployment::ROW, &objects[0], &context).await.expect("a diagnosis");
-    assert!(!diagnosis.is_well);
-    assert_eq!(diagnosis.render("deployment/web", false), why(&objects, "deployment/web").await);
 }

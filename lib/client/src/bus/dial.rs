@@ -3,7 +3,9 @@
 use super::link::{Link, LinkEvents};
 use super::local_reads::LocalReads;
 use super::manager::policy::jittered;
-use super::manager::{self, Manager};
+use super::manager::{
+    Manager, {self},
+};
 use super::nats_dialer::NatsDialer;
 use super::recent::Recent;
 use super::replies::Replies;
@@ -17,7 +19,7 @@ use async_nats::{ConnectErrorKind, ServerAddr, Subject};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use kubus_proto::internal::parts::INBOX_TOKEN;
+use kubus_proto::parts::INBOX_TOKEN;
 use kubus_proto::{rng, subject};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -92,7 +94,7 @@ impl Connection {
             nats: None,
             read_subject: subject::api(identity, subject::Route::Read).into(),
             write_subject: subject::api(identity, subject::Route::Write).into(),
-            dispatcher: crate::task::spawn(crate::panics::fatal(replies.clone().dispatch(inbox))).abort_handle(),
+            dispatcher: tokio::spawn(kubus_os::panics::fatal(replies.clone().dispatch(inbox))).abort_handle(),
             identity: identity.to_owned(),
             servers: servers.to_owned(),
             replies,

@@ -1,7 +1,9 @@
 //! The connection manager's access to real NATS servers.
 
 use super::manager::{Dialer, PROBE_NAME, Traffic};
-use super::selector::{self, Selector};
+use super::selector::{
+    Selector, {self},
+};
 use super::settings::{Kind, Settings, local_first};
 use super::transport::Transport;
 use crate::Credentials;

@@ -1,6 +1,6 @@
 //! The retry policy for requests. No I/O.
 
-use crate::retry::Backoff;
+use kubus_os::retry::Backoff;
 use kubus_proto::Reason;
 use std::time::Duration;
 

@@ -4,9 +4,9 @@
 //! quickly all the same, a handshake begins only with a server that has just sent its greeting.
 
 use super::manager::policy::jittered;
-use crate::retry::Backoff;
 use async_nats::{ConnectOptions, ReconnectToServer, Server, ServerAddr};
 use futures::FutureExt;
+use kubus_os::retry::Backoff;
 use kubus_proto::rng;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

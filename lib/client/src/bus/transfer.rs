@@ -4,12 +4,13 @@ use super::api_error;
 use super::dial::Connection;
 use super::replies::Reply;
 use super::shortcut::Destination;
-use crate::pieces::{self, Held, Piece, Step, Window};
+use crate::pieces::{
+    Held, Piece, Step, Window, {self},
+};
 use async_nats::Subject;
 use bytes::Bytes;
 use futures::FutureExt;
-use kubus_proto::internal::parts;
-use kubus_proto::{ApiResponse, codec, rng};
+use kubus_proto::{ApiResponse, codec, parts, rng};
 use std::ops::Range;
 use std::sync::PoisonError;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::{Election, ElectionConfig};
 use crate::Bus;
-use crate::starvation::stretch;
+use kubus_os::starvation::stretch;
 use std::time::Duration;
 
 /// How long a replica that does not lead keeps its caches. A leader often regains a Lease that it has lost.

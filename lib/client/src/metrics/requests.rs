@@ -1,7 +1,7 @@
 //! Request metrics with kube-apiserver's names and labels, so that its dashboards work.
 
 use super::durations;
-use kubus_proto::internal::path::Segments;
+use kubus_proto::path::Segments;
 use kubus_proto::request::Method;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

@@ -10,7 +10,9 @@ pub use window::Window;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use kubus_proto::codec::{self, CodecError};
+use kubus_proto::codec::{
+    CodecError, {self},
+};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use tokio::time::Instant;

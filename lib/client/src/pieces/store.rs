@@ -137,7 +137,7 @@ impl Store {
         }
         entries.by_key.insert((owner.to_owned(), id), Entry { total, content: content(), used: Instant::now() });
         if !std::mem::replace(&mut entries.is_swept, true) {
-            crate::task::spawn(self.clone().sweep());
+            tokio::spawn(self.clone().sweep());
         }
         Some(())
     }

@@ -1,7 +1,7 @@
 //! How many bytes one transfer may have in flight: what its path delivers in little more than a round trip. Transfers
 //! that share a link see each other's delay, so they need no common state.
 
-use crate::starvation::stretch;
+use kubus_os::starvation::stretch;
 use std::time::Duration;
 use tokio::time::Instant;
 

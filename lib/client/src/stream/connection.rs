@@ -28,7 +28,7 @@ impl Connection {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let (failure, dropped) = (Arc::new(OnceLock::new()), CancellationToken::new());
         let (task_failure, gone) = (failure.clone(), dropped.clone());
-        crate::task::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 // A dropped connection must not be closed gracefully.
                 biased;

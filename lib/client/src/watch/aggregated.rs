@@ -6,7 +6,9 @@
 use super::WatchError;
 use crate::{Bus, BusError};
 use bytes::Bytes;
-use futures::stream::{self, BoxStream};
+use futures::stream::{
+    BoxStream, {self},
+};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason};
 

@@ -27,7 +27,7 @@ impl Bookmarks {
     pub(crate) async fn subscribe(transport: &dyn Transport) -> Result<Self, String> {
         let mut messages = transport.subscribe(subject::BOOKMARKS.into()).await?;
         let (sender, newest) = watch::channel(None);
-        let task = crate::task::spawn(crate::panics::fatal(async move {
+        let task = tokio::spawn(kubus_os::panics::fatal(async move {
             while let Some(message) = messages.next().await {
                 match typed::decode::<Bookmark>(&message.payload) {
                     Ok(bookmark) => drop(sender.send_replace(Some(Arc::new(bookmark)))),

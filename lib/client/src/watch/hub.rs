@@ -116,7 +116,7 @@ impl Hubs {
         let (sender, notification) =
             broadcast::channel(if scoped { SCOPE_CHANGES_LIMIT } else { RESOURCE_CHANGES_LIMIT });
         let messages = bus.subscribe(subject.clone()).await?;
-        let pump = crate::task::spawn(crate::panics::fatal(pump(messages, sender.clone()))).abort_handle();
+        let pump = tokio::spawn(kubus_os::panics::fatal(pump(messages, sender.clone()))).abort_handle();
         let hub = Arc::new(Hub { sender, pump });
         known.insert(subject, Arc::downgrade(&hub));
         Ok(Receiver { notification, _hub: hub })

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
 use super::Requester;
-use kubus_proto::internal::departures::{FIELDS_PARAMETER, LABELS_PARAMETER};
+use kubus_proto::departures::{FIELDS_PARAMETER, LABELS_PARAMETER};
 use kubus_proto::kinds::versions::ServedVersion;
 use kubus_proto::path::{ResourcePath, encode, query_pairs};
 use kubus_proto::request::Method;

@@ -1,12 +1,14 @@
 //! An apiserver in memory: enough of one to be a client's other side, with faults on demand.
 
 use futures::StreamExt;
-use kubus_client::internal::connection::echo_probe;
+use kubus_client::connection::echo_probe;
 use kubus_proto::event::{Bookmark, Change, ChangeType, Changes, ScopeBookmark};
 use kubus_proto::path::{ResourcePath, query_pairs};
 use kubus_proto::request::Method;
 use kubus_proto::selector::{FieldSelector, Selector};
-use kubus_proto::subject::{self, Route};
+use kubus_proto::subject::{
+    Route, {self},
+};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, chunk, codec};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

@@ -31,7 +31,6 @@ mod transform;
 mod vars;
 
 use directory::{Directory, Shared};
-use kubus_proto::internal::collect::CollectByInsert;
 use resource::Resource;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -60,7 +59,6 @@ pub enum KustomizeError {
     #[error("invalid Kustomization: {0}")]
     Invalid(String),
     /// No longer returned: remote resources are fetched.
-    #[doc(hidden)]
     #[error("accumulating resources: {0:?} is remote")]
     Remote(String),
     /// A step failed on a file, URL or kustomization.
@@ -98,7 +96,6 @@ pub enum KustomizeError {
         reason: String,
     },
     /// No longer returned: the kinds that have replicas are configurable.
-    #[doc(hidden)]
     #[error(
         "resource with name {0} does not match a config with the following GVK [Deployment StatefulSet ReplicaSet \
          ReplicationController]"
@@ -135,13 +132,7 @@ pub fn build(directory: &Path) -> Result<Built, KustomizeError> {
     build_with_file_names(directory, false).map(|(built, _)| built)
 }
 
-/// Like [`build`], but allows files outside the directory. Use it only for trusted kustomizations.
-pub fn build_unrestricted(directory: &Path) -> Result<Built, KustomizeError> {
-    build_with_file_names(directory, true).map(|(built, _)| built)
-}
-
 /// Builds a kustomization, and also returns the name of each object's file in an output directory.
-#[doc(hidden)]
 pub fn build_with_file_names(target: &Path, is_unrestricted: bool) -> Result<(Built, Vec<String>), KustomizeError> {
     let shared = Shared::default();
     let directory = Directory::top(target, is_unrestricted, &shared)?;
@@ -156,7 +147,7 @@ pub fn build_with_file_names(target: &Path, is_unrestricted: bool) -> Result<(Bu
 fn file_names(resources: &[Resource]) -> Vec<String> {
     let ids: Vec<_> = resources.iter().map(Resource::id).collect();
     let namespaces: BTreeSet<&str> =
-        ids.iter().map(|id| &*id.scope).filter(|it| *it != resource::CLUSTER_SCOPE).collect_by_insert();
+        ids.iter().map(|id| &*id.scope).filter(|it| *it != resource::CLUSTER_SCOPE).collect();
     let name = |id: &resource::Id| {
         let namespace = if namespaces.len() > 1 && namespaces.contains(&*id.scope) { &*id.scope } else { "" };
         let parts = [namespace, &id.gvk.group, &id.gvk.version, &id.gvk.kind, &id.name];

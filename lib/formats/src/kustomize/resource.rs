@@ -1,7 +1,9 @@
 //! An object being built, with the IDs that it had before.
 
 use super::file::Strings;
-use super::node::{self, Node};
+use super::node::{
+    Node, {self},
+};
 use super::origin::Origin;
 use super::schema::Schema;
 use super::{KustomizeError, Outcome, Warnings};

@@ -1,6 +1,6 @@
 //! Whole kustomizations, with what `kubectl kustomize` makes of them.
 
-use super::{build, build_unrestricted};
+use super::{build, build_with_file_names};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -231,7 +231,7 @@ fn files_outside_are_read_for_who_trusts_them() {
     let directory = tempfile::tempdir().expect("a directory");
     let pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}}";
     write(directory.path(), &[("outside.yaml", pod), ("top/kustomization.yaml", "resources: [../outside.yaml]")]);
-    let built = build_unrestricted(&directory.path().join("top")).expect("a pod");
+    let (built, _) = build_with_file_names(&directory.path().join("top"), true).expect("a pod");
     assert_eq!(built.objects[0]["metadata"]["name"], "a");
 }
 

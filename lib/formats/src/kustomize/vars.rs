@@ -1,6 +1,8 @@
 //! The deprecated `vars`: `$(NAME)` in certain fields is replaced with a field of another object when the build ends.
 
-use super::field_spec::{self, Create, FieldSpec};
+use super::field_spec::{
+    Create, FieldSpec, {self},
+};
 use super::node::{Node, Scalar, Style, Tag};
 use super::resource::{Gvk, Id, Resource, or};
 use super::{Outcome, Warnings, path};

@@ -3,7 +3,9 @@
 //! Own code and no crate: users compare `get -o yaml` with what they know, and every crate differs somewhere (quotes,
 //! indents of lists, order of keys, folding).
 
-use super::style::{self, Style};
+use super::style::{
+    Style, {self},
+};
 use serde_json::{Map, Value};
 
 /// Column after which the next blank folds the line.

@@ -7,4 +7,4 @@ mod style;
 
 pub use emit::to_yaml;
 pub use kyaml::to_kyaml;
-pub use parse::{YamlError, parse_documents, parse_documents_1_2};
+pub use parse::{YamlError, parse_documents};

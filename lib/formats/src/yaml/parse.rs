@@ -23,16 +23,7 @@ impl From<kubus_manifest::Error> for YamlError {
 
 /// Every document of `text` that is not empty. A repeated key is an error, because the caller cannot warn about it.
 pub fn parse_documents(text: &str) -> Result<Vec<Value>, YamlError> {
-    parse(text, Dialect::Kubernetes)
-}
-
-/// Like [`parse_documents`], but `y`, `yes` and `on` are strings, as in kustomize.
-pub fn parse_documents_1_2(text: &str) -> Result<Vec<Value>, YamlError> {
-    parse(text, Dialect::Kustomize)
-}
-
-fn parse(text: &str, dialect: Dialect) -> Result<Vec<Value>, YamlError> {
-    let parsed = kubus_manifest::parse_text(text, dialect)?;
+    let parsed = kubus_manifest::parse_text(text, Dialect::Kubernetes)?;
     let loses_text = |warning: &Warning| matches!(warning, Warning::RepeatedKey { .. } | Warning::IgnoredText { .. });
     match parsed.warnings.into_iter().find(loses_text) {
         Some(warning) => Err(warning.into_error().into()),
@@ -58,8 +49,8 @@ mod tests {
         ] {
             assert_eq!(parse_documents(text).expect(text), expected, "{text:?}");
         }
-        let read = parse_documents_1_2("a: y\nb: on\nc: true\nmode: 0644\n").expect("YAML");
-        assert_eq!(read, [json!({"a": "y", "b": "on", "c": true, "mode": 420})]);
+        let read = kubus_manifest::parse_text("a: y\nb: on\nc: true\nmode: 0644\n", Dialect::Kustomize).expect("YAML");
+        assert_eq!(read.documents, [json!({"a": "y", "b": "on", "c": true, "mode": 420})]);
     }
 
     #[test]

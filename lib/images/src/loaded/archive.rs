@@ -4,7 +4,9 @@ use super::manifest::{Blob, Manifest};
 use super::spool::Spool;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{
+    BufRead, BufReader, Read, {self},
+};
 
 /// A larger file is not read as JSON.
 const DOCUMENT_LIMIT_BYTES: u64 = 4 << 20;

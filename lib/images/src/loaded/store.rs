@@ -3,8 +3,12 @@
 use super::chunk::unpack;
 use super::manifest::Manifest;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs::{
+    File, {self},
+};
+use std::io::{
+    ErrorKind, Write, {self},
+};
 use std::path::PathBuf;
 use std::time::SystemTime;
 

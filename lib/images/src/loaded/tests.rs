@@ -2,7 +2,9 @@
 
 use super::*;
 use serde_json::{Value, json};
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::time::{Duration, SystemTime};
 
 fn id(data: &[u8]) -> String {

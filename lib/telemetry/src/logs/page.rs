@@ -3,7 +3,6 @@
 use super::{BEHIND_LIMIT, DROPPED_LIMIT, Dropped, LogLine, LogQuery, PAGE_LIMIT_BYTES, Position, STORES_NO_LOGS};
 use crate::node::{MissingNode, NodeError};
 use crate::parameters::timestamp;
-use kubus_proto::internal::sort::SharedSort;
 use serde::{Deserialize, Serialize};
 
 /// The most pods with a count of their own.
@@ -137,7 +136,7 @@ impl NodeLogs {
     }
 
     fn limit_dropped(&mut self) {
-        self.dropped.shared_sort_by_key(|range| range.until);
+        self.dropped.sort_by_key(|range| range.until);
         if self.dropped.len() > DROPPED_LIMIT {
             let join = |earlier: Dropped, later: Dropped| Dropped {
                 node: if earlier.node == later.node { later.node } else { "(several)".to_owned() },
@@ -152,7 +151,7 @@ impl NodeLogs {
     }
 
     fn limit_counts(&mut self) {
-        self.pods.shared_sort_by(|a, b| (&a.namespace, &a.pod).cmp(&(&b.namespace, &b.pod)));
+        self.pods.sort_by(|a, b| (&a.namespace, &a.pod).cmp(&(&b.namespace, &b.pod)));
         self.pods.dedup_by(|next, kept| {
             let is_same = next.namespace == kept.namespace && next.pod == kept.pod;
             if is_same {
@@ -160,7 +159,7 @@ impl NodeLogs {
             }
             is_same
         });
-        self.pods.shared_sort_by(|a, b| b.lines.cmp(&a.lines));
+        self.pods.sort_by_key(|count| std::cmp::Reverse(count.lines));
         let surplus = self.pods.drain(COUNTS_LIMIT.min(self.pods.len())..).map(|count| count.lines);
         self.lines_of_other_pods = surplus.fold(self.lines_of_other_pods, u64::saturating_add);
     }

@@ -9,7 +9,7 @@ use crate::staging::lock;
 use crate::users::Users;
 use crate::view::{Subvolume, View};
 use crate::volume::Volume;
-use kubus_proto::internal::sized_volumes::Format;
+use kubus_proto::sized_volumes::Format;
 use pause::{Freezer, PAUSE_TIMEOUT, Pause};
 use std::collections::BTreeSet;
 use std::fs::File;

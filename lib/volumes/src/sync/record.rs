@@ -2,13 +2,15 @@
 
 use super::attributes::Attributes;
 use super::flags::Flags;
-use kubus_proto::internal::decoding;
+use kubus_proto::typed;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{
+    BufWriter, Read, Write, {self},
+};
 
 /// Files are compared and sent in pieces of this size.
 pub const CHUNK_BYTES: usize = 128 << 10;
@@ -130,5 +132,5 @@ pub fn read_framed<T: DeserializeOwned>(input: &mut dyn Read, limit_bytes: usize
     }
     let mut encoded = vec![0; length];
     input.read_exact(&mut encoded)?;
-    decoding::from_slice(&encoded).map_err(io::Error::other)
+    typed::msgpack::from_slice(&encoded).map_err(io::Error::other)
 }

@@ -3,7 +3,7 @@
 
 use super::{Exchange, Reply};
 use http::{HeaderValue, Method, StatusCode, header};
-pub use kubus_gateway_api::internal::types::CorsPolicy;
+pub use kubus_gateway_api::types::CorsPolicy;
 
 /// How long a browser may cache a preflight's result unless the filter says, in seconds.
 const MAX_AGE_S: u32 = 5;

@@ -3,7 +3,7 @@
 use super::types::{Gateway, Object};
 use super::{Endpoint, Fault};
 use crate::table::covers;
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use serde_json::Value;
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,18 +1,19 @@
 //! Decides which listeners are served, on which ports and with which certificates. Pure.
 
 use super::addresses::Addresses;
-use super::sets::{self, SetOutcome};
+use super::sets::{
+    SetOutcome, {self},
+};
 use super::tls::{Identity, Referrer};
 use super::types::{Gateway, GatewayClass, Listener, Object};
 use super::{Endpoint, Fault, Resources, RouteKind};
 use crate::rules::{Compiler, Subject, seniority};
 use crate::table::{Attachment, Entrance, Key, Route, Rule, covers};
 use crate::termination::Termination;
-use kubus_acme_types::internal::REQUEST_KEY;
-use kubus_gateway_api::internal::is_for_cert_manager;
+use kubus_api::acme::REQUEST_KEY;
+use kubus_gateway_api::is_for_cert_manager;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
-use kubus_proto::internal::ingress::{HOST_CONTESTED, foreign_access_control};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::ingress::{HOST_CONTESTED, foreign_access_control};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -92,7 +93,7 @@ pub fn add<'a>(
     endpoint: &Endpoint,
 ) -> BTreeMap<&'a Key, GatewayOutcome<'a>> {
     let mut all: Vec<_> = resources.gateways.objects.iter().collect();
-    all.shared_sort_by_key(|&(_, gateway)| seniority(&gateway.metadata));
+    all.sort_by_key(|&(_, gateway)| seniority(&gateway.metadata));
     let mut addresses = Addresses::new(endpoint, all.iter().map(|(_, gateway)| &***gateway));
     let (mut order, mut outcomes) = (Vec::new(), BTreeMap::new());
     for (key, object) in all {

@@ -17,8 +17,7 @@ mod tls;
 
 use crate::rules::Compiler;
 use crate::table::{Entrance, Key};
-use kubus_gateway_api::internal::{Cache, Fault, Resources, RouteKind, types};
-use kubus_proto::internal::collect::CollectByInsert;
+use kubus_gateway_api::{Cache, Fault, Resources, RouteKind, types};
 use listeners::GatewayOutcome;
 use policies::Policies;
 use routes::RouteOutcome;
@@ -63,10 +62,7 @@ impl Outcome<'_> {
     /// The ports to listen on, and whether each uses TLS.
     pub fn ports(&self) -> BTreeMap<Entrance, bool> {
         let listeners = self.gateways.values().flat_map(|gateway| &gateway.listeners);
-        listeners
-            .filter(|listener| listener.is_served())
-            .map(|listener| (listener.entrance, listener.is_tls))
-            .collect_by_insert()
+        listeners.filter(|listener| listener.is_served()).map(|listener| (listener.entrance, listener.is_tls)).collect()
     }
 }
 

@@ -7,7 +7,6 @@ use crate::backend_tls::BackendTls;
 use crate::rules::{Compiler, seniority};
 use crate::secrets::CONFIG_MAP_PREFIX;
 use crate::table::Key;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::selector::is_dns_subdomain;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ impl<'a> Policies<'a> {
     /// Without a Gateway of this controller, no CA is loaded.
     pub fn new(compiler: &mut Compiler<'_>, resources: &'a Resources, has_gateways: bool) -> Self {
         let mut all: Vec<_> = resources.backend_tls_policies.objects.iter().collect();
-        all.shared_sort_by_key(|&(_, policy)| seniority(&policy.metadata));
+        all.sort_by_key(|&(_, policy)| seniority(&policy.metadata));
         let mut policies = Self::default();
         for ((namespace, _), object) in all {
             let mut outcome = PolicyOutcome { object, services: Vec::new(), rejected: None, unresolved: None };

@@ -4,14 +4,15 @@
 use super::listeners::{GatewayOutcome, ListenerOutcome, add_user, claim_host};
 use super::policies::Policies;
 use super::rules::{CompiledRule, Source};
-use super::types::{self, Object, ObjectReference};
+use super::types::{
+    Object, ObjectReference, {self},
+};
 use super::{Endpoint, Fault, Resources, RouteKind, sets};
 use crate::filters::url::Location;
 use crate::rules::{Claim, Compiler, Subject, seniority};
 use crate::table::{Conditions, Entrance, Key, Rule, covers};
 use kubus_proto::gateway_api::GROUP;
-use kubus_proto::internal::ingress::{HOST_CONTESTED, HOST_RESERVED};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::ingress::{HOST_CONTESTED, HOST_RESERVED};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ pub fn add<'a>(
 ) -> Vec<RouteOutcome<'a>> {
     let of_kind = |kind| resources.routes(kind).objects.iter().map(move |(key, route)| (kind, key, &**route));
     let (mut all, mut hostnames) = (Vec::from_iter(RouteKind::ALL.into_iter().flat_map(of_kind)), Hostnames::new());
-    all.shared_sort_by_key(|&(_, _, route)| seniority(&route.metadata));
+    all.sort_by_key(|&(_, _, route)| seniority(&route.metadata));
     let add = |(kind, key, object)| {
         let source = Source { key, kind, resources, endpoint, policies, identity: None, is_passthrough: false };
         add_route(compiler, &source, object, gateways, &mut hostnames)

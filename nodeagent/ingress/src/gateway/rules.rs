@@ -4,7 +4,9 @@ use super::matches::Matcher;
 use super::policies::Policies;
 use super::routes::RouteOutcome;
 use super::tls::Identity;
-use super::types::{self, Filter, Match, ObjectReference};
+use super::types::{
+    Filter, Match, ObjectReference, {self},
+};
 use super::{Endpoint, Fault, Resources, RouteKind, filters};
 use crate::backend_tls::BackendTls;
 use crate::filters::{Filters, Mirror, Refusal, Split};
@@ -12,7 +14,7 @@ use crate::rules::Compiler;
 use crate::settings::{BackendProtocol, Settings};
 use crate::table::{Key, Route, Rule};
 use kubus_proto::gateway_api::Reference;
-use kubus_proto::internal::ingress::foreign_access_control;
+use kubus_proto::ingress::foreign_access_control;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

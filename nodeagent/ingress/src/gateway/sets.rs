@@ -7,7 +7,6 @@ use super::{Endpoint, Resources};
 use crate::rules::{Compiler, Subject, seniority};
 use crate::table::Key;
 use kubus_proto::gateway_api::GROUP;
-use kubus_proto::internal::sort::SharedSort;
 use std::collections::BTreeMap;
 
 pub const KIND: &str = "ListenerSet";
@@ -33,7 +32,7 @@ pub fn add<'a>(
     gateways: &mut BTreeMap<&'a Key, GatewayOutcome<'a>>,
 ) -> Vec<(Key, usize)> {
     let (mut all, mut added) = (Vec::from_iter(&resources.listener_sets.objects), Vec::new());
-    all.shared_sort_by_key(|&(_, set)| seniority(&set.metadata));
+    all.sort_by_key(|&(_, set)| seniority(&set.metadata));
     for (key, object) in all {
         let Some(parent) = parent(resources, key) else { continue };
         let Some(gateway) = gateways.get_mut(&parent) else { continue };

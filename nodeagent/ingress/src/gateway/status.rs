@@ -10,12 +10,11 @@ use super::types::Object;
 use super::{Cache, Endpoint, Fault, Outcome, Resources, features};
 use crate::table::{Entrance, Key};
 use jiff::Timestamp;
-use kubus_gateway_api::internal::Write;
+use kubus_gateway_api::Write;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use kubus_proto::ingress::OWN_CLASS;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::items;
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::json::items;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,7 +117,7 @@ impl Context<'_> {
     fn policy(&self, policy: &PolicyOutcome<'_>, routes: &[RouteOutcome<'_>]) -> Option<Value> {
         let using =
             routes.iter().filter(|route| policy.services.iter().any(|service| route.services.contains(service)));
-        let gateways: BTreeSet<&Key> = using.flat_map(|route| &route.gateways).collect_by_insert();
+        let gateways: BTreeSet<&Key> = using.flat_map(|route| &route.gateways).collect();
         let entries = gateways.into_iter().take(ANCESTORS_LIMIT).map(|(namespace, name)| {
             (
                 json!({"namespace": namespace, "name": name}),

@@ -5,7 +5,7 @@ use super::*;
 use crate::rules::{Observed, fixtures, key_of};
 use crate::secrets::Secrets;
 use crate::table::{Query, Regexes, Table};
-use kubus_gateway_api::internal::Write;
+use kubus_gateway_api::Write;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

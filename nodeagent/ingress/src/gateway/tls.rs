@@ -8,7 +8,7 @@ use crate::authority::Authority;
 use crate::rules::{Compiler, Wanted};
 use crate::secrets::{CONFIG_MAP_PREFIX, Contents};
 use crate::termination::{ClientValidation, Termination};
-use kubus_acme_types::internal::REQUEST_KEY;
+use kubus_api::acme::REQUEST_KEY;
 use kubus_proto::gateway_api::Reference;
 use kubus_proto::selector::is_dns_subdomain;
 use rustls::sign::CertifiedKey;

@@ -30,7 +30,7 @@ impl Proxy {
         let tls = rule.filters.as_ref().and_then(|filters| filters.backend_tls.clone());
         let is_http2 = rule.route.settings.speech == Some(BackendProtocol::Http2);
         let (proxy, request) = (self.clone(), backend_request(head, body.clone(), pod, is_http2, tls.is_some()));
-        kubus_client::internal::task::spawn(tokio::time::timeout(TIMEOUT, async move {
+        tokio::spawn(tokio::time::timeout(TIMEOUT, async move {
             let _permit = permit;
             if let Ok(mut response) = proxy.send_with_hyper(request, pod, tls.as_deref()).await {
                 while let Some(Ok(_)) = response.body_mut().frame().await {}

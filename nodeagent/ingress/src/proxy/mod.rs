@@ -13,11 +13,15 @@ mod workers;
 
 use crate::backend_tls::TlsClients;
 use crate::balancer::Balancer;
-use crate::filters::client_certificate::{self, Presented};
+use crate::filters::client_certificate::{
+    Presented, {self},
+};
 use crate::filters::limits::Limiter;
 use crate::filters::url::origin;
 use crate::filters::{Exchange, Reply};
-use crate::headers::{self, Forwarding};
+use crate::headers::{
+    Forwarding, {self},
+};
 use crate::http2::Clients;
 use crate::metrics::RecentSeries;
 use crate::path::{ACME_PREFIX, is_acme_challenge, normalize};
@@ -36,7 +40,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::TokioIo;
-use kubus_client::internal::http::{ClientBuilder, Idle};
+use kubus_http::client::{ClientBuilder, Idle};
 use kubus_http::{Body, full};
 use recorded::Recorded;
 use std::net::IpAddr;
@@ -46,10 +50,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use upstream::Upstream;
 
-#[doc(hidden)]
-pub use crate::compat::proxy::*;
 pub(crate) use direct::Pool;
-#[doc(hidden)]
 pub use direct::decode_response;
 pub(crate) use front::{Front, Visitor};
 pub(crate) use workers::Workers;
@@ -407,7 +408,7 @@ fn proxy_response(
         headers::upgrade(&mut head.headers, protocol);
     }
     let (stop, peer) = (stop.clone(), peer.clone());
-    kubus_client::internal::task::spawn(async move {
+    tokio::spawn(async move {
         let _permit = peer;
         tokio::select! {
             () = tunnel(client, pod, &mut record) => {}

@@ -1,7 +1,9 @@
 //! Sends a request to a pod. If the pod is unreachable, the request is retried on another.
 
 use super::Proxy;
-use super::direct::{self, Failure};
+use super::direct::{
+    Failure, {self},
+};
 use crate::backend_tls::BackendTls;
 use crate::balancer::Balancer;
 use crate::filters::{Exchange, Reply, Retry};

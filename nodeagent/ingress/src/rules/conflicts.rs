@@ -3,8 +3,7 @@
 use super::{Compiler, Problem, Subject};
 use crate::path::{normalize, without_trailing_slashes};
 use crate::table::{Entrance, covers, wildcard};
-use kubus_proto::internal::ingress::{HOST_CONTESTED, HOST_RESERVED, HOST_SHARED, REASONS, RULE_SHADOWED};
-use kubus_proto::internal::sort::SharedSort;
+use kubus_proto::ingress::{HOST_CONTESTED, HOST_RESERVED, HOST_SHARED, REASONS, RULE_SHADOWED};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -169,7 +168,7 @@ impl Compiler<'_> {
     }
 
     fn report_claims(&mut self, requests: &Requests, mut claims: Vec<Claim>) {
-        claims.shared_sort_by_key(|claim| Reverse(claim.strength));
+        claims.sort_by_key(|claim| Reverse(claim.strength));
         let pairs =
             Vec::from_iter(claims.iter().filter_map(|own| Some((claims.iter().find(|first| first.meets(own))?, own))));
         // A route that yields port 80 to a redirect, or whose Service gets the requests anyway, works as intended.

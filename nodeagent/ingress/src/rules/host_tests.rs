@@ -1,9 +1,12 @@
 //! Checks who serves a host and with which certificate, for Ingresses and Gateway API together.
 
 use super::*;
-use crate::gateway::{self, Endpoint, tests::cache};
+use crate::gateway::tests::cache;
+use crate::gateway::{
+    Endpoint, {self},
+};
 use crate::table::{Entrance, Query};
-use kubus_gateway_api::internal::Resources;
+use kubus_gateway_api::Resources;
 use kubus_proto::gateway_api::CONTROLLER;
 use serde_json::{Value, json};
 

@@ -8,12 +8,9 @@ use crate::settings::Settings;
 use crate::table::{Key, PathKind, Rank, Route, Rule, Scope, literal_prefix};
 use http::StatusCode;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressSpec};
-use kubus_acme_types::internal::{DomainOwners, legacy};
-use kubus_proto::ingress::is_served;
+use kubus_api::acme::{DomainOwners, legacy};
+use kubus_proto::ingress::{DEFAULT_BACKEND_IGNORED, is_served};
 use kubus_proto::ingress_annotations::{Annotations, Effect, HeaderValueMatch, Part, Template};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::ingress::DEFAULT_BACKEND_IGNORED;
-use kubus_proto::internal::sort::SharedSort;
 use regex::bytes::Regex;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -58,8 +55,7 @@ impl<'a> Entry<'a> {
 impl<'a> Source<'a> {
     /// The hosts of its rules; the empty one if it has no rules.
     fn named_hosts(&self) -> BTreeSet<String> {
-        let hosts: BTreeSet<String> =
-            self.spec.rules.iter().flatten().map(|rule| host_of(&rule.host)).collect_by_insert();
+        let hosts: BTreeSet<String> = self.spec.rules.iter().flatten().map(|rule| host_of(&rule.host)).collect();
         if hosts.is_empty() { [String::new()].into() } else { hosts }
     }
 
@@ -111,7 +107,7 @@ impl Compiler<'_> {
             .map(|ingress| &**ingress)
             .filter(|ingress| is_served(ingress, &observed.classes))
             .collect();
-        ours.shared_sort_by_key(|&ingress| seniority(&ingress.metadata));
+        ours.sort_by_key(|&ingress| seniority(&ingress.metadata));
         self.compiled.table.ingresses = ours.len();
         self.compiled.table.anywhere.challenges =
             observed.classes.iter().flat_map(|class| legacy::challenges_in(class)).collect();

@@ -13,7 +13,7 @@ mod tests;
 
 pub(crate) use certificates::Wanted;
 pub(crate) use conflicts::{Claim, Requests, Strength};
-pub(crate) use kubus_gateway_api::internal::key_of;
+pub(crate) use kubus_gateway_api::key_of;
 
 use crate::backends::Backends;
 use crate::secrets::{CONFIG_MAP_PREFIX, Contents, Secrets};
@@ -24,8 +24,8 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_acme_types::internal::DomainOwners;
-use kubus_proto::internal::ingress::foreign_access_control;
+use kubus_api::acme::DomainOwners;
+use kubus_proto::ingress::foreign_access_control;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use super::Query;
 use crate::termination::Termination;
 use http::{HeaderMap, HeaderName, Method, header};
-use kubus_acme_types::internal::Reservation;
+use kubus_api::acme::Reservation;
 use regex::bytes::Regex;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use crate::filters::client_certificate::ClientAuth;
 use crate::path;
 use crate::termination::Termination;
 use http::request;
-use kubus_acme_types::internal::Reservation;
+use kubus_api::acme::Reservation;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

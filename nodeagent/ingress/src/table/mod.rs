@@ -19,7 +19,7 @@ use crate::path::{ACME_PREFIX, normalize, without_trailing_slashes};
 use crate::settings::Settings;
 use crate::termination::Termination;
 use guards::Guards;
-use kubus_acme_types::internal::{Challenge, DomainOwners};
+use kubus_api::acme::{Challenge, DomainOwners};
 use lookup::Owners;
 use patterns::PrefixIndex;
 use regex::bytes::Regex;

@@ -1,8 +1,7 @@
 //! Chooses between Docker's two forms of a bind mount. Only a `Binds` string can relabel for SELinux, and before Docker 23
 //! create a missing source. Only a `Mounts` entry can have a colon in a path, or leave the mounts below it writable.
 
-use crate::internal::RECURSIVE_READ_ONLY;
-use crate::{BindMount, ContainerSpec};
+use crate::{BindMount, ContainerSpec, RECURSIVE_READ_ONLY};
 use bollard::ClientVersion;
 use bollard::models::{HostConfig, Mount, MountBindOptions, MountBindOptionsPropagationEnum, MountType};
 use std::path::Path;
@@ -87,7 +86,7 @@ impl Daemon<'_> {
     }
 
     fn is_claim(&self, mount: &BindMount) -> bool {
-        Path::new(&mount.source).parent() == Some(&crate::internal::local_volumes(self.data_dir))
+        Path::new(&mount.source).parent() == Some(&crate::local_volumes(self.data_dir))
     }
 
     /// The pod's own directories and the default claims are relabelled, never a hostPath.

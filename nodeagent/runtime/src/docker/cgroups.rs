@@ -5,10 +5,11 @@ use super::failure;
 use crate::{Limits, RuntimeError};
 use bollard::Docker;
 use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::names::fnv32a;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -230,7 +231,7 @@ pub async fn purge(docker: &Docker, root: &str, cluster: &str, node: Option<&str
     }
     let name = |directory: PathBuf| Some(directory.file_stem()?.to_str()?.rsplit('-').next()?.to_owned());
     let nodes: std::collections::BTreeSet<String> =
-        hierarchy.0.directories().flat_map(|top| subdirectories(&top)).filter_map(name).collect_by_insert();
+        hierarchy.0.directories().flat_map(|top| subdirectories(&top)).filter_map(name).collect();
     for name in nodes.into_iter().filter(|name| name.starts_with(&cluster_prefix(cluster))) {
         hierarchy.0.child(name).remove().await;
     }

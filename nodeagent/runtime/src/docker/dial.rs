@@ -103,7 +103,6 @@ async fn inside<T: Send + 'static>(
 impl DockerRuntime {
     /// Runs `open` in the node's network namespace, which is the host's unless the node has an address of its own. The
     /// sockets that it returns stay there. For the node agent; not API.
-    #[doc(hidden)]
     pub async fn in_node_network<T: Send + 'static>(
         &self,
         open: impl FnOnce() -> io::Result<T> + Send + 'static,

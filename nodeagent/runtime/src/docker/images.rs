@@ -134,7 +134,7 @@ pub(super) async fn ensure_pause(docker: &Docker) -> Result<(), RuntimeError> {
         return Ok(());
     }
     let architecture = docker.info().await.map_err(|e| failure("daemon", e))?.architecture.unwrap_or_default();
-    let archive = pause::archive_for(&architecture).map_err(|e| RuntimeError::Refused(e.to_string()))?;
+    let archive = pause::archive(&architecture).map_err(|e| RuntimeError::Refused(e.to_string()))?;
     let load = docker.import_image(ImportImageOptions::default(), bollard::body_full(archive.into()), None);
     load.try_for_each(|_| std::future::ready(Ok(()))).await.map_err(|e| failure(repository, e))
 }

@@ -1,7 +1,7 @@
 //! Creates, starts, signals and removes containers with as few requests as possible.
 
 use super::{DockerRuntime, body, cgroup_files, failure, listing, network, resolver, sub_path, volumes};
-use crate::internal::limits::MEMORY_MINIMUM_BYTES;
+use crate::limits::MEMORY_MINIMUM_BYTES;
 use crate::{
     ContainerSpec, Devices, Limits, Listed, Observed, RunState, RuntimeError, SANDBOX, SandboxInfo, SandboxSpec,
     StartError, label,
@@ -10,7 +10,9 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerCreateBody, ContainerUpdateBody};
 use bollard::query_parameters::{CreateContainerOptions, KillContainerOptions, RemoveContainerOptions};
-use futures::stream::{self, StreamExt};
+use futures::stream::{
+    StreamExt, {self},
+};
 
 /// Containers of one pod removed at the same time.
 const REMOVALS_IN_FLIGHT: usize = 4;

@@ -1,6 +1,6 @@
 //! The Docker backend, over the Engine API.
 
-use crate::internal::exec::ExecState;
+use crate::exec::ExecState;
 use crate::{
     Connection, ContainerSpec, Counters, Devices, DialError, ExecSpec, HostCounters, HostFacts, ImageInfo, Layer,
     Limits, Listed, LogQuery, Login, NamedImage, NetworkSpec, Observed, Output, PodNetwork, PullError, Runtime,
@@ -34,7 +34,7 @@ mod logs;
 mod network;
 mod node_sandbox;
 pub mod oom;
-pub mod pause;
+pub(crate) mod pause;
 mod pins;
 mod process;
 mod progress;
@@ -104,7 +104,7 @@ fn failure(id: &str, error: bollard::errors::Error) -> RuntimeError {
 pub async fn connect(socket: Option<&Path>) -> Result<Docker, RuntimeError> {
     let socket = match socket {
         Some(path) => Some(path.to_owned()),
-        None => kubus_os::internal::docker::context_socket().map_err(|e| RuntimeError::Unreachable(e.to_string()))?,
+        None => kubus_os::docker::context_socket().map_err(|e| RuntimeError::Unreachable(e.to_string()))?,
     };
     let docker = match socket {
         Some(path) => {
@@ -126,7 +126,7 @@ impl DockerRuntime {
             data_dir: data_dir.to_owned(),
             oom_floor: i64::MIN,
             addresses: network::Rotation::default(),
-            socket: kubus_os::internal::facts::docker_socket(),
+            socket: kubus_os::facts::docker_socket(),
             settings: Settings::default(),
             directories: image_store::Directories::default(),
             log_changes: log_files::Changes::default(),
@@ -138,7 +138,7 @@ impl DockerRuntime {
 
     /// Sets the daemon's socket, if it is not Docker's default.
     pub fn with_socket(self, socket: Option<&Path>) -> Self {
-        let socket = socket.map_or_else(kubus_os::internal::facts::docker_socket, |path| Some(path.to_owned()));
+        let socket = socket.map_or_else(kubus_os::facts::docker_socket, |path| Some(path.to_owned()));
         Self { socket, ..self }
     }
 

@@ -12,7 +12,7 @@ const LOWEST: i64 = -1_000;
 /// The lowest OOM score adjustment for containers of the daemon at `socket`. If its capabilities cannot be read,
 /// typically from inside a container, this is 0: an unprotected pod is better than one that never starts.
 pub async fn floor(socket: Option<&Path>) -> i64 {
-    let socket = socket.map(Path::to_owned).or_else(kubus_os::internal::facts::docker_socket);
+    let socket = socket.map(Path::to_owned).or_else(kubus_os::facts::docker_socket);
     let daemon = async {
         let peer = UnixStream::connect(socket?).await.ok()?.peer_cred().ok()?.pid()?;
         std::fs::read_to_string(format!("/proc/{peer}/status")).ok()
@@ -25,7 +25,7 @@ pub async fn floor(socket: Option<&Path>) -> i64 {
 
 /// Whether a process with this `/proc/<pid>/status` has the capability.
 fn may_lower(status: &str) -> Option<bool> {
-    kubus_os::internal::facts::has_capability(status, SYS_RESOURCE)
+    kubus_os::facts::has_capability(status, SYS_RESOURCE)
 }
 
 #[cfg(test)]

@@ -61,14 +61,9 @@ fn append(archive: &mut tar::Builder<Vec<u8>>, name: &str, mode: u32, content: &
     archive.append_data(&mut header, name, content)
 }
 
-/// The image as an archive for `docker load`. It is reproducible, so agents that start at the same time do not replace
-/// each other's image.
-pub fn archive() -> std::io::Result<Vec<u8>> {
-    archive_for(ARCHITECTURE)
-}
-
-/// The same for a daemon of this `architecture`.
-pub(super) fn archive_for(architecture: &str) -> std::io::Result<Vec<u8>> {
+/// The image as an archive for `docker load` on a daemon of this `architecture`. It is reproducible, so agents that start
+/// at the same time do not replace each other's image.
+pub(super) fn archive(architecture: &str) -> std::io::Result<Vec<u8>> {
     let Some((_, platform, binary)) = PLATFORMS.into_iter().find(|(name, ..)| *name == architecture) else {
         return Err(std::io::Error::other(format!(
             "no pause binary for {architecture}; nodes must be x86-64 or arm64"
@@ -100,7 +95,7 @@ mod tests {
 
     #[test]
     fn the_image_is_always_the_same() {
-        assert_eq!(archive().expect("made"), archive().expect("made"));
+        assert_eq!(archive("x86_64").expect("made"), archive("x86_64").expect("made"));
     }
 
     #[test]
@@ -112,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_arm64_binary_does_so_under_qemu() {
-        kubus_testbed::require::that("qemu-user", kubus_os::internal::facts::find_tool("qemu-aarch64").is_some());
+        kubus_testbed::require::that("qemu-user", kubus_os::facts::find_tool("qemu-aarch64").is_some());
         waits_and_ends_on_sigterm("qemu-aarch64", &PROGRAM_ARM64);
     }
 

@@ -3,7 +3,9 @@
 use super::{lifecycle, listing, network, volumes};
 use crate::{Listed, RuntimeError, label};
 use bollard::Docker;
-use futures::stream::{self, StreamExt};
+use futures::stream::{
+    StreamExt, {self},
+};
 use std::collections::HashMap;
 
 /// Containers handled at the same time.

@@ -2,13 +2,15 @@
 
 use super::hijack::{Hijacked, get, hijack};
 use super::{DockerRuntime, failure, listing, process};
-use crate::internal::exec::ExecState;
+use crate::exec::ExecState;
 use crate::{ExecSpec, LogQuery, Output, RunState, RuntimeError, Session, SessionId};
 use bollard::Docker;
 use bollard::container::LogOutput;
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
 use bollard::query_parameters::{AttachContainerOptions, LogsOptions, ResizeContainerTTYOptions};
-use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{
+    BoxStream, StreamExt, TryStreamExt, {self},
+};
 use std::time::Duration;
 
 /// Initial interval in milliseconds for polling whether a process has exited; it doubles.

@@ -3,7 +3,9 @@
 use super::process;
 use bollard::Docker;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{
+    BufRead, BufReader, Read, {self},
+};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The most sockets of one table that are returned.

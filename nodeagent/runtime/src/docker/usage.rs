@@ -1,11 +1,12 @@
 //! Resource usage of containers and their host.
 
 use super::{DockerRuntime, cgroup_files, failure, listing};
-use crate::disk_usage;
-use crate::{Counters, HostCounters, Layer, RuntimeError, label};
+use crate::{Counters, HostCounters, Layer, RuntimeError, disk_usage, label};
 use bollard::Docker;
 use bollard::query_parameters::{ListContainersOptions, StatsOptions};
-use futures::stream::{self, StreamExt};
+use futures::stream::{
+    StreamExt, {self},
+};
 use kubus_proto::usage::DiskUsage;
 use std::collections::HashMap;
 use std::path::Path;

@@ -7,7 +7,9 @@ use crate::{
     SandboxInfo, SandboxSpec, Session, SessionId, StartError,
 };
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream};
+use futures::stream::{
+    BoxStream, {self},
+};
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use kubus_proto::usage::DiskUsage;
@@ -22,6 +24,8 @@ pub(crate) mod program;
 mod session;
 
 pub use program::Program;
+
+pub use program::stated_program;
 
 /// Events that a slow reader may lag behind before it must relist.
 const EVENT_LAG_LIMIT: usize = 1_024;

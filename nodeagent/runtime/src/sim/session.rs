@@ -4,7 +4,9 @@ use super::Program;
 use crate::{Connection, ExecSpec, Output, RuntimeError, Session, SessionId};
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::stream::{self, BoxStream};
+use futures::stream::{
+    BoxStream, {self},
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::io::ReaderStream;
 

@@ -1,6 +1,6 @@
 //! Decides what a node does about a ClusterImage. Pure.
 
-use kubus_api::internal::image::{ClusterImageSpec, Platform};
+use kubus_api::image::{ClusterImageSpec, Platform};
 use serde::{Deserialize, Serialize};
 
 /// The last load of a name that this node has completed.

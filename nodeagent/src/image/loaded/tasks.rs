@@ -7,9 +7,10 @@ use anyhow::{Context as _, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::{BoxFuture, FutureExt, Shared};
-use futures::stream::{self, StreamExt};
-use kubus_client::internal::task;
-use kubus_telemetry::internal::{ImageQuery, ImageResponse, NodeError};
+use futures::stream::{
+    StreamExt, {self},
+};
+use kubus_telemetry::{ImageQuery, ImageResponse, NodeError};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -105,7 +106,7 @@ async fn execute(context: &Arc<Context>, query: ImageQuery) -> anyhow::Result<Im
 }
 
 fn start(context: Arc<Context>, name: String, loaded_at: String) -> Job {
-    let loading = task::spawn(load(context, name, loaded_at.clone()));
+    let loading = tokio::spawn(load(context, name, loaded_at.clone()));
     let result =
         loading.map(|joined| joined.unwrap_or_else(|error| Err(error.into())).map_err(|error| format!("{error:#}")));
     Job { loaded_at, result: result.boxed().shared() }

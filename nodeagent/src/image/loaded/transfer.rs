@@ -7,11 +7,13 @@ use anyhow::{Context as _, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::stream::{self, StreamExt, TryStreamExt};
-use kubus_api::internal::image::{ImageNode, Platform};
-use kubus_images::internal::loaded::{ChunkStore, Manifest, Part};
+use futures::stream::{
+    StreamExt, TryStreamExt, {self},
+};
+use kubus_api::image::{ImageNode, Platform};
+use kubus_images::loaded::{ChunkStore, Manifest, Part};
 use kubus_proto::request::Method;
-use kubus_telemetry::internal::{IMAGES_PATH, ImageResponse};
+use kubus_telemetry::{IMAGES_PATH, ImageResponse};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io;

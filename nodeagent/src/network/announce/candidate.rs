@@ -3,7 +3,7 @@
 
 use super::election::{HEARTBEAT_INTERVAL, Rank, Standing, TIMEOUT};
 use super::reachability::Reachability;
-use kubus_os::internal::arp::Mac;
+use kubus_os::arp::Mac;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 //! responds with a reset, so no application sees it. <https://www.rfc-editor.org/rfc/rfc9293#section-3.5.2>
 
 use super::frames::{ETHERTYPE_IPV6, Frame, checksum};
-use kubus_os::internal::arp::Mac;
+use kubus_os::arp::Mac;
 use std::net::{IpAddr, SocketAddr};
 
 pub const ETHERTYPE_IPV4: u16 = 0x0800;

@@ -4,9 +4,11 @@
 
 use super::candidate::{Candidate, Need};
 use super::check_frames;
-use super::frames::{self, Frame, Message};
+use super::frames::{
+    Frame, Message, {self},
+};
 use super::reachability::CHECK_INTERVAL;
-use kubus_os::internal::arp::{Mac, format_mac};
+use kubus_os::arp::{Mac, format_mac};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

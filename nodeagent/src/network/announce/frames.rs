@@ -3,7 +3,7 @@
 
 use super::check_frames;
 use super::election::{Rank, Standing};
-use kubus_os::internal::arp::{Mac, Packet};
+use kubus_os::arp::{Mac, Packet};
 use std::net::{IpAddr, Ipv6Addr};
 
 pub const ETHERTYPE_ARP: u16 = 0x0806;

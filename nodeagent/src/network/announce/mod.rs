@@ -17,8 +17,7 @@ pub use handover::Handover;
 use super::cache::Cache;
 use super::status::{Fault, Status};
 use crate::api::{ApiFailure, NodeApi};
-use kubus_client::internal::task;
-use kubus_proto::internal::POOL_CONDITION;
+use kubus_proto::POOL_CONDITION;
 use kubus_proto::request::Method;
 use segment::Segment;
 use std::collections::BTreeMap;
@@ -72,7 +71,7 @@ impl Announcer {
         status: Status,
     ) -> Self {
         let (stops, stop) = mpsc::channel(1);
-        task::spawn(run(served, has_ipv6_rules, handover, stop, api, status));
+        tokio::spawn(run(served, has_ipv6_rules, handover, stop, api, status));
         Self(Some(stops))
     }
 

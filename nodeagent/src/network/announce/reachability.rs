@@ -4,7 +4,7 @@
 //! A node broadcasts each successful check, which postpones those of the others. So one node checks while all is well,
 //! and the address moves only if none reaches it.
 
-use kubus_os::internal::arp::Mac;
+use kubus_os::arp::Mac;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,11 +1,13 @@
 //! Sends and receives the frames for the addresses in the subnets that this host is on. Routers bring the others here.
 
 use super::election::{Election, Standing, TICK};
-use super::frames::{self, Frame};
+use super::frames::{
+    Frame, {self},
+};
 use super::handover::Handover;
 use super::{Served, check_frames};
 use crate::network::status::{Fault, Status};
-use kubus_os::internal::arp::Interface;
+use kubus_os::arp::Interface;
 use nix::libc::{BPF_ABS, BPF_B, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
 use nix::sys::socket::{LinkAddr, recvfrom};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};

@@ -2,8 +2,10 @@
 
 use super::check_frames::{ETHERTYPE_IPV4, MARKER};
 use super::election::{Election, HEARTBEAT_INTERVAL, Rank, Standing, TICK, TIMEOUT};
-use super::frames::{self, ETHERTYPE_HEARTBEAT, Frame, Message};
-use kubus_os::internal::arp::{Mac, Packet};
+use super::frames::{
+    ETHERTYPE_HEARTBEAT, Frame, Message, {self},
+};
+use kubus_os::arp::{Mac, Packet};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,9 @@
 
 use super::cache::Cache;
 use super::settings::Settings;
-use super::upstream::{self, Upstreams};
+use super::upstream::{
+    Upstreams, {self},
+};
 use crate::api::NodeApi;
 use hickory_proto::rr::{Name, Record, RecordType};
 use std::net::SocketAddr;

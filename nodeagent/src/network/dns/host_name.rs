@@ -3,7 +3,7 @@
 use super::records::{Lookup, QueryType, RecordData};
 use crate::network::host::DOCKER_BRIDGE;
 use crate::network::subnet::Layout;
-use kubus_os::internal::arp::Interface;
+use kubus_os::arp::Interface;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -17,14 +17,11 @@ pub mod zone;
 use super::subnet::Layout;
 use forwarder::Forwarder;
 use host_name::HostName;
-use kubus_proto::internal::IMPORTED_SUFFIX;
+use kubus_proto::IMPORTED_SUFFIX;
 use records::{Lookup, QueryType, Records};
 use std::sync::{PoisonError, RwLock};
 use tokio::sync::watch;
 use zone::Zone;
-
-#[doc(hidden)]
-pub use crate::compat::dns::*;
 
 /// The state of the node's DNS server.
 #[derive(Debug, Default)]

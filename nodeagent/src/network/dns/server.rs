@@ -3,8 +3,7 @@
 use super::DnsState;
 use super::response::answer;
 use super::socket::Socket;
-use kubus_client::internal::panics::contain;
-use kubus_client::internal::task::{self, SpawnBoxed};
+use kubus_os::panics::contain;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -29,8 +28,8 @@ pub async fn start(names: Arc<DnsState>) -> std::io::Result<u16> {
     let port = tcp.local_addr()?.port();
     let udp = Arc::new(Socket::bind(port).await?);
     let permits = Arc::new(Semaphore::new(QUERIES_LIMIT));
-    task::spawn(serve_datagrams(udp, names.clone(), permits.clone()));
-    task::spawn(serve_connections(tcp, names, permits));
+    tokio::spawn(serve_datagrams(udp, names.clone(), permits.clone()));
+    tokio::spawn(serve_connections(tcp, names, permits));
     Ok(port)
 }
 
@@ -41,7 +40,7 @@ async fn serve_datagrams(socket: Arc<Socket>, names: Arc<DnsState>, permits: Arc
         let Ok((length, client)) = socket.receive(&mut buffer).await else { continue };
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let (request, socket, names) = (buffer[..length].to_vec(), socket.clone(), names.clone());
-        task::spawn(async move {
+        tokio::spawn(async move {
             let _permit = permit;
             if let Some(answer) = contain(answer(&request, &names, false)).await.flatten() {
                 let _ = socket.send(&answer, &client).await;
@@ -64,7 +63,7 @@ async fn serve_connections(listener: TcpListener, names: Arc<DnsState>, permits:
                     continue;
                 }
                 let (names, permits) = (names.clone(), permits.clone());
-                let connection = connections.spawn_boxed(async move {
+                let connection = connections.spawn(async move {
                     if let Err(error) = serve_connection(stream, &names, &permits).await {
                         tracing::debug!(%error, %client, "a DNS connection over TCP failed");
                     }

@@ -3,8 +3,6 @@
 use crate::network::resolver::ResolvConf;
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, Record, RecordType};
-use kubus_client::internal::task;
-use kubus_proto::internal::sort::SharedSort;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -42,7 +40,7 @@ impl Upstreams {
     pub async fn forward(&self, query: &[u8], stream: bool, servers: &[SocketAddr]) -> Option<Vec<u8>> {
         let (servers, due) = self.plan(servers, Instant::now());
         for server in due {
-            task::spawn(self.clone().probe(server));
+            tokio::spawn(self.clone().probe(server));
         }
         for server in servers {
             if let Some(response) = self.exchange(query, stream, server).await {
@@ -67,7 +65,7 @@ impl Upstreams {
     fn plan(&self, servers: &[SocketAddr], now: Instant) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
         let mut down = self.down.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut order, mut due) = (servers.to_vec(), Vec::new());
-        order.shared_sort_by_key(|server| down.contains_key(server));
+        order.sort_by_key(|server| down.contains_key(server));
         // The query itself probes the first.
         for server in order.iter().skip(1) {
             if let Some(since) = down.get_mut(server).filter(|since| now >= **since + PROBE_INTERVAL) {

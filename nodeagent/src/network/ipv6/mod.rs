@@ -12,7 +12,9 @@ use super::controller::delete_stale_flows;
 use super::handshakes::{StreamBackends, Sweeper};
 use super::host::{CHECK, HostError, allow_ipv6, has_table, local_links, table};
 use super::policy::hold::Hold;
-use super::policy::{self, PolicyChains};
+use super::policy::{
+    PolicyChains, {self},
+};
 use super::ruleset::Ruleset;
 use super::services::is_proxied;
 use super::status::Fault;
@@ -25,9 +27,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
-use kubus_client::internal::task;
 use kubus_proto::endpoints::SERVICE_LABEL;
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::network_policy::Member;
 use load_balancers::Entry;
 use rules::Wanted;
@@ -72,7 +72,7 @@ impl Ipv6 {
         is_loaded: watch::Sender<bool>,
     ) -> Self {
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
-        task::spawn(run(shared, received, layouts, is_loaded));
+        tokio::spawn(run(shared, received, layouts, is_loaded));
         Self(Some(notices))
     }
 
@@ -140,13 +140,13 @@ impl Cache {
         }
         // Two Services with one address and port would make the whole table invalid.
         let place = |port: &services::Port| (port.address, port.protocol, port.number);
-        let mut taken: std::collections::BTreeSet<_> = ports.iter().map(place).collect_by_insert();
+        let mut taken: std::collections::BTreeSet<_> = ports.iter().map(place).collect();
         entries.retain(|entry| taken.insert(place(&entry.inside)));
         ports.extend(entries.iter().map(|entry| entry.inside.clone()));
         // Prefer the pod's current labels to those that it started with.
         let member = |joined: &'_ Joined| self.pods.get(&joined.uid).or(joined.pod.as_ref()).cloned();
         let own: BTreeMap<Ipv6Addr, Member> =
-            self.own.iter().filter_map(|(address, joined)| Some((*address, member(joined)?))).collect_by_insert();
+            self.own.iter().filter_map(|(address, joined)| Some((*address, member(joined)?))).collect();
         let policies = policy::enforced(&self.policies, own.values());
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
         let mut guards = PolicyChains::new(&own, &policies.iter().map(AsRef::as_ref).collect::<Vec<_>>());

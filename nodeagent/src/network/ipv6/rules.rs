@@ -1,11 +1,12 @@
 //! Renders the IPv6 nftables table. Pure.
 
 use super::services::Port;
-use crate::network::marks::{self, SERVICE};
+use crate::network::marks::{
+    SERVICE, {self},
+};
 use crate::network::policy::{PolicyChains, hold};
 use crate::network::subnet::pod_cidrs;
 use ipnet::IpNet;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::Ipv6Addr;
@@ -30,7 +31,7 @@ pub struct Wanted {
 
 /// The elements of a set or map, as it is declared.
 pub(super) fn elements(all: impl IntoIterator<Item = String>) -> String {
-    let all: BTreeSet<String> = all.into_iter().collect_by_insert();
+    let all: BTreeSet<String> = all.into_iter().collect();
     let all: Vec<String> = all.into_iter().collect();
     if all.is_empty() { String::new() } else { format!(" elements = {{ {} }}", all.join(", ")) }
 }

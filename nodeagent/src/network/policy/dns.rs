@@ -2,13 +2,15 @@
 //! other clusters. Pure.
 
 use super::{Direction, is_about, others, selects};
-use crate::network::content::{self, Content};
+use crate::network::content::{
+    Content, {self},
+};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use kubus_proto::internal::DNS_EGRESS;
+use kubus_proto::DNS_EGRESS;
 use kubus_proto::network_policy::{Member, Rules, protocol};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -8,7 +8,7 @@ use crate::network::cache::Key;
 use crate::network::content;
 use crate::network::subnet::Layout;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kubus_api::internal::hold::{WHOLE_CLUSTER, snapshot_key};
+use kubus_api::hold::{WHOLE_CLUSTER, snapshot_key};
 use kubus_proto::network_policy::Rules;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -127,8 +127,8 @@ pub fn hooks(family: &str, exempt_forward: &str, exempt_input: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_api::internal::hold;
-    use kubus_proto::internal::policy_snapshot as snapshot;
+    use kubus_api::hold;
+    use kubus_proto::network_policy::snapshot;
     use kubus_proto::network_policy::{Member, Namespaces};
 
     /// The rules of the pods in `copy`, `shop` and `kube-system` while the namespaces `held` are held.

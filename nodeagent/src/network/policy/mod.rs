@@ -11,16 +11,14 @@ use super::protocol::Protocol;
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::policy_snapshot as snapshot;
-use kubus_proto::network_policy::{self, Member, Rules};
+use kubus_proto::network_policy::snapshot;
+use kubus_proto::network_policy::{
+    Member, Rules, {self},
+};
 use kubus_proto::selector::Selector;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-
-#[doc(hidden)]
-pub use crate::compat::policy::*;
 
 /// The direction of a connection, seen from the selected pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,8 +64,7 @@ pub struct PolicyChains {
 impl PolicyChains {
     /// The chains for the node's `own` pods, keyed by addresses of one IP family.
     pub fn new<A: Copy + Into<IpAddr>>(own: &BTreeMap<A, &Member>, policies: &[&NetworkPolicy]) -> Self {
-        let own: BTreeMap<IpAddr, &Member> =
-            own.iter().map(|(address, pod)| ((*address).into(), *pod)).collect_by_insert();
+        let own: BTreeMap<IpAddr, &Member> = own.iter().map(|(address, pod)| ((*address).into(), *pod)).collect();
         let mut guards = Self::default();
         for (address, pod) in &own {
             for direction in Direction::ALL {
@@ -102,7 +99,7 @@ pub(super) fn enforced<'a, 'b>(
     all: &'a BTreeMap<Key, NetworkPolicy>,
     pods: impl Iterator<Item = &'b Member>,
 ) -> Vec<Cow<'a, NetworkPolicy>> {
-    let namespaces: BTreeSet<&String> = pods.map(|pod| &pod.namespace).collect_by_insert();
+    let namespaces: BTreeSet<&String> = pods.map(|pod| &pod.namespace).collect();
     let policies = all.iter().filter(|((namespace, _), _)| namespaces.contains(namespace));
     let snapshot_of = |policy| all.get(&(snapshot::NAMESPACE.to_owned(), snapshot::name(policy)));
     policies.map(|(_, policy)| snapshot::enforced(policy, snapshot_of(policy))).collect()
@@ -183,7 +180,7 @@ fn condition(port: &NetworkPolicyPort, pods: &[(&IpAddr, &&Member)], is_ipv6: bo
             let kind = network_policy::protocol(port.protocol.as_deref());
             let numbers = pods.iter().filter_map(|(address, pod)| Some((address, pod.port(name, &kind)?)));
             let places: BTreeSet<String> =
-                numbers.map(|(address, number)| format!("{address} . {protocol} . {number}")).collect_by_insert();
+                numbers.map(|(address, number)| format!("{address} . {protocol} . {number}")).collect();
             let places: Vec<String> = places.into_iter().collect();
             (!places.is_empty())
                 .then(|| format!("{} daddr . meta l4proto . th dport {{ {} }}", header(is_ipv6), places.join(", ")))

@@ -4,7 +4,6 @@ use super::PORT;
 use super::peers::{Peer, Peers};
 use ipnet::IpNet;
 use jiff::Timestamp;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -28,7 +27,7 @@ pub fn sessions(dump: &str) -> BTreeMap<String, Session> {
         Some((key.to_owned(), Session { source, handshake: Timestamp::from_second(handshake.parse().ok()?).ok()? }))
     };
     // The first line describes the interface.
-    dump.lines().skip(1).filter_map(parse).collect_by_insert()
+    dump.lines().skip(1).filter_map(parse).collect()
 }
 
 /// The input of `wg addconf` for the peers that differ from those `applied`. A peer without an endpoint keeps the one
@@ -47,7 +46,7 @@ pub fn configuration(peers: &Peers, applied: &Peers) -> String {
 pub fn route_script(listing: &str, wanted: &BTreeSet<IpNet>, device: Option<&str>, metric: u32) -> String {
     let suffix = format!("proto {PROTOCOL} metric {metric}\n");
     let own = listing.lines().filter(|line| format!("{line} ").contains(&format!(" metric {metric} ")));
-    let have: BTreeSet<IpNet> = own.filter_map(|line| line.split(' ').find_map(destination)).collect_by_insert();
+    let have: BTreeSet<IpNet> = own.filter_map(|line| line.split(' ').find_map(destination)).collect();
     let gone = have.difference(wanted).map(|cidr| format!("route del {cidr} {suffix}"));
     let new = wanted.difference(&have).map(|cidr| match device {
         Some(device) => format!("route replace {cidr} dev {device} {suffix}"),

@@ -7,14 +7,18 @@ mod peers;
 pub use peers::Mesh;
 
 use super::host::has_device;
-use super::kernel::{self, KernelError};
-use super::routes::{self, ClusterRoutes};
+use super::kernel::{
+    KernelError, {self},
+};
+use super::routes::{
+    ClusterRoutes, {self},
+};
 use crate::api::{ApiFailure, NodeApi};
 use commands::PROTOCOL;
 use health::Silences;
 use ipnet::IpNet;
 use jiff::Timestamp;
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::time::timestamp;
 use peers::Peers;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

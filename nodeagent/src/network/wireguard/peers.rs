@@ -11,7 +11,6 @@ use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use kubus_proto::internal::sort::SharedSort;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -62,7 +61,7 @@ impl Mesh {
     pub fn plan<'a>(nodes: impl Iterator<Item = &'a Node>, config: &NetworkConfig, links: &Links) -> Self {
         let mut nodes: Vec<&Node> = nodes.collect();
         // A node that copies an older one's key does not get its traffic.
-        nodes.shared_sort_by_key(|node| (node.creation_timestamp(), node.name_any()));
+        nodes.sort_by_key(|node| (node.creation_timestamp(), node.name_any()));
         let Some(this) = nodes.iter().find(|node| node.name_any() == config.node) else { return Self::default() };
         let is_behind_nat = Exposure::from_node(this) == Exposure::BehindNat;
         let keepalive_s = if is_behind_nat { NAT_KEEPALIVE_S } else { KEEPALIVE_S };

@@ -9,16 +9,19 @@ use crate::runtime::Runtime;
 use crate::weak_map::WeakMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use kubus_api::internal::kept_data::Kind;
-use kubus_proto::internal::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
-use kubus_proto::internal::sized_volumes::{Format, is_sized, reserved_bytes};
-use kubus_proto::internal::sort::SharedSort;
-use kubus_volumes::internal::Snapshots;
-use kubus_volumes::internal::deleted::{DIRECTORY, PURGING, purge};
-use kubus_volumes::internal::old_copies::{self, OldCopy};
+use kubus_api::kept_data::Kind;
+use kubus_proto::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
+use kubus_proto::sized_volumes::{Format, is_sized, reserved_bytes};
+use kubus_volumes::Snapshots;
+use kubus_volumes::deleted::{DIRECTORY, PURGING, purge};
+use kubus_volumes::old_copies::{
+    OldCopy, {self},
+};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -70,7 +73,7 @@ impl Deleted {
     pub fn list(&self) -> Vec<Kept> {
         let deleted = self.names().filter(|name| !name.ends_with(PURGING)).filter_map(|uid| self.read(uid));
         let mut kept: Vec<Kept> = deleted.chain(old_copies::list(&self.root).iter().map(from_copy)).collect();
-        kept.shared_sort_by(|a, b| (a.since, &a.uid).cmp(&(b.since, &b.uid)));
+        kept.sort_by(|a, b| (a.since, &a.uid).cmp(&(b.since, &b.uid)));
         kept
     }
 

@@ -3,7 +3,7 @@
 use super::annotation;
 use crate::api::{ApiFailure, NodeApi};
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::internal::local_data::{MOVE_HOLD_TIMEOUT, MOVING_TO};
+use kubus_proto::local_data::{MOVE_HOLD_TIMEOUT, MOVING_TO};
 use serde_json::json;
 use std::collections::BTreeMap;
 use tokio::time::Instant;

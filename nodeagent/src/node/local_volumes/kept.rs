@@ -2,8 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_api::internal::kept_data::Kind;
-use kubus_proto::internal::collect::CollectByInsert;
+use kubus_api::kept_data::Kind;
 use kubus_proto::storage::directory_of;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -104,7 +103,7 @@ pub fn listing(kept: &[Kept], retention: Duration) -> Option<String> {
     let expiring = kept.iter().filter(|kept| kept.expires && !retention.is_zero());
     let held = kept.iter().filter(|kept| !kept.expires).rev().take(HELD_LISTING_LIMIT);
     let entries: Map<String, Value> =
-        expiring.chain(held).map(|kept| (kept.uid.clone(), entry(kept, retention))).collect_by_insert();
+        expiring.chain(held).map(|kept| (kept.uid.clone(), entry(kept, retention))).collect();
     (!entries.is_empty()).then(|| Value::Object(entries).to_string())
 }
 

@@ -2,9 +2,9 @@
 
 use super::Storage;
 use crate::node::local_volumes;
-use kubus_proto::internal::sized_volumes::{CAPACITY, Capacity, reserved_bytes};
+use kubus_proto::sized_volumes::{CAPACITY, Capacity, reserved_bytes};
 use kubus_proto::storage::directory_of;
-use kubus_volumes::internal::{Space, Volume, supported_formats};
+use kubus_volumes::{Space, Volume, supported_formats};
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 use super::{RETRY_INTERVAL, Storage, outcome};
 use crate::api::ApiFailure;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::internal::sized_volumes::{EXPANSION, Expansion, expand_to};
+use kubus_proto::sized_volumes::{EXPANSION, Expansion, expand_to};
 use kubus_proto::storage::directory_of;
-use kubus_volumes::internal::Volume;
+use kubus_volumes::Volume;
 use serde_json::json;
 use std::path::Path;
 

@@ -1,10 +1,9 @@
 //! Keeps the whole size of each sized volume available to its pods.
 
 use super::Storage;
-use kubus_client::internal::retry::Backoff;
-use kubus_client::internal::task::SpawnBoxed;
+use kubus_os::retry::Backoff;
 use kubus_proto::storage::directory_of;
-use kubus_volumes::internal::{Compactor, Volume};
+use kubus_volumes::{Compactor, Volume};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +24,7 @@ pub(super) async fn serve(mut storage: Storage) {
         running.iter().filter(|(directory, _)| !directories.contains(*directory)).for_each(|(_, task)| task.abort());
         running.retain(|directory, _| directories.contains(directory));
         for directory in directories {
-            running.entry(directory).or_insert_with_key(|directory| tasks.spawn_boxed(maintain(Volume::at(directory))));
+            running.entry(directory).or_insert_with_key(|directory| tasks.spawn(maintain(Volume::at(directory))));
         }
         while tasks.try_join_next().is_some() {}
     }

@@ -3,7 +3,7 @@
 use super::OUTPUT_LIMIT;
 use crate::runtime::{ExecSpec, Output, Runtime, RuntimeError, Session, SessionId};
 use futures::StreamExt;
-use kubus_runtime::internal::exec::ExecState;
+use kubus_runtime::exec::ExecState;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;

@@ -14,8 +14,7 @@ use hyper::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::HTTPGetAction;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_client::insecure_tls;
-use kubus_client::internal::task;
+use kubus_http::insecure_tls;
 use std::time::Duration;
 
 /// Requests of one probe or hook, redirects included.
@@ -138,7 +137,7 @@ async fn send(target: &Target<'_>, url: &Url, headers: &HeaderMap) -> Result<(Ht
         connection
     };
     let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await.map_err(|e| text(&e))?;
-    let driver = task::spawn(driver);
+    let driver = tokio::spawn(driver);
     let exchange = async {
         let mut request = Request::get(url.target()).body(Empty::<Bytes>::new()).map_err(|e| e.to_string())?;
         *request.headers_mut() = headers.clone();

@@ -5,7 +5,7 @@ use crate::pod::context::{AgentContext, Context};
 use crate::pod::message::{Event, Record};
 use crate::pod::volumes;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_volumes::internal::Users;
+use kubus_volumes::Users;
 use std::path::Path;
 
 /// Removes a sandbox; its address may be another pod's from then on. With the last one of a pod its emptyDir volumes go.

@@ -6,9 +6,9 @@ use crate::node::local_volumes::annotation;
 use crate::pod::context::Context;
 use crate::pod::state::uid;
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod};
-use kubus_proto::internal::local_data::{MOVING_TO, move_target, reaches};
+use kubus_proto::local_data::{MOVING_TO, move_target, reaches};
 use kubus_proto::storage::directory_of;
-use kubus_volumes::internal::Users;
+use kubus_volumes::Users;
 use std::path::Path;
 
 /// The pod may not have the volume. The messages are the kubelet's, where it has the check.

@@ -6,13 +6,11 @@ use crate::node::local_volumes;
 use crate::pod::context::Context;
 use crate::weak_map::WeakMap;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_client::internal::task;
 use kubus_proto::storage::{CLONE_SOURCE, directory_of};
-use kubus_volumes::internal::{Space, Volume, copy_exactly};
-use std::fs;
-use std::io;
+use kubus_volumes::{Space, Volume, copy_exactly};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
+use std::{fs, io};
 
 /// One copy at a time for each target.
 static COPIES: LazyLock<WeakMap<tokio::sync::Mutex<()>>> = LazyLock::new(WeakMap::default);
@@ -51,7 +49,7 @@ pub async fn fill(context: &Context, volume: &PersistentVolume, source: Option<P
     let runtime = Arc::clone(&context.runtime);
     // The dot keeps it out of backups.
     let partial = own.join(format!(".cloning-{}", volume.metadata.uid.as_deref().unwrap_or_default()));
-    let copying = task::spawn(async move {
+    let copying = tokio::spawn(async move {
         helper::remove(runtime.as_ref(), &partial).await?;
         fs::create_dir(&partial)?;
         let pair = [source, partial.clone()];

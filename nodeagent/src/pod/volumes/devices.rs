@@ -6,7 +6,7 @@ use super::{VolumeError, mounts, volume_directory};
 use crate::pod::state::spec;
 use crate::runtime::DeviceNode;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeDevice};
-use kubus_volumes::internal::Volume;
+use kubus_volumes::Volume;
 use std::path::Path;
 
 /// The devices of `container`, whose volumes are set up. Blocks.

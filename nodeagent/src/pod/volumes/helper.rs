@@ -2,15 +2,21 @@
 //! affected directories mounted writable.
 
 use super::error::{Cause, blocking};
-use super::ownership::{self, Ownership};
+use super::ownership::{
+    Ownership, {self},
+};
 use super::{Backing, host_path, volume_directory, write};
 use crate::runtime::Runtime;
-use crate::runtime::docker::{self, DockerRuntime};
+use crate::runtime::docker::{
+    DockerRuntime, {self},
+};
 use clap::Parser;
-use kubus_volumes::internal::{Space, copy_exactly};
+use kubus_volumes::{Space, copy_exactly};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::path::{Path, PathBuf};
 
 /// The first argument of `kubus-nodeagent` that selects these operations.

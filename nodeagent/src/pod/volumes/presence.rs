@@ -4,15 +4,17 @@
 use super::error::{Cause, blocking};
 use super::{Claimed, clone, host_path, volume_directory, write};
 use crate::api::ApiFailure;
-use crate::node::local_volumes::{self, annotation};
+use crate::node::local_volumes::{
+    annotation, {self},
+};
 use crate::pod::context::Context;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolume, PersistentVolumeClaim, Pod};
-use kubus_api::internal::backups::{newest_backup, volumes_ledger_path};
-use kubus_proto::internal::local_data::UNDELETE;
-use kubus_proto::internal::pod as rules;
+use kubus_api::backups::{newest_backup, volumes_ledger_path};
+use kubus_proto::local_data::UNDELETE;
+use kubus_proto::pod as rules;
 use kubus_proto::request::Method;
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
-use kubus_volumes::internal::{Disks, Volume};
+use kubus_volumes::{Disks, Volume};
 use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};

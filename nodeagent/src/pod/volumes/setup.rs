@@ -1,18 +1,24 @@
 //! Sets up and tears down all volumes of a pod. Those that are mounted elsewhere are linked from the pod's directory.
 
 use super::error::{Cause, SetupError, blocking};
-use super::{Backing, Claimed, Layout, VolumeError, has_files, volume_directory};
-use super::{access, claim, helper, host_path, presence, sized, write};
+use super::{
+    Backing, Claimed, Layout, VolumeError, access, claim, has_files, helper, host_path, presence, sized,
+    volume_directory, write,
+};
 use crate::api::ApiFailure;
 use crate::csi;
 use crate::managers::HostManagers;
-use crate::mounts::{self, Kind};
+use crate::mounts::{
+    Kind, {self},
+};
 use crate::node::local_volumes;
 use crate::pod::context::{AgentContext, Context};
 use crate::pod::env::Sources;
 use crate::pod::hold;
 use crate::pod::message::Record;
-use crate::pod::perform::{self, pod_directory};
+use crate::pod::perform::{
+    pod_directory, {self},
+};
 use crate::pod::state::{containers, spec, uid};
 use crate::runtime::SandboxInfo;
 use k8s_openapi::api::core::v1::{
@@ -20,7 +26,9 @@ use k8s_openapi::api::core::v1::{
 };
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::unsupported::{self, Effect};
+use kubus_proto::unsupported::{
+    Effect, {self},
+};
 use std::io;
 use std::path::{Path, PathBuf};
 

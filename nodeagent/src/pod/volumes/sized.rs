@@ -3,8 +3,8 @@
 use super::error::{Cause, blocking};
 use crate::mounts;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::internal::sized_volumes::{Format, is_sized, reserved_bytes};
-use kubus_volumes::internal::{Size, Space, Staging, Volume};
+use kubus_proto::sized_volumes::{Format, is_sized, reserved_bytes};
+use kubus_volumes::{Size, Space, Staging, Volume};
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,6 @@
 //! The measurements of space and the exits that a node remembers, and the trend of the space. Pure.
 
-use kubus_telemetry::internal::{EXITS_RETENTION_S, Exit, Space, SpaceQuery};
+use kubus_telemetry::{EXITS_RETENTION_S, Exit, Space, SpaceQuery};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -115,7 +115,7 @@ fn steady_use(levels: &[Level]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_telemetry::internal::Supply;
+    use kubus_telemetry::Supply;
 
     /// The trend after `minutes`, in which the bytes in use follow `used`.
     fn trend_after(minutes: u64, used: fn(u64) -> u64) -> u64 {

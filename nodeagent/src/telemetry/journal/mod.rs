@@ -7,10 +7,10 @@ use crate::stats::Stats;
 use crate::sync::Pods;
 use history::History;
 use jiff::Timestamp;
-use kubus_archive::internal::{read_record, write_record};
-use kubus_proto::internal::pod::statuses;
+use kubus_proto::pod::statuses;
 use kubus_proto::usage::DiskUsage;
-use kubus_telemetry::internal::{Exit, ExitQuery, KernelState, Space, SpaceQuery, Supply};
+use kubus_telemetry::archive::{read_record, write_record};
+use kubus_telemetry::{Exit, ExitQuery, KernelState, Space, SpaceQuery, Supply};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -2,8 +2,8 @@
 
 use super::sample::{Format, Sample};
 use anyhow::{Context, ensure};
-use kubus_archive::internal::{Line, Lines, LogLimits, LogStore, SourceInfo};
-use kubus_telemetry::internal::{LogQuery, PodInfo, nanoseconds};
+use kubus_telemetry::archive::{Line, Lines, LogLimits, LogStore, SourceInfo};
+use kubus_telemetry::{LogQuery, PodInfo, nanoseconds};
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,6 +1,8 @@
 //! The cost of thousands of Services on a node: rule programming latency, connection latency and memory.
 
-use super::tcp::{self, TcpPath};
+use super::tcp::{
+    TcpPath, {self},
+};
 use crate::api::{expect_ok, megabytes};
 use crate::measurement::{Measurement, print_value};
 use anyhow::Context;

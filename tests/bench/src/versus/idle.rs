@@ -1,6 +1,8 @@
 //! What a highly available control plane without nodes costs at rest.
 
-use super::kubernetes::{self, ControlPlane};
+use super::kubernetes::{
+    ControlPlane, {self},
+};
 use super::node::measure_rest;
 use crate::processes::Processes;
 use kubus_tests::cluster::program;

@@ -10,7 +10,9 @@ use kubus_tests::testbed::command;
 use kubus_tests::{Cluster, images};
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{
+    Read, {self},
+};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -3,4 +3,4 @@
 mod flags;
 mod patches;
 
-use kubus_tests::internal::isolated::{kubectl, stdout};
+use kubus_tests::isolated::{kubectl, stdout};

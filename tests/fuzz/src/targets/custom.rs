@@ -165,8 +165,8 @@ pub static EXPRESSIONS: Target = Target {
     memory_multiple: 20_000,
     run: |input| {
         let Ok(text) = std::str::from_utf8(input) else { return };
-        drop(kubus_proto::internal::cron::parse(text));
-        drop(kubus_proto::internal::time_span::TimeSpan::or_seconds(text));
+        drop(kubus_proto::cron::parse(text));
+        drop(kubus_proto::time_span::TimeSpan::or_seconds(text));
         let Ok(expression) = Expression::compile(text, &[("self", Kind::Dyn)], &[]) else { return };
         let mut scope = Scope::default();
         scope.set("self", dynamic(&OBJECT));

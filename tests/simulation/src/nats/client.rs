@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use futures::{Stream, StreamExt};
 use kubus_client::bus::transport::{Subscription, Transport};
-use kubus_client::internal::connection::Traffic;
+use kubus_client::connection::Traffic;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::AtomicU64;

@@ -1,9 +1,11 @@
 //! Injects one fault on one host, and clears it.
 
-use super::roles::{self, Role, Roles};
+use super::roles::{
+    Role, Roles, {self},
+};
 use crate::chaos::operator;
-use crate::testbed::internal::{self, drop_incoming, drop_outgoing};
-use crate::testbed::{Delay, Host, Link, Testbed};
+use crate::testbed;
+use crate::testbed::{Delay, Host, Link, Testbed, drop_incoming, drop_outgoing};
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -70,7 +72,7 @@ pub(super) enum Damage {
 
 impl Processes {
     fn find(self, host: &Host) -> anyhow::Result<Vec<i32>> {
-        let mut daemons = internal::daemons(host)?;
+        let mut daemons = testbed::daemons(host)?;
         daemons.retain(|(name, _)| match self {
             Self::Kubus => !["dockerd", "containerd", "nodeagent-sim"].contains(&name.as_str()),
             Self::Named(prefix) => name.starts_with(prefix),
@@ -95,13 +97,13 @@ impl Effect {
         let peer = |role| &testbed.hosts[roles.peer(on, role)];
         let drop_both = |expression: &str| drop_incoming(host, expression).and(drop_outgoing(host, expression));
         match self {
-            Self::Bandwidth(rate) => internal::limit_bandwidth(host, begins.then_some(rate)),
+            Self::Bandwidth(rate) => testbed::limit_bandwidth(host, begins.then_some(rate)),
             Self::Pause(processes) => processes.pause(host, begins),
             Self::PauseRuntime(name) => Processes::Named(name).pause(host, begins),
             Self::Cpu(percent, processes) => {
-                internal::limit_cpu(host, &processes.find(host)?, begins.then_some(percent))
+                testbed::limit_cpu(host, &processes.find(host)?, begins.then_some(percent))
             }
-            Self::FreezeDisk => internal::freeze_disk(host, begins),
+            Self::FreezeDisk => testbed::freeze_disk(host, begins),
             Self::Iops(count) => host.slow_disk(begins.then_some(count)),
             Self::PowerOff if begins => host.power_off(),
             Self::PowerOff => host.power_on(),
@@ -110,7 +112,7 @@ impl Effect {
             Self::NewAddress => {
                 let changed = Ipv4Addr::from_bits(host.address.to_bits() + ADDRESS_OFFSET);
                 let (old, new) = if begins { (host.address, changed) } else { (changed, host.address) };
-                internal::change_address(host, old, new)?;
+                testbed::change_address(host, old, new)?;
                 host.kubus(&["up", "--address", &new.to_string()]).map(drop)
             }
             // The others are faults of the link.

@@ -42,7 +42,7 @@ impl Site {
         let lifetime_flag = format!("--credential-lifetime={}s", SHORT_LIFETIME.as_secs());
         let mut flags = vec![address_flag.as_str()];
         flags.extend((setup == Setup::Expired).then_some(lifetime_flag.as_str()));
-        crate::testbed::internal::form_cluster(&testbed, size, &flags)?;
+        crate::testbed::form_cluster(&testbed, size, &flags)?;
         match setup {
             Setup::Usual => {}
             Setup::Large { nodes, .. } => _ = first.kubus(&["up", &format!("--nodes={nodes}")])?,

@@ -15,7 +15,7 @@ use crate::report::group_of;
 use crate::typed::{Autoscaler, Claim, Job, OrEmpty, Pod};
 use crate::view::View;
 use crate::workload::Workload;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 
 /// The object's warning, or else its `present` finding with the measurements as evidence.
 pub fn add(view: &View, object: &Object, present: Finding) -> Finding {

@@ -8,9 +8,8 @@ use crate::rules::pods::can_change_template;
 use crate::typed::{OrEmpty, Pod, time};
 use crate::view::View;
 use kubus_proto::duration::human;
-use kubus_proto::internal::pod::statuses;
-use kubus_proto::internal::sort::SharedSort;
-use kubus_telemetry::internal::{EXITS_RETENTION_S, Exit};
+use kubus_proto::pod::statuses;
+use kubus_telemetry::{EXITS_RETENTION_S, Exit};
 use std::cmp::Reverse;
 
 const OOM_KILLED: &str = "OOMKilled";
@@ -80,7 +79,7 @@ fn crashes<'a>(view: &View, pods: &[Pod<'a>]) -> Vec<Crash<'a>> {
     let last_exit = |pod: &Pod| pod.statuses().filter_map(|status| time(&status.previous.finished_at)).max();
     let mut restarted: Vec<Pod> =
         pods.iter().copied().filter(|pod| view.age(last_exit(pod)) < EXITS_RETENTION_S).collect();
-    restarted.shared_sort_by_key(|pod| Reverse(last_exit(pod)));
+    restarted.sort_by_key(|pod| Reverse(last_exit(pod)));
     let mut crashes = Vec::new();
     for (index, pod) in restarted.into_iter().enumerate() {
         let is_asked = index < PODS_LIMIT && pod.statuses().any(|status| status.restarts > 1);
@@ -94,7 +93,7 @@ fn crashes<'a>(view: &View, pods: &[Pod<'a>]) -> Vec<Crash<'a>> {
             crashes.extend(status.map(|status| Crash { pod, status, exit, has_history }));
         }
     }
-    crashes.shared_sort_by_key(|crash| crash.exit.at_s);
+    crashes.sort_by_key(|crash| crash.exit.at_s);
     crashes
 }
 

@@ -10,7 +10,7 @@ use crate::text::enumerate;
 use crate::typed::{Claim, OrEmpty, Pod};
 use crate::view::{NODE, View};
 use kubus_proto::duration::human;
-use kubus_telemetry::internal::{KernelState, Space};
+use kubus_telemetry::{KernelState, Space};
 
 /// The labels of a claim that is meant to be full. kube-prometheus' rules honour them too.
 const EXCLUSIONS: [&str; 2] = ["excluded-from-alerts", "excluded_from_alerts"];

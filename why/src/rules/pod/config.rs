@@ -9,8 +9,8 @@ use crate::typed::{OrEmpty, Pod};
 use crate::view::{CLAIM, CONFIG_MAP, Kind, SECRET, SERVICE_ACCOUNT, View};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, KeyToPath, Volume, VolumeMount};
-use kubus_api::internal::recreate::is_automatic;
-use kubus_api::internal::references;
+use kubus_api::recreate::is_automatic;
+use kubus_api::references;
 
 /// The cause that a message names. Few users may read Secrets, so the message counts unless the object disproves it.
 pub fn blame(view: &View, pod: Pod, message: &str, summary: &str) -> Option<Finding> {

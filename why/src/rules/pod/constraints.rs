@@ -4,7 +4,6 @@ use crate::cache::Filter;
 use crate::text::{enumerate, is_similar};
 use crate::typed::{Node, OrEmpty, Pod};
 use crate::view::View;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;
 
 /// The settings behind `rejections`, which are those of the node that comes closest.
@@ -47,7 +46,7 @@ pub fn behind(view: &View, pod: Pod, node: &str, rejections: &str) -> Vec<String
         }));
     }
     if rejections.contains("free ports") {
-        let ports: Vec<i32> = kubus_proto::internal::pod::ports(pod.spec).filter_map(|port| port.host_port).collect();
+        let ports: Vec<i32> = kubus_proto::pod::ports(pod.spec).filter_map(|port| port.host_port).collect();
         lines.push(format!("it has hostPort {}, which only one pod on each node can have", enumerate(&ports)));
     }
     if rejections.contains("Insufficient ") {
@@ -62,10 +61,8 @@ pub fn behind(view: &View, pod: Pod, node: &str, rejections: &str) -> Vec<String
 
 fn labels_like(nodes: &[Node], wanted: &str) -> String {
     let labels = nodes.iter().flat_map(|node| node.whole.metadata.labels.or_empty());
-    let alike: BTreeSet<String> = labels
-        .filter(|(key, _)| is_similar(key, wanted))
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect_by_insert();
+    let alike: BTreeSet<String> =
+        labels.filter(|(key, _)| is_similar(key, wanted)).map(|(key, value)| format!("{key}={value}")).collect();
     match alike.is_empty() {
         true => format!("no node has the label {wanted}"),
         false => format!("the nodes have {}", enumerate(&Vec::from_iter(alike))),

@@ -10,9 +10,9 @@ use crate::rules::pods;
 use crate::text::{enumerate, quoted};
 use crate::typed::Pod;
 use crate::view::{Lookup, SERVICE_ACCOUNT, View};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::status::qualified;
-use kubus_telemetry::internal::Denial;
+use kubus_telemetry::Denial;
 use serde_json::Value;
 
 /// How recent a repeated denial must be to make a ready pod unhealthy, in seconds. Informers retry more often.

@@ -13,7 +13,7 @@ use crate::text::{enumerate, has_any};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::View;
 use k8s_openapi::api::core::v1::Container;
-use kubus_proto::internal::pod::containers;
+use kubus_proto::pod::containers;
 
 /// How long new lines in its log count as progress, in seconds.
 const PROGRESS_LIMIT_S: i64 = 3_600;

@@ -37,7 +37,7 @@ use crate::phrase::{Name, Phrase, phrase};
 use crate::text::{enumerate, has_any, message};
 use crate::typed::{Event, OrEmpty, Pod, time};
 use crate::view::View;
-use kubus_proto::internal::pod::containers;
+use kubus_proto::pod::containers;
 
 /// How long a pod may take to start before that is a failure, in seconds. Image pulls are exempt.
 const START_TIMEOUT_S: i64 = 60;

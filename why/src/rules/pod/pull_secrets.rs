@@ -5,7 +5,7 @@ use crate::phrase::{Name, Phrase, Private, phrase};
 use crate::secret::{REGISTRY_LOGINS, masked_hosts};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::{Lookup, SECRET, View};
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 
 /// How registries ask for a login.
 pub const NEEDS_LOGIN: &str = "unauthorized|denied|forbidden|authenticat|authoriz|credentials|login";

@@ -2,7 +2,7 @@
 
 use crate::typed::OrEmpty;
 use k8s_openapi::api::core::v1::{Container, ContainerStateTerminated, PodSpec};
-use kubus_proto::internal::pod::containers;
+use kubus_proto::pod::containers;
 
 /// runc quotes the variable after these words if it has a NUL byte.
 const BEFORE_VARIABLE: [&str; 2] = ["environment variable", "setenv"];

@@ -11,8 +11,8 @@ use crate::text::{has_any, has_word};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::{CONFIG_MAP, Kind, Lookup, SECRET, View};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Volume, VolumeMount};
-use kubus_proto::internal::json::{entries, text};
-use kubus_proto::internal::pod::is_sidecar;
+use kubus_proto::json::{entries, text};
+use kubus_proto::pod::is_sidecar;
 use std::fmt;
 
 /// A variable or a file. A Secret's value is its mask.

@@ -10,7 +10,7 @@ use crate::typed::{OrEmpty, Pod};
 use crate::view::View;
 use jiff::Timestamp;
 use kubus_proto::history::{Change, Operation};
-use kubus_proto::internal::pod::containers;
+use kubus_proto::pod::containers;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerStateRunning, ContainerStateTerminated as Run, ContainerStateWaiting, ContainerStatus,
 };
-use kubus_proto::internal::pod::containers;
-use kubus_telemetry::internal::STABLE_RUN_S;
+use kubus_proto::pod::containers;
+use kubus_telemetry::STABLE_RUN_S;
 use std::sync::LazyLock;
 
 /// A restarted container has recovered once it has run for this many seconds more than twice its previous run.

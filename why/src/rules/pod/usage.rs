@@ -4,7 +4,7 @@ use crate::typed::{OrEmpty, Pod, time};
 use crate::view::View;
 use k8s_openapi::api::core::v1::ContainerStateTerminated as Run;
 use kubus_proto::duration::human;
-use kubus_telemetry::internal::Point;
+use kubus_telemetry::Point;
 
 const MIB: f32 = 1_048_576.0;
 /// The factor by which usage must have grown to be called growth.

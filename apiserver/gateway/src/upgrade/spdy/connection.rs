@@ -70,7 +70,7 @@ impl Connection {
         };
         let (reading, writing) = (abort.clone(), abort.clone());
         let ended = closing.clone();
-        kubus_client::internal::task::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 () = reader.run() => {}
                 () = reading.cancelled() => {}
@@ -79,7 +79,7 @@ impl Connection {
             ended.cancel();
         });
         let asked = closing.clone();
-        let writer = kubus_client::internal::task::spawn(async move {
+        let writer = tokio::spawn(async move {
             let written = tokio::select! {
                 written = writer.run(asked) => written,
                 () = writing.cancelled() => false,

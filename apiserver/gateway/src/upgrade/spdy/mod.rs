@@ -7,7 +7,7 @@
 pub mod connection;
 mod dictionary;
 pub mod frame;
-pub mod headers;
+pub(crate) mod headers;
 mod streams;
 
 pub use connection::Connection;

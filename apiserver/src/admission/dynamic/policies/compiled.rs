@@ -2,7 +2,7 @@
 
 use crate::admission::dynamic::conditions::Conditions;
 use crate::admission::dynamic::matching::Matcher;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::{KindRow, Reason};
 use kubus_storage::state::{Key, State};
 use kubus_validation::cel::{Expression, Kind};

@@ -22,8 +22,6 @@ use params::Params;
 use serde_json::{Value, json};
 use variables::Variables;
 
-#[doc(hidden)]
-pub use crate::compat::policies::*;
 pub use mutate::{KindRules, PolicyResults, mutate};
 
 /// The audit annotation for failures whose action is `Audit`.

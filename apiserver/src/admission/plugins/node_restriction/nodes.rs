@@ -4,18 +4,12 @@
 
 use crate::admission::guard::Write;
 use kubus_proto::ApiError;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::node_labels::is_reserved;
+use kubus_proto::node_labels::is_reserved;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 fn labels(node: &Value) -> BTreeMap<&str, &Value> {
-    node["metadata"]["labels"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(key, value)| (key.as_str(), value))
-        .collect_by_insert()
+    node["metadata"]["labels"].as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value)).collect()
 }
 
 /// Checks a node's create or update of a Node.
@@ -34,7 +28,7 @@ pub fn check(write: &Write<'_>) -> Result<(), ApiError> {
         return Ok(());
     };
     let before = labels(old);
-    let all: BTreeSet<&str> = before.keys().chain(now.keys()).copied().collect_by_insert();
+    let all: BTreeSet<&str> = before.keys().chain(now.keys()).copied().collect();
     let changed = all.into_iter().filter(|label| before.get(label) != now.get(label));
     let reserved: Vec<&str> = changed.filter(|label| is_reserved(label)).collect();
     if !reserved.is_empty() {

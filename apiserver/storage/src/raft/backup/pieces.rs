@@ -1,6 +1,8 @@
 //! Writes and reads a backup one piece at a time.
 
-use super::envelope::{self, EnvelopeError};
+use super::envelope::{
+    EnvelopeError, {self},
+};
 use super::{BackupError, Mark};
 use crate::encryption::Keyring;
 use crate::history::Timeline;
@@ -8,7 +10,9 @@ use crate::raft::transfer::whole;
 use crate::state::{Key, Limits, Snapshot, State};
 use crate::store::disk::Disk;
 use crate::store::layout::LoadError;
-use crate::store::records::{self, Record};
+use crate::store::records::{
+    Record, {self},
+};
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;

@@ -6,9 +6,11 @@ use crate::raft::network::response_of;
 use crate::raft::{CallError, Transport, wire};
 use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt};
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use std::collections::HashMap;
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,11 +1,13 @@
 //! Accepts the connections of members that have introduced themselves, and handles their requests.
 
-use super::frames::{self, Budget, Frame};
+use super::frames::{
+    Budget, Frame, {self},
+};
 use super::{Endpoint, FORWARD, HANDSHAKE_TIMEOUT, PeerIdentity, lock};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use kubus_client::internal::starvation::stretch;
+use kubus_os::starvation::stretch;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -22,11 +22,13 @@ pub use tls::PeerIdentity;
 
 use super::network::response_of;
 use super::types::Raft;
-use super::wire::{self, rpc};
+use super::wire::{
+    rpc, {self},
+};
 use super::{CallError, Replica, Transport, early_election, lossy_leader};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_client::internal::panics;
+use kubus_os::panics;
 use link::Link;
 use listener::Listener;
 use openraft::async_runtime::WatchReceiver;
@@ -122,9 +124,7 @@ impl Direct {
             tasks.retain(|id, _| members.membership().get_node(id).is_some());
             for (&id, _) in members.nodes().filter(|(id, _)| **id != own) {
                 let maintain = || panics::fatal(link::maintain(self.clone(), id, nats.clone()));
-                tasks
-                    .entry(id)
-                    .or_insert_with(|| AbortOnDropHandle::new(kubus_client::internal::task::spawn(maintain())));
+                tasks.entry(id).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(maintain())));
             }
             // A follower's metrics change with every message of the leader.
             let changed = metrics.wait_until(|now| now.state != seen.state || now.membership_config != *members);

@@ -10,7 +10,9 @@ use crate::raft::wire::Message;
 use crate::state::{Snapshot, State};
 use crate::store::disk::Disk;
 use crate::store::layout;
-use crate::store::records::{self, Record};
+use crate::store::records::{
+    Record, {self},
+};
 use crate::store::staging::{Staged, Staging};
 use anyhow::{Context, bail};
 use openraft::raft::SnapshotResponse;
@@ -65,7 +67,7 @@ impl Receiver {
             Some(Transfer { last: (last, ..), partial, .. }) if index == *last + 1 => partial.take(),
             None if index == 0 => {
                 *transfer = None;
-                kubus_client::internal::task::spawn(expire(Arc::downgrade(self), id));
+                tokio::spawn(expire(Arc::downgrade(self), id));
                 None
             }
             _ => return Err("the snapshot transfer has expired or was replaced".to_owned()),

@@ -7,13 +7,18 @@ use crate::history::archive::Archive;
 use crate::raft::blocking::block_in_place;
 use crate::raft::network::{CallError, Peers};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
-use crate::raft::wire::{self, rpc};
+use crate::raft::wire::{
+    rpc, {self},
+};
 use crate::state::{Snapshot, SnapshotRef, State};
-use crate::store::layout::{self, LoadError};
-use crate::store::records::{self, Record};
+use crate::store::layout::{
+    LoadError, {self},
+};
+use crate::store::records::{
+    Record, {self},
+};
 use bytes::Bytes;
-use kubus_proto::internal::decoding;
-use kubus_proto::rng;
+use kubus_proto::{rng, typed};
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
 use std::io::Read;
@@ -44,10 +49,10 @@ pub(in crate::raft) fn read<R: Read>(
     message: R,
     keyring: &Keyring,
 ) -> Result<(Vote, SnapshotMeta, impl Iterator<Item = Record> + use<R>), LoadError> {
-    let mut reader = decoding::Reader::from_stream(message);
+    let mut reader = typed::msgpack::Reader::from_stream(message);
     let SnapshotMessage::<Snapshot> { vote, meta, mut image, sealed } = reader.value()?;
     let history: Archive = reader.trailer()?.unwrap_or_default();
-    image.put_back(decoding::from_slice(&keyring.open(AAD, &sealed)?)?);
+    image.put_back(typed::msgpack::from_slice(&keyring.open(AAD, &sealed)?)?);
     Ok((vote, meta, records::of_snapshot(image).chain(history.into_parts().map(Record::History))))
 }
 

@@ -5,7 +5,9 @@
 
 use bytes::{Buf, BufMut};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{
+    Read, {self},
+};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 

@@ -4,7 +4,6 @@
 use super::Level;
 use super::subject::{Container, Context, Pod};
 use k8s_openapi::api::core::v1::Capabilities;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -152,13 +151,13 @@ fn unconfined(profile: Option<&str>) -> Option<&str> {
 }
 
 fn app_armor(pod: &Pod) -> Option<String> {
-    let kinds: BTreeSet<&str> = pod.contexts().filter_map(|context| unconfined(context.app_armor)).collect_by_insert();
+    let kinds: BTreeSet<&str> = pod.contexts().filter_map(|context| unconfined(context.app_armor)).collect();
     let annotations = pod.annotations.into_iter().flatten();
     let annotations = annotations.filter_map(|(key, profile)| {
         let confines = matches!(profile.as_str(), "" | "runtime/default") || profile.starts_with("localhost/");
         (key.starts_with(APP_ARMOR_ANNOTATION) && !confines).then(|| format!("{key}={profile:?}"))
     });
-    let annotations: BTreeSet<String> = annotations.collect_by_insert();
+    let annotations: BTreeSet<String> = annotations.collect();
     let noted = (!annotations.is_empty()).then(|| format!("annotation{}", plural_suffix(annotations.len())));
     let setters = setters(pod, |context| unconfined(context.app_armor).is_some());
     let setters: Vec<String> = setters.into_iter().chain(noted).collect();
@@ -185,7 +184,7 @@ fn added<'a>(container: &Container<'a>) -> impl Iterator<Item = &'a str> + use<'
 fn adds_beyond(pod: &Pod, allowed: &[&str]) -> Option<String> {
     let beyond = |name: &&str| !allowed.contains(name);
     let names = named(pod, |container| added(container).any(|name| beyond(&name)))?;
-    let all: BTreeSet<&str> = pod.containers.iter().flat_map(added).filter(beyond).collect_by_insert();
+    let all: BTreeSet<&str> = pod.containers.iter().flat_map(added).filter(beyond).collect();
     Some(format!("{names} must not include {} in securityContext.capabilities.add", quoted(all)))
 }
 
@@ -213,8 +212,7 @@ fn ports_of_host(container: &Container) -> Vec<i32> {
 
 fn host_ports(pod: &Pod) -> Option<String> {
     let names = names(pod, |container| !ports_of_host(container).is_empty());
-    let ports: BTreeSet<String> =
-        pod.containers.iter().flat_map(ports_of_host).map(|port| port.to_string()).collect_by_insert();
+    let ports: BTreeSet<String> = pod.containers.iter().flat_map(ports_of_host).map(|port| port.to_string()).collect();
     let ports: Vec<String> = ports.into_iter().collect();
     let what = format!("hostPort{} {}", plural_suffix(ports.len()), ports.join(", "));
     (!names.is_empty()).then(|| format!("hostPort ({})", uses("container", &names, &what)))
@@ -222,8 +220,7 @@ fn host_ports(pod: &Pod) -> Option<String> {
 
 fn handler_hosts(pod: &Pod) -> Option<String> {
     let names = names(pod, |container| !container.hosts.is_empty());
-    let hosts: BTreeSet<&str> =
-        pod.containers.iter().flat_map(|container| &container.hosts).copied().collect_by_insert();
+    let hosts: BTreeSet<&str> = pod.containers.iter().flat_map(|container| &container.hosts).copied().collect();
     let hosts: Vec<&str> = hosts.into_iter().collect();
     let what = noun_list("probe or lifecycle host", &hosts);
     (!names.is_empty()).then(|| format!("probe or lifecycle host ({})", uses("container", &names, &what)))
@@ -254,7 +251,7 @@ fn se_linux(pod: &Pod) -> Option<String> {
     let is_wrong =
         |context: &Context| foreign_type(context).is_some() || sets(context, "user") || sets(context, "role");
     let setters = setters(pod, is_wrong)?;
-    let types: BTreeSet<&str> = pod.contexts().filter_map(foreign_type).collect_by_insert();
+    let types: BTreeSet<&str> = pod.contexts().filter_map(foreign_type).collect();
     let types: Vec<&str> = types.into_iter().collect();
     let mut violating = Vec::new();
     if !types.is_empty() {
@@ -270,7 +267,7 @@ fn se_linux(pod: &Pod) -> Option<String> {
 
 fn seccomp_off(pod: &Pod) -> Option<String> {
     let setters = setters(pod, |context| unconfined(context.seccomp).is_some())?;
-    let kinds: BTreeSet<&str> = pod.contexts().filter_map(|context| unconfined(context.seccomp)).collect_by_insert();
+    let kinds: BTreeSet<&str> = pod.contexts().filter_map(|context| unconfined(context.seccomp)).collect();
     Some(format!("seccompProfile ({setters} must not set securityContext.seccompProfile.type to {})", quoted(kinds)))
 }
 
@@ -309,8 +306,7 @@ fn volumes(pod: &Pod) -> Option<String> {
     let is_foreign = |source: &&str| !RESTRICTED_VOLUMES.contains(source);
     let violating = pod.volumes.iter().filter(|(_, sources)| sources.iter().any(is_foreign));
     let names: Vec<&str> = violating.clone().map(|(name, _)| *name).collect();
-    let kinds: BTreeSet<&str> =
-        violating.flat_map(|(_, sources)| sources).copied().filter(is_foreign).collect_by_insert();
+    let kinds: BTreeSet<&str> = violating.flat_map(|(_, sources)| sources).copied().filter(is_foreign).collect();
     let kinds: Vec<&str> = kinds.into_iter().collect();
     let what = noun_list("restricted volume type", &kinds);
     (!names.is_empty()).then(|| format!("restricted volume types ({})", uses("volume", &names, &what)))

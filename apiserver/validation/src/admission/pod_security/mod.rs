@@ -6,8 +6,8 @@ pub(crate) mod labels;
 mod subject;
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::pod::json::all_containers;
+use kubus_proto::json::text;
+use kubus_proto::pod::json::all_containers;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, KindRow, typed};
 use kubus_schema::causes;

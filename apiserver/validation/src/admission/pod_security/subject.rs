@@ -1,7 +1,7 @@
 //! A pod as the checks see it: one shape for the three kinds of containers, and one for both kinds of security context.
 
 use k8s_openapi::api::core::v1::{ContainerPort, PodSpec, PodTemplateSpec, SELinuxOptions, SecurityContext};
-use kubus_proto::internal::json::{entries, items, text};
+use kubus_proto::json::{entries, items, text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -71,7 +71,7 @@ impl<'a> Pod<'a> {
     /// `json` is the same pod. Its keys name the volume sources, so a type that is added later is not overlooked.
     pub fn of(pod: &'a PodTemplateSpec, json: &'a Value) -> Option<Self> {
         let spec = pod.spec.as_ref()?;
-        let regular = kubus_proto::internal::pod::containers(spec).map(|own| container!(own));
+        let regular = kubus_proto::pod::containers(spec).map(|own| container!(own));
         let ephemeral = spec.ephemeral_containers.iter().flatten().map(|own| container!(own));
         let volumes = items(&json["spec"]["volumes"]).map(|volume| {
             let sources = entries(volume).filter(|(key, source)| *key != "name" && !source.is_null());

@@ -2,10 +2,12 @@
 
 use super::super::{Amounts, decoded};
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec, ServiceSpec};
-use k8s_openapi::api::core::v1::{ScopedResourceSelectorRequirement as Scope, Service};
-use kubus_proto::internal::json::{items, text};
-use kubus_proto::internal::pod::{is_finished, quantities};
+use k8s_openapi::api::core::v1::{
+    PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec, ScopedResourceSelectorRequirement as Scope, Service,
+    ServiceSpec,
+};
+use kubus_proto::json::{items, text};
+use kubus_proto::pod::{is_finished, quantities};
 use kubus_proto::pod_resources::{PodResources, QosClass, add};
 use kubus_proto::quantity::Quantity;
 use kubus_proto::storage::class_of_claim;

@@ -5,7 +5,7 @@ use super::item::{HUGE_PAGES, Item, OLD_NAMES, count_name};
 use k8s_openapi::api::core::v1::{
     PodSpec, ResourceQuota, ResourceRequirements, ScopedResourceSelectorRequirement as Scope,
 };
-use kubus_proto::internal::pod::quantities;
+use kubus_proto::pod::quantities;
 use kubus_proto::pod_resources::add;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::{ApiError, KindRow};

@@ -8,8 +8,7 @@ pub(crate) mod limits;
 
 use super::Amounts;
 use item::Item;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::{ApiError, KindRow};
 use limits::Quota;
 use serde_json::{Map, Value, json};
@@ -61,7 +60,7 @@ pub fn take(
 /// Returns the quota with its status set to `used`.
 pub fn with_status(quota: &Value, used: &Amounts) -> Value {
     let used: Map<String, Value> =
-        used.iter().map(|(name, amount)| (name.clone(), json!(amount.to_string()))).collect_by_insert();
+        used.iter().map(|(name, amount)| (name.clone(), json!(amount.to_string()))).collect();
     let mut quota = quota.clone();
     quota["status"] = json!({"hard": quota["spec"]["hard"], "used": used});
     quota

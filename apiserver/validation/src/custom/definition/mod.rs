@@ -16,7 +16,7 @@ pub use status::{FINALIZER, hold_for_objects, is_established, update_status};
 use super::schema::Stages;
 use crate::strategy::at::At;
 use kubus_proto::defaulting;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{Causes, invalid, not_supported, required};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Validation of a CRD's group and names.
 
 use crate::strategy::names::{dns_1035_label, dns_subdomain};
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_schema::causes::{Causes, invalid, required};
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use super::versions::check_bundle;
 use jiff::Timestamp;
 use kubus_proto::KIND_TABLE;
-use kubus_proto::internal::time::timestamp;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 
 /// Keeps a deleted CRD until its custom resources are gone.

@@ -1,7 +1,7 @@
 //! Validation of a CRD version's subresources, printer columns and selectable fields.
 
 use crate::custom::schema::{Structural, Type, resolve_field_path};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::jsonpath::Path;
 use kubus_schema::causes::{Causes, invalid, required};
 use serde_json::Value;

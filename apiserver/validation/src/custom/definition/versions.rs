@@ -5,7 +5,7 @@ use crate::custom::schema::{Stages, schema_errors, schema_warnings};
 use crate::strategy::at::At;
 use crate::strategy::names::dns_1035_label;
 use crate::strategy::webhook_configuration::validate_client;
-use kubus_proto::internal::json::{list, text};
+use kubus_proto::json::{list, text};
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use serde_json::Value;

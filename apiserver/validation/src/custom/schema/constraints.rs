@@ -37,7 +37,6 @@ impl Patterns {
 /// Value validations, named as in OpenAPI. The schemas in logical junctors are also `Constraints`, with their own types
 /// and properties.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[allow(missing_docs)]
 pub struct Constraints {
     /// Set only in nested schemas, whose types are not structural.
     pub kind: Option<Type>,

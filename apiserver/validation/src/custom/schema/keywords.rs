@@ -3,7 +3,7 @@
 use super::node::{EMBEDDED, LIST_KEYS, LIST_TYPE, MAP_TYPE, Node, PRESERVE, RULES};
 use super::{OBJECT_FIELDS, Structural, TYPES, Type, resolve_field_path};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kubus_proto::internal::json::{items, list, text};
+use kubus_proto::json::{items, list, text};
 use kubus_schema::causes::{Causes, forbidden, invalid, not_supported, required};
 use kubus_schema::{Schema, learn};
 use std::collections::HashSet;

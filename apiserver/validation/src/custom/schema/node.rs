@@ -1,6 +1,6 @@
 //! A node of a schema that has not been validated yet, with its path in the CRD.
 
-use kubus_proto::internal::json::{entries, items, text};
+use kubus_proto::json::{entries, items, text};
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, required, short_path};
 use serde_json::Value;

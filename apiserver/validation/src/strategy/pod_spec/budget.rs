@@ -2,7 +2,7 @@
 //! pods which earlier releases stored can still be updated.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/assign-pod-level-resources/>
 
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use kubus_proto::pod_resources::{PodResources, amounts};
 use kubus_schema::causes::{Causes, invalid, not_supported};
 use serde_json::{Value, json};

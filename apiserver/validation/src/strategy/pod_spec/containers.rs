@@ -7,8 +7,7 @@ use super::{
 use crate::strategy::names::dns_label;
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, PodSpec};
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::pod::is_sidecar;
+use kubus_proto::pod::is_sidecar;
 use kubus_schema::causes::{Causes, duplicate, forbidden, invalid, not_found, required};
 use std::collections::BTreeSet;
 
@@ -63,7 +62,7 @@ fn validate_hooks(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_>
 
 /// Init containers; those with `restartPolicy: Always` are sidecars and may have what app containers have.
 pub fn validate_init_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
-    let mut names: BTreeSet<&str> = spec.containers.iter().map(|c| c.name.as_str()).collect_by_insert();
+    let mut names: BTreeSet<&str> = spec.containers.iter().map(|c| c.name.as_str()).collect();
     for (i, container) in spec.init_containers.iter().flatten().enumerate() {
         let path = path.index(i);
         validate_common(container, scope, &path, causes);
@@ -94,8 +93,8 @@ pub fn validate_init_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldP
 /// Ephemeral containers: no ports, probes, lifecycle or resources, and a target that is there.
 pub fn validate_ephemeral_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Causes) {
     let others = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let mut names: BTreeSet<&str> = others.map(|c| c.name.as_str()).collect_by_insert();
-    let targets: BTreeSet<&str> = spec.containers.iter().map(|c| c.name.as_str()).collect_by_insert();
+    let mut names: BTreeSet<&str> = others.map(|c| c.name.as_str()).collect();
+    let targets: BTreeSet<&str> = spec.containers.iter().map(|c| c.name.as_str()).collect();
     for (i, ephemeral) in spec.ephemeral_containers.iter().flatten().enumerate() {
         let path = path.index(i);
         validate_common(&as_container(ephemeral), scope, &path, causes);

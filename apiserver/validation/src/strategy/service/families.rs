@@ -4,7 +4,7 @@
 use super::{NO_ADDRESS, is_headless, kind, needs_address};
 use crate::strategy::path::FieldPath;
 use kubus_proto::defaulting::put;
-use kubus_proto::internal::json::texts;
+use kubus_proto::json::texts;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::invalid;
 use serde_json::{Value, json};

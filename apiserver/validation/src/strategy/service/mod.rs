@@ -7,8 +7,7 @@ mod rules;
 mod update;
 
 use super::metadata::check;
-use super::prepare;
-use super::{NameRule, PLAIN, Strategy, schema_of};
+use super::{NameRule, PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::Service;
 use kubus_proto::defaulting::{items, object_or_new, put, put_filled};
 use serde_json::{Map, Value, json};

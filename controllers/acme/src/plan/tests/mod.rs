@@ -5,8 +5,8 @@ mod objects;
 
 use super::*;
 use k8s_openapi::api::networking::v1::Ingress;
-use kubus_acme_types::internal::Validity;
-use kubus_gateway_api::internal::{Cache, Resources, key_of};
+use kubus_api::acme::Validity;
+use kubus_gateway_api::{Cache, Resources, key_of};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

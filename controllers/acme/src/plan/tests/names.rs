@@ -1,7 +1,7 @@
 //! Certificates with several names, of which some fail.
 
 use super::*;
-use kubus_acme_types::internal::{Saved, legacy};
+use kubus_api::acme::{Saved, legacy};
 
 impl World {
     fn issued(hosts: &str) -> Self {

@@ -1,7 +1,7 @@
 //! The AutoCertificates, and the conversion of 0.4.0's state.
 
 use super::*;
-use kubus_acme_types::internal::{AutoCertificateStatus, Saved, legacy};
+use kubus_api::acme::{AutoCertificateStatus, Saved, legacy};
 
 /// Applies the changes, and returns the reasons in those that it wrote.
 fn publish(statuses: &Statuses, objects: &mut BTreeMap<Key, AutoCertificateStatus>) -> Vec<String> {

@@ -3,7 +3,7 @@
 use super::Variables;
 use crate::plan::Problems;
 use crate::tasks::ca::classify;
-use kubus_acme_types::internal::{Reason, Report};
+use kubus_api::acme::{Reason, Report};
 use serde_json::Value;
 
 /// Shorter values are settings such as a TTL, whose digits also occur in times and status codes.

@@ -9,7 +9,7 @@ use super::delegation::Solver;
 use super::dns01::{KEY_ENTRY, KEY_SECRET, failed};
 use super::order::Issued;
 use files::Directory;
-use kubus_acme_types::internal::Report;
+use kubus_api::acme::Report;
 use std::collections::BTreeMap;
 use std::io;
 use std::process::Stdio;

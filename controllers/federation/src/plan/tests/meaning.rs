@@ -8,8 +8,8 @@ use crate::health::State;
 use crate::kinds::Kind;
 use crate::mirror::{Failing, Presence};
 use crate::objects::{Key, Object};
-use kubus_proto::internal::json::number;
-use kubus_why::internal::rollout::{FailureKind, PODS_FAILING, PodFailure};
+use kubus_proto::json::number;
+use kubus_why::rollout::{FailureKind, PODS_FAILING, PodFailure};
 use serde_json::{Value, json};
 
 fn divided(kind: &str) -> World {

@@ -4,9 +4,9 @@
 use super::Attempt;
 use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, VOLUMES_PATH};
 use crate::runner::Job;
-use kubus_api::internal::volume_operation::{VolumeOperation, VolumeOperationSpec};
-use kubus_api::internal::{List, Phase};
-use kubus_host::internal::{Step, unless};
+use kubus_api::volume_operation::{VolumeOperation, VolumeOperationSpec};
+use kubus_api::{List, Phase};
+use kubus_host::{Step, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
 use serde_json::Value;

@@ -2,14 +2,16 @@
 //! first one starts, and stays until it has run or its pod has ended. A first command whose exit was not seen is killed before it.
 
 use super::Attempt;
-use super::exec::{self, Container, Outcome};
+use super::exec::{
+    Container, Outcome, {self},
+};
 use crate::offsite::restic::Hooks;
 use anyhow::{Context, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::internal::backups::OwedCommand;
-use kubus_host::internal::unless;
+use kubus_api::backups::OwedCommand;
+use kubus_host::unless;
 use kubus_proto::Reason;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::request::Method;
 use serde_json::Value;
 

@@ -10,13 +10,13 @@ pub use commands::is_overdue;
 use crate::runner::Job;
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_api::internal::List;
-use kubus_api::internal::backups::{ClusterBackup, ClusterBackupSpec, ClusterBackupStatus};
-use kubus_host::internal::record::retry_conflicts;
-use kubus_host::internal::{Admin, Step, step, unless};
+use kubus_api::List;
+use kubus_api::backups::{ClusterBackup, ClusterBackupSpec, ClusterBackupStatus};
+use kubus_host::record::retry_conflicts;
+use kubus_host::{Admin, Step, step, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::time::timestamp;
 use kubus_proto::request::Method;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 

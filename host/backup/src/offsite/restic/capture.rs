@@ -7,10 +7,10 @@ use crate::offsite::survey::{LocalVolume, uses_claim};
 use crate::offsite::upload::Uploader;
 use anyhow::anyhow;
 use jiff::Timestamp;
-use kubus_host::internal::restic::conversation::{Message, read, write};
-use kubus_host::internal::restic::group::{Captured, Report};
-use kubus_host::internal::restic::host::BackupRequest;
-use kubus_host::internal::{Host, Request, UNKNOWN_REQUEST};
+use kubus_host::restic::conversation::{Message, read, write};
+use kubus_host::restic::group::{Captured, Report};
+use kubus_host::restic::host::BackupRequest;
+use kubus_host::{Host, Request, UNKNOWN_REQUEST};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

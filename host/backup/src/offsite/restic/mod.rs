@@ -18,11 +18,11 @@ pub use policy::{ENABLED, Hooks, Policy};
 
 use super::manifest::{Snapshot, fingerprint};
 use super::survey::LocalVolume;
-use kubus_host::internal::bucket::Bucket;
-use kubus_host::internal::restic::conversation::Message;
-use kubus_host::internal::restic::host::{RestoreRequest, Restored};
-use kubus_host::internal::{Admin, Host, Request};
-use kubus_proto::internal::sized_volumes::{FORMAT, Format};
+use kubus_host::bucket::Bucket;
+use kubus_host::restic::conversation::Message;
+use kubus_host::restic::host::{RestoreRequest, Restored};
+use kubus_host::{Admin, Host, Request};
+use kubus_proto::sized_volumes::{FORMAT, Format};
 use repository::{Access, Repository};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,7 @@ pub fn restore(
     admin: &Admin,
     bucket: &Bucket,
     restore: &Restore<'_>,
-    progress: &kubus_host::internal::Step,
+    progress: &kubus_host::Step,
     confirm: impl Fn() -> anyhow::Result<()>,
 ) -> anyhow::Result<Restored> {
     let Restore { stored, host, node, directory, btrfs_bytes } = *restore;

@@ -1,8 +1,8 @@
 //! What the annotations of a claim and of its pods ask of its backups.
 
-use kubus_formats::internal::parse_duration;
-use kubus_proto::internal::json::{items, text};
-use kubus_proto::internal::time_span::Unit;
+use kubus_formats::parse_duration;
+use kubus_proto::json::{items, text};
+use kubus_proto::time_span::Unit;
 use serde_json::Value;
 use std::time::Duration;
 

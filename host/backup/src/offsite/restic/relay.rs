@@ -1,9 +1,9 @@
 //! The control plane's side of the conversation with a host that runs restic.
 
 use super::repository::Repository;
-use kubus_host::internal::restic::conversation::{Message, read, write};
-use kubus_host::internal::restic::listener::{Request, Response};
-use kubus_host::internal::{Admin, Host, Request as HostRequest};
+use kubus_host::restic::conversation::{Message, read, write};
+use kubus_host::restic::listener::{Request, Response};
+use kubus_host::{Admin, Host, Request as HostRequest};
 use serde_json::Value;
 use std::io::{Read, Write};
 

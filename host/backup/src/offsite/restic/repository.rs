@@ -1,9 +1,9 @@
 //! Serves restic's requests from one repository in the bucket, in the layout that restic's own S3 backend reads.
 
 use crate::offsite::manifest::sha256;
-use kubus_host::internal::bucket::Bucket;
-use kubus_host::internal::restic::listener::{BODY_LIMIT_BYTES, Request, Response};
-use kubus_host::internal::{Admin, Step};
+use kubus_host::bucket::Bucket;
+use kubus_host::restic::listener::{BODY_LIMIT_BYTES, Request, Response};
+use kubus_host::{Admin, Step};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

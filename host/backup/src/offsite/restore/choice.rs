@@ -5,7 +5,6 @@ use crate::offsite::manifest::{Manifest, Snapshot, fingerprint};
 use crate::offsite::survey::LocalVolume;
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeMap;
 
 /// A backup knows a volume by the uid of its first claim.
@@ -111,7 +110,7 @@ fn ensure_one<'a>(
     flag: &str,
 ) -> anyhow::Result<()> {
     let newest: BTreeMap<&str, String> =
-        pool.iter().filter_map(|candidate| Some((key(candidate)?, candidate.backup.name()))).collect_by_insert();
+        pool.iter().filter_map(|candidate| Some((key(candidate)?, candidate.backup.name()))).collect();
     let choices: String =
         newest.iter().map(|(value, name)| format!("  --{flag} {value}    # newest: {name}\n")).collect();
     ensure!(

@@ -1,20 +1,27 @@
 //! The command's part of restoring claims on a control plane: it transfers the data that needs the recovery key, and
 //! leaves the rest to the controller.
 
-use super::choice::{self, Proof};
-use super::plan::{self, Action};
-use super::reservation::{self, claim_of};
+use super::choice::{
+    Proof, {self},
+};
+use super::plan::{
+    Action, {self},
+};
+use super::reservation::{
+    claim_of, {self},
+};
 use super::source::Source;
-use super::transfer::{self, Transfer};
+use super::transfer::{
+    Transfer, {self},
+};
 use super::{RestoreArgs, facts, legacy};
 use crate::offsite::signing;
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::operations;
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
-use kubus_host::internal::{Admin, Progress, unless};
+use kubus_host::{Admin, Progress, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::collect::CollectByInsert;
 use std::collections::BTreeSet;
 
 /// What the command has not restored itself.
@@ -154,5 +161,5 @@ fn selected<'a>(survey: &'a Survey, args: &'a RestoreArgs) -> anyhow::Result<Vec
             .find(|volume| volume.claim() == *claim)
             .with_context(|| format!("--claim: {claim} has no local volume{}", choice::IF_RECREATED))
     };
-    args.claim.iter().collect_by_insert::<BTreeSet<_>>().into_iter().map(find).collect()
+    args.claim.iter().collect::<BTreeSet<_>>().into_iter().map(find).collect()
 }

@@ -1,23 +1,28 @@
 //! Starts a cluster from a backup, and returns the volumes to their nodes.
 
-use super::choice::{self, Candidate};
-use super::original::{self, Fields, NewHost, Original};
+use super::choice::{
+    Candidate, {self},
+};
+use super::original::{
+    Fields, NewHost, Original, {self},
+};
 use super::source::Source;
-use super::transfer::{self, Transfer};
+use super::transfer::{
+    Transfer, {self},
+};
 use super::{RestoreArgs, legacy, reservation, survivors, unpack};
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::offsite::upload::{CONFIG_FILE, HOSTS_FILE, Hosts};
 use crate::offsite::{copies, known_signers};
 use anyhow::{bail, ensure};
 use jiff::Timestamp;
-use kubus_client::internal::http::{ClientBuilder, Redirects, Timeout};
-use kubus_host::Home;
-use kubus_host::internal::archive::Written;
-use kubus_host::internal::{
-    Admin, ClusterSpec, Host, NEWER_DIRECTORY, OBJECTS_FILE, OFFSITE_DIRECTORY, Progress, Purpose, Record, Request,
-    acme, bucket, connection, down, hold_cluster, home, hosts, hub, oidc, ports, process, step, summary,
+use kubus_host::archive::Written;
+use kubus_host::{
+    Admin, ClusterSpec, Home, Host, NEWER_DIRECTORY, OBJECTS_FILE, OFFSITE_DIRECTORY, Progress, Purpose, Record,
+    Request, acme, bucket, connection, down, hold_cluster, home, hosts, hub, oidc, ports, process, step, summary,
 };
-use kubus_os::internal::arp::Interface;
+use kubus_http::client::{ClientBuilder, Redirects, Timeout};
+use kubus_os::arp::Interface;
 use serde_json::json;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;

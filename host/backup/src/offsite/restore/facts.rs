@@ -3,9 +3,9 @@
 use super::plan::Facts;
 use crate::offsite::copies;
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
-use kubus_host::internal::{Admin, Request};
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::sized_volumes::SIZED_SUFFIX;
+use kubus_host::{Admin, Request};
+use kubus_proto::json::text;
+use kubus_proto::sized_volumes::SIZED_SUFFIX;
 
 pub fn read(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) -> anyhow::Result<Facts> {
     let is_present = survey.presence(volume) == Presence::Present;

@@ -2,10 +2,10 @@
 
 use crate::offsite::survey::VOLUMES_PATH;
 use anyhow::Context;
-use kubus_api::internal::gate;
-use kubus_host::internal::{Admin, OFFSITE_DIRECTORY, home, unless};
+use kubus_api::gate;
+use kubus_host::{Admin, OFFSITE_DIRECTORY, home, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

@@ -28,10 +28,9 @@ pub use transfer::{earlier_contents, hostname, release_pods, volumes_directory};
 use super::BucketArgs;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kubus_api::internal::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
-use kubus_api::internal::volume_restore::RestoreSpec;
-use kubus_host::Home;
-use kubus_host::internal::Admin;
+use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
+use kubus_api::volume_restore::RestoreSpec;
+use kubus_host::{Admin, Home};
 use std::net::IpAddr;
 use std::path::PathBuf;
 

@@ -1,9 +1,15 @@
 //! Executes the steps of a VolumeOperation that restores a claim from an incremental backup.
 
-use super::plan::{self, Action, Facts};
-use super::transfer::{self, earlier_contents};
+use super::plan::{
+    Action, Facts, {self},
+};
+use super::transfer::{
+    earlier_contents, {self},
+};
 use super::{beside, choice, facts, node_loss, reservation, rights, source};
-use crate::offsite::restic::{self, Restore, Stored};
+use crate::offsite::restic::{
+    Restore, Stored, {self},
+};
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::offsite::{configured, copies, signing};
 use crate::operations::{Run, Transient, is_transient};
@@ -11,15 +17,16 @@ use crate::volume_move::{choose_target, repoint};
 use anyhow::{Context, anyhow, bail, ensure};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kubus_api::internal::volume_operation::VolumeOperation;
-use kubus_api::internal::volume_restore::{RestoreSpec, RestoreStatus, RestoreStep};
-use kubus_host::Home;
-use kubus_host::internal::bucket::Bucket;
-use kubus_host::internal::{ClusterSpec, Step, step};
+use kubus_api::volume_operation::VolumeOperation;
+use kubus_api::volume_restore::{RestoreSpec, RestoreStatus, RestoreStep};
+use kubus_host::bucket::Bucket;
+use kubus_host::{ClusterSpec, Home, Step, step};
 use kubus_proto::request::Method;
 use serde_json::Value;
 use std::cell::Cell;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{
+    RecvTimeoutError, {self},
+};
 use std::time::Duration;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);

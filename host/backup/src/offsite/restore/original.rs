@@ -2,8 +2,7 @@
 
 use crate::offsite::upload::{CONFIG_HEADER, Hosts};
 use anyhow::Context;
-use kubus_host::internal::{GATEWAY_PORT, Purpose};
-use kubus_proto::internal::collect::CollectByInsert;
+use kubus_host::{GATEWAY_PORT, Purpose};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,13 +65,13 @@ pub struct Original {
 }
 
 impl Original {
-    /// Reads what [`kubus_host::internal::effective::file`] printed, whose values are JSON.
+    /// Reads what [`kubus_host::effective::file`] printed, whose values are JSON.
     pub fn parse(config: &str, hosts: Hosts) -> anyhow::Result<Self> {
         let lines = config.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(':'));
         let fields = lines.map(|(name, value)| Ok((name.to_owned(), serde_json::from_str(value)?)));
         let mut fields: Fields = fields.collect::<anyhow::Result<_>>().context("the backup's settings are damaged")?;
         if !config.starts_with(CONFIG_HEADER) {
-            kubus_host::internal::effective::convert_released(&mut fields);
+            kubus_host::effective::convert_released(&mut fields);
         }
         Ok(Self { fields, hosts })
     }
@@ -97,7 +96,7 @@ impl Original {
         );
         let others = self.hosts.control_planes.iter().copied().filter(|address| !address.is_loopback());
         let others = others.chain(self.ip("api-address")).map(|address| (address, GATEWAY_PORT));
-        others.chain([uploader]).map(SocketAddr::from).collect_by_insert()
+        others.chain([uploader]).map(SocketAddr::from).collect()
     }
 
     /// Another control plane's node, if the uploader has none.

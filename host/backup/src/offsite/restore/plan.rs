@@ -1,8 +1,8 @@
 //! Decides the next step of a claim's restore, from its request, its saved progress and the cluster's state. Pure.
 
 use anyhow::{bail, ensure};
-use kubus_api::internal::volume_restore::{RestoreSpec, RestoreStatus, RestoreStep};
-use kubus_host::internal::summary;
+use kubus_api::volume_restore::{RestoreSpec, RestoreStatus, RestoreStep};
+use kubus_host::summary;
 
 /// The state of a claim, and of the node that its data goes to.
 #[derive(Clone, Debug, Default)]

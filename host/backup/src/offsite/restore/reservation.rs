@@ -2,18 +2,22 @@
 //! heartbeats to its VolumeOperations, and the controller keeps them Running until those stop.
 
 use crate::offsite::survey::LocalVolume;
-use crate::operations::{self, Run};
+use crate::operations::{
+    Run, {self},
+};
 use anyhow::{bail, ensure};
-use kubus_api::internal::Phase;
-use kubus_api::internal::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
-use kubus_api::internal::volume_restore::{CommandReport, RestoreSpec};
-use kubus_host::internal::{Admin, unless};
+use kubus_api::Phase;
+use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
+use kubus_api::volume_restore::{CommandReport, RestoreSpec};
+use kubus_host::{Admin, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{
+    RecvTimeoutError, {self},
+};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 

@@ -1,19 +1,26 @@
 //! Reads a bucket's backups, and checks them against their signatures.
 
 use super::RestoreArgs;
-use super::choice::{self, Candidate, Proof};
-use crate::offsite::catalog::{self, Backup};
-use crate::offsite::manifest::{self, Hashed, Manifest, Snapshot};
+use super::choice::{
+    Candidate, Proof, {self},
+};
+use crate::offsite::catalog::{
+    Backup, {self},
+};
+use crate::offsite::manifest::{
+    Hashed, Manifest, Snapshot, {self},
+};
 use crate::offsite::restic::Contents;
 use crate::offsite::survey::LocalVolume;
 use crate::offsite::{BucketArgs, key, known_signers};
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_host::Home;
-use kubus_host::internal::bucket::Bucket;
-use kubus_host::internal::{Step, step};
+use kubus_host::bucket::Bucket;
+use kubus_host::{Home, Step, step};
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 
 const CONTENTS_LIMIT_BYTES: u64 = 64 << 20;
 const MARKER: &[u8] = b"{}";

@@ -4,11 +4,11 @@ use super::reservation::is_reserved;
 use crate::offsite::copies;
 use crate::offsite::survey::{LocalVolume, Survey};
 use jiff::Timestamp;
-use kubus_api::internal::volume_operation::VolumeOperation;
-use kubus_host::internal::record::retry_conflicts;
-use kubus_host::internal::{Admin, Progress, summary};
-use kubus_proto::internal::time::timestamp;
+use kubus_api::volume_operation::VolumeOperation;
+use kubus_host::record::retry_conflicts;
+use kubus_host::{Admin, Progress, summary};
 use kubus_proto::request::Method;
+use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 
 /// Corrects the objects, which are from `time`, and returns the survey of the result.

@@ -4,14 +4,16 @@ use super::choice::Candidate;
 use super::facts::has_data;
 use super::source::Source;
 use crate::offsite::copies;
-use crate::offsite::restic::{self, Restore};
+use crate::offsite::restic::{
+    Restore, {self},
+};
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::volume_move::repoint;
 use anyhow::{Context, bail, ensure};
-use kubus_host::internal::archive::{Selection, Written};
-use kubus_host::internal::{Admin, Host, Request, Step, step, summary, unless};
+use kubus_host::archive::{Selection, Written};
+use kubus_host::{Admin, Host, Request, Step, step, summary, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::request::Method;
 use kubus_proto::storage::LOCAL_DIRECTORY;
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use super::choice::Candidate;
 use super::source::Source;
 use anyhow::Context;
-use kubus_host::internal::{home, step};
+use kubus_host::{home, step};
 use std::path::Path;
 
 /// The file of `pki/` that decrypts the objects of its own backup.

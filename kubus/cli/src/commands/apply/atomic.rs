@@ -1,17 +1,22 @@
 //! `kubus apply --atomic`: computes the writes of an ordinary apply, and sends them as one set.
 
 use super::last_applied::with_last_applied;
-use super::server_side::{self, ANNOTATION_MANAGER};
+use super::server_side::{
+    ANNOTATION_MANAGER, {self},
+};
 use super::{ApplyArgs, Release, client_side, field_validation, guard, migration, undo_rights};
-use crate::commands::prune::{self, Named};
+use crate::commands::prune::{
+    Named, {self},
+};
 use crate::context::{APPLY_MANAGER, Context, PatchKind, Query, Target};
 use crate::error::{CliError, Result};
 use crate::manifest::Manifest;
 use crate::{fail, merge};
 use futures::{StreamExt, TryStreamExt};
-use kubus_api::internal::release_guard::{Member, ReleaseGuard};
-use kubus_proto::atomic::{ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT};
-use kubus_proto::atomic::{Committed, Effect, Write, WriteSet};
+use kubus_api::release_guard::{Member, ReleaseGuard};
+use kubus_proto::atomic::{
+    ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT, Committed, Effect, Write, WriteSet,
+};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, KindRow, Reason, codec, typed};

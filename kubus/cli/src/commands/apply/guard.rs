@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::manifest::Manifest;
 use crate::watching::parse_duration;
 use clap::Args;
-use kubus_api::internal::release_guard::{Member, ReleaseGuard, ReleaseGuardSpec, Step, percentage, whole_seconds};
+use kubus_api::release_guard::{Member, ReleaseGuard, ReleaseGuardSpec, Step, percentage, whole_seconds};
 use kubus_proto::history::{HISTORY_PATH, History};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, kinds, names, rng};
@@ -153,7 +153,7 @@ async fn dry_run(guard: &ReleaseGuard, context: &Context) -> Result<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_api::internal::Phase;
+    use kubus_api::Phase;
 
     #[test]
     fn repeated_release_finds_only_a_guard_that_can_take_its_objects_back() {

@@ -1,8 +1,9 @@
 //! What `kubus apply` sends in each of its ways, and what it says.
 
 use crate::fake::FakeServer;
+use kubus_proto::ApiError;
+use kubus_proto::kinds::custom;
 use kubus_proto::status::Reason;
-use kubus_proto::{ApiError, kinds::custom};
 use serde_json::{Value, json};
 
 fn map(name: &str, value: &str) -> Value {

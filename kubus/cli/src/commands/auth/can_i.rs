@@ -6,7 +6,6 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use crate::printer::tabwriter::TabWriter;
 use clap::Args;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::review as kinds;
 use kubus_proto::policy_rule::{PolicyRule, break_down, compact};
 use serde_json::{Value, json};
@@ -149,7 +148,7 @@ fn table(rules: &[PolicyRule], headers: bool) -> String {
     let mut rules = compact(rules.iter().flat_map(break_down).collect());
     let list = |texts: &[String]| format!("[{}]", texts.join(" "));
     // Sort as kubectl does, by the rules' Go string form.
-    rules.shared_sort_by_key(|rule| {
+    rules.sort_by_key(|rule| {
         [&rule.verbs, &rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls].map(|l| list(l))
     });
     let mut table = TabWriter::for_tables();

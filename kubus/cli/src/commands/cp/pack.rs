@@ -1,8 +1,9 @@
 //! Streams local files as a tar archive.
 
 use bytes::Bytes;
-use kubus_proto::internal::sort::SharedSort;
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::path::Path;
 use tar::{Builder, EntryType, Header};
 use tokio::sync::mpsc;
@@ -26,7 +27,7 @@ fn add(archive: &mut Builder<impl Write>, source: &Path, name: &Path) -> io::Res
         archive.append_dir(name, source)?;
         let mut entries = std::fs::read_dir(source)?.collect::<io::Result<Vec<_>>>()?;
         // Sort, so that the archive is reproducible.
-        entries.shared_sort_by_key(std::fs::DirEntry::file_name);
+        entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             add(archive, &entry.path(), &name.join(entry.file_name()))?;
         }

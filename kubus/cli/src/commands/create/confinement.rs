@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleBinding, Subject};
 use kubus_proto::KindRow;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::kinds::{
     cluster_role, cluster_role_binding, cron_job, daemon_set, deployment, job, namespace, pod, replica_set,
     replication_controller, role, role_binding, stateful_set,

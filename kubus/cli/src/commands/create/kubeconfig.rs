@@ -12,12 +12,12 @@ use crate::watching::wait_until;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use kubus_api::internal::KUBECONFIG_GROUP_PREFIX;
-use kubus_client::credentials::write_private;
+use kubus_api::KUBECONFIG_GROUP_PREFIX;
 use kubus_formats::yaml::to_yaml;
+use kubus_os::files::write_private;
 use kubus_proto::KindRow;
-use kubus_proto::internal::time_span::TimeSpan;
 use kubus_proto::kinds::{certificate_signing_request, cluster_role, cluster_role_binding, role, role_binding};
+use kubus_proto::time_span::TimeSpan;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
@@ -102,7 +102,7 @@ pub(super) async fn run(args: &KubeconfigArgs, context: &Context) -> Result<()> 
     let namespace = context.namespace_of(row);
     context.create(row, &namespace, &binding, Query::new()).await?;
 
-    let key = STANDARD.encode(kubus_client::internal::tls::to_sec1(key.as_bytes()));
+    let key = STANDARD.encode(kubus_http::tls::to_sec1(key.as_bytes()));
     let credentials = json!({"client-certificate-data": certificate, "client-key-data": key});
     let text = to_yaml(&kubeconfig(&cluster, user, context.namespace(), credentials));
     match &args.output_file {

@@ -5,10 +5,9 @@ use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use kubus_formats::internal::path_list;
+use kubus_formats::path_list;
 use kubus_manifest::Variable;
 use kubus_proto::go_format::json as json_text;
-use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -129,7 +128,7 @@ pub(super) fn config_map(args: &MapArgs) -> Result<Value> {
 pub(super) fn secret(args: &MapArgs, secret_type: Option<&str>) -> Result<Value> {
     let twice = |key: &str| format!("cannot add key {key}, another key by that name already exists");
     let data: Map<String, Value> =
-        entries(args, twice)?.into_iter().map(|(key, value)| (key, json!(STANDARD.encode(value)))).collect_by_insert();
+        entries(args, twice)?.into_iter().map(|(key, value)| (key, json!(STANDARD.encode(value)))).collect();
     let mut object = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": args.name}});
     if !data.is_empty() {
         object["data"] = Value::Object(data);

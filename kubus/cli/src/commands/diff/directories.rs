@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use kubus_formats::yaml::to_yaml;
-use kubus_os::internal::subprocess;
+use kubus_os::subprocess;
 use kubus_proto::KindRow;
 use serde_json::Value;
 use std::process::Command;

@@ -1,6 +1,5 @@
 //! Masks Secret values in a way that still shows which of them change.
 
-use kubus_proto::internal::collect::CollectByInsert;
 use serde_json::{Map, Value, json};
 
 const HIDDEN: &str = "***";
@@ -19,7 +18,7 @@ pub(super) fn hide_values(before: Option<&mut Value>, after: Option<&mut Value>)
             let is_changed = other.get(key).is_some_and(|other| other != value);
             (key.clone(), json!(if is_changed { changed } else { HIDDEN }))
         };
-        Value::Object(own.iter().map(hide).collect_by_insert())
+        Value::Object(own.iter().map(hide).collect())
     };
     for (secret, own, other, changed) in [(before, &old, &new, HIDDEN_BEFORE), (after, &new, &old, HIDDEN_AFTER)] {
         if let Some(data) = secret.and_then(|secret| secret.get_mut("data")).filter(|data| data.is_object()) {

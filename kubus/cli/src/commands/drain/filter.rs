@@ -1,6 +1,6 @@
 //! Decides which pods a drain evicts, which it skips, and which block it. Performs no I/O.
 
-use kubus_proto::internal::pod::json::is_finished;
+use kubus_proto::pod::json::is_finished;
 use kubus_proto::static_pod::is_mirror;
 use serde_json::Value;
 

@@ -8,11 +8,13 @@ use crate::context::{Context, PatchKind, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
 use clap::builder::NonEmptyStringValueParser;
-use futures::stream::{self, StreamExt};
-use kubus_api::internal::gate;
-use kubus_api::internal::image::{ClusterImage, ClusterImageSpec, ImageNode, canonical_name};
-use kubus_host::internal::step;
-use kubus_proto::internal::json::entries;
+use futures::stream::{
+    StreamExt, {self},
+};
+use kubus_api::gate;
+use kubus_api::image::{ClusterImage, ClusterImageSpec, ImageNode, canonical_name};
+use kubus_host::step;
+use kubus_proto::json::entries;
 use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};

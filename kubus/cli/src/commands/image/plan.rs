@@ -2,8 +2,8 @@
 
 use crate::error::Result;
 use crate::fail;
-use kubus_api::internal::image::{Platform, canonical_name};
-use kubus_images::internal::loaded::{SavedImage, digest};
+use kubus_api::image::{Platform, canonical_name};
+use kubus_images::loaded::{SavedImage, digest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How much of an image's name, and of that name's digest, its object's name has.

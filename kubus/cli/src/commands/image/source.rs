@@ -1,10 +1,12 @@
 //! Reads the arguments of `kubus image load`: files, standard input, or images of the local Docker daemon.
 
-use kubus_host::internal::step;
-use kubus_images::internal::loaded::{SavedImage, Spool, read_archive};
+use kubus_host::step;
+use kubus_images::loaded::{SavedImage, Spool, read_archive};
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{
+    BufRead, BufReader, {self},
+};
 use std::path::Path;
 use std::process::{Command, Stdio};
 

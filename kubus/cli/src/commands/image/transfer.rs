@@ -5,14 +5,16 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::stream::{self, StreamExt};
-use kubus_api::internal::image::{ClusterImageSpec, ImageNode};
-use kubus_client::internal::retry::Backoff;
-use kubus_host::internal::step;
-use kubus_images::internal::loaded::{Spool, pack};
+use futures::stream::{
+    StreamExt, {self},
+};
+use kubus_api::image::{ClusterImageSpec, ImageNode};
+use kubus_host::step;
+use kubus_images::loaded::{Spool, pack};
+use kubus_os::retry::Backoff;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
-use kubus_telemetry::internal::{IMAGES_PATH, ImageQuery, ImageRequest, ImageResponse};
+use kubus_telemetry::{IMAGES_PATH, ImageQuery, ImageRequest, ImageResponse};
 use std::time::Duration;
 
 const DIGESTS_PER_QUERY: usize = 512;

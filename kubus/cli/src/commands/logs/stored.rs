@@ -10,9 +10,7 @@ use crate::{fail, resource_args};
 use clap::Args;
 use jiff::Timestamp;
 use kubus_proto::history::{HISTORY_PATH, History, Operation};
-use kubus_telemetry::internal::{
-    LOGS_PATH, LogLine, LogPage, PAGE_LIMIT_LINES, PodCount, Position, STORES_NO_LOGS, nanoseconds,
-};
+use kubus_telemetry::{LOGS_PATH, LogLine, LogPage, PAGE_LIMIT_LINES, PodCount, Position, STORES_NO_LOGS, nanoseconds};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 

@@ -119,7 +119,9 @@ impl Prefix {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grammar::{self, Grammar, Operation};
+    use crate::grammar::{
+        Grammar, Operation, {self},
+    };
     use clap::FromArgMatches;
 
     fn filter(flags: &str) -> Filter {

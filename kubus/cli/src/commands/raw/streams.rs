@@ -1,7 +1,9 @@
 //! `--raw` for paths that a node streams: container logs and the proxy subresource. As in `kubus proxy`, the API server
 //! only authorizes the request; the data comes from the pod's node.
 
-use crate::connection::{self, Client};
+use crate::connection::{
+    Client, {self},
+};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::server::{StreamReader, StreamWriter, user_agent};
@@ -11,9 +13,8 @@ use http::{Request, Response, StatusCode, header};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use kubus_client::insecure_tls;
-use kubus_client::internal::task;
 use kubus_client::stream::Received;
+use kubus_http::insecure_tls;
 use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
 use kubus_proto::request::Method;
 use kubus_proto::stream::{FRAME_BYTES, channel};
@@ -125,7 +126,7 @@ where
     let (mut sender, driver) =
         http1::handshake(TokioIo::new(connection)).await.map_err(|error| unreachable_error(&error))?;
     // The connection task ends with the response body, which reports its errors.
-    task::spawn(async move {
+    tokio::spawn(async move {
         let _ = driver.await;
     });
     read(sender.send_request(request).await.map_err(|error| unreachable_error(&error))?, sink).await

@@ -11,8 +11,6 @@ use crate::fail;
 use crate::printer::tabwriter::TabWriter;
 use crate::printer::{OutputArgs, full_name};
 use crate::selection::Selected;
-use kubus_proto::internal::collect::CollectByInsert;
-use kubus_proto::internal::sort::SharedSort;
 use kubus_proto::kinds::deployment;
 use serde_json::{Map, Value, json};
 
@@ -47,7 +45,7 @@ async fn revisions(selected: &Selected, context: &Context) -> Result<Vec<(i64, V
     } else {
         revisions_of(&selected.object, context).await?.into_iter().map(|revision| with_template(&revision)).collect()
     };
-    all.shared_sort_by_key(|(revision, _)| *revision);
+    all.sort_by_key(|(revision, _)| *revision);
     Ok(all)
 }
 
@@ -164,8 +162,7 @@ pub(super) async fn undo(selected: &Selected, to_revision: i64, change: &ChangeA
 fn annotations(deployment: &Value, set: &Value) -> Map<String, Value> {
     let all = |object: &Value| object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
     let is_own = |key: &str| OWN_ANNOTATIONS.contains(&key);
-    let mut annotations: Map<String, Value> =
-        all(deployment).into_iter().filter(|(key, _)| is_own(key)).collect_by_insert();
+    let mut annotations: Map<String, Value> = all(deployment).into_iter().filter(|(key, _)| is_own(key)).collect();
     annotations.extend(all(set).into_iter().filter(|(key, _)| !is_own(key)));
     annotations
 }

@@ -53,7 +53,7 @@ fn check_revision(row: &KindRow, object: &Value, pinned: u64) -> Result<()> {
 }
 
 fn progress(row: &KindRow, object: &Value) -> Result<(String, bool)> {
-    kubus_guard::internal::progress(row.kind, object).map_err(|error| CliError::message(error.to_string()))
+    kubus_guard::progress(row.kind, object).map_err(|error| CliError::message(error.to_string()))
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! `kubus run -it`: attaches to the new pod, and optionally deletes it afterwards.
 
 use super::MANAGER;
-use crate::commands::attach::{self, AttachArgs, Ended};
+use crate::commands::attach::{
+    AttachArgs, Ended, {self},
+};
 use crate::commands::create::CommonArgs;
 use crate::commands::detach::DetachArgs;
 use crate::commands::dry_run::DryRunArgs;
@@ -13,8 +15,8 @@ use crate::watching::{parse_duration, wait_until};
 use crate::{fail, session};
 use clap::Args;
 use kubus_proto::Reason;
-use kubus_proto::internal::pod::json::{is_finished, is_ready};
 use kubus_proto::kinds::pod;
+use kubus_proto::pod::json::{is_finished, is_ready};
 use serde_json::{Value, json};
 use std::time::Duration;
 

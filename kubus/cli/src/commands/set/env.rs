@@ -3,16 +3,17 @@
 mod show;
 
 use super::{TargetArgs, containers, pod_spec};
+use crate::commands::key_values::KeyValues;
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::fail;
 use crate::printer::full_name;
 use crate::resource_args::ResourceArgs;
-use crate::{commands::key_values::KeyValues, fail};
 use clap::{ArgAction, Args};
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::KindRow;
 use kubus_proto::go_format::sorted;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use serde_json::{Value, json};
 
 /// Set, remove or list the environment variables of a workload's containers

@@ -1,6 +1,8 @@
 //! `kubus top --since` and `kubus top workload`, from the usage that the nodes have stored. kubectl has no equivalent.
 
-use super::limits::{self, Limits};
+use super::limits::{
+    Limits, {self},
+};
 use super::{NodeArgs, PodArgs, Shape, Used};
 use crate::commands::history::time;
 use crate::context::{Context, Query};
@@ -9,8 +11,7 @@ use crate::printer::tabwriter::TabWriter;
 use crate::{fail, resource_args};
 use clap::Args;
 use kubus_proto::duration::human;
-use kubus_proto::internal::sort::SharedSort;
-use kubus_telemetry::internal::{Point, Series, SeriesKey, USAGE_PATH, UsageHistory};
+use kubus_telemetry::{Point, Series, SeriesKey, USAGE_PATH, UsageHistory};
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// The steps of a sparkline, and those that a suggestion is computed from.
@@ -216,7 +217,7 @@ fn sparkline(history: &UsageHistory, points: &[Point], value: fn(&Point) -> f32)
 /// The CPU request covers nine steps in ten. Memory covers the peak, since it cannot be throttled.
 fn suggestion(points: &[Point], limits: Limits) -> String {
     let mut cpu: Vec<f32> = points.iter().map(|point| point.cpu * 1e3).collect();
-    cpu.shared_sort_by(f32::total_cmp);
+    cpu.sort_by(f32::total_cmp);
     let usual = cpu.get((cpu.len() * 9).div_ceil(10).saturating_sub(1)).copied().unwrap_or(0.0);
     // The allocation that ends in a kill is rarely sampled.
     let memory = peak(points, |point| point.memory_peak).max(limits.killed_at_bytes.unwrap_or(0.0)) / MIB;

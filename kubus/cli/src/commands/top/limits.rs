@@ -3,10 +3,10 @@
 use crate::context::Context;
 use crate::selection::SelectorArgs;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::internal::pod::{containers, statuses};
 use kubus_proto::kinds::pod;
+use kubus_proto::pod::{containers, statuses};
 use kubus_proto::quantity::Quantity;
-use kubus_telemetry::internal::{PodInfo, SeriesKey};
+use kubus_telemetry::{PodInfo, SeriesKey};
 use std::collections::BTreeMap;
 
 /// The limits of one container of a workload.

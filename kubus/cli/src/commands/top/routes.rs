@@ -7,8 +7,7 @@ use crate::error::Result;
 use crate::printer::tabwriter::TabWriter;
 use crate::{fail, resource_args};
 use clap::{Args, ValueEnum};
-use kubus_proto::internal::sort::SharedSort;
-use kubus_telemetry::internal::{ROUTES_PATH, RouteCounts, RouteHistory, RouteKey, RouteSeries};
+use kubus_telemetry::{ROUTES_PATH, RouteCounts, RouteHistory, RouteKey, RouteSeries};
 use std::cmp::Reverse;
 
 const SPARKLINE_POINTS: u32 = 15;
@@ -69,7 +68,7 @@ pub(super) async fn run(args: &RouteArgs, context: &Context) -> Result<()> {
         context.console.error_line("No requests found. Only the built-in Ingress controller counts them.");
         return Ok(());
     }
-    history.series.shared_sort_by_key(|series| {
+    history.series.sort_by_key(|series| {
         Reverse(args.sort_by.map(|order| match order {
             Order::Requests => series.total().requests,
             Order::Errors => series.total().errors,

@@ -5,9 +5,8 @@ use crate::commands::history;
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::printer::Output;
-use kubus_guard::internal::UNDO_SET_PATH;
+use kubus_guard::UNDO_SET_PATH;
 use kubus_proto::history::{Change, Operation};
-use kubus_proto::internal::collect::CollectByInsert;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, typed};
 use serde::Deserialize;
@@ -63,7 +62,7 @@ pub(super) async fn run(scope: Scope<'_>, args: &UndoArgs, context: &Context) ->
         Output::Name => items.iter().for_each(|change| context.console.line(&history::object_name(change))),
         Output::Table { wide } => {
             let in_several = items.iter().map(|change| &change.namespace).filter(|name| !name.is_empty());
-            let in_several = in_several.collect_by_insert::<std::collections::BTreeSet<_>>().len() > 1;
+            let in_several = in_several.collect::<std::collections::BTreeSet<_>>().len() > 1;
             for change in &items {
                 context.console.line(&dry_run.message(&line(change, in_several)));
                 if dry_run.is_dry() || wide {

@@ -6,10 +6,11 @@ use crate::commands::operation;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
 use crate::printer::tabwriter::TabWriter;
-use kubus_api::internal::kept_data::{self, Entry, Kind};
-use kubus_api::internal::volume_operation::{OperationType, PurgeSpec, VolumeOperation, VolumeOperationSpec};
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::sort::SharedSort;
+use kubus_api::kept_data::{
+    Entry, Kind, {self},
+};
+use kubus_api::volume_operation::{OperationType, PurgeSpec, VolumeOperation, VolumeOperationSpec};
+use kubus_proto::json::text;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use serde_json::json;
 use std::time::Duration;
@@ -62,7 +63,7 @@ async fn kept(selection: &Selection<'_>, context: &Context) -> Result<Vec<Kept>>
         }
     }
     all.retain(|kept| selection.includes(&kept.namespace, &kept.claim));
-    all.shared_sort_by(|a, b| (&a.namespace, &a.claim, &a.until).cmp(&(&b.namespace, &b.claim, &b.until)));
+    all.sort_by(|a, b| (&a.namespace, &a.claim, &a.until).cmp(&(&b.namespace, &b.claim, &b.until)));
     Ok(all)
 }
 

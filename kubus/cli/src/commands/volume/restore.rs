@@ -8,13 +8,12 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
-use kubus_backup::internal::{
+use kubus_backup::{
     NamespaceArgs, Remainder, RestoreArgs as Request, is_being_restored, restore_cluster, restore_with_key,
 };
-use kubus_host::Home;
-use kubus_host::internal::ClusterSpec;
+use kubus_host::{ClusterSpec, Home};
 use kubus_proto::Reason;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::storage::HOSTNAME;
 use serde_json::{Value, json};

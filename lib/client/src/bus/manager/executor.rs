@@ -10,10 +10,12 @@ use crate::bus::Link;
 use crate::bus::dial::Connection;
 use crate::bus::selector::HANDSHAKE_TIMEOUT;
 use crate::bus::transport::Transport;
-use crate::starvation::{self, Clock};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use kubus_os::starvation::{
+    Clock, {self},
+};
 use kubus_proto::{codec, rng};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -8,7 +8,7 @@ mod tests;
 use super::flow::Flow;
 use super::policy::{Policy, Reach, Return, jittered};
 use super::step::{Action, Event, Facts, Health, Reason};
-use crate::retry::Backoff;
+use kubus_os::retry::Backoff;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

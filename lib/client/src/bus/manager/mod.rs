@@ -96,7 +96,7 @@ impl Manager {
 pub(super) fn start(bus: &Bus, dialer: Arc<dyn Dialer>, policy: Policy) {
     bus.inner.manager.running.get_or_init(|| {
         let executor = executor::Executor::new(&bus.inner, dialer.clone(), policy);
-        (dialer, AbortOnDropHandle::new(crate::task::spawn(crate::panics::fatal(executor.run().map(drop)))))
+        (dialer, AbortOnDropHandle::new(tokio::spawn(kubus_os::panics::fatal(executor.run().map(drop)))))
     });
 }
 

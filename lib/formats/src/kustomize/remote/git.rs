@@ -4,8 +4,12 @@
 use super::Repository;
 use crate::kustomize::Outcome;
 use crate::kustomize::resource::or;
-use kubus_os::internal::subprocess::{self, Group};
-use std::io::{self, IsTerminal, Read, Seek};
+use kubus_os::subprocess::{
+    Group, {self},
+};
+use std::io::{
+    IsTerminal, Read, Seek, {self},
+};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -65,7 +65,7 @@ fn get(url: &str) -> Outcome<Vec<u8>> {
     let request = || {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
-        runtime.block_on(kubus_client::download::read(url)).map_err(|error| error.to_string())
+        runtime.block_on(kubus_http::download::read(url)).map_err(|error| error.to_string())
     };
     std::thread::scope(|scope| scope.spawn(request).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

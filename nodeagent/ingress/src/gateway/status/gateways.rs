@@ -7,7 +7,7 @@ use crate::gateway::listeners::{GatewayOutcome, ListenerOutcome};
 use crate::gateway::sets::SetOutcome;
 use crate::gateway::types::Object;
 use kubus_proto::gateway_api::GROUP;
-use kubus_proto::internal::json::items;
+use kubus_proto::json::items;
 use serde_json::{Value, json};
 
 const LISTENERS_NOT_VALID: &str = "ListenersNotValid";

@@ -78,7 +78,7 @@ impl Pool {
     /// Keeps a connection whose response has ended, unless more bytes followed it: the next request would take them for
     /// its own response.
     pub(super) fn put(self: &Arc<Self>, mut link: Link) {
-        self.sweeper.call_once(|| drop(kubus_client::internal::task::spawn(sweep(Arc::downgrade(self)))));
+        self.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(self)))));
         let mut idle = self.idle();
         let links = idle.entry(link.backend).or_default();
         if link.buffer.is_empty() && links.len() < POOL_IDLE_LIMIT {

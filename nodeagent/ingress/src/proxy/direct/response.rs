@@ -164,7 +164,6 @@ impl Framing {
 }
 
 /// Decodes the response to a GET from `bytes`, as if they arrived `step` at a time and the connection then closed.
-#[doc(hidden)]
 pub fn decode_response(bytes: &[u8], step: usize) -> io::Result<Response<Vec<u8>>> {
     let (mut parts, mut buffer, mut body) = (bytes.chunks(step), BytesMut::new(), Vec::new());
     let mut fill = |buffer: &mut BytesMut| parts.next().map(|part| buffer.extend_from_slice(part));

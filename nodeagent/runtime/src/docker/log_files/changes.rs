@@ -1,6 +1,8 @@
 //! Waits for changes in directories. One inotify instance serves all containers, since a user may have only 128.
 
-use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+use rustix::fs::inotify::{
+    CreateFlags, ReadFlags, WatchFlags, {self},
+};
 use std::collections::HashMap;
 use std::io;
 use std::mem::MaybeUninit;

@@ -4,7 +4,9 @@
 use super::super::DockerRuntime;
 use super::bridge::{Bridge, address};
 use super::shared;
-use super::veth::{self, Veth};
+use super::veth::{
+    Veth, {self},
+};
 use crate::{RuntimeError, SandboxSpec};
 use bollard::models::{ContainerCreateBody, EndpointIpamConfig, EndpointSettings, NetworkingConfig};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};

@@ -99,7 +99,7 @@ async fn connect(address: Ipv4Addr, bridge: &Bridge) -> std::io::Result<()> {
 }
 
 async fn ip(script: &str) -> std::io::Result<()> {
-    let mut command = Command::new(kubus_os::internal::facts::find_tool("ip").unwrap_or_else(|| "ip".into()));
+    let mut command = Command::new(kubus_os::facts::find_tool("ip").unwrap_or_else(|| "ip".into()));
     subprocess::run_with_input(command.args(["-batch", "-"]), script.as_bytes(), IP_TIMEOUT).await.map(drop)
 }
 

@@ -2,21 +2,25 @@
 
 use super::cases::End;
 use crate::cluster::{Cluster, Member};
-use crate::control_plane::node::{self, Containers};
+use crate::control_plane::node::{
+    Containers, {self},
+};
 use crate::control_plane::record_applied;
 use crate::nats::{Client, Nats, RaftTransport, connect, serve_raft};
 use crate::network::Network;
 use crate::runtime::random;
 use async_nats::Message;
 use futures::StreamExt;
-use kubus_apiserver::internal::{monitor_routes, request_subject, submit_request};
 use kubus_apiserver::server::Dispatcher;
+use kubus_apiserver::{monitor_routes, request_subject, submit_request};
 use kubus_client::Bus;
 use kubus_client::election::ElectionConfig;
-use kubus_client::internal::heartbeat::witness;
+use kubus_client::heartbeat::witness;
 use kubus_controllers::settings::Settings;
 use kubus_proto::chunk;
-use kubus_proto::subject::{self, Route};
+use kubus_proto::subject::{
+    Route, {self},
+};
 use kubus_storage::store::Consensus;
 use std::future::pending;
 use std::sync::Arc;

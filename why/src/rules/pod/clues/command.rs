@@ -95,7 +95,7 @@ pub fn ends_at_once(settings: &Settings) -> Option<Clue> {
         (_, Some([script, ..])) if is_folded(script) && (script.starts_with('#') || script.contains(" # ")) => {
             phrase!("its script is one line, so a # comments out the rest; in YAML, | keeps line breaks and > does not")
         }
-        _ if kubus_proto::internal::pod::is_sidecar(settings.container) => {
+        _ if kubus_proto::pod::is_sidecar(settings.container) => {
             phrase!("restartPolicy: Always makes it a sidecar, which is restarted whenever it ends")
         }
         _ => return None,

@@ -9,7 +9,7 @@ use crate::rules::pod::{config, hints};
 use crate::text::{enumerate, has_any};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::{Lookup, View};
-use kubus_proto::internal::pod::containers;
+use kubus_proto::pod::containers;
 
 const PATHS_LIMIT: usize = 4;
 const MISSING: &str =

@@ -11,7 +11,7 @@ use crate::text::{enumerate, has_any, has_word};
 use crate::typed::{OrEmpty, Pod, Service, StatefulSet};
 use crate::view::{Lookup, POD, SERVICE, View};
 use k8s_openapi::api::core::v1;
-use kubus_proto::internal::pod::{containers, ports};
+use kubus_proto::pod::{containers, ports};
 use kubus_proto::selector::Selector;
 use std::net::{Ipv4Addr, SocketAddr};
 

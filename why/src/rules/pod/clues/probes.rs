@@ -3,12 +3,14 @@
 use super::{Clue, Settings, command, mistakes, program, resources};
 use crate::phrase::{Name, Phrase, Private, phrase};
 use crate::rules::pod::probe_port;
-use crate::rules::sockets::{self, Listening};
+use crate::rules::sockets::{
+    Listening, {self},
+};
 use crate::text::{enumerate, has_any, word_after};
 use crate::typed::OrEmpty;
 use crate::view::View;
 use k8s_openapi::api::core::v1::Probe;
-use kubus_proto::internal::pod::resolve_port;
+use kubus_proto::pod::resolve_port;
 
 const TIMED_OUT: &str = "timeout|timed out|deadline exceeded";
 

@@ -4,11 +4,12 @@ use super::{Clue, Setting, Settings};
 use crate::cache::Filter;
 use crate::phrase::{Name, Phrase, Private, phrase};
 use crate::rules::pod::host_names::UNREACHED;
-use crate::rules::pod::{dependency, script, settings::data};
+use crate::rules::pod::settings::data;
+use crate::rules::pod::{dependency, script};
 use crate::text::{enumerate, has_any, has_word, is_similar};
 use crate::typed::OrEmpty;
 use crate::view::{CONFIG_MAP, SECRET, SERVICE, View};
-use kubus_proto::internal::pod::containers;
+use kubus_proto::pod::containers;
 
 const UNSET: &str = "not set|unset|missing|required|must |need to|undefined|not defined|unbound|empty|keyerror|not specified|\
     not provided|placeholder|not found|not configured";

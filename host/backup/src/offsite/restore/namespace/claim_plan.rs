@@ -2,17 +2,19 @@
 
 use super::NamespaceArgs;
 use super::contents::{Contents, is_bound};
-use super::marks::{self, DATA_REPLACED, RESTORED_FROM, RESTORING};
+use super::marks::{
+    DATA_REPLACED, RESTORED_FROM, RESTORING, {self},
+};
 use super::placement::{Place, Placement, class_of};
 use super::target::{Target, claims_path, pods_path};
 use crate::mapping::{Mapping, name};
 use crate::offsite::survey::{LocalVolume, Presence, uses_claim};
 use crate::volume_move::capacity_bytes;
 use anyhow::{Context, bail, ensure};
-use kubus_api::internal::recreate::{is_terminating, remove};
-use kubus_host::internal::summary;
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::sized_volumes::SIZED_SUFFIX;
+use kubus_api::recreate::{is_terminating, remove};
+use kubus_host::summary;
+use kubus_proto::json::text;
+use kubus_proto::sized_volumes::SIZED_SUFFIX;
 use serde_json::Value;
 
 #[derive(Debug)]

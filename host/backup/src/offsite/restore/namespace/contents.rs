@@ -8,15 +8,17 @@ use crate::mapping::{CLAIM, builtin_kind, name};
 use crate::offsite::catalog::State;
 use crate::offsite::manifest::fingerprint;
 use crate::offsite::restic::Policy;
-use crate::offsite::restore::choice::{self, Candidate, Proof};
+use crate::offsite::restore::choice::{
+    Candidate, Proof, {self},
+};
 use crate::offsite::restore::source::Source;
 use crate::offsite::survey::LocalVolume;
 use crate::offsite::{known_signers, signing};
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
-use kubus_api::internal::recreate::is_terminating;
-use kubus_host::internal::{Admin, OBJECTS_FILE, process, step};
-use kubus_proto::internal::json::{items, text};
+use kubus_api::recreate::is_terminating;
+use kubus_host::{Admin, OBJECTS_FILE, process, step};
+use kubus_proto::json::{items, text};
 use kubus_proto::path::encode;
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -9,18 +9,20 @@ use super::placement::Place;
 use super::target::{Author, claims_path};
 use super::unpack;
 use crate::mapping::{label, name};
-use crate::offsite::restic::{self, Restore};
+use crate::offsite::restic::{
+    Restore, {self},
+};
 use crate::offsite::restore::choice::Candidate;
 use crate::offsite::restore::source::Source;
 use crate::offsite::restore::{beside, facts, reservation, transfer};
 use crate::offsite::survey::{LocalVolume, Presence, Survey, VOLUMES_PATH};
 use anyhow::{Context, ensure};
-use kubus_host::internal::archive::{Selection, Written};
-use kubus_host::internal::{Admin, Request, step};
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::sized_volumes::{FORMAT, SIZED_SUFFIX};
+use kubus_host::archive::{Selection, Written};
+use kubus_host::{Admin, Request, step};
+use kubus_proto::json::text;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::request::Method;
+use kubus_proto::sized_volumes::{FORMAT, SIZED_SUFFIX};
 use serde_json::{Value, json};
 use std::io::Read;
 

@@ -1,15 +1,14 @@
 //! Keeps a namespace's restore from granting access that was taken away after the backup.
 
-use super::NamespaceArgs;
 use super::contents::{Contents, Item};
-use super::marks;
 use super::target::{NAMESPACES, Target};
+use super::{NamespaceArgs, marks};
 use crate::mapping::{builtin_kind, name};
 use jiff::Timestamp;
-use kubus_api::internal::recreate::is_terminating;
-use kubus_host::internal::{Admin, unless};
+use kubus_api::recreate::is_terminating;
+use kubus_host::{Admin, unless};
 use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};

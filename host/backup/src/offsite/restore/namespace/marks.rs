@@ -2,7 +2,7 @@
 //! They are changed with the controllers' identity, so that an undo does not take that for a user's last change.
 
 use crate::mapping::hold::HELD;
-use kubus_proto::internal::json::text;
+use kubus_proto::json::text;
 use serde_json::Value;
 
 /// `BACKUP/NAMESPACE`, and on a claim `BACKUP/NAMESPACE/CLAIM`.

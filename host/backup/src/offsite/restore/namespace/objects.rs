@@ -4,13 +4,15 @@ use super::NamespaceArgs;
 use super::marks::{DATA_REPLACED, RESTORING};
 use super::plan::{Action, Plan, Step, is_initial_account};
 use super::target::{Author, MANAGER, NAMESPACES, Target, claims_path};
-use crate::mapping::owners::{self, Uids};
+use crate::mapping::owners::{
+    Uids, {self},
+};
 use crate::mapping::selection::Stage;
 use crate::mapping::{as_update, differs, group, hold, label, name};
 use anyhow::{bail, ensure};
-use kubus_host::internal::{Admin, step, unless};
+use kubus_host::{Admin, step, unless};
 use kubus_proto::Reason;
-use kubus_proto::internal::json::{items, text};
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -3,15 +3,19 @@
 use super::NamespaceArgs;
 use super::claim_plan::{ClaimAction, ClaimPlanner, ClaimStep};
 use super::contents::{Contents, Item};
-use super::grants::{self, Verdict};
-use super::marks::{self, DATA_REPLACED, RESTORED_FROM, RESTORING, STARTED};
+use super::grants::{
+    Verdict, {self},
+};
+use super::marks::{
+    DATA_REPLACED, RESTORED_FROM, RESTORING, STARTED, {self},
+};
 use super::target::{NODES, Target, pods_path};
 use crate::mapping::selection::{Omission, Stage, omission, requirements, stage};
 use crate::mapping::{Mapped, Mapping, builtin_kind, differs, hold, label, name};
 use anyhow::ensure;
-use kubus_api::internal::recreate::{is_terminating, remove};
-use kubus_host::internal::summary;
-use kubus_proto::internal::json::{entries, items, text};
+use kubus_api::recreate::{is_terminating, remove};
+use kubus_host::summary;
+use kubus_proto::json::{entries, items, text};
 use kubus_proto::kinds::node::is_ready;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};

@@ -7,8 +7,8 @@ use crate::mapping::selection::{omission, requirements};
 use crate::mapping::{allocations, name};
 use crate::offsite::survey::Survey;
 use anyhow::ensure;
-use kubus_api::internal::recreate::is_terminating;
-use kubus_host::internal::{Admin, ClusterSpec, step, unless};
+use kubus_api::recreate::is_terminating;
+use kubus_host::{Admin, ClusterSpec, step, unless};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::Value;
@@ -114,7 +114,7 @@ impl Target {
 
     pub fn read_allocations(&mut self, admin: &Admin) -> anyhow::Result<()> {
         let services = admin.api(Method::Get, "/api/v1/services", &Value::Null)?;
-        self.allocated = allocations(kubus_proto::internal::json::list(&services["items"]));
+        self.allocated = allocations(kubus_proto::json::list(&services["items"]));
         Ok(())
     }
 

@@ -3,8 +3,8 @@
 use super::marks;
 use super::target::NAMESPACES;
 use crate::mapping::name;
-use kubus_host::internal::Admin;
-use kubus_proto::internal::json::{items, text};
+use kubus_host::Admin;
+use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use serde_json::Value;
 

@@ -3,11 +3,11 @@
 
 use crate::offsite::survey::{LocalVolume, Survey, VOLUMES_PATH};
 use anyhow::{bail, ensure};
-use kubus_host::internal::{Admin, step};
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::sized_volumes::{SIZED_SUFFIX, UNPACK, UNPACK_PENDING};
+use kubus_host::{Admin, step};
+use kubus_proto::json::text;
 use kubus_proto::kinds::node::is_ready;
 use kubus_proto::request::Method;
+use kubus_proto::sized_volumes::{SIZED_SUFFIX, UNPACK, UNPACK_PENDING};
 use serde_json::Value;
 use std::time::Duration;
 

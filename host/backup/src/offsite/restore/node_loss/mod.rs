@@ -5,14 +5,17 @@ mod plan;
 use super::legacy;
 use super::reservation::claim_of;
 use crate::offsite::survey::{LocalVolume, Survey};
-use crate::operations::{self, Run};
-use crate::runner::{self, Controller, Job, Plan};
+use crate::operations::{
+    Run, {self},
+};
+use crate::runner::{
+    Controller, Job, Plan, {self},
+};
 use jiff::Timestamp;
-use kubus_api::internal::ObjectMeta;
-use kubus_api::internal::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
-use kubus_api::internal::volume_restore::{RestoreSpec, RestoreStatus};
-use kubus_host::Home;
-use kubus_host::internal::{Admin, Host, Request, unless};
+use kubus_api::ObjectMeta;
+use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
+use kubus_api::volume_restore::{RestoreSpec, RestoreStatus};
+use kubus_host::{Admin, Home, Host, Request, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
 use plan::Action;

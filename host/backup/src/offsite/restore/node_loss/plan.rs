@@ -4,10 +4,10 @@ use super::LEFT_ON;
 use crate::offsite::restore::reservation::{claim_of, is_reserved};
 use crate::offsite::survey::{LocalVolume, Survey};
 use jiff::Timestamp;
-use kubus_api::internal::Phase;
-use kubus_api::internal::volume_operation::VolumeOperation;
-use kubus_proto::internal::json::text;
-use kubus_proto::internal::local_data::MOVING_TO;
+use kubus_api::Phase;
+use kubus_api::volume_operation::VolumeOperation;
+use kubus_proto::json::text;
+use kubus_proto::local_data::MOVING_TO;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use crate::rules::pod::script::Script;
 use crate::text::has_word;
 use crate::typed::{OrEmpty, Pod};
 use crate::view::View;
-use kubus_proto::internal::pod::containers;
+use kubus_proto::pod::containers;
 
 const MISTAKES_LIMIT: usize = 3;
 

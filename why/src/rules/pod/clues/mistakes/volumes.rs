@@ -9,7 +9,7 @@ use crate::rules::pod::settings::Mount;
 use crate::text::{enumerate, has_any, is_similar};
 use crate::typed::OrEmpty;
 use crate::view::View;
-use kubus_proto::internal::pod::containers;
+use kubus_proto::pod::containers;
 
 pub const NOT_SERVED: &str = "404";
 

@@ -1,0 +1,62 @@
+//! Small files that are replaced atomically, and directories of numbered files.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::io::{
+    ErrorKind, Write, {self},
+};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Replaces a file. A power loss leaves the old or the new content.
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let next = path.with_extension("next");
+    let mut file = std::fs::File::create(&next)?;
+    file.write_all(bytes)?;
+    file.sync_data()?;
+    std::fs::rename(next, path)
+}
+
+/// Replaces a JSON file.
+pub fn write_record(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    replace(path, &serde_json::to_vec(value)?)
+}
+
+/// Reads a JSON file; `None` if it is missing or damaged.
+pub fn read_record<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    let Some(bytes) = if_exists(std::fs::read(path))? else { return Ok(None) };
+    let record = serde_json::from_slice(&bytes);
+    Ok(record.inspect_err(|error| tracing::warn!(%error, file = %path.display(), "ignoring a damaged file")).ok())
+}
+
+/// `None` for a file that does not exist.
+pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+pub(crate) fn numbered(directory: &Path, number: u64, extension: &str) -> PathBuf {
+    directory.join(format!("{number}.{extension}"))
+}
+
+/// The numbers of a directory's files with this extension, ascending.
+pub(crate) fn numbers(directory: &Path, extension: &str) -> io::Result<Vec<u64>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let stem = name.to_str().and_then(|name| name.strip_suffix(extension)?.strip_suffix('.'));
+        found.extend(stem.and_then(|stem| stem.parse::<u64>().ok()));
+    }
+    found.sort_unstable();
+    Ok(found)
+}
+
+pub(crate) fn damaged(what: impl std::fmt::Display) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, what.to_string())
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
