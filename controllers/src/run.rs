@@ -372,7 +372,7 @@ mod tests {
     use crate::recorder::Recorder;
     use crate::simulation::Fake;
     use k8s_openapi::api::apps::v1::ReplicaSet;
-    use kube::runtime::watcher::Event;
+    use kubus_client::watch::Event;
     use kubus_proto::KindRow;
     use kubus_proto::kinds::{pod, replica_set};
     use serde_json::json;

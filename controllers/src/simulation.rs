@@ -18,7 +18,7 @@ use crate::recorder::Recorder;
 use crate::settings::Settings;
 use crate::table;
 use jiff::Timestamp;
-use kube::runtime::watcher::Event;
+use kubus_client::watch::Event;
 use kubus_proto::kinds::{KIND_TABLE, custom, custom_resource_definition};
 use kubus_proto::rng::HashMap;
 use kubus_proto::{ApiError, KindRow, Reason};

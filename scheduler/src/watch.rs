@@ -14,8 +14,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVo
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use kube::Resource;
-use kube::runtime::watcher::Event;
-use kubus_client::watch::{Progress, WatchError, objects_without_managed_fields};
+use kubus_client::watch::{Event, Progress, WatchError, objects_without_managed_fields};
 use kubus_client::{Bus, BusError};
 use kubus_proto::Reason;
 use kubus_proto::sized_volumes::Capacity;

@@ -74,7 +74,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // It starts the components as processes, and links none of them.
     ("host", &["proto", "api", "acme-types", "problems-types", "os", "volumes", "manifest", "client", "formats"]),
     ("backup", &["proto", "api", "os", "manifest", "client", "formats", "host"]),
-    ("guard", &["proto", "api", "client", "telemetry", "why", "host", "backup"]),
+    ("guard", &["proto", "api", "client", "telemetry", "why"]),
     ("federation", &["proto", "api", "manifest", "client", "formats", "host", "why"]),
     // `kubus proxy` runs the gateway's own code.
     (

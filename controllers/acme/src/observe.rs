@@ -9,9 +9,8 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kube::Resource;
-use kube::runtime::watcher::Event;
 use kubus_client::Bus;
-use kubus_client::watch::{Progress, objects_without_managed_fields};
+use kubus_client::watch::{Event, Progress, objects_without_managed_fields};
 use kubus_gateway_api::{
     Resources, key_of, {self as gateway_api},
 };

@@ -15,7 +15,7 @@ mod status;
 mod take_back;
 
 pub use api::read_member;
-pub use controller::EXTENSION;
+pub use controller::run;
 pub use guard::{Guard, POLL_INTERVAL};
 pub use progress::progress;
 pub use status::WARNING;

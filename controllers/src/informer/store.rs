@@ -8,7 +8,7 @@ use crate::object::{
 use crate::pods;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Resource;
-use kube::runtime::watcher::Event;
+use kubus_client::watch::Event;
 use kubus_proto::rng::{HashMap, HashSet};
 use kubus_proto::selector::Selector;
 use std::any::Any;

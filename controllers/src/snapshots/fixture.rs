@@ -7,8 +7,8 @@ use crate::volumes::fixture::{
     add_claim, start_pod, {self},
 };
 use k8s_openapi::api::core::v1::Node;
-use kube::runtime::watcher::Event;
 use kubus_api::node_snapshots::{NodeSnapshotSet, NodeSnapshots, legacy};
+use kubus_client::watch::Event;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{custom_resource_definition, node};
 use kubus_proto::local_snapshots::{Request, State};

@@ -23,7 +23,7 @@ use crate::Credentials;
 use bytes::Bytes;
 use kubus_proto::binding::{BINDINGS_PATH, BindingBatch, BindingResults};
 use kubus_proto::request::{FencingToken, Method, REQUEST_TIMEOUT_MS};
-use kubus_proto::{ApiError, ApiRequest, ApiResponse, codec};
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +63,16 @@ pub enum BusError {
     /// The API server rejected the request.
     #[error(transparent)]
     Api(#[from] ApiError),
+}
+
+impl BusError {
+    /// Why the API server rejected the request. `None` for other failures, after which a write may have happened.
+    pub fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::Api(error) => Some(error.reason),
+            _ => None,
+        }
+    }
 }
 
 /// A connection to NATS. Clones share it. If it cannot reach the leader, it moves to a server that can.

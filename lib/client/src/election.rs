@@ -3,14 +3,12 @@
 mod decision;
 pub(crate) mod role;
 
-use crate::Bus;
 use crate::watch::Progress;
+use crate::{Api, Bus, BusError};
 use decision::{Action, Deference, MAX_LEASE, Observed, Record, next_lease, valid_until};
 use futures::future::join_all;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
-use kube::Api;
-use kube::api::{ObjectMeta, PostParams};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kubus_os::starvation::{is_starved, is_throttled, stretch};
 use kubus_proto::request::FencingToken;
 use kubus_proto::{clock, rng};
@@ -194,7 +192,7 @@ impl Candidate {
         Self {
             // A request that outlives the lease is useless.
             leases: Api::namespaced(
-                bus.with_deadline(if config.lease_ms == LEASE_MS { MAX_LEASE } else { lease }).kube(),
+                &bus.with_deadline(if config.lease_ms == LEASE_MS { MAX_LEASE } else { lease }),
                 NAMESPACE,
             ),
             me: format!("{}_{}", config.holder, rng::uuid().simple()),
@@ -387,7 +385,7 @@ impl Candidate {
         self.object = object;
     }
 
-    async fn write(&self, action: Action) -> Result<Lease, kube::Error> {
+    async fn write(&self, action: Action) -> Result<Lease, BusError> {
         let now = MicroTime(clock::now());
         let before = self.object.as_ref().and_then(|lease| lease.spec.clone()).unwrap_or_default();
         let transitions = self.observed.record().map_or(0, |record| record.transitions);
@@ -403,17 +401,17 @@ impl Candidate {
         self.store(spec).await
     }
 
-    async fn store(&self, spec: LeaseSpec) -> Result<Lease, kube::Error> {
+    async fn store(&self, spec: LeaseSpec) -> Result<Lease, BusError> {
         let name = &self.config.lease;
         match &self.object {
             Some(lease) => {
                 let lease = Lease { spec: Some(spec), ..lease.clone() };
-                self.leases.replace(name, &PostParams::default(), &lease).await
+                self.leases.replace(name, &lease).await
             }
             None => {
                 let metadata = ObjectMeta { name: Some(name.clone()), ..ObjectMeta::default() };
                 let lease = Lease { metadata, spec: Some(spec) };
-                self.leases.create(&PostParams::default(), &lease).await
+                self.leases.create(&lease).await
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The crate's integration tests, linked as one binary.
 
+mod api;
 mod election;
 mod failover;
 mod full_packet;

@@ -8,8 +8,7 @@ use futures::stream::{
     BoxStream, {self},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::runtime::watcher::Event;
-use kubus_client::watch::{Progress, WatchError, objects};
+use kubus_client::watch::{Event, Progress, WatchError, objects};
 use kubus_client::{Bus, BusError};
 use kubus_proto::gateway_api::GROUP;
 use serde::Deserialize;

@@ -1,10 +1,9 @@
 //! Follows the HTTP-01 challenges of Kubus' own ACME controller. Routes do not wait for them.
 
 use futures::StreamExt;
-use kube::runtime::watcher::Event;
 use kubus_api::acme::{AcmeChallengeSet, CHALLENGE_SET, Challenge};
 use kubus_client::Bus;
-use kubus_client::watch::{Progress, objects};
+use kubus_client::watch::{Event, Progress, objects};
 use tokio::sync::watch;
 
 pub async fn follow(bus: &Bus, challenges: &watch::Sender<Vec<Challenge>>) {

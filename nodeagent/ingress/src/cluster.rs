@@ -19,7 +19,7 @@ use kube::runtime::watcher::{
 use kube::{Api, Client, Resource, ResourceExt};
 use kubus_client::Bus;
 use kubus_client::backoff::WatchBackoff;
-use kubus_client::watch::{Progress, objects};
+use kubus_client::watch::{self, Progress, objects};
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::time::Duration;
@@ -37,7 +37,14 @@ trait Source {
 
 impl Source for Bus {
     fn events<K: Kind>(&self) -> BoxStream<'static, Result<Event<K>, String>> {
-        objects(self, &K::url_path(&(), None), Progress::default()).map_err(|error| error.to_string()).boxed()
+        let events = objects::<K>(self, &K::url_path(&(), None), Progress::default()).map_ok(|event| match event {
+            watch::Event::Init => Event::Init,
+            watch::Event::InitApply(object) => Event::InitApply(object),
+            watch::Event::InitDone => Event::InitDone,
+            watch::Event::Apply(object) => Event::Apply(object),
+            watch::Event::Delete(object) => Event::Delete(object),
+        });
+        events.map_err(|error| error.to_string()).boxed()
     }
 }
 

@@ -15,11 +15,10 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Resource;
-use kube::runtime::watcher;
 use kubus_client::connection::reconnects;
 use kubus_client::heartbeat::{probes, report};
 use kubus_client::secondary_connection::SecondaryConnection;
-use kubus_client::watch::{Progress, objects};
+use kubus_client::watch::{Event as WatchEvent, Progress, objects};
 use kubus_client::{Bus, BusError, stored};
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::path::encode;
@@ -156,17 +155,17 @@ fn changes_with<K: Kind>(bus: &Bus, fields: &str, progress: Progress) -> BoxStre
     objects(bus, &format!("{}?fieldSelector={}", K::url_path(&(), None), encode(fields)), progress)
         .scan(Vec::new(), |all: &mut Vec<K>, event| {
             let change = match event {
-                Ok(watcher::Event::Init) => {
+                Ok(WatchEvent::Init) => {
                     all.clear();
                     None
                 }
-                Ok(watcher::Event::InitApply(object)) => {
+                Ok(WatchEvent::InitApply(object)) => {
                     all.push(object);
                     None
                 }
-                Ok(watcher::Event::InitDone) => Some(Change::All(std::mem::take(all))),
-                Ok(watcher::Event::Apply(object)) => Some(Change::Applied(object)),
-                Ok(watcher::Event::Delete(object)) => Some(Change::Deleted(object)),
+                Ok(WatchEvent::InitDone) => Some(Change::All(std::mem::take(all))),
+                Ok(WatchEvent::Apply(object)) => Some(Change::Applied(object)),
+                Ok(WatchEvent::Delete(object)) => Some(Change::Deleted(object)),
                 Err(error) => {
                     tracing::warn!(%error, "watch failed; retrying");
                     None

@@ -1,30 +1,25 @@
-//! The controller of ReleaseGuards, which the control planes' supervisors run under a Lease. One job advances all guards of
+//! The controller of ReleaseGuards, which the control planes run under a Lease. One job advances all guards of
 //! one namespace, so that a tenant's many or endless guards delay no other tenant's.
 
 mod commit;
 mod retention;
 mod run;
 
-use crate::api;
 use crate::guard::{Guard, POLL_INTERVAL};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use kubus_api::release_guard::{ReleaseGuard, ReleaseGuardSpec};
-use kubus_api::{Author, List, ObjectMeta};
-use kubus_backup::EXTENSION as BACKUPS;
-use kubus_backup::runner::{
-    Controller, Job, Plan, {self},
-};
-use kubus_client::Bus;
-use kubus_host::{Extension, Home, unless};
-use kubus_proto::request::Method;
+use kubus_api::Author;
+use kubus_api::release_guard::ReleaseGuard;
+use kubus_client::cache::{Store, Watches};
+use kubus_client::controller::{self, Controller, Job, Plan};
+use kubus_client::{Api, Bus, Unless};
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiRequest, ApiResponse, Reason};
 use kubus_why::Source;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The name of the Lease, the user agent, and the source of Events.
@@ -36,56 +31,65 @@ const GUARDS_IN_FLIGHT: usize = 4;
 /// After this time a job makes way for the namespaces that wait, and continues from the stored statuses.
 const TURN: Duration = Duration::from_secs(300);
 
-/// All controllers of a control plane's supervisor.
-pub const EXTENSION: Extension = Extension { follow: |home| Box::pin(follow(home)), ..BACKUPS };
-
-async fn follow(home: Home) {
-    tokio::select! {
-        () = (BACKUPS.follow)(home.clone()) => {}
-        () = runner::run(home, Guards) => {}
-    }
+/// Runs until it is dropped. `admin` reads history and impersonates the guards' authors. `controllers` makes the writes
+/// that an undo must not take back. `holder` names this replica in the Lease. No job starts while `is_paused` holds.
+pub async fn run(admin: Bus, controllers: Bus, holder: String, is_paused: impl Fn() -> bool + Send + Sync + 'static) {
+    controller::run(admin, holder, Guards { controllers, is_paused: Box::new(is_paused) }).await;
 }
 
-struct Guards;
+struct Guards {
+    controllers: Bus,
+    is_paused: Box<dyn Fn() -> bool + Send + Sync>,
+}
 
 impl Controller for Guards {
-    type Object = ReleaseGuard;
+    type Caches = Store<ReleaseGuard>;
     const LEASE: &'static str = NAME;
-    const PATH: &'static str = "/apis/kubus.io/v1alpha1/releaseguards";
     const JOB_LIMIT: usize = 64;
 
-    fn metadata(guard: &ReleaseGuard) -> &ObjectMeta {
-        &guard.metadata
+    fn watch(&self, bus: &Bus, watches: &mut Watches) -> Store<ReleaseGuard> {
+        watches.add(Api::<ReleaseGuard>::all(bus).watch())
     }
 
-    fn plan(&self, _: &Home, all: &[&ReleaseGuard], now: Timestamp) -> Plan {
+    fn plan(&self, guards: &Store<ReleaseGuard>, now: Timestamp) -> Plan {
+        let cache = guards.borrow();
+        let all: Vec<&ReleaseGuard> = cache.iter().map(|guard| &**guard).collect();
         let unfinished = all.iter().filter(|guard| !guard.status.phase.is_finished());
         let mut jobs: BTreeSet<&str> = unfinished.map(|guard| guard.namespace()).collect();
-        if !retention::expired(all, now).is_empty() {
+        if !retention::expired(&all, now).is_empty() {
             jobs.insert(PRUNE);
         }
         let wake = (!all.is_empty()).then_some(retention::SHORTEST);
         Plan { jobs: jobs.into_iter().map(str::to_owned).collect(), wake, ..Plan::default() }
     }
 
-    fn execute(&self, job: &Job, key: &str) -> anyhow::Result<()> {
-        if key == PRUNE { prune(job) } else { serve(job, key) }
+    async fn execute(self: Arc<Self>, job: Job, key: String) -> anyhow::Result<()> {
+        let controllers = self.controllers.with_fencing_token(job.token.clone());
+        let runtime = tokio::runtime::Handle::current();
+        // Comparing large releases must not delay the renewal of the Lease.
+        let work = move || {
+            if key == PRUNE {
+                runtime.block_on(prune(&job.bus, &controllers))
+            } else {
+                runtime.block_on(serve(&job, &controllers, &key))
+            }
+        };
+        tokio::task::spawn_blocking(work).await?
+    }
+
+    fn is_paused(&self) -> bool {
+        (self.is_paused)()
     }
 }
 
-fn list(job: &Job, namespace: &str, selector: &str) -> anyhow::Result<Vec<ReleaseGuard>> {
-    let admin = Client { bus: &job.admin.bus, author: None };
-    let path = ReleaseGuard::collection_path(namespace);
-    Ok(job.admin.wait(api::get::<List<ReleaseGuardSpec>>(&admin, &path, &[("fieldSelector", selector)]))?.items)
-}
-
-fn serve(job: &Job, namespace: &str) -> anyhow::Result<()> {
+async fn serve(job: &Job, controllers: &Bus, namespace: &str) -> anyhow::Result<()> {
+    let unfinished = Api::<ReleaseGuard>::namespaced(&job.bus, namespace).fields(UNFINISHED).user_agent(NAME);
     let began = Instant::now();
     let mut memories: BTreeMap<String, Guard> = BTreeMap::new();
     while began.elapsed() < TURN {
         let round_began = Instant::now();
         // Each round starts from what is stored, so an undo follows only a stored decision that nobody has cancelled.
-        let guards = list(job, namespace, UNFINISHED)?;
+        let guards = unfinished.list().await?;
         if guards.is_empty() {
             break;
         }
@@ -93,11 +97,11 @@ fn serve(job: &Job, namespace: &str) -> anyhow::Result<()> {
             let uid = guard.uid().to_owned();
             let mut memory = memories.remove(&uid).unwrap_or_default();
             async move {
-                let result = run::step(job, &mut memory, guard).await;
+                let result = run::step(&job.bus, controllers, &mut memory, guard).await;
                 (uid, result.map(|()| memory))
             }
         });
-        let results: Vec<_> = job.admin.wait(futures::stream::iter(steps).buffer_unordered(GUARDS_IN_FLIGHT).collect());
+        let results: Vec<_> = futures::stream::iter(steps).buffer_unordered(GUARDS_IN_FLIGHT).collect().await;
         if let [(_, Err(error)), ..] = &results[..]
             && results.iter().all(|(_, result)| result.is_err())
         {
@@ -105,16 +109,16 @@ fn serve(job: &Job, namespace: &str) -> anyhow::Result<()> {
         }
         // A memory is ahead of a status that could not be stored.
         memories = results.into_iter().filter_map(|(uid, result)| Some((uid, result.ok()?))).collect();
-        job.sleep(POLL_INTERVAL.max(round_began.elapsed()))?;
+        job.sleep(POLL_INTERVAL.max(round_began.elapsed())).await?;
     }
     Ok(())
 }
 
-fn prune(job: &Job) -> anyhow::Result<()> {
-    let all = list(job, "", "")?;
+async fn prune(admin: &Bus, controllers: &Bus) -> anyhow::Result<()> {
+    let all = Api::<ReleaseGuard>::all(admin).user_agent(NAME).list().await?;
     for guard in retention::expired(&Vec::from_iter(&all), Timestamp::now()) {
-        let options = json!({"preconditions": {"uid": guard.uid()}});
-        unless(Reason::NotFound, job.controller.api(Method::Delete, &guard.path(), &options))?;
+        let guards = Api::<ReleaseGuard>::namespaced(controllers, guard.namespace());
+        guards.delete_with_uid(guard.name(), guard.uid()).await.unless(Reason::NotFound)?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use crate::status::Status;
 use jiff::Timestamp;
 use kubus_api::Phase;
 use kubus_api::release_guard::{Outcome, ReleaseGuard, Step};
-use kubus_backup::runner::Job;
+use kubus_client::Bus;
 use kubus_proto::request::Method;
 use kubus_proto::time::timestamp;
 use kubus_why::Source;
@@ -22,10 +22,10 @@ const EXPLANATION_TIME: Duration = Duration::from_secs(3);
 /// A guard that is this far past its timeout was not running. What fails by then, say after a power cut, is not the release.
 const OVERTIME_LIMIT: Duration = Duration::from_secs(600);
 
-pub async fn step(job: &Job, memory: &mut Guard, mut guard: ReleaseGuard) -> Result<()> {
+pub async fn step(admin: &Bus, controller: &Bus, memory: &mut Guard, mut guard: ReleaseGuard) -> Result<()> {
     let stored = guard.status.clone();
     let now = Timestamp::now();
-    let author = Client { bus: &job.admin.bus, author: guard.spec.author.clone() };
+    let author = Client { bus: admin, author: guard.spec.author.clone() };
     let state = match stored.step {
         Step::Recovering => "the release was taken back",
         Step::Undoing => "the release may have been taken back; see: kubus history",
@@ -38,7 +38,7 @@ pub async fn step(job: &Job, memory: &mut Guard, mut guard: ReleaseGuard) -> Res
     } else if author.author.is_none() {
         guard.status.finish(Outcome::Unknown, "the guard has no author; first finish `kubus upgrade`", now);
     } else if stored.revision.is_empty() {
-        match commit::find(&Client { bus: &job.admin.bus, author: None }, &mut guard).await {
+        match commit::find(&Client { bus: admin, author: None }, &mut guard).await {
             Err(error) if !api::is_transient(&error) => {
                 guard.status.finish(Outcome::Unknown, &format!("the release is not guarded: {}", error.message), now);
             }
@@ -52,7 +52,7 @@ pub async fn step(job: &Job, memory: &mut Guard, mut guard: ReleaseGuard) -> Res
     if guard.status == stored {
         return Ok(());
     }
-    let controller = Client { bus: &job.controller.bus, author: None };
+    let controller = Client { bus: controller, author: None };
     api::write(&controller, Method::Put, &guard.status_path(), &json!(guard)).await?;
     if guard.status.step == Step::Recovering && stored.step != Step::Recovering {
         let message = format!("the release was taken back: {}", guard.status.failure);

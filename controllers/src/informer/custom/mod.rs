@@ -239,7 +239,7 @@ impl CustomResources {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use kube::runtime::watcher::Event;
+    use kubus_client::watch::Event;
     use kubus_proto::kinds::custom_resource_definition::ROW;
 
     /// A definition as it is stored, with versions as `v1` (served) or `-v1` (not); the first one is stored.

@@ -11,7 +11,6 @@ use crate::runner::{
     Controller, Job, Plan, {self},
 };
 use jiff::Timestamp;
-use kubus_api::ObjectMeta;
 use kubus_api::backups::ClusterBackup;
 use kubus_host::record::are_hosts_upgraded;
 use kubus_host::{Admin, ClusterSpec, Home, Progress, Record};
@@ -39,10 +38,6 @@ impl Controller for Backups {
     const LEASE: &'static str = attempt::LEASE;
     const PATH: &'static str = "/apis/kubus.io/v1alpha1/clusterbackups";
     const JOB_LIMIT: usize = 1;
-
-    fn metadata(object: &ClusterBackup) -> &ObjectMeta {
-        &object.metadata
-    }
 
     fn plan(&self, home: &Home, objects: &[&ClusterBackup], now: Timestamp) -> Plan {
         let mut host = self.host();

@@ -15,7 +15,7 @@ use crate::runner::{Controller, Job, Plan};
 use crate::volume_move;
 use jiff::Timestamp;
 use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
-use kubus_api::{List, ObjectMeta, Phase};
+use kubus_api::{List, Phase};
 use kubus_client::BusError;
 use kubus_host::{Admin, Home, unless};
 use kubus_proto::Reason;
@@ -41,10 +41,6 @@ impl Controller for Operations {
     const PATH: &'static str = "/apis/kubus.io/v1alpha1/volumeoperations";
     /// A host serves 16 transfers at once, and a move between two of its nodes takes two.
     const JOB_LIMIT: usize = 8;
-
-    fn metadata(operation: &VolumeOperation) -> &ObjectMeta {
-        &operation.metadata
-    }
 
     fn plan(&self, home: &Home, all: &[&VolumeOperation], now: Timestamp) -> Plan {
         plan::jobs(all, |operation| can_execute(home, operation), now)

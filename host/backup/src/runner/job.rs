@@ -1,44 +1,9 @@
-//! One piece of a controller's work: its connections, and the signals that stop it.
+//! A job's connections, for blocking code.
 
+use kubus_client::controller;
 use kubus_host::Admin;
-use kubus_proto::request::FencingToken;
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-
-/// How soon a sleeping job notices a signal.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Neither signal is ever taken back.
-#[derive(Default)]
-pub struct Signals {
-    is_cancelled: AtomicBool,
-    is_lease_lost: AtomicBool,
-}
-
-impl Signals {
-    pub fn cancel(&self) {
-        self.is_cancelled.store(true, Ordering::Relaxed);
-    }
-
-    pub fn lose_lease(&self) {
-        self.is_lease_lost.store(true, Ordering::Relaxed);
-    }
-
-    fn check_lease(&self) -> io::Result<()> {
-        let is_lost = self.is_lease_lost.load(Ordering::Relaxed);
-        if is_lost { Err(io::Error::other("this control plane has lost the Lease")) } else { Ok(()) }
-    }
-
-    fn check(&self) -> io::Result<()> {
-        if self.is_cancelled.load(Ordering::Relaxed) {
-            Err(io::Error::other("it was cancelled"))
-        } else {
-            self.check_lease()
-        }
-    }
-}
+use std::time::Duration;
 
 /// The API server rejects the writes of all three connections once another host has the Lease.
 pub struct Job {
@@ -48,17 +13,17 @@ pub struct Job {
     pub releaser: Admin,
     /// For the writes that an undo must not take back.
     pub controller: Admin,
-    signals: Arc<Signals>,
+    job: controller::Job,
 }
 
 impl Job {
-    pub(super) fn new(admin: &Admin, token: FencingToken, signals: Arc<Signals>) -> anyhow::Result<Self> {
-        let guarded = |check: fn(&Signals) -> io::Result<()>| {
-            let signals = signals.clone();
-            admin.guarded(token.clone(), move || check(&signals))
+    pub(super) fn new(admin: &Admin, job: controller::Job) -> anyhow::Result<Self> {
+        let guarded = |check: fn(&controller::Job) -> io::Result<()>| {
+            let job = job.clone();
+            admin.guarded(job.token.clone(), move || check(&job))
         };
-        let releaser = guarded(Signals::check_lease);
-        Ok(Self { admin: guarded(Signals::check), controller: releaser.as_controller()?, releaser, signals })
+        let releaser = guarded(controller::Job::check_lease);
+        Ok(Self { admin: guarded(controller::Job::check), controller: releaser.as_controller()?, releaser, job })
     }
 
     /// Fails once the job is cancelled or the Lease is lost.
@@ -67,20 +32,15 @@ impl Job {
     }
 
     pub fn is_cancelled(&self) -> bool {
-        self.signals.is_cancelled.load(Ordering::Relaxed)
+        self.job.is_cancelled()
     }
 
     pub fn has_lease(&self) -> bool {
-        self.signals.check_lease().is_ok()
+        self.job.check_lease().is_ok()
     }
 
     /// Fails as soon as [`Self::check`] does.
     pub fn sleep(&self, duration: Duration) -> anyhow::Result<()> {
-        let began = Instant::now();
-        while let Some(left) = duration.checked_sub(began.elapsed()) {
-            self.check()?;
-            std::thread::sleep(left.min(CHECK_INTERVAL));
-        }
-        self.check()
+        Ok(self.admin.wait(self.job.sleep(duration))?)
     }
 }

@@ -1,5 +1,4 @@
-//! List and watch with kube-rs watcher events, decoded directly from MessagePack. Going through JSON, as kube-rs does,
-//! would dominate an informer's CPU time.
+//! Lists and then watches a collection, and decodes its objects directly from MessagePack.
 
 use super::{Departures, EventType, Progress, Raw, Requester, WatchError};
 use crate::backoff::WatchBackoff;
@@ -9,8 +8,6 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use kube::runtime::utils::Backoff;
-use kube::runtime::watcher::Event;
 use kubus_proto::msgpack::Reader;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
@@ -20,6 +17,37 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 /// The page size of lists.
 const PAGE_COUNT: usize = 500;
+
+/// A step of a list, or a change after it. [`crate::cache::Cache`] turns them into the current objects.
+#[derive(Clone, Debug)]
+pub enum Event<K> {
+    /// A list begins. An earlier list that was not completed is void.
+    Init,
+    /// An object of the list.
+    InitApply(K),
+    /// The list is complete. Objects that it lacks have been deleted.
+    InitDone,
+    /// The object was created or changed.
+    Apply(K),
+    /// The object was deleted, or no longer matches the selectors.
+    Delete(K),
+}
+
+impl<K> Event<K> {
+    /// Converts the event's object, for example to keep only a part of it.
+    pub fn map<T>(self, convert: impl FnOnce(K) -> T) -> Event<T> {
+        match self {
+            Self::Init => Event::Init,
+            Self::InitApply(object) => Event::InitApply(convert(object)),
+            Self::InitDone => Event::InitDone,
+            Self::Apply(object) => Event::Apply(convert(object)),
+            Self::Delete(object) => Event::Delete(convert(object)),
+        }
+    }
+}
+
+/// The stream of [`crate::Api::watch`].
+pub type Events<K> = BoxStream<'static, Result<Event<K>, WatchError>>;
 
 /// Lists and then watches the collection at `path`, decoding only the fields of `T`. After an error it backs off and
 /// relists, starting with [`Event::Init`].
@@ -84,7 +112,7 @@ fn encoded(bus: &Bus, path: &str, progress: Progress) -> BoxStream<'static, Resu
 }
 
 /// Splits a list into its metadata and its still encoded items, so that each item is decoded by itself.
-fn split(list: &Bytes) -> Result<(Vec<Bytes>, ListMeta), rmp_serde::decode::Error> {
+pub(crate) fn split(list: &Bytes) -> Result<(Vec<Bytes>, ListMeta), rmp_serde::decode::Error> {
     let (mut items, mut metadata) = (Vec::new(), ListMeta::default());
     let mut reader = rmp_serde::Deserializer::new(&list[..]);
     reader.set_max_depth(codec::DEPTH_LIMIT);
@@ -190,7 +218,7 @@ impl ListWatch {
                     let Some(change) = changes.next().await else { continue };
                     let Raw { event, object, .. } = change?;
                     self.step = Step::Watch(changes);
-                    self.backoff.reset();
+                    self.backoff = WatchBackoff::default();
                     let is_gone = match event {
                         EventType::Added | EventType::Modified => false,
                         EventType::Deleted => true,

@@ -1,6 +1,6 @@
 //! Runs the controllers' plans for one object, and for what they create from it, except pods.
 
-use kube::runtime::watcher::Event;
+use kubus_client::watch::Event;
 use kubus_controllers::controller::Observation;
 use kubus_controllers::informer::{Caches, Change, Object};
 use kubus_controllers::plan::{Action, Found, Live, Now};

@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use kubus_api::ObjectMeta;
 use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
 use kubus_api::volume_restore::{RestoreSpec, RestoreStatus};
+use kubus_client::HasMetadata;
 use kubus_host::{Admin, Home, Host, Request, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
@@ -39,6 +40,12 @@ const WAKE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Deserialize)]
 struct StorageClass {
     metadata: ObjectMeta,
+}
+
+impl HasMetadata for StorageClass {
+    fn meta(&self) -> &ObjectMeta {
+        &self.metadata
+    }
 }
 
 #[derive(Clone)]
@@ -82,10 +89,6 @@ impl Controller for NodeLoss {
     const LEASE: &'static str = "kubus-node-loss";
     const PATH: &'static str = "/apis/storage.k8s.io/v1/storageclasses";
     const JOB_LIMIT: usize = 1;
-
-    fn metadata(class: &StorageClass) -> &ObjectMeta {
-        &class.metadata
-    }
 
     fn plan(&self, _: &Home, classes: &[&StorageClass], _: Timestamp) -> Plan {
         let opted_in = |class: &&StorageClass| {

@@ -5,7 +5,8 @@ use super::job::Signals;
 use kubus_os::retry::Backoff;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// The time for the watch to deliver a job's last write, after which the plan no longer has the job.

@@ -1,0 +1,299 @@
+//! The typed API client. Objects travel as MessagePack, with the retries and the fencing token of the [`Bus`].
+
+use crate::watch::{self, Events, Progress};
+use crate::{Bus, BusError, stored};
+use bytes::Bytes;
+use futures::StreamExt;
+use k8s_openapi::{NamespaceResourceScope, Resource};
+use kubus_proto::path::encode;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiError, ApiRequest, Reason, codec};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::marker::PhantomData;
+
+pub use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, Preconditions};
+
+type Result<T> = std::result::Result<T, BusError>;
+
+/// A change to an object. A patch that has `metadata.resourceVersion` applies only to that version.
+#[derive(Clone, Copy, Debug)]
+pub enum Patch<'a> {
+    /// RFC 7386.
+    Merge(&'a Value),
+    /// Merges lists by their keys. Only built-in kinds take it.
+    Strategic(&'a Value),
+    /// The operations of RFC 6902.
+    Json(&'a Value),
+    /// Server-side apply. With `force`, it takes fields over from other managers.
+    Apply { manager: &'a str, force: bool, object: &'a Value },
+}
+
+/// Turns an expected refusal into `None`.
+pub trait Unless<T> {
+    fn unless(self, reason: Reason) -> Result<Option<T>>;
+}
+
+impl<T> Unless<T> for Result<T> {
+    fn unless(self, reason: Reason) -> Result<Option<T>> {
+        match self {
+            Err(error) if error.reason() == Some(reason) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+}
+
+/// A collection of objects, which are decoded as `K`. It is cheap to create.
+///
+/// ```no_run
+/// use k8s_openapi::api::core::v1::Pod;
+/// use kubus_client::{Api, Bus, BusError, HasMetadata, Patch, Unless};
+/// use kubus_proto::Reason;
+/// use serde_json::json;
+///
+/// async fn mark_pods(bus: &Bus) -> Result<(), BusError> {
+///     let pods = Api::<Pod>::namespaced(bus, "default").labels("app=web");
+///     let patch = json!({"metadata": {"labels": {"seen": "true"}}});
+///     for pod in pods.list().await? {
+///         pods.patch(pod.name(), Patch::Merge(&patch)).await.unless(Reason::NotFound)?;
+///     }
+///     Ok(())
+/// }
+/// ```
+pub struct Api<K> {
+    bus: Bus,
+    collection: Collection,
+    kind: PhantomData<fn() -> K>,
+}
+
+impl<K> Clone for Api<K> {
+    fn clone(&self) -> Self {
+        self.cast()
+    }
+}
+
+impl<K: Resource> Api<K> {
+    /// The objects of all namespaces, or of a kind that has none.
+    pub fn all(bus: &Bus) -> Self {
+        Self::at(bus, collection_path(K::API_VERSION, None, K::URL_PATH_SEGMENT))
+    }
+
+    pub fn namespaced(bus: &Bus, namespace: &str) -> Self
+    where
+        K: Resource<Scope = NamespaceResourceScope>,
+    {
+        Self::at(bus, collection_path(K::API_VERSION, Some(namespace), K::URL_PATH_SEGMENT))
+    }
+}
+
+impl<K> Api<K> {
+    /// The collection at `path`, such as `/api/v1/nodes`, for a `K` that does not know its kind.
+    pub fn at(bus: &Bus, path: impl Into<String>) -> Self {
+        let collection = Collection { path: path.into(), ..Collection::default() };
+        Self { bus: bus.clone(), collection, kind: PhantomData }
+    }
+
+    /// The same collection with another type. [`serde::de::IgnoredAny`] saves decoding the responses to writes.
+    pub fn cast<T>(&self) -> Api<T> {
+        Api { bus: self.bus.clone(), collection: self.collection.clone(), kind: PhantomData }
+    }
+
+    /// Sets the label selector of lists and watches.
+    pub fn labels(mut self, selector: &str) -> Self {
+        selector.clone_into(&mut self.collection.labels);
+        self
+    }
+
+    /// Sets the field selector of lists and watches.
+    pub fn fields(mut self, selector: &str) -> Self {
+        selector.clone_into(&mut self.collection.fields);
+        self
+    }
+
+    /// Sets the user agent of all requests but those of watches.
+    pub fn user_agent(mut self, name: &str) -> Self {
+        name.clone_into(&mut self.collection.user_agent);
+        self
+    }
+
+    /// Addresses a subresource of each named object, such as `scale`, whose type is `T`.
+    pub fn subresource<T>(&self, name: &str) -> Api<T> {
+        let mut api = self.cast::<T>();
+        name.clone_into(&mut api.collection.subresource);
+        api
+    }
+
+    pub async fn delete(&self, name: &str, options: &DeleteOptions) -> Result<()> {
+        let request = with_body(self.collection.named(Method::Delete, name)?, options)?;
+        self.bus.request_ok(request).await.map(drop)
+    }
+
+    /// Fails with [`Reason::Conflict`] if another object has taken the name.
+    pub async fn delete_with_uid(&self, name: &str, uid: &str) -> Result<()> {
+        let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
+        self.delete(name, &DeleteOptions { preconditions: Some(preconditions), ..DeleteOptions::default() }).await
+    }
+}
+
+impl<K: DeserializeOwned> Api<K> {
+    pub async fn get(&self, name: &str) -> Result<K> {
+        self.send(self.collection.named(Method::Get, name)?).await
+    }
+
+    /// `None` if the object does not exist.
+    pub async fn get_opt(&self, name: &str) -> Result<Option<K>> {
+        self.get(name).await.unless(Reason::NotFound)
+    }
+
+    pub async fn list(&self) -> Result<Vec<K>> {
+        let request = ApiRequest { query: self.collection.selectors(), ..self.collection.request(Method::Get) };
+        let list = self.bus.request_ok(request).await?;
+        let (items, _) = watch::split(&list).map_err(|error| BusError::Codec(error.into()))?;
+        items.iter().map(decode).collect()
+    }
+
+    pub async fn create(&self, object: &impl Serialize) -> Result<K> {
+        self.send(with_body(self.collection.request(Method::Post), object)?).await
+    }
+
+    /// Posts to the [`Self::subresource`] of an object, such as `eviction` or `token`.
+    pub async fn create_for(&self, name: &str, body: &impl Serialize) -> Result<K> {
+        self.send(with_body(self.collection.named(Method::Post, name)?, body)?).await
+    }
+
+    /// Fails with [`Reason::Conflict`] if the object's resourceVersion is outdated.
+    pub async fn replace(&self, name: &str, object: &impl Serialize) -> Result<K> {
+        self.send(with_body(self.collection.named(Method::Put, name)?, object)?).await
+    }
+
+    pub async fn replace_status(&self, name: &str, object: &impl Serialize) -> Result<K> {
+        self.subresource::<K>("status").replace(name, object).await
+    }
+
+    pub async fn patch(&self, name: &str, patch: Patch<'_>) -> Result<K> {
+        self.send(self.collection.patch(name, patch)?).await
+    }
+
+    pub async fn patch_status(&self, name: &str, patch: Patch<'_>) -> Result<K> {
+        self.subresource::<K>("status").patch(name, patch).await
+    }
+
+    async fn send(&self, request: ApiRequest) -> Result<K> {
+        decode(&self.bus.request_ok(request).await?)
+    }
+}
+
+impl<K: DeserializeOwned + Send + 'static> Api<K> {
+    /// Lists and then watches the objects, without their managed fields. The stream never ends: after an error it backs
+    /// off and lists again.
+    pub fn watch(&self) -> Events<K> {
+        self.watch_with(Progress::default())
+    }
+
+    /// Like [`Self::watch`], and reports the revision that the consumer has reached.
+    pub fn watch_with(&self, progress: Progress) -> Events<K> {
+        let mut path = self.collection.path.clone();
+        let selectors = self.collection.selectors();
+        if !selectors.is_empty() {
+            path = format!("{path}?{selectors}");
+        }
+        watch::objects_without_managed_fields::<K>(&self.bus, &path, progress).boxed()
+    }
+}
+
+/// The path for [`Api::at`].
+pub fn collection_path(api_version: &str, namespace: Option<&str>, plural: &str) -> String {
+    let root = if api_version.contains('/') { "apis" } else { "api" };
+    match namespace {
+        Some(namespace) => format!("/{root}/{api_version}/namespaces/{}/{plural}", encode(namespace)),
+        None => format!("/{root}/{api_version}/{plural}"),
+    }
+}
+
+/// Builds the requests. It is not generic, so it is compiled once.
+#[derive(Clone, Default)]
+struct Collection {
+    path: String,
+    subresource: String,
+    labels: String,
+    fields: String,
+    user_agent: String,
+}
+
+impl Collection {
+    fn request(&self, method: Method) -> ApiRequest {
+        ApiRequest { user_agent: self.user_agent.clone(), ..ApiRequest::new(method, self.path.as_str()) }
+    }
+
+    fn named(&self, method: Method, name: &str) -> Result<ApiRequest> {
+        // The request would address the whole collection.
+        if name.is_empty() {
+            return Err(ApiError::new(Reason::BadRequest, "the object's name is empty").into());
+        }
+        let mut path = format!("{}/{}", self.path, encode(name));
+        if !self.subresource.is_empty() {
+            path = format!("{path}/{}", self.subresource);
+        }
+        Ok(ApiRequest { path, ..self.request(method) })
+    }
+
+    fn patch(&self, name: &str, patch: Patch<'_>) -> Result<ApiRequest> {
+        let mut request = self.named(Method::Patch, name)?;
+        let (content_type, body) = match patch {
+            Patch::Merge(body) => ("application/merge-patch+json", body),
+            Patch::Strategic(body) => ("application/strategic-merge-patch+json", body),
+            Patch::Json(body) => ("application/json-patch+json", body),
+            Patch::Apply { manager, force, object } => {
+                request.query = format!("fieldManager={}&force={force}", encode(manager));
+                ("application/apply-patch+yaml", object)
+            }
+        };
+        Ok(ApiRequest { content_type: content_type.to_owned(), ..with_body(request, body)? })
+    }
+
+    fn selectors(&self) -> String {
+        let all = [("labelSelector", &self.labels), ("fieldSelector", &self.fields)];
+        let given = all.iter().filter(|(_, selector)| !selector.is_empty());
+        given.map(|(key, selector)| format!("{key}={}", encode(selector))).collect::<Vec<_>>().join("&")
+    }
+}
+
+fn with_body(request: ApiRequest, body: &impl Serialize) -> Result<ApiRequest> {
+    Ok(ApiRequest { content_type: codec::JSON.to_owned(), body: codec::encode(body)?.into(), ..request })
+}
+
+fn decode<K: DeserializeOwned>(object: &Bytes) -> Result<K> {
+    Ok(stored::decode(object)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deployments() -> Collection {
+        Collection { path: collection_path("apps/v1", Some("shop"), "deployments"), ..Collection::default() }
+    }
+
+    #[test]
+    fn apply_to_a_subresource_has_its_path_manager_and_media_type() {
+        let status = Collection { subresource: "status".to_owned(), ..deployments() };
+        let patch = Patch::Apply { manager: "a b", force: true, object: &Value::Null };
+        let request = status.patch("a/b", patch).expect("a request");
+        assert_eq!(request.path, "/apis/apps/v1/namespaces/shop/deployments/a%2Fb/status");
+        assert_eq!(request.query, "fieldManager=a%20b&force=true");
+        assert_eq!(request.content_type, "application/apply-patch+yaml");
+    }
+
+    #[test]
+    fn empty_name_does_not_address_the_collection() {
+        let error = deployments().named(Method::Delete, "").expect_err("refused");
+        assert_eq!(error.reason(), Some(Reason::BadRequest));
+    }
+
+    #[test]
+    fn only_given_selectors_are_sent() {
+        assert_eq!(deployments().selectors(), "");
+        assert_eq!(Collection { labels: "a=b".to_owned(), ..deployments() }.selectors(), "labelSelector=a%3Db");
+    }
+}
