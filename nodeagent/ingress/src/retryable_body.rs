@@ -109,11 +109,6 @@ impl<B: Body> RetryableBody<B> {
         self.buffered.is_some() || self.is_empty()
     }
 
-    /// The whole body, if it is in memory.
-    pub(crate) fn whole(&self) -> Option<&[u8]> {
-        self.buffered.as_deref().or_else(|| self.is_empty().then_some(&[]))
-    }
-
     /// Completes once the backend has taken nothing from the body for `limit`. Time spent waiting for the client does
     /// not count.
     pub async fn backend_timeout(&self, limit: Duration) {
@@ -271,7 +266,7 @@ mod tests {
             let mut body = RetryableBody::new(Frames(frames), None);
             let earlier_handle = body.clone();
             body.buffer_if_arrived(4);
-            assert_eq!(body.whole(), is_buffered.then_some(sent.as_bytes()));
+            assert_eq!(body.buffered.as_deref(), is_buffered.then_some(sent.as_bytes()));
             assert!(earlier_handle.can_retry());
             assert_eq!(earlier_handle.size_hint().exact(), Some(sent.len() as u64));
             assert_eq!(earlier_handle.collect().await.expect("a body").to_bytes(), sent);
@@ -279,7 +274,7 @@ mod tests {
         let mut limited = RetryableBody::new(Frames(vec!["abcd"]), None);
         limited.set_limit(3);
         limited.buffer_if_arrived(4);
-        assert!(limited.whole().is_none() && limited.collect().await.is_err());
+        assert!(!limited.is_repeatable() && limited.collect().await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -285,6 +285,25 @@ async fn a_backend_connection_is_reused_only_after_a_complete_response() {
 }
 
 #[tokio::test]
+async fn endless_headers_and_unrequested_upgrades_are_refused() {
+    let endless = format!("HTTP/1.1 200 OK\r\nX: {}", "x".repeat(800 << 10));
+    let two_lengths = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 3\r\n\r\nok!".to_owned();
+    for response in [endless, two_lengths, "HTTP/1.1 101 Switching Protocols\r\n\r\n".to_owned()] {
+        let pod = scripted_pod(vec![response], Arc::default()).await;
+        let front = Front::new(vec![("/", vec![pod], Settings::default())]).await;
+        assert_eq!(front.ask(Method::POST, "/", Version::HTTP_11, "").await.0, 502);
+    }
+}
+
+#[tokio::test]
+async fn a_chunked_response_loses_its_content_length() {
+    let response = "HTTP/1.1 200 OK\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n";
+    let pod = scripted_pod(vec![response.to_owned()], Arc::default()).await;
+    let front = Front::new(vec![("/", vec![pod], Settings::default())]).await;
+    assert_eq!(front.ask(Method::GET, "/", Version::HTTP_11, "").await, (200, "ok".to_owned()));
+}
+
+#[tokio::test]
 async fn abandoned_upload_is_no_server_error() {
     let front = Front::new(vec![("/", vec![pod().await], Settings::default())]).await;
     let mut client = TcpStream::connect(front.address).await.unwrap();

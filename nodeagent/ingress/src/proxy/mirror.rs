@@ -1,7 +1,6 @@
 //! Sends copies of requests, and discards their responses.
 
 use super::Proxy;
-use super::upstream::backend_request;
 use crate::filters::Mirror;
 use crate::retryable_body::RetryableBody;
 use crate::settings::BackendProtocol;
@@ -29,10 +28,13 @@ impl Proxy {
         let Ok(permit) = self.inner.mirrors.clone().try_acquire_owned() else { return };
         let tls = rule.filters.as_ref().and_then(|filters| filters.backend_tls.clone());
         let is_http2 = rule.route.settings.speech == Some(BackendProtocol::Http2);
-        let (proxy, request) = (self.clone(), backend_request(head, body.clone(), pod, is_http2, tls.is_some()));
+        let proxy = self.clone();
+        let head = head.clone();
+        let body = body.clone();
         tokio::spawn(tokio::time::timeout(TIMEOUT, async move {
             let _permit = permit;
-            if let Ok(mut response) = proxy.send_with_hyper(request, pod, tls.as_deref()).await {
+            let sent = proxy.send_to_backend(&proxy.inner.pool, &head, &body, pod, is_http2, tls.as_deref());
+            if let Ok(mut response) = sent.await {
                 while let Some(Ok(_)) = response.body_mut().frame().await {}
             }
         }));

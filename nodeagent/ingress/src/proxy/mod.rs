@@ -2,11 +2,11 @@
 
 mod authenticate;
 mod deadline;
-mod direct;
 mod external;
 mod filtered;
 mod front;
 mod mirror;
+mod pool;
 mod recorded;
 mod upstream;
 mod workers;
@@ -37,8 +37,8 @@ use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
+use hyper_util::client::legacy::Builder;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::TokioIo;
 use kubus_http::client::{ClientBuilder, Idle};
 use kubus_http::{Body, full};
@@ -50,9 +50,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use upstream::Upstream;
 
-pub(crate) use direct::Pool;
-pub use direct::decode_response;
 pub(crate) use front::{Front, Visitor};
+pub(crate) use pool::Pool;
 pub(crate) use workers::Workers;
 
 /// Timeout for connecting to a backend.
@@ -62,6 +61,8 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum idle connections per backend.
 const POOL_IDLE_LIMIT: usize = 64;
+/// Maximum number of headers in a backend's response.
+const HEADERS_LIMIT: usize = 500;
 /// How long a client may pause while sending a request body.
 const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of all request bodies that are kept for retries and mirrors.
@@ -134,9 +135,8 @@ pub struct Proxy {
 
 struct Inner {
     table: Arc<ArcSwap<Table>>,
-    http1: Client<HttpConnector, RetryableBody<Incoming>>,
     http2: Clients,
-    /// For connections that no worker serves.
+    /// For connections that no worker serves, and for mirrored requests.
     pool: Arc<Pool>,
     workers: Workers,
     tls: TlsClients<RetryableBody<Incoming>>,
@@ -173,7 +173,6 @@ impl Proxy {
             pool: Pool::new(),
             workers,
             table,
-            http1: client_builder().build(connector()),
             http2: Clients::default(),
             tls: TlsClients::new(),
             balancer: Mutex::default(),
@@ -381,7 +380,7 @@ pub fn connector() -> HttpConnector {
 /// The settings shared by the HTTP/1.1 and HTTP/2 backend clients.
 pub fn client_builder() -> Builder {
     let mut builder = ClientBuilder::pool(Idle { limit: POOL_IDLE_LIMIT, timeout: POOL_IDLE_TIMEOUT });
-    builder.http1_max_headers(direct::HEADERS_LIMIT);
+    builder.http1_max_headers(HEADERS_LIMIT);
     builder
 }
 

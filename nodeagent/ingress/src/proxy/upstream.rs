@@ -1,9 +1,6 @@
 //! Sends a request to a pod. If the pod is unreachable, the request is retried on another.
 
-use super::Proxy;
-use super::direct::{
-    Failure, {self},
-};
+use super::{Pool, Proxy};
 use crate::backend_tls::BackendTls;
 use crate::balancer::Balancer;
 use crate::filters::{Exchange, Reply, Retry};
@@ -14,7 +11,7 @@ use crate::table::Route;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, request, uri};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use kubus_http::Body;
+use kubus_http::{Body, BoxError};
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,6 +20,15 @@ use std::time::{Duration, Instant};
 const ATTEMPTS: usize = 5;
 /// Delay after all known backends have failed, to give new endpoints time to appear.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The largest body that is kept for another attempt if it arrives with the request's head.
+const ARRIVED_BODY_LIMIT_BYTES: usize = 12 << 10;
+
+/// An attempt failed.
+pub struct Failure {
+    /// Whether no connection could be opened, so that the backend has not seen the request.
+    is_connect: bool,
+    error: BoxError,
+}
 
 /// Where a request goes.
 #[derive(Clone)]
@@ -71,7 +77,7 @@ impl Proxy {
     ) -> Result<(Response<Body>, SocketAddr), Reply> {
         let Upstream { mut route, tls, mut pinned, is_external, attempts } = upstream;
         if tls.is_none() && route.settings.speech != Some(BackendProtocol::Http2) {
-            body.buffer_if_arrived(direct::BODY_LIMIT_BYTES);
+            body.buffer_if_arrived(ARRIVED_BODY_LIMIT_BYTES);
         }
         let (mut tried, seed) = (Vec::new(), rand::random::<u32>() as usize);
         let mut failure = Reply::new(StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n");
@@ -95,18 +101,8 @@ impl Proxy {
             tried.push(backend);
             record.set_backend(backend);
             let is_http2 = route.settings.speech == Some(BackendProtocol::Http2);
-            let response = async {
-                if !is_http2
-                    && tls.is_none()
-                    && let Some(bytes) = body.whole().filter(|bytes| direct::supports(&exchange.head, bytes))
-                {
-                    let pool = exchange.connection.pool.as_ref().unwrap_or(&self.inner.pool);
-                    return direct::send(pool, backend, &exchange.head, bytes).await;
-                }
-                let request = backend_request(&exchange.head, body.clone(), backend, is_http2, tls.is_some());
-                // Boxed, so that direct requests do not carry its state.
-                Box::pin(self.send_with_hyper(request, backend, tls)).await
-            };
+            let pool = exchange.connection.pool.as_ref().unwrap_or(&self.inner.pool);
+            let response = self.send_to_backend(pool, &exchange.head, &body, backend, is_http2, tls);
             let result = tokio::select! {
                 biased;
                 result = response => result,
@@ -156,23 +152,34 @@ impl Proxy {
         }
     }
 
-    pub(super) async fn send_with_hyper(
+    /// Makes one attempt. `pool` serves HTTP/1.1 without TLS.
+    pub(super) async fn send_to_backend(
         &self,
-        request: Request<RetryableBody<Incoming>>,
+        pool: &Pool,
+        head: &request::Parts,
+        body: &RetryableBody<Incoming>,
         backend: SocketAddr,
+        is_http2: bool,
         tls: Option<&BackendTls>,
     ) -> Result<Response<Body>, Failure> {
-        let is_http2 = request.version() == Version::HTTP_2;
+        let request = || backend_request(head, body.clone(), backend, is_http2, tls.is_some());
         let response = match tls {
             Some(tls) => {
                 let client = self.inner.tls.of(backend, tls, is_http2, Instant::now());
-                client.map_err(|error| Failure { is_connect: false, error: error.into() })?.request(request)
+                let client = client.map_err(|error| Failure { is_connect: false, error: error.into() })?;
+                client.request(request()).await
             }
-            None if is_http2 => self.inner.http2.of(backend, Instant::now()).request(request),
-            None => self.inner.http1.request(request),
+            None if is_http2 => self.inner.http2.of(backend, Instant::now()).request(request()).await,
+            None => pool.send(request, is_repeatable(&head.method) && body.is_repeatable()).await,
         };
-        let response =
-            response.await.map_err(|error| Failure { is_connect: error.is_connect(), error: error.into() })?;
+        let mut response = response.map_err(|error| Failure { is_connect: error.is_connect(), error: error.into() })?;
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS && !head.headers.contains_key(header::UPGRADE) {
+            return Err(Failure { is_connect: false, error: "no upgrade was requested".into() });
+        }
+        // The client must not read the body by a length that does not apply.
+        if response.headers().contains_key(header::TRANSFER_ENCODING) {
+            response.headers_mut().remove(header::CONTENT_LENGTH);
+        }
         Ok(response.map(|body| body.map_err(Into::into).boxed_unsync()))
     }
 
@@ -193,7 +200,7 @@ fn is_repeatable(method: &Method) -> bool {
     method.is_idempotent()
 }
 
-pub(super) fn backend_request(
+fn backend_request(
     head: &request::Parts,
     body: RetryableBody<Incoming>,
     backend: SocketAddr,

@@ -1,7 +1,7 @@
 //! One single-threaded runtime per core. A connection stays on one of them with its backend connections, so a request
 //! wakes no other thread.
 
-use super::direct::Pool;
+use super::pool::Pool;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

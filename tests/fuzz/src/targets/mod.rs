@@ -1,7 +1,6 @@
 //! The fuzz targets and their shared helpers.
 
 mod addresses;
-mod backends;
 mod bodies;
 mod bus;
 mod custom;
@@ -21,7 +20,6 @@ use serde_json::Value;
 /// All targets. Every parser of untrusted input must be covered by one.
 pub static TARGETS: &[&Target] = &[
     &addresses::ADDRESSES,
-    &backends::RESPONSES,
     &bodies::JSON,
     &bodies::YAML,
     &bodies::PROTOBUF,
