@@ -54,6 +54,7 @@ pub mod proxy;
 pub mod quantity;
 pub mod request;
 pub mod rng;
+pub mod rollout;
 pub mod selector;
 pub mod server_status;
 pub mod sized_volumes;

@@ -9,7 +9,6 @@ mod guard;
 mod helm;
 mod judge;
 mod poll;
-mod progress;
 mod routes;
 mod status;
 mod take_back;
@@ -17,7 +16,6 @@ mod take_back;
 pub use api::read_member;
 pub use controller::run;
 pub use guard::{Guard, POLL_INTERVAL};
-pub use progress::progress;
 pub use status::WARNING;
 pub use take_back::UNDO_SET_PATH;
 

@@ -3,7 +3,6 @@
 use crate::api::{
     READS_IN_FLIGHT, Result, {self},
 };
-use crate::progress::progress;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use kubus_api::release_guard::Member;
@@ -11,7 +10,7 @@ use kubus_proto::history::{HISTORY_PATH, History};
 use kubus_proto::json::{items, text};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::stream::StreamTicket;
-use kubus_proto::{ApiRequest, ApiResponse, Reason, kinds};
+use kubus_proto::{ApiRequest, ApiResponse, Reason, kinds, rollout};
 use kubus_telemetry::ROUTES_PATH;
 use kubus_why::rollout::{Damage, Stage, Standing, assess};
 use kubus_why::{Health, Report, Source};
@@ -83,7 +82,7 @@ async fn read(source: &dyn Source, followed: &Followed) -> Result<Option<Value>>
 
 /// A deadline that had passed before the release says nothing about the release, which may be the fix.
 pub fn forget_earlier_deadline(live: &mut Value, applied: &Value) {
-    let is_exceeded = |condition: &&Value| condition["reason"] == "ProgressDeadlineExceeded";
+    let is_exceeded = |condition: &&Value| condition["reason"] == rollout::DEADLINE_EXCEEDED;
     if let Some(earlier) = items(&applied["status"]["conditions"]).find(is_exceeded)
         && let Some(Value::Array(conditions)) = live.pointer_mut("/status/conditions")
     {
@@ -103,7 +102,8 @@ fn refine(mut standing: Standing, Followed { member, applied, .. }: &Followed, l
         return Standing { is_superseded: true, ..standing };
     }
     // It knows about minReadySeconds and partitions.
-    let is_rolling = live["spec"]["paused"] != true && matches!(progress(&member.kind, live), Ok((_, false)));
+    let is_rolling =
+        live["spec"]["paused"] != true && matches!(rollout::state(&member.kind, live), Ok(rollout::State::Waiting(_)));
     // On a hub, the condition `Placed` does. There, the sums miss partitions and the members' autoscalers.
     if standing.stage == Stage::Done && is_rolling && !standing.is_placed {
         standing.stage = Stage::Waiting;

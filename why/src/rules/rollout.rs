@@ -14,6 +14,7 @@ use crate::typed::{Job, OrEmpty, Pod, Service, time};
 use crate::view::{REPLICA_SET, View};
 use crate::workload::Workload;
 use kubus_proto::PLACEMENT;
+use kubus_proto::rollout::DEADLINE_EXCEEDED;
 
 const DEPLOYMENT_REVISION: &str = "deployment.kubernetes.io/revision";
 /// Reasons of findings that describe what the manifests ask for.
@@ -62,7 +63,7 @@ pub fn assess(view: &View, object: &Object, finding: &Finding) -> Standing {
     if let Some(workload) = Workload::of(object) {
         (current, outdated) = pods_by_template(view, &workload);
         let deadline = workload.condition("Progressing", "False").filter(|_| is_observed(&workload));
-        has_failed = deadline.is_some_and(|condition| condition.reason == "ProgressDeadlineExceeded");
+        has_failed = deadline.is_some_and(|condition| condition.reason == DEADLINE_EXCEEDED);
         // Such a container has not yet shown that it stays up.
         let is_unproven = |status: Status| {
             status.restarts > 0 && status.restarted_recently(view) && view.age(status.running_since()) < PROOF_LIMIT_S

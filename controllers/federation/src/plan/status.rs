@@ -8,6 +8,7 @@ use crate::objects::Object;
 use crate::views::{Condition, WorkloadStatus};
 use jiff::Timestamp;
 use kubus_proto::json::number;
+use kubus_proto::rollout::DEADLINE_EXCEEDED;
 use kubus_proto::time::timestamp;
 use kubus_why::rollout::{MEMBER_FAILED, MEMBER_UNREACHABLE, PODS_FAILING, PodFailure};
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use serde_json::{Value, json};
 /// The condition that lists each cluster's part. `kubus why` and the dashboard read it.
 pub const PLACED: &str = "Placed";
 pub const REFUSED: &str = "Refused";
-const DEADLINE_EXCEEDED: &str = "ProgressDeadlineExceeded";
 
 /// One cluster's part of a workload.
 pub struct Share<'a> {

@@ -6,6 +6,7 @@ use crate::fail;
 use crate::selection::Selected;
 use crate::watching::wait_until;
 use kubus_proto::KindRow;
+use kubus_proto::rollout::{self, State};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -53,7 +54,11 @@ fn check_revision(row: &KindRow, object: &Value, pinned: u64) -> Result<()> {
 }
 
 fn progress(row: &KindRow, object: &Value) -> Result<(String, bool)> {
-    kubus_guard::progress(row.kind, object).map_err(|error| CliError::message(error.to_string()))
+    match rollout::state(row.kind, object) {
+        Ok(State::Waiting(line)) => Ok((line, false)),
+        Ok(State::Complete(line)) => Ok((line, true)),
+        Err(error) => Err(CliError::message(error.to_string())),
+    }
 }
 
 #[cfg(test)]
