@@ -98,6 +98,12 @@ impl Object {
         &self.json["metadata"][field]
     }
 
+    /// A workload's pod template, or null. A custom workload may have it where a Deployment has.
+    pub fn pod_template(&self) -> &Value {
+        let row = kubus_proto::KIND_TABLE.iter().find(|row| row.kind == self.kind() && row.kind != "Pod");
+        row.and_then(|row| row.pod_template_in(&self.json)).unwrap_or(&self.json["spec"]["template"])
+    }
+
     pub fn name(&self) -> &str {
         text(self.metadata("name"))
     }

@@ -198,16 +198,15 @@ impl Kind {
     }
 
     /// Where a workload has its pod spec.
-    pub fn pod_spec(self) -> Option<&'static str> {
-        match self {
-            Deployment | StatefulSet | DaemonSet | Job => Some("/spec/template/spec"),
-            CronJob => Some("/spec/jobTemplate/spec/template/spec"),
-            _ => None,
+    pub fn pod_spec(self) -> Option<String> {
+        if !self.is_workload() {
+            return None;
         }
+        kubus_proto::kinds::by_plural(self.group(), self.plural())?.pod_spec_pointer()
     }
 
     pub fn is_workload(self) -> bool {
-        self.pod_spec().is_some()
+        matches!(self, Deployment | StatefulSet | DaemonSet | Job | CronJob)
     }
 
     pub fn has_replicas(self) -> bool {

@@ -20,4 +20,5 @@ pub static ROW: KindRow = KindRow {
     cells: |o, _| vec![cells::name(o), cells::created(o)],
     fields: no_fields,
     scope: no_scope,
+    pod_template: None,
 };

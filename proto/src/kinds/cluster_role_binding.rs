@@ -21,4 +21,5 @@ pub static ROW: KindRow = KindRow {
     cells: binding_cells,
     fields: no_fields,
     scope: no_scope,
+    pod_template: None,
 };

@@ -21,6 +21,7 @@ pub static ROW: KindRow = KindRow {
     cells: |o, now| vec![cells::name(o), json!(size(o)), cells::age(o, now)],
     fields: no_fields,
     scope: no_scope,
+    pod_template: None,
 };
 
 fn size(object: &serde_json::Value) -> usize {

@@ -28,6 +28,7 @@ pub static ROW: KindRow = KindRow {
         wide("Selector"),
     ],
     cells: cron_cells,
+    pod_template: Some("/spec/jobTemplate/spec/template"),
     ..PLAIN
 };
 

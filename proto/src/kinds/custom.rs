@@ -182,6 +182,7 @@ fn make(definition: &Definition) -> CustomRow {
         cells: |object, _| vec![cells::name(object)],
         fields: no_fields,
         scope: no_scope,
+        pod_template: None,
     };
     // A path that cannot be read got a warning with its definition. Its cell is empty.
     let path = |text: &str| Path::parse_relaxed(text).ok();

@@ -20,4 +20,5 @@ pub static ROW: KindRow = KindRow {
     cells: |object, _| vec![cells::name(object), cells::created(object)],
     fields: no_fields,
     scope: no_scope,
+    pod_template: None,
 };

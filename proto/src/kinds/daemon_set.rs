@@ -29,6 +29,7 @@ pub static ROW: KindRow = KindRow {
         wide("Selector"),
     ],
     cells: daemon_cells,
+    pod_template: Some("/spec/template"),
     ..PLAIN
 };
 

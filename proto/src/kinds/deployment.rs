@@ -32,6 +32,7 @@ pub static ROW: KindRow = KindRow {
     cells: deployment_cells,
     fields: no_fields,
     scope: no_scope,
+    pod_template: Some("/spec/template"),
 };
 
 fn deployment_cells(o: &Value, now: Timestamp) -> Vec<Value> {

@@ -33,6 +33,7 @@ pub static ROW: KindRow = KindRow {
     cells: event_cells,
     fields: event_fields,
     scope: no_scope,
+    pod_template: None,
 };
 
 fn event_cells(event: &Value, now: Timestamp) -> Vec<Value> {

@@ -26,6 +26,7 @@ pub static ROW: KindRow = KindRow {
     ],
     cells: job_cells,
     fields: |o| -> Fields { vec![("status.successful", number(&o["status"]["succeeded"]).to_string())] },
+    pod_template: Some("/spec/template"),
     ..PLAIN
 };
 

@@ -21,4 +21,5 @@ pub static ROW: KindRow = KindRow {
     cells: |o, now| vec![cells::name(o), json!(cells::string(&o["spec"]["holderIdentity"])), cells::age(o, now)],
     fields: no_fields,
     scope: no_scope,
+    pod_template: None,
 };

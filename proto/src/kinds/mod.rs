@@ -175,6 +175,8 @@ pub struct KindRow {
     pub fields: fn(&Value) -> Fields,
     /// The node whose agent follows this object, empty for none.
     pub scope: fn(&Value) -> String,
+    /// The JSON pointer to what has a pod's `metadata` and `spec`: a workload's template, or a pod itself.
+    pub pod_template: Option<&'static str>,
 }
 
 /// What most rows say: stored, in namespaces, with every verb and nothing special. Rows give the rest.
@@ -194,6 +196,7 @@ const PLAIN: KindRow = KindRow {
     cells: |_, _| Vec::new(),
     fields: no_fields,
     scope: no_scope,
+    pod_template: None,
 };
 
 impl std::fmt::Debug for KindRow {
@@ -221,6 +224,16 @@ impl KindRow {
     /// `deployments.apps`, as error messages name it.
     pub fn qualified(&self) -> String {
         crate::status::qualified(self.plural, self.group)
+    }
+
+    /// The JSON pointer to the spec of a pod, or of the pods that an object creates.
+    pub fn pod_spec_pointer(&self) -> Option<String> {
+        self.pod_template.map(|template| format!("{template}/spec"))
+    }
+
+    /// The pod template of `object`, or the object itself if it is a pod.
+    pub fn pod_template_in<'a>(&self, object: &'a Value) -> Option<&'a Value> {
+        object.pointer(self.pod_template?)
     }
 
     /// The subresource of that name.

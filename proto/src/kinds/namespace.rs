@@ -24,4 +24,5 @@ pub static ROW: KindRow = KindRow {
     cells: |o, now| vec![cells::name(o), o["status"]["phase"].clone(), cells::age(o, now)],
     fields: |o| vec![("status.phase", cells::string(&o["status"]["phase"]))],
     scope: no_scope,
+    pod_template: None,
 };

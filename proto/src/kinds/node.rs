@@ -39,6 +39,7 @@ pub static ROW: KindRow = KindRow {
         vec![("spec.unschedulable", if o["spec"]["unschedulable"] == true { "true" } else { "false" }.to_owned())]
     },
     scope: |o| cells::string(&o["metadata"]["name"]),
+    pod_template: None,
 };
 
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";

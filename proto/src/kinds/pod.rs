@@ -49,6 +49,7 @@ pub static ROW: KindRow = KindRow {
     cells: pod_cells,
     fields: pod_fields,
     scope: |o| cells::string(&o["spec"]["nodeName"]),
+    pod_template: Some(""),
 };
 
 fn pod_fields(pod: &Value) -> Fields {

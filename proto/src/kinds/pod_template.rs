@@ -18,5 +18,6 @@ pub static ROW: KindRow = KindRow {
             cells::labels(&o["template"]["metadata"]["labels"]),
         ]
     },
+    pod_template: Some("/template"),
     ..PLAIN
 };

@@ -32,6 +32,7 @@ pub static ROW: KindRow = KindRow {
     cells: replica_cells,
     fields: |o| vec![("status.replicas", number(&o["status"]["replicas"]).to_string())],
     scope: no_scope,
+    pod_template: Some("/spec/template"),
 };
 
 fn replica_cells(o: &Value, now: Timestamp) -> Vec<Value> {

@@ -28,4 +28,5 @@ pub static ROW: KindRow = KindRow {
     },
     fields: |o| vec![("type", cells::string(&o["type"]))],
     scope: no_scope,
+    pod_template: None,
 };

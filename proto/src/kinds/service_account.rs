@@ -25,4 +25,5 @@ pub static ROW: KindRow = KindRow {
     cells: |o, now| vec![cells::name(o), cells::age(o, now)],
     fields: no_fields,
     scope: no_scope,
+    pod_template: None,
 };

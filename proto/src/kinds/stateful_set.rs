@@ -17,6 +17,7 @@ pub static ROW: KindRow = KindRow {
     subresources: &[SCALE, status("StatefulSet")],
     columns: &[NAME, text("Ready"), AGE, wide("Containers"), wide("Images")],
     cells: stateful_cells,
+    pod_template: Some("/spec/template"),
     ..PLAIN
 };
 

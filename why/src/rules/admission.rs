@@ -41,8 +41,7 @@ fn defaults_behind(view: &View, owner: &Object, message: &str) -> Vec<String> {
     // "exceeded quota: q, requested: limits.memory=1Gi,requests.cpu=1, used: …"
     let requested = message.split_once(", requested: ").and_then(|(_, rest)| rest.split(' ').next());
     let Some(requested) = requested else { return Vec::new() };
-    let spec = &owner.json["spec"];
-    let template = spec["jobTemplate"].get("spec").unwrap_or(spec);
+    let template = owner.pod_template();
     let ranges = view.list(("v1", "LimitRange"), owner.namespace(), Filter::All).unwrap_or_default();
     let describe = |amount: &str| {
         let name = amount.split_once('=')?.0;
@@ -52,7 +51,7 @@ fn defaults_behind(view: &View, owner: &Object, message: &str) -> Vec<String> {
         };
         // A container's own limit is also its default request.
         let is_unset = |own: &&Value| [field, "limits"].iter().all(|field| own["resources"][field][resource].is_null());
-        let container = text(&items(&template["template"]["spec"]["containers"]).find(is_unset)?["name"]);
+        let container = text(&items(&template["spec"]["containers"]).find(is_unset)?["name"]);
         ranges.iter().find_map(|range| {
             let value = items(&range.json["spec"]["limits"]).find_map(|limit| limit[default][resource].as_str())?;
             Some(format!("container {container} sets no {field}.{resource}, so {} gives it {value}", range.reference()))

@@ -25,8 +25,7 @@ pub fn has_template(view: &View, namespace: &str, selector: Option<&LabelSelecto
     let kinds = [("batch/v1", "CronJob"), JOB, DEPLOYMENT, STATEFUL_SET, DAEMON_SET];
     let lists = view.optional(|| kinds.map(|kind| view.list(kind, namespace, Filter::All)));
     lists.into_iter().flatten().flatten().any(|workload| {
-        let spec = workload.json.pointer("/spec/jobTemplate/spec").unwrap_or(&workload.json["spec"]);
-        matches(&Labels::deserialize(&spec["template"]["metadata"]["labels"]).unwrap_or_default())
+        matches(&Labels::deserialize(&workload.pod_template()["metadata"]["labels"]).unwrap_or_default())
     })
 }
 

@@ -21,17 +21,16 @@ fn warn(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<()
 }
 
 fn warnings(path: &ResourcePath, object: &Value) -> Vec<String> {
-    let (spec, find): (&str, fn(&Value) -> Vec<Found>) = match (path.row.group, path.row.plural) {
+    let find: fn(&Value) -> Vec<Found> = match (path.row.group, path.row.plural) {
         _ if !matches!(path.subresource.as_str(), "" | "ephemeralcontainers") => return Vec::new(),
-        ("", "pods") => ("spec", unsupported::in_pod),
-        ("", "podtemplates") => ("template.spec", unsupported::in_pod),
-        ("", "replicationcontrollers") | ("apps", _) | ("batch", "jobs") => ("spec.template.spec", unsupported::in_pod),
-        ("batch", "cronjobs") => ("spec.jobTemplate.spec.template.spec", unsupported::in_pod),
-        ("", "persistentvolumes") => ("spec", unsupported::in_volume),
-        ("", "persistentvolumeclaims") => ("spec", |spec| unsupported::find(unsupported::CLAIM, spec)),
-        ("storage.k8s.io", "csidrivers") => ("spec", |spec| unsupported::find(unsupported::CSI_DRIVER, spec)),
+        _ if path.row.pod_template.is_some() => unsupported::in_pod,
+        ("", "persistentvolumes") => unsupported::in_volume,
+        ("", "persistentvolumeclaims") => |spec| unsupported::find(unsupported::CLAIM, spec),
+        ("storage.k8s.io", "csidrivers") => |spec| unsupported::find(unsupported::CSI_DRIVER, spec),
         _ => return Vec::new(),
     };
-    let found = find(spec.split('.').fold(object, |value, name| &value[name]));
+    let pointer = path.row.pod_spec_pointer().unwrap_or_else(|| "/spec".to_owned());
+    let found = find(object.pointer(&pointer).unwrap_or(&Value::Null));
+    let spec = pointer.trim_start_matches('/').replace('/', ".");
     found.iter().take(WARNING_LIMIT).map(|found| format!("{spec}.{found}")).collect()
 }

@@ -126,7 +126,7 @@ pub fn lacks_configuration(plan: &Plan<'_>, cluster: &Cluster<'_>, body: &Body) 
 fn check_default_account<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, key: &Key, body: &Body) -> Progress {
     let is_default = |key: &&Key| key.kind == Kind::ServiceAccount && key.name == "default";
     let account = body.references.iter().find(is_default).and_then(|account| plan.view.hub.get(account));
-    let pod = key.kind.pod_spec().and_then(|path| body.json.pointer(path));
+    let pod = key.kind.pod_spec().and_then(|path| body.json.pointer(&path));
     if account.is_some_and(|account| !account.view::<Identity>().image_pull_secrets.is_empty())
         && pod.is_some_and(|pod| decode::<Identity>(pod).image_pull_secrets.is_empty())
     {

@@ -84,11 +84,10 @@ pub fn label(object: &Value) -> String {
 
 /// The spec of a workload's pods; null for other objects.
 pub fn pod_spec(object: &Value) -> &Value {
-    match builtin_kind(object) {
-        "Pod" => &object["spec"],
-        "CronJob" => &object["spec"]["jobTemplate"]["spec"]["template"]["spec"],
-        _ => &object["spec"]["template"]["spec"],
-    }
+    let row = kinds::by_kind(text(&object["apiVersion"]), text(&object["kind"]));
+    // A PodTemplate runs no pods. A custom workload may have its template where a Deployment has.
+    let template = row.filter(|row| row.kind != "PodTemplate").and_then(|row| row.pod_template_in(object));
+    &template.unwrap_or(&object["spec"]["template"])["spec"]
 }
 
 /// The value of [`Mapping::allocated`].

@@ -143,13 +143,11 @@ impl TargetArgs {
 
 /// The spec of a pod, or of the pods that an object makes.
 fn pod_spec<'a>(row: &KindRow, object: &'a mut Value) -> Result<&'a mut Value> {
-    let path = match row.kind {
-        "Pod" => "/spec",
-        "CronJob" => "/spec/jobTemplate/spec/template/spec",
-        _ => "/spec/template/spec",
-    };
+    // A PodTemplate runs no pods. A custom workload may have its template where a Deployment has.
+    let path = row.pod_spec_pointer().filter(|_| row.kind != "PodTemplate");
+    let path = path.unwrap_or_else(|| "/spec/template/spec".to_owned());
     let name = full_name(row, object["metadata"]["name"].as_str().unwrap_or_default());
-    match object.pointer_mut(path).filter(|spec| spec["containers"].is_array()) {
+    match object.pointer_mut(&path).filter(|spec| spec["containers"].is_array()) {
         Some(spec) => Ok(spec),
         None => {
             fail!("{name} the object is not a pod or does not have a pod template: *{}.{}", row.version, row.kind)

@@ -11,9 +11,10 @@ use serde_json::json;
 pub fn from_stored_log(view: &View, task: &Object, finding: Finding) -> Finding {
     let reference = task.reference();
     let has_log = finding.cause.is_none() && finding.log.as_ref().is_some_and(|log| log.of == reference);
-    let template =
-        ["/spec/template", "/spec/jobTemplate/spec/template"].iter().find_map(|path| task.json.pointer(path));
-    let Some(template) = template.filter(|_| has_log && finding.is_unhealthy()) else { return finding };
+    let template = task.pod_template();
+    if template.is_null() || !has_log || !finding.is_unhealthy() {
+        return finding;
+    }
     let owner = json!({"apiVersion": reference.api_version, "kind": reference.kind, "name": reference.name, 
         "uid": task.uid(), "controller": true});
     let labels = &template["metadata"]["labels"];

@@ -101,12 +101,8 @@ fn images(pod: &Value) -> impl Iterator<Item = (&Value, &Value)> {
 
 /// Rejects a pod that violates its namespace's enforced level. Returns the warnings for pods and pod templates.
 pub fn check(row: &KindRow, object: &Value, namespace: &Value) -> Result<Vec<String>, ApiError> {
-    let (pod, is_template) = match (row.group, row.plural) {
-        ("", "pods") => (object, false),
-        ("", "replicationcontrollers") | ("apps", _) | ("batch", "jobs") => (&object["spec"]["template"], true),
-        ("batch", "cronjobs") => (&object["spec"]["jobTemplate"]["spec"]["template"], true),
-        _ => return Ok(Vec::new()),
-    };
+    let Some(pod) = row.pod_template_in(object) else { return Ok(Vec::new()) };
+    let is_template = (row.group, row.plural) != ("", "pods");
     let [enforced, warned] = LEVEL_LABELS.map(|label| wanted(namespace, label));
     if enforced.0.max(warned.0) == Level::Privileged || !pod["spec"].is_object() {
         return Ok(Vec::new());
@@ -134,11 +130,19 @@ pub fn check(row: &KindRow, object: &Value, namespace: &Value) -> Result<Vec<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_proto::kinds::{deployment, pod};
+    use kubus_proto::kinds::{deployment, pod, pod_template};
     use serde_json::json;
 
     fn namespace(mode: &str, level: &str) -> Value {
         json!({"metadata": {"labels": {format!("{LABELS}/{mode}"): level}}})
+    }
+
+    #[test]
+    fn a_pod_template_gets_warnings_and_is_admitted() {
+        let object = json!({"template": {"spec": {"hostPID": true, "containers": [{"name": "c"}]}}});
+        let warnings = check(&pod_template::ROW, &object, &namespace("warn", "baseline")).expect("admitted");
+        assert_eq!(warnings.len(), 1);
+        assert!(check(&pod_template::ROW, &object, &namespace("enforce", "baseline")).is_ok());
     }
 
     #[test]
