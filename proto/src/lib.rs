@@ -46,7 +46,6 @@ pub mod path;
 mod path_segments;
 pub mod pod;
 pub mod pod_defaults;
-pub mod pod_references;
 pub mod pod_resources;
 pub mod policy_rule;
 pub mod protobuf;

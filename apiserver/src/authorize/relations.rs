@@ -2,13 +2,13 @@
 //! controllers may therefore read.
 
 use crate::authorize::Relations;
+use kubus_api::pod_references::refers;
 use kubus_proto::gateway_api;
 use kubus_proto::ingress::names_secret;
 use kubus_proto::json::items;
 use kubus_proto::kinds::{
     ingress, persistent_volume, pod, volume_attachment, {self},
 };
-use kubus_proto::pod_references::refers;
 use kubus_storage::state::{Key, State, Term};
 use serde_json::Value;
 

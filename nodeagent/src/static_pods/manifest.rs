@@ -2,9 +2,10 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kubus_api::pod_references;
 use kubus_manifest::{Dialect, Spelled, parse_spelled, parse_text};
 use kubus_proto::pod_defaults::{default_pod_only, default_pod_spec};
-use kubus_proto::{pod_references, static_pod};
+use kubus_proto::static_pod;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 

@@ -9,6 +9,7 @@ pub mod kept_data;
 pub mod node_snapshots;
 mod object;
 mod phase;
+pub mod pod_references;
 pub mod problems;
 pub mod references;
 

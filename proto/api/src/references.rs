@@ -1,22 +1,21 @@
-//! The table of references by name between objects. Federation, `kubus why` and undo read it.
+//! The table of references by name between objects. Federation, `kubus why`, undo and the node authorizer read it.
 
 use kubus_proto::KindRow;
 use kubus_proto::json::text;
 use serde_json::Value;
 
 /// Stands for a pod spec, wherever its kind has one.
-const POD: &str = "pod spec";
+pub(crate) const POD: &str = "pod spec";
 const CONTAINER: &str = "container";
 const CLAIM: &str = "claim spec";
 const ROUTES: &str = "HTTPRoute|GRPCRoute|TLSRoute|TCPRoute|UDPRoute";
 
 /// The referring kinds, the path, and the kind or part that it leads to. Spaces separate a path's steps, `|` separates
 /// alternatives, and `*` is any field. A step into a list visits each item.
+///
+/// A node may read the Secrets, ConfigMaps, claims and ServiceAccount that its pods' specs lead to, so those rows must
+/// match Kubernetes' `VisitPodSecretNames` and `VisitPodConfigmapNames`.
 const TABLE: &[(&str, &str, &str)] = &[
-    ("Pod", "spec", POD),
-    ("PodTemplate", "template spec", POD),
-    ("Deployment|StatefulSet|DaemonSet|ReplicaSet|ReplicationController|Job", "spec template spec", POD),
-    ("CronJob", "spec jobTemplate spec template spec", POD),
     (POD, "initContainers|containers|ephemeralContainers", CONTAINER),
     (POD, "volumes configMap name", "ConfigMap"),
     (POD, "volumes secret|azureFile secretName", "Secret"),
@@ -76,28 +75,43 @@ pub struct Reference {
 impl Reference {
     /// `None` if Kubus does not serve the kind.
     pub fn row(&self) -> Option<&'static KindRow> {
-        kubus_proto::KIND_TABLE.iter().copied().find(|row| row.kind == self.kind)
+        row(self.kind)
     }
+}
+
+fn row(kind: &str) -> Option<&'static KindRow> {
+    kubus_proto::KIND_TABLE.iter().copied().find(|row| row.kind == kind)
 }
 
 /// What an object of `kind` in `namespace` refers to.
 pub fn find(kind: &str, namespace: &str, object: &Value) -> Vec<Reference> {
     let mut found = Vec::new();
-    for (_, path, target) in TABLE.iter().filter(|(kinds, ..)| kinds.split('|').any(|other| other == kind)) {
-        visit(object, path, &mut |holder, value| match *target {
-            POD | CONTAINER | CLAIM => found.extend(find(target, namespace, value)),
-            _ if text(value).is_empty() || holder["kind"].as_str().is_some_and(|kind| kind != *target) => {}
-            _ => {
-                let namespace = holder["namespace"].as_str().filter(|name| !name.is_empty()).unwrap_or(namespace);
-                let name = text(value).trim();
-                let (namespace, name) = name.split_once('/').unwrap_or((namespace, name));
-                let is_optional = holder["optional"] == true;
-                found.push(Reference { kind: target, namespace: namespace.into(), name: name.into(), is_optional });
-            }
-        });
-    }
+    walk(kind, object, &mut |target, holder, name| {
+        if holder["kind"].as_str().is_some_and(|kind| kind != target) {
+            return;
+        }
+        let namespace = holder["namespace"].as_str().filter(|name| !name.is_empty()).unwrap_or(namespace);
+        let name = name.trim();
+        let (namespace, name) = name.split_once('/').unwrap_or((namespace, name));
+        let is_optional = holder["optional"] == true;
+        found.push(Reference { kind: target, namespace: namespace.into(), name: name.into(), is_optional });
+    });
     found.retain(|reference| !reference.name.is_empty());
     found
+}
+
+/// Calls `each` with the kind, the holder and the name, exactly as it is written, of every reference in `object`.
+pub(crate) fn walk(kind: &str, object: &Value, each: &mut dyn FnMut(&'static str, &Value, &str)) {
+    if let Some(template) = row(kind).and_then(|row| row.pod_template_in(object)) {
+        walk(POD, &template["spec"], each);
+    }
+    for &(_, path, target) in TABLE.iter().filter(|(kinds, ..)| kinds.split('|').any(|other| other == kind)) {
+        visit(object, path, &mut |holder, value| match target {
+            CONTAINER | CLAIM => walk(target, value, each),
+            _ if text(value).is_empty() => {}
+            _ => each(target, holder, text(value)),
+        });
+    }
 }
 
 /// Calls `each` with every value at `path`, and with the object that holds it.

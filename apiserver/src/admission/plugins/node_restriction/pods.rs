@@ -3,8 +3,9 @@
 
 use crate::admission::guard::Write;
 use crate::authenticate::Caller;
+use kubus_api::pod_references;
+use kubus_proto::ApiError;
 use kubus_proto::static_pod::{MIRROR, is_mirror};
-use kubus_proto::{ApiError, pod_references};
 use serde_json::{Value, json};
 
 /// Checks a pod that a node creates.

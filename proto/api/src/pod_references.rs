@@ -1,59 +1,47 @@
 //! The objects that a pod references. Its node may read them, and a static pod must have none.
 
+use crate::references::{POD, walk};
+use kubus_proto::json::items;
 use serde_json::Value;
 
-/// References by name: the resource, the field that holds the reference, and the key of the name in it.
-const REFERENCES: &[(&str, &str, &str)] = &[
-    ("secrets", "secret", "secretName"),
-    ("secrets", "secret", "name"),
-    ("secrets", "secretRef", "name"),
-    ("secrets", "nodePublishSecretRef", "name"),
-    ("secrets", "secretKeyRef", "name"),
-    ("secrets", "imagePullSecrets", "name"),
-    ("configmaps", "configMap", "name"),
-    ("configmaps", "configMapRef", "name"),
-    ("configmaps", "configMapKeyRef", "name"),
-    ("persistentvolumeclaims", "persistentVolumeClaim", "claimName"),
+/// The kinds that a node reads for a pod, and their resources.
+const READ_BY_NODE: [(&str, &str); 4] = [
+    ("ServiceAccount", "serviceaccounts"),
+    ("Secret", "secrets"),
+    ("ConfigMap", "configmaps"),
+    ("PersistentVolumeClaim", "persistentvolumeclaims"),
 ];
-/// Fields that use a resource without naming an object: the resource and the field.
-const NEEDS: &[(&str, &str)] = &[
-    ("persistentvolumeclaims", "ephemeral"),
-    ("resourceclaims", "resourceClaims"),
-    ("serviceaccounts", "serviceAccountToken"),
-    ("clustertrustbundles", "clusterTrustBundle"),
-    ("podcertificaterequests", "podCertificate"),
+/// The sources of a projected volume that use a resource without naming an object, and that resource.
+const PROJECTIONS: [(&str, &str); 3] = [
+    ("serviceAccountToken", "serviceaccounts"),
+    ("clusterTrustBundle", "clustertrustbundles"),
+    ("podCertificate", "podcertificaterequests"),
 ];
 
 /// Whether a pod's spec refers to the object `name` of `resource`.
 pub fn refers(spec: &Value, resource: &str, name: &str) -> bool {
-    if resource == "serviceaccounts" {
-        return spec["serviceAccountName"] == name;
-    }
-    let rows: Vec<_> = REFERENCES.iter().filter(|(plural, ..)| *plural == resource).collect();
-    holds(spec, "", &|field, value| rows.iter().any(|(_, holder, key)| *holder == field && value[*key] == name))
+    let mut is_found = false;
+    walk(POD, spec, &mut |kind, _, found| is_found |= found == name && READ_BY_NODE.contains(&(kind, resource)));
+    is_found
 }
 
 /// The first resource that a pod spec references, if any.
 pub fn any(spec: &Value) -> Option<&'static str> {
-    if spec["serviceAccountName"].as_str().is_some_and(|name| !name.is_empty()) {
-        return Some("serviceaccounts");
+    let mut kinds = Vec::new();
+    walk(POD, spec, &mut |kind, _, _| kinds.push(kind));
+    if let Some((_, resource)) = READ_BY_NODE.into_iter().find(|(kind, _)| kinds.contains(kind)) {
+        return Some(resource);
     }
-    let named = |(_, holder, key): &&(&str, &str, &str)| {
-        holds(spec, "", &|field, value| field == *holder && value[*key].is_string())
-    };
-    let needed = |(_, holder): &&(&str, &str)| holds(spec, "", &|field, _| field == *holder);
-    let found = REFERENCES.iter().find(named).map(|(plural, ..)| *plural);
-    found.or_else(|| NEEDS.iter().find(needed).map(|(plural, _)| *plural))
-}
-
-/// Whether `test` holds for any object nested in `value`, the value of `field`. List items count as values of the
-/// list's field.
-fn holds(value: &Value, field: &str, test: &dyn Fn(&str, &Value) -> bool) -> bool {
-    match value {
-        Value::Object(map) => test(field, value) || map.iter().any(|(key, inner)| holds(inner, key, test)),
-        Value::Array(items) => items.iter().any(|item| holds(item, field, test)),
-        _ => false,
+    if items(&spec["volumes"]).any(|volume| volume["ephemeral"].is_object()) {
+        return Some("persistentvolumeclaims");
     }
+    if items(&spec["resourceClaims"]).any(Value::is_object) {
+        return Some("resourceclaims");
+    }
+    let sources: Vec<&Value> =
+        items(&spec["volumes"]).flat_map(|volume| items(&volume["projected"]["sources"])).collect();
+    let used = PROJECTIONS.into_iter().find(|(field, _)| sources.iter().any(|source| source[*field].is_object()));
+    used.map(|(_, resource)| resource)
 }
 
 #[cfg(test)]
@@ -83,6 +71,17 @@ mod tests {
             assert_eq!(refers(&spec, "configmaps", name), name != "c", "{name}");
         }
         assert!(refers(&spec, "serviceaccounts", "robot") && !refers(&spec, "serviceaccounts", "default"));
+    }
+
+    #[test]
+    fn a_node_gets_the_secrets_of_volume_plugins_by_their_exact_names_only() {
+        let spec = json!({"priorityClassName": "high", "imagePullSecrets": [{"name": "other/pull"}, {"name": " padded"}],
+            "volumes": [{"azureFile": {"secretName": "azure"}}, {"rbd": {"secretRef": {"name": "rbd"}}},
+                {"csi": {"nodePublishSecretRef": {"name": "csi"}}}]});
+        for (name, expected) in [("azure", true), ("rbd", true), ("csi", true), ("pull", false), ("padded", false)] {
+            assert_eq!(refers(&spec, "secrets", name), expected, "{name}");
+        }
+        assert!(!refers(&spec, "priorityclasses", "high"));
     }
 
     #[test]
