@@ -6,12 +6,15 @@ use super::firewall::{
 use super::kernel::{
     KernelError, {self},
 };
+use super::listing::Listing;
 use super::ruleset::{
     Ruleset, {self},
 };
 use super::status::{Fault, Status};
 use super::{rules, subnet};
 use kubus_os::facts::BRIDGE_NETFILTER;
+use kubus_proto::json::items;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -114,13 +117,8 @@ pub(super) async fn maintain(table: String, mut openings: watch::Receiver<Option
 
 /// Enables hairpin mode on every port of a bridge, so that a pod can reach itself through a Service.
 pub async fn enable_hairpin(bridge: &str) -> Result<(), KernelError> {
-    let ports = kernel::output("ip", &["-o", "-details", "link", "show", "master", bridge]).await?;
-    let script: String = ports
-        .lines()
-        .filter(|line| !line.contains(" hairpin on "))
-        .filter_map(port)
-        .map(|port| format!("link set dev {port} type bridge_slave hairpin on\n"))
-        .collect();
+    let ports = kernel::output("ip", &["-json", "-details", "link", "show", "master", bridge]).await?;
+    let script = hairpin_script(&serde_json::from_str::<Value>(&ports)?);
     if script.is_empty() {
         return Ok(());
     }
@@ -128,10 +126,13 @@ pub async fn enable_hairpin(bridge: &str) -> Result<(), KernelError> {
     kernel::run("ip", &["-force", "-batch", "-"], &script).await
 }
 
-/// The name in a line such as `7: veth1@if6: <BROADCAST…`.
-fn port(line: &str) -> Option<&str> {
-    let name = line.split(": ").nth(1)?;
-    name.split('@').next()
+/// The commands for those of the listed ports that are not in hairpin mode.
+fn hairpin_script(ports: &Value) -> String {
+    items(ports)
+        .filter(|port| port["linkinfo"]["info_slave_data"]["hairpin"] != true)
+        .filter_map(|port| port["ifname"].as_str())
+        .map(|name| format!("link set dev {name} type bridge_slave hairpin on\n"))
+        .collect()
 }
 
 /// Whether a network interface exists. `/sys` would show the network namespace of the process that mounted it.
@@ -154,11 +155,10 @@ pub async fn has_table(family: &str, name: &str) -> Result<bool, KernelError> {
 /// Removes the nftables tables, firewall rules and routes of one node or, if `node` is `None`, of the whole cluster.
 pub async fn remove(cluster: &str, node: Option<&str>) {
     let wanted = table(cluster, node.unwrap_or_default());
-    let listed = kernel::output("nft", &["list", "tables", "ip"]).await.unwrap_or_default();
+    let listed = Listing::read(&["tables", "ip"]).await;
     // A firewall reload may have removed the table and left the iptables rules, or the reverse.
     let rules = kernel::output("iptables", &["-w", "-S"]).await.unwrap_or_default();
-    let tables = listed.lines().filter_map(|line| line.strip_prefix("table ip "));
-    let tables: BTreeSet<&str> = tables.chain(rules.split([' ', '"'])).collect();
+    let tables: BTreeSet<&str> = listed.tables().chain(rules.split([' ', '"'])).collect();
     for table in tables.into_iter().filter(|table| *table == wanted || (node.is_none() && table.starts_with(&wanted))) {
         let script = format!("delete table ip {table}\nadd table ip6 {table}\ndelete table ip6 {table}\n");
         let removed =
@@ -167,8 +167,8 @@ pub async fn remove(cluster: &str, node: Option<&str>) {
             tracing::debug!(%error, table, "cannot remove part of the node's network setup");
         }
     }
-    let left = kernel::output("nft", &["list", "tables", "ip"]).await.unwrap_or_default();
-    if !left.contains("table ip kubus-")
+    let left = Listing::read(&["tables", "ip"]).await;
+    if !left.tables().any(|name| name.starts_with("kubus-"))
         && has_value(ROUTE_LOCALNET, SET_BY_AGENT)
         && let Err(error) = set(&[(ROUTE_LOCALNET, "0")])
     {
@@ -181,9 +181,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_of_a_bridge_have_names() {
-        assert_eq!(port("7: veth1@if6: <BROADCAST,MULTICAST,UP> mtu 1500 master docker0"), Some("veth1"));
-        assert_eq!(port("8: tap0: <BROADCAST> mtu 1500"), Some("tap0"));
-        assert_eq!(port(""), None);
+    fn only_ports_without_hairpin_mode_are_changed() {
+        let ports = serde_json::json!([
+            {"ifname": "veth1", "linkinfo": {"info_slave_data": {"hairpin": false}}},
+            {"ifname": "veth2", "linkinfo": {"info_slave_data": {"hairpin": true}}},
+            {},
+        ]);
+        assert_eq!(hairpin_script(&ports), "link set dev veth1 type bridge_slave hairpin on\n");
     }
 }

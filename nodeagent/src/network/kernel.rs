@@ -15,6 +15,12 @@ const BYTES_PER_SECOND: u64 = 64 << 10;
 #[error(transparent)]
 pub struct KernelError(io::Error);
 
+impl From<serde_json::Error> for KernelError {
+    fn from(error: serde_json::Error) -> Self {
+        Self(io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+}
+
 impl KernelError {
     /// Whether the host lacks the tool.
     pub fn is_missing(&self) -> bool {

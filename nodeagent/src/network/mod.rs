@@ -25,6 +25,7 @@ pub mod ipv6;
 mod kernel;
 pub mod links;
 mod listeners;
+mod listing;
 mod load_balancing;
 mod local_ports;
 mod marks;
