@@ -34,6 +34,7 @@ mod netfilter;
 mod options;
 mod own_address;
 pub mod policy;
+mod policy_hooks;
 pub mod protocol;
 pub mod resolver;
 pub mod routes;

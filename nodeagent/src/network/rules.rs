@@ -11,6 +11,7 @@ use super::marks::{
     OWN, SERVICE, {self},
 };
 use super::policy::{PolicyChains, hold};
+use super::policy_hooks;
 use super::protocol::Protocol;
 use super::sources;
 use super::tunnel::{DEVICE, PORT};
@@ -145,6 +146,7 @@ pub fn base_table(table: &str, dns_port: u16) -> String {
     let spare = format!("ip daddr . meta l4proto . th dport @{HOST_LISTENERS} ip daddr != @cluster_ips accept");
     let (is_own, classify) = (OWN.test("=="), marks::chains("ip"));
     let held = hold::MAP;
+    let policies = policy_hooks::chains("ip", &[]);
     let holds = hold::hooks("ip", "", &format!("meta l4proto {{ tcp, udp }} th dport {dns_port} accept"));
     format!(
         "add table ip {table}
@@ -224,19 +226,7 @@ table ip {table} {{
     ct state new ip daddr . meta l4proto . th dport @refused reject
     ct state new ip daddr . meta l4proto . th dport @dropped drop
   }}
-  chain leave {{
-    type filter hook forward priority -4; policy accept;
-    ct state established,related accept
-    ip saddr . ip daddr @selves accept
-    ip saddr vmap @leaving
-  }}
-  chain arrive {{
-    type filter hook forward priority -3; policy accept;
-    ct state established,related accept
-    ip saddr . ip daddr @selves accept
-    ip daddr vmap @arriving
-  }}
-{holds}{classify}  chain refuse {{
+{policies}{holds}{classify}  chain refuse {{
     type filter hook output priority -5; policy accept;
     ct state new ip daddr . meta l4proto . th dport @silent reject
     ct state new ip daddr @cluster_ips reject

@@ -5,6 +5,7 @@ use crate::network::marks::{
     SERVICE, {self},
 };
 use crate::network::policy::{PolicyChains, hold};
+use crate::network::policy_hooks;
 use crate::network::subnet::pod_cidrs;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
@@ -84,27 +85,14 @@ pub fn content(wanted: &Wanted) -> String {
     type filter hook output priority -5; policy accept;
     ip6 daddr . meta l4proto . th dport @silent reject
   }}
-  chain leave {{
-    type filter hook forward priority -4; policy accept;
-    ct state established,related accept
-    {NEIGHBOR_DISCOVERY}
-    ip6 saddr . ip6 daddr @selves accept
-    ip6 saddr vmap @leaving
-  }}
-  chain arrive {{
-    type filter hook forward priority -3; policy accept;
-    ct state established,related accept
-    {NEIGHBOR_DISCOVERY}
-    ip6 saddr . ip6 daddr @selves accept
-    ip6 daddr vmap @arriving
-  }}
-",
+{policies}",
         pods = elements(pods.iter().map(ToString::to_string)),
         selves = elements(pods.iter().map(|pod| format!("{pod} . {pod}"))),
         inside = elements(pod_cidrs(inside, true)),
         silent = elements(silent.into_iter().map(place)),
         served = elements(served.iter().map(|port| format!("{} : goto {}", place(port), chain(port)))),
         leaving = guarded(&guards.egress),
+        policies = policy_hooks::chains("ip6", &[NEIGHBOR_DISCOVERY]),
         held_map = hold::MAP,
         held = guarded(&guards.held),
         arriving = guarded(&guards.ingress),
