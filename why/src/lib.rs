@@ -46,13 +46,9 @@ pub async fn explain(source: &dyn Source, object: &Value) -> Report {
 }
 
 /// Explains each object, in order. The objects share their requests.
-pub async fn explain_all(source: &dyn Source, objects: &[&Value]) -> Vec<Report> {
-    boxed_reports(source, objects).await
-}
-
 // Boxed, so that the gateway and the CLI do not each compile it.
 #[inline(never)]
-fn boxed_reports<'a>(source: &'a dyn Source, objects: &'a [&'a Value]) -> BoxFuture<'a, Vec<Report>> {
+pub fn explain_all<'a>(source: &'a dyn Source, objects: &'a [&'a Value]) -> BoxFuture<'a, Vec<Report>> {
     Box::pin(async move {
         let mut fetcher = Fetcher::new(source);
         let objects: Vec<Object> = objects.iter().map(|json| Object::new((*json).clone())).collect();
@@ -62,13 +58,9 @@ fn boxed_reports<'a>(source: &'a dyn Source, objects: &'a [&'a Value]) -> BoxFut
 }
 
 /// Lists what is not healthy in a namespace, or with `None` in the cluster, with one report for each root cause.
-pub async fn problems(source: &dyn Source, namespace: Option<&str>) -> Problems {
-    boxed_problems(source, namespace).await
-}
-
 // Boxed, so that the gateway and the CLI do not each compile it.
 #[inline(never)]
-fn boxed_problems<'a>(source: &'a dyn Source, namespace: Option<&'a str>) -> BoxFuture<'a, Problems> {
+pub fn problems<'a>(source: &'a dyn Source, namespace: Option<&'a str>) -> BoxFuture<'a, Problems> {
     Box::pin(async move {
         let mut fetcher = Fetcher::new(source);
         fetcher.cache.is_cluster_wide = namespace.is_none_or(str::is_empty);

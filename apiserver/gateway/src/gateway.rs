@@ -135,13 +135,9 @@ impl Gateway {
     }
 
     /// Handles a request. Errors become `Status` responses.
-    pub async fn handle(&self, peer: &Peer, request: Request<Incoming>) -> Response<Body> {
-        self.handle_boxed(peer, request).await
-    }
-
-    /// The crate that awaits an `async fn` compiles it. Without the box, the CLI would compile the whole gateway again.
+    // The crate that awaits an `async fn` compiles it. Without the box, the CLI would compile the whole gateway again.
     #[inline(never)]
-    fn handle_boxed<'a>(&'a self, peer: &'a Peer, request: Request<Incoming>) -> BoxFuture<'a, Response<Body>> {
+    pub fn handle<'a>(&'a self, peer: &'a Peer, request: Request<Incoming>) -> BoxFuture<'a, Response<Body>> {
         Box::pin(self.handle_unboxed(peer, request))
     }
 

@@ -135,17 +135,9 @@ pub async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<R
 }
 
 /// Like [`start`], with direct connections to the other members.
-pub async fn start_with(
-    options: RaftOptions,
-    safeguards: Safeguards,
-    direct: Option<Arc<Direct>>,
-) -> Result<Arc<Replica>, StartError> {
-    boxed_start(options, safeguards, direct).await
-}
-
-/// The crate that awaits an `async fn` compiles it. Without the box, each caller would compile all of Raft again.
+// The crate that awaits an `async fn` compiles it. Without the box, each caller would compile all of Raft again.
 #[inline(never)]
-fn boxed_start(
+pub fn start_with(
     options: RaftOptions,
     safeguards: Safeguards,
     direct: Option<Arc<Direct>>,
