@@ -2,22 +2,22 @@
 //!
 //! `cache` keeps a `mirror` of the hub and of each member, and `plan` decides all writes from those mirrors. The
 //! `controller` passes them through the `queue` to the `writer`, and has `reviews` check the rights of policies' authors.
+//! The public modules are what `kubus federation` shares with the controller.
 
-mod api;
+pub mod api;
 mod body;
 mod cache;
-mod client;
-mod commands;
+pub mod client;
 mod controller;
-mod credentials;
+pub mod credentials;
 mod failures;
-mod health;
-mod install;
-mod kinds;
+pub mod health;
+pub mod install;
+pub mod kinds;
 mod measure;
 mod member;
 mod mirror;
-mod objects;
+pub mod objects;
 mod plan;
 mod queue;
 mod reviews;
@@ -26,6 +26,5 @@ mod views;
 mod watched;
 mod writer;
 
-pub use api::{HUB, MEMBERS_PATH};
-pub use commands::Command;
-pub use plan::locations;
+pub use controller::run;
+pub use plan::{ADOPTER, HELD, adopted, deletes_claims, locations};

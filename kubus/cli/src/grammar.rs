@@ -216,7 +216,7 @@ pub(crate) enum Operation {
     Expose(commands::expose::ExposeArgs),
     /// Place this cluster's workloads in other clusters
     #[command(subcommand)]
-    Federation(kubus_federation::Command),
+    Federation(commands::federation::Command),
     Get(commands::get::GetArgs),
     History(commands::history::HistoryArgs),
     /// Move namespaces in from another Kubernetes or from an export, with their data

@@ -29,6 +29,7 @@ pub mod events;
 pub(crate) mod exec;
 pub mod explain;
 pub(crate) mod expose;
+pub(crate) mod federation;
 pub mod get;
 pub mod history;
 pub(crate) mod image;

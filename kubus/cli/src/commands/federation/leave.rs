@@ -1,16 +1,14 @@
 //! `kubus federation drain` and `leave`.
 
 use super::{ignore_missing, member, retry};
-use crate::api::{HASH, HUB_LABEL, IMPORT_LABEL, Member, POLICY, SOURCE};
-use crate::client::{Client, Propagation};
-use crate::credentials::{
-    Access, {self},
-};
-use crate::kinds::Kind;
-use crate::objects::Object;
-use crate::plan::deletes_claims;
 use anyhow::{Context, bail, ensure};
 use http::Method;
+use kubus_federation::api::{HASH, HUB_LABEL, IMPORT_LABEL, Member, POLICY, SOURCE};
+use kubus_federation::client::{Client, Propagation};
+use kubus_federation::credentials::{self, Access};
+use kubus_federation::deletes_claims;
+use kubus_federation::kinds::Kind;
+use kubus_federation::objects::Object;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;

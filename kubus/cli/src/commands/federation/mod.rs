@@ -5,12 +5,11 @@ mod join;
 mod leave;
 mod status;
 
-use crate::client::{Client, Error};
-use crate::controller;
-use crate::kinds::Kind;
-use crate::objects::Object;
 use anyhow::{Context, ensure};
 use kubus_client::{Bus, Credentials};
+use kubus_federation::client::{Client, Error};
+use kubus_federation::kinds::Kind;
+use kubus_federation::objects::Object;
 use kubus_formats::parse_duration;
 use kubus_host::Home;
 use kubus_os::retry::{Backoff, Retryable};
@@ -73,7 +72,7 @@ impl Command {
         let credentials = Credentials::load(&file)?;
         let hub = async || anyhow::Ok(Client::for_command(&Bus::connect(&credentials).await?));
         match self {
-            Self::Run => controller::run(Bus::connect_renewing(&credentials, &file).await).await,
+            Self::Run => kubus_federation::run(Bus::connect_renewing(&credentials, &file).await).await,
             Self::Join(args) => join::join(&hub().await?, &home, &args, print).await,
             Self::Drain { member, undo, timeout } => {
                 leave::drain(&hub().await?, &member, !undo, timeout).await?;

@@ -1,13 +1,13 @@
 //! `kubus federation status`.
 
 use super::{all, differences};
-use crate::api::{Member, PolicySpec, PolicyStatus};
-use crate::client::Client;
-use crate::health::State;
-use crate::kinds::Kind;
-use crate::objects::decode;
-use crate::plan::HELD;
 use anyhow::ensure;
+use kubus_federation::HELD;
+use kubus_federation::api::{Member, PolicySpec, PolicyStatus};
+use kubus_federation::client::Client;
+use kubus_federation::health::State;
+use kubus_federation::kinds::Kind;
+use kubus_federation::objects::decode;
 
 pub async fn status(hub: &Client, print: impl Fn(&str)) -> anyhow::Result<()> {
     let members = all(hub, Kind::MemberCluster).await?;

@@ -1,17 +1,17 @@
 //! `kubus federation join`. A setting that a repeated command omits keeps its value.
 
 use super::{all, ignore_missing, retry};
-use crate::api::{HUB, HUB_LABEL, Labels, Member, MemberSpec};
-use crate::client::Client;
-use crate::health::State;
-use crate::kinds::Kind;
-use crate::objects::{Key, Object};
-use crate::{credentials, install};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::Method;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use kubus_federation::api::{HUB, HUB_LABEL, Labels, Member, MemberSpec};
+use kubus_federation::client::Client;
+use kubus_federation::health::State;
+use kubus_federation::kinds::Kind;
+use kubus_federation::objects::{Key, Object};
+use kubus_federation::{credentials, install};
 use kubus_formats::parse_duration;
 use kubus_host::{Home, enable_hub, named_home};
 use kubus_proto::json::text;

@@ -1,17 +1,15 @@
 //! `kubus federation adopt` and `overwrite`, which end the holds of a restored hub.
 
 use super::{all, retry};
-use crate::api::{Change, Consent, Difference, Member};
-use crate::client::Client;
-use crate::credentials::{
-    Access, {self},
-};
-use crate::health::State;
-use crate::kinds::Kind;
-use crate::objects::{Key, Object};
-use crate::plan::{ADOPTER, adopted};
 use anyhow::{Context, bail, ensure};
 use http::Method;
+use kubus_federation::api::{Change, Consent, Difference, Member};
+use kubus_federation::client::Client;
+use kubus_federation::credentials::{self, Access};
+use kubus_federation::health::State;
+use kubus_federation::kinds::Kind;
+use kubus_federation::objects::{Key, Object};
+use kubus_federation::{ADOPTER, adopted};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
