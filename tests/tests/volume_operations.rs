@@ -67,3 +67,28 @@ fn move_can_be_cancelled_and_outlasts_its_command_and_controller() {
     let holder = "kubus get lease kubus-volume-operations -n kube-system -o jsonpath={.spec.holderIdentity}";
     cluster.wait_for(holder, TIMEOUT, str::is_empty);
 }
+
+#[test]
+fn operations_process_is_restarted_and_never_outlives_its_supervisor() {
+    let cluster = Cluster::up(&["--runtime=sim", "--nodes=1"]);
+    // A zombie has no command line.
+    let is_running = |id: i32| std::fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| !line.is_empty());
+    let successor_of = |previous: i32| {
+        cluster.wait("a new operations process", TIMEOUT, || {
+            let id: i32 =
+                std::fs::read_to_string(cluster.home().join("run/operations.pid")).ok()?.trim().parse().ok()?;
+            (id != previous && is_running(id)).then_some(id)
+        })
+    };
+    let first = successor_of(0);
+    cluster.signal("operations", Signal::SIGKILL);
+    let second = successor_of(first);
+
+    cluster.signal("supervisor", Signal::SIGKILL);
+    cluster.wait("the end of the operations process", TIMEOUT, || (!is_running(second)).then_some(()));
+
+    cluster.run("kubus up");
+    let third = successor_of(second);
+    cluster.run("kubus down");
+    assert!(!is_running(third));
+}

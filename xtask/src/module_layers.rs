@@ -1,4 +1,4 @@
-//! The direction of imports between the modules of `lifecycle`.
+//! The direction of imports between the modules of `host`.
 
 use crate::build::root;
 
@@ -13,7 +13,6 @@ const ORDER: &[&str] = &[
     "bucket",
     "connection",
     "config",
-    "extension",
     "security",
     "membership",
     "processes",

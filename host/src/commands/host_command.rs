@@ -4,12 +4,13 @@ use crate::commands::{cluster, down, join, member, node, restart, up};
 use crate::config::options::{JoinOptions, UpOptions};
 use crate::config::sudo::is_run_by_root;
 use crate::config::{container, sudo};
-use crate::extension::Extension;
-use crate::health::{preflight, status};
+use crate::health::preflight;
+use crate::health::status::Status;
 use crate::membership::tokens;
 use crate::processes::supervise;
 use crate::supervisor::maintenance;
 use crate::{DownArgs, Home, LeaveArgs, MemberArgs, NodeArgs, RecoverArgs, RotateArgs, TokenArgs, upgrade};
+use jiff::Timestamp;
 use std::path::PathBuf;
 
 // Not a doc comment, which clap would print as the CLI's summary. These commands work on a home directory.
@@ -33,21 +34,31 @@ pub enum HostCommand {
     /// unhealthy
     Status,
     /// Restart crashed processes, renew credentials and rotate logs; `kubus up` runs this in the background
-    Supervise,
+    Supervise {
+        /// Run as the `operations` process, which a control plane's supervisor starts
+        #[arg(long, hide = true)]
+        operations: bool,
+    },
     Token(TokenArgs),
     Up(UpOptions),
     Upgrade(upgrade::UpgradeArgs),
 }
 
+/// The part of a command that needs `kubus-backup`, which builds on this crate. The caller completes it.
+#[must_use]
+pub enum Remaining {
+    Nothing,
+    /// Check the off-site backups, and finish the status.
+    Status(Box<Status>),
+    /// The objects have gone back to this time. Find the claims that have moved since.
+    MovedClaims(Timestamp),
+    /// Do the work of the [`operations`](crate::operations) process.
+    Operations,
+}
+
 impl HostCommand {
     /// Runs it with a binary of this `version`. `kubus doctor` passes its lines to `print`.
-    pub async fn run(
-        self,
-        root: PathBuf,
-        version: &str,
-        extension: Extension,
-        print: impl Fn(&str),
-    ) -> anyhow::Result<()> {
+    pub async fn run(self, root: PathBuf, version: &str, print: impl Fn(&str)) -> anyhow::Result<Remaining> {
         let home = Home::at(root.clone());
         let manages_processes = matches!(
             self,
@@ -70,21 +81,26 @@ impl HostCommand {
             Self::Cluster(command) => cluster::run(command),
             Self::Doctor => preflight::doctor(&home, print)?,
             Self::Down(args) => down::run(args, home).await?,
-            Self::Join(options) => join::join(options, &home, extension).await?,
+            Self::Join(options) => join::join(options, &home).await?,
             Self::Leave(args) => join::leave(&args, &home).await?,
             Self::Member(args) => member::run(&args, &home).await?,
             Self::Node(args) => node::run(args, home).await?,
-            Self::Recover(args) => args.run_with(root, extension).await?,
+            Self::Recover(args) => {
+                let backup_time = args.backup_time();
+                args.run(root).await?;
+                return Ok(backup_time.map_or(Remaining::Nothing, Remaining::MovedClaims));
+            }
             Self::Restart => restart::run(&home).await?,
             Self::Rotate(args) => args.run(root).await?,
-            Self::Status => status::run(&home, version, extension).await?,
-            Self::Supervise => {
-                supervise::run_background(&home, Box::pin(maintenance::run(home.clone(), extension))).await
+            Self::Status => return Ok(Remaining::Status(Box::new(Status::check(&home, version).await?))),
+            Self::Supervise { operations: true } => return Ok(Remaining::Operations),
+            Self::Supervise { operations: false } => {
+                supervise::run_background(&home, Box::pin(maintenance::run(home.clone()))).await
             }
             Self::Token(args) => tokens::run(&args, &home).await?,
-            Self::Up(options) => up::run(options, home, extension).await?,
+            Self::Up(options) => up::run(options, home).await?,
             Self::Upgrade(args) => upgrade::run(args, &home).await?,
         }
-        Ok(())
+        Ok(Remaining::Nothing)
     }
 }

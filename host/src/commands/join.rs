@@ -8,7 +8,6 @@ use crate::config::options::{JoinOptions, Joining, Request};
 use crate::config::spec::{ClusterSpec, ControlPlane, NodeSpec};
 use crate::config::value::Clearable;
 use crate::config::{ports, retention};
-use crate::extension::Extension;
 use crate::health::{network, preflight};
 use crate::membership::hosts::{LIST_TIMEOUT, host_name};
 use crate::membership::tokens::{JoinToken, content};
@@ -52,7 +51,7 @@ fn assume_nat(token: &JoinToken, address: IpAddr, is_control_plane: bool) -> boo
 }
 
 /// `kubus join`
-pub async fn join(options: JoinOptions, home: &Home, extension: Extension) -> anyhow::Result<()> {
+pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
     let Joining { token, mut no_node, mut start } = options.resolve()?;
     let token = JoinToken::read(&content(&token)?)?;
     let is_control_plane = token.credentials.identity.starts_with(JOIN_CONTROL_PLANE);
@@ -74,7 +73,7 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Extension) -> an
                 if !spec.awaits_vote && !start.is_preview {
                     eprintln!("This host has already joined as a control plane");
                 }
-                return up::reconfigure(start, home.clone(), extension).await;
+                return up::reconfigure(start, home.clone()).await;
             }
         }
         let config = &mut start.config;
@@ -196,7 +195,7 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Extension) -> an
             progress.done("Already joined as a worker node");
             start.config.address = Some(address);
             start.config.public_address = Some(Clearable(public_address));
-            return up::reconfigure(start, home.clone(), extension).await;
+            return up::reconfigure(start, home.clone()).await;
         }
         // After a change of address or CA, this host's own Node stays Ready for the grace period.
         if Instant::now() >= deadline {
@@ -272,7 +271,7 @@ pub async fn join(options: JoinOptions, home: &Home, extension: Extension) -> an
     let held = held.filter(|_| !start.supervise);
     match held {
         Some(held) => up::launch(start, home.clone(), held).await,
-        None => up::start(start, home.clone(), extension).await,
+        None => up::start(start, home.clone()).await,
     }
 }
 

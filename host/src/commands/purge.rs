@@ -3,7 +3,7 @@
 use crate::commands::{down, node_data};
 use crate::config::spec::ClusterSpec;
 use crate::config::{clusters, disk, kubeconfig};
-use crate::processes::federation;
+use crate::processes::{federation, operations};
 use crate::security::credentials;
 use crate::security::identity::{is_component, is_identity};
 use crate::{Home, home, installation};
@@ -22,7 +22,9 @@ fn is_ours(directory: &str, name: &str) -> bool {
     let name = name.strip_suffix(".new").and_then(|rest| rest.rsplit_once('.')).map_or(name, |(name, _)| name);
     let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
     let is_process = |name: &str| {
-        is_component(name) || ["supervisor", federation::PROCESS].contains(&name) || name.starts_with("nodeagent-")
+        is_component(name)
+            || ["supervisor", federation::PROCESS, operations::PROCESS].contains(&name)
+            || name.starts_with("nodeagent-")
     };
     match (directory, extension) {
         ("", "watermark") | ("nats", "conf") => is_component(stem),

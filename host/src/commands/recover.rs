@@ -4,13 +4,13 @@ use crate::backup::local;
 use crate::commands::{purge, up};
 use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
-use crate::extension::Extension;
 use crate::membership::survey::{Quorum, Survey};
 use crate::processes::{control, supervise};
 use crate::progress::step;
 use crate::security::pki;
 use crate::{Home, home};
 use anyhow::{Context, bail, ensure};
+use jiff::Timestamp;
 use kubus_client::Credentials;
 use std::path::{Path, PathBuf};
 
@@ -29,14 +29,11 @@ pub struct RecoverArgs {
 }
 
 impl RecoverArgs {
-    /// Recovers, and then asks the nodes for the claims that are no longer where the backup has them.
-    pub(crate) async fn run_with(self, home: PathBuf, extension: Extension) -> anyhow::Result<()> {
-        // The file is not older than its objects, so an outdated copy of a claim never passes for a newer one.
-        let written = self.backup.as_ref().and_then(|file| file.metadata().ok()?.modified().ok());
-        self.run(home.clone()).await?;
-        let Some(written) = written else { return Ok(()) };
-        let found = (extension.find_moved_claims)(&Home::at(home), written.try_into()?).await;
-        found.context("the cluster is recovered, but its claims could not be checked; see: kubus status")
+    /// When the backup was written. The file is not older than its objects, so an outdated copy of a claim never passes
+    /// for a newer one.
+    pub(crate) fn backup_time(&self) -> Option<Timestamp> {
+        let modified = self.backup.as_ref()?.metadata().ok()?.modified().ok()?;
+        modified.try_into().ok()
     }
 
     /// Containers keep running, and the old store is kept.
@@ -54,7 +51,7 @@ impl RecoverArgs {
         let given = self.backup.as_ref().map(|file| local::verify(&home, file)).transpose()?;
         control::stop_processes(&home)?;
         let progress = step("Reading the objects");
-        let own = home.backups().join(format!("recovered-{}.backup", jiff::Timestamp::now().as_second()));
+        let own = home.backups().join(format!("recovered-{}.backup", Timestamp::now().as_second()));
         let summary = match given {
             Some(summary) => summary,
             None => local::from_store(&spec, &home, &own)
@@ -141,7 +138,7 @@ pub fn begin_epoch(spec: &mut ClusterSpec, home: &Home, file: &Path) -> anyhow::
     spec.control_planes = spec.local().copied().collect();
     (spec.joined, spec.awaits_vote, spec.learners) = (false, false, Vec::new());
     // From the clock, because a restore into a new home does not know the last epoch.
-    spec.epoch = (spec.epoch + 1).max(jiff::Timestamp::now().as_second().unsigned_abs());
+    spec.epoch = (spec.epoch + 1).max(Timestamp::now().as_second().unsigned_abs());
     spec.restore = Some(std::path::absolute(file)?);
     for identity in pki::stored_identities(home)? {
         pki::save_credentials(
@@ -163,7 +160,7 @@ pub fn discard_stores(spec: &ClusterSpec, home: &Home, ids: &[u64]) -> anyhow::R
 /// Moves the stores of stopped members to where no API server opens them.
 pub fn set_stores_aside(home: &Home, ids: &[u64]) -> anyhow::Result<()> {
     for data in ids.iter().map(|id| home.data(&format!("apiserver-{id}"))) {
-        let aside = data.join(format!("{REPLACED}-{}", jiff::Timestamp::now().as_millisecond()));
+        let aside = data.join(format!("{REPLACED}-{}", Timestamp::now().as_millisecond()));
         for name in home::names(&data)?.iter().filter(|name| purge::is_store_file(name) && !name.starts_with(REPLACED))
         {
             std::fs::create_dir_all(&aside)?;

@@ -9,7 +9,6 @@ use crate::config::options::{Request, Stage, UpOptions};
 use crate::config::ports::Ports;
 use crate::config::spec::ClusterSpec;
 use crate::config::{container, effective, kubeconfig};
-use crate::extension::Extension;
 use crate::health::stalls;
 use crate::processes::configuration::write_configuration;
 use crate::processes::control::{
@@ -30,7 +29,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Instant;
 
 /// `kubus up`
-pub async fn run(options: UpOptions, home: Home, extension: Extension) -> anyhow::Result<()> {
+pub async fn run(options: UpOptions, home: Home) -> anyhow::Result<()> {
     if options.stage == Some(Stage::Wait) {
         return startup::wait(&home).await;
     }
@@ -48,11 +47,11 @@ pub async fn run(options: UpOptions, home: Home, extension: Extension) -> anyhow
         !(request.is_preparation && has_joined),
         "this host already belongs to a cluster that it has joined; change its settings with: kubus up"
     );
-    reconfigure(request, home, extension).await
+    reconfigure(request, home).await
 }
 
 /// Checks the request against this host and its saved spec, and then starts the host with exactly what was checked.
-pub async fn reconfigure(mut request: Request, home: Home, extension: Extension) -> anyhow::Result<()> {
+pub async fn reconfigure(mut request: Request, home: Home) -> anyhow::Result<()> {
     if let Some(saved) = ClusterSpec::load(&home)? {
         origins::reset_removed(&mut request, &saved, &home)?;
         command::drop_repeated(&mut request, &saved, &home);
@@ -74,7 +73,7 @@ pub async fn reconfigure(mut request: Request, home: Home, extension: Extension)
             if plan.old.awaits_vote {
                 eprintln!("This control plane has not finished joining the cluster; continuing the join");
             }
-            return execute(plan, request, home, held, paused, Some(extension)).await;
+            return execute(plan, request, home, held, paused).await;
         }
     }
 }
@@ -85,10 +84,10 @@ pub fn print_config(spec: &ClusterSpec, home: &Home) {
 }
 
 /// Starts a host whose settings have been checked.
-pub async fn start(request: Request, home: Home, extension: Extension) -> anyhow::Result<()> {
+pub async fn start(request: Request, home: Home) -> anyhow::Result<()> {
     let held = create_and_lock(&home)?;
     let paused = supervise::pause(&home)?;
-    execute(Plan::new(&request, &home)?, request, home, held, paused, Some(extension)).await
+    execute(Plan::new(&request, &home)?, request, home, held, paused).await
 }
 
 fn create_and_lock(home: &Home) -> anyhow::Result<Flock<File>> {
@@ -110,7 +109,7 @@ fn create_and_lock(home: &Home) -> anyhow::Result<Flock<File>> {
 /// Like [`start`], for a caller that already holds the lock and does not become the supervisor.
 pub async fn launch(request: Request, home: Home, held: Flock<File>) -> anyhow::Result<()> {
     let paused = supervise::pause(&home)?;
-    execute(Plan::new(&request, &home)?, request, home, held, paused, None).await
+    execute(Plan::new(&request, &home)?, request, home, held, paused).await
 }
 
 async fn execute(
@@ -119,7 +118,6 @@ async fn execute(
     home: Home,
     held: Flock<File>,
     paused: Flock<File>,
-    extension: Option<Extension>,
 ) -> anyhow::Result<()> {
     let before = std::fs::read(home.spec()).ok();
     // The ports stay reserved while the processes open them.
@@ -137,7 +135,7 @@ async fn execute(
     for process in stalls::frozen(&home) {
         eprintln!("Warning: {process}");
     }
-    let Some(extension) = extension.filter(|_| request.supervise) else {
+    if !request.supervise {
         begun?;
         supervise::start_background(&home)?;
         let outcome = ready::complete(&request, &home, true, started).await;
@@ -146,7 +144,7 @@ async fn execute(
             eprintln!("The new settings are saved, and apply once this host is up; see: kubus up --print-config");
         }
         return outcome;
-    };
+    }
     kubus_os::process::queue_messages();
     // The foreground supervisor must not fail here, or the running processes would stop with it.
     if let Err(error) = begun {
@@ -162,7 +160,7 @@ async fn execute(
         std::future::pending::<anyhow::Result<()>>().await
     };
     tokio::select! {
-        ended = supervise::run(&home, watch, Box::pin(maintenance::run(home.clone(), extension))) => ended,
+        ended = supervise::run(&home, watch, Box::pin(maintenance::run(home.clone()))) => ended,
         never = complete => never,
     }
 }

@@ -1,10 +1,9 @@
-//! Runs the checks of `kubus status` in a control plane's supervisor, and publishes the failed ones, which the controller
-//! manager turns into problems. Each host checks itself, and that of the Raft leader also the cluster.
+//! Runs the checks of `kubus status` in a control plane's `operations` process, and publishes the failed ones, which the
+//! controller manager turns into problems. Each host checks itself, and that of the Raft leader also the cluster.
 
 use super::findings::{Scope, Store};
 use super::{acme, agreement, clocks, network, quota, stalls, status};
 use crate::config::spec::ClusterSpec;
-use crate::extension::Extension;
 use crate::membership::members;
 use crate::processes::manifests;
 use crate::progress::silently;
@@ -21,13 +20,13 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const SLOW_ROUNDS: u64 = 10;
 const MESSAGE_LIMIT_BYTES: usize = 2_000;
 
-/// Runs until it is dropped.
-pub async fn follow(home: Home, extension: Extension) {
+/// Runs until it is dropped. `check_backups` returns the problems of the off-site backups and the volumes.
+pub async fn follow<F: Future<Output = Vec<String>>>(home: Home, check_backups: impl Fn(ClusterSpec, Bus) -> F) {
     let mut printed = String::new();
     let mut is_converted = false;
     for round in 1_u64.. {
         tokio::time::sleep(INTERVAL).await;
-        let work = Box::pin(publish(&home, extension, round.is_multiple_of(SLOW_ROUNDS), &mut is_converted));
+        let work = Box::pin(publish(&home, &check_backups, round.is_multiple_of(SLOW_ROUNDS), &mut is_converted));
         let result = tokio::time::timeout(TIMEOUT, silently(work)).await.unwrap_or_else(|timeout| Err(timeout.into()));
         let error = result.err().map(|error| format!("{error:#}")).unwrap_or_default();
         if !error.is_empty() && error != printed {
@@ -39,9 +38,9 @@ pub async fn follow(home: Home, extension: Extension) {
     }
 }
 
-async fn publish(
+async fn publish<F: Future<Output = Vec<String>>>(
     home: &Home,
-    extension: Extension,
+    check_backups: &impl Fn(ClusterSpec, Bus) -> F,
     is_slow_round: bool,
     is_converted: &mut bool,
 ) -> anyhow::Result<()> {
@@ -58,7 +57,7 @@ async fn publish(
         let previous: Vec<&FailedCheck> = previous.flat_map(|(_, checks)| checks).collect();
         // A failure is checked in every round, so that a passing one is withdrawn before it becomes a problem.
         let is_due = |name: &str| is_slow_round || previous.iter().any(|check| check.name == name);
-        let checks = check_cluster(extension, &spec, home, &bus, &members, &is_due).await?;
+        let checks = check_cluster(check_backups, &spec, home, &bus, &members, &is_due).await?;
         reports.push((Scope::Cluster(replica), checks));
         // Afterwards, so that a finding does not end when another host becomes the leader.
         let outdated = stored.keys().filter(|scope| match **scope {
@@ -125,8 +124,8 @@ async fn check_host(
 }
 
 /// Nodes and their tunnels are left out: the controller manager diagnoses them itself.
-async fn check_cluster(
-    extension: Extension,
+async fn check_cluster<F: Future<Output = Vec<String>>>(
+    check_backups: &impl Fn(ClusterSpec, Bus) -> F,
     spec: &ClusterSpec,
     home: &Home,
     bus: &Bus,
@@ -159,7 +158,7 @@ async fn check_cluster(
         checks.extend(failed("links", "LinkBroken", network::among_members(spec, home, bus).await));
     }
     if is_due("backups") {
-        checks.extend(failed("backups", "DataAtRisk", (extension.status)(spec, home, Some(bus)).await));
+        checks.extend(failed("backups", "DataAtRisk", check_backups(spec.clone(), bus.clone()).await));
     }
     if is_due("acme") && spec.settings.acme.is_on() {
         checks.extend(failed("acme", "CertificateNotRenewed", acme::status(bus).await));

@@ -1,7 +1,6 @@
 //! `kubus status`: the condition of this host, the control plane and the nodes. It works while the cluster is down.
 
 use crate::config::spec::ClusterSpec;
-use crate::extension::Extension;
 use crate::health::{agreement, network, quota, stalls, tunnels};
 use crate::membership::members;
 use crate::membership::survey::{
@@ -23,6 +22,7 @@ use kubus_proto::{ApiRequest, codec};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 
 /// How early the CA's expiry is reported. Nothing renews the CA.
 const CA_WARNING: Duration = Duration::from_secs(90 * 24 * 3_600);
@@ -32,70 +32,92 @@ const BACKUP_SLACK_S: u64 = 120;
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENT_NODE: &str = "down, frozen, or unable to reach any control plane on the NATS port, 4222";
 
-/// Prints the status, and fails with a list of the problems.
-pub async fn run(home: &Home, version: &str, extension: Extension) -> anyhow::Result<()> {
-    let (spec, mut problems) = (ClusterSpec::existing(home)?, Vec::new());
-    print_line!("kubus {version}\n");
-    super::exposure::print_notes(&spec);
-    problems.extend(unfinished_membership(&spec));
-    problems.extend(process_problem(&stopped_processes(&spec, home)?, home));
-    let links = tokio::spawn(network::check(spec.clone(), home.clone()));
-    if spec.is_control_plane() {
-        print_line!("");
-        let connected = async {
-            let bus = connection::connect(home).await?.with_deadline(READ_TIMEOUT);
-            anyhow::Ok((members::print(&bus).await?, bus))
-        };
-        let connected = connected.await;
-        let mut has_leader = false;
-        match &connected {
-            Ok((members, bus)) => {
-                has_leader = reaches_leader(bus, members).await;
-                let split = async { if has_leader { survey::split(&spec, home, members).await } else { None } };
-                let (split, of_members) = tokio::join!(split, member_problems(&spec, home, members, has_leader));
-                problems.extend(split.into_iter().chain(of_members));
-                problems.extend(quota::status(bus, members).await);
-                problems.extend(crate::health::clocks::check(bus).await);
-            }
-            Err(error) if spec.control_planes.len() == spec.local().count() => {
-                problems.push(format!("no API server responds: {error:#}"))
-            }
-            Err(error) => problems.push(format!("no API server responds: {error:#}; {}", survey::advice(home).await)),
-        }
-        // Without a leader, each read would wait for its deadline.
-        let connected = connected.ok().filter(|_| has_leader);
-        if let Some((members, bus)) = &connected {
-            problems.extend(super::checker::problems(bus).await);
-            match list_nodes(bus).await {
-                Ok(list) => {
-                    let is_stopped = |name: &str| spec.nodes.iter().any(|local| local.stopped && local.name == name);
-                    problems.extend(node_problems(&list, is_stopped));
-                    problems.extend(super::exposure::unencrypted(&spec, &list));
-                    problems.extend(tunnels::problems(&spec, members, &list).await);
-                    problems.extend(agreement::problems(&spec, bus, members, &list).await);
+/// A status whose first part is printed. The caller adds the off-site backups of a control plane, and finishes it.
+pub struct Status {
+    pub spec: ClusterSpec,
+    /// `None` on a worker, or if no leader responds.
+    pub bus: Option<Bus>,
+    pub problems: Vec<String>,
+    links: JoinHandle<anyhow::Result<network::Findings>>,
+}
+
+impl Status {
+    pub(crate) async fn check(home: &Home, version: &str) -> anyhow::Result<Self> {
+        let spec = ClusterSpec::existing(home)?;
+        let mut problems = Vec::new();
+        let mut leader_bus = None;
+        print_line!("kubus {version}\n");
+        super::exposure::print_notes(&spec);
+        problems.extend(unfinished_membership(&spec));
+        problems.extend(process_problem(&stopped_processes(&spec, home)?, home));
+        let links = tokio::spawn(network::check(spec.clone(), home.clone()));
+        if spec.is_control_plane() {
+            print_line!("");
+            let connected = async {
+                let bus = connection::connect(home).await?.with_deadline(READ_TIMEOUT);
+                anyhow::Ok((members::print(&bus).await?, bus))
+            };
+            let connected = connected.await;
+            let mut has_leader = false;
+            match &connected {
+                Ok((members, bus)) => {
+                    has_leader = reaches_leader(bus, members).await;
+                    let split = async { if has_leader { survey::split(&spec, home, members).await } else { None } };
+                    let (split, of_members) = tokio::join!(split, member_problems(&spec, home, members, has_leader));
+                    problems.extend(split.into_iter().chain(of_members));
+                    problems.extend(quota::status(bus, members).await);
+                    problems.extend(crate::health::clocks::check(bus).await);
                 }
-                Err(error) => problems.push(format!("cannot list the nodes: {error:#}")),
+                Err(error) if spec.control_planes.len() == spec.local().count() => {
+                    problems.push(format!("no API server responds: {error:#}"))
+                }
+                Err(error) => {
+                    problems.push(format!("no API server responds: {error:#}; {}", survey::advice(home).await))
+                }
             }
+            // Without a leader, each read would wait for its deadline.
+            let connected = connected.ok().filter(|_| has_leader);
+            if let Some((members, bus)) = &connected {
+                problems.extend(super::checker::problems(bus).await);
+                match list_nodes(bus).await {
+                    Ok(list) => {
+                        let is_stopped =
+                            |name: &str| spec.nodes.iter().any(|local| local.stopped && local.name == name);
+                        problems.extend(node_problems(&list, is_stopped));
+                        problems.extend(super::exposure::unencrypted(&spec, &list));
+                        problems.extend(tunnels::problems(&spec, members, &list).await);
+                        problems.extend(agreement::problems(&spec, bus, members, &list).await);
+                    }
+                    Err(error) => problems.push(format!("cannot list the nodes: {error:#}")),
+                }
+            }
+            leader_bus = connected.map(|(_, bus)| bus);
+            problems.extend(storage(&spec, home));
+            problems.extend(crate::processes::manifests::problem(&spec, home));
         }
-        let bus = connected.map(|(_, bus)| bus);
-        problems.extend(storage(&spec, home));
-        problems.extend(crate::processes::manifests::problem(&spec, home));
-        problems.extend((extension.status)(&spec, home, bus.as_ref()).await);
-        if let Some(bus) = bus.as_ref().filter(|_| spec.settings.acme.is_on()) {
+        Ok(Self { spec, bus: leader_bus, problems, links })
+    }
+
+    /// Prints the rest, and fails with a list of the problems.
+    pub async fn finish(self, home: &Home) -> anyhow::Result<()> {
+        let Self { spec, bus, mut problems, links } = self;
+        if let Some(bus) = &bus
+            && spec.settings.acme.is_on()
+        {
             problems.extend(super::acme::status(bus).await);
         }
-    }
-    problems.extend(expiries(&spec, home)?);
-    match links.await? {
-        Ok(findings) => {
-            findings.warnings.iter().for_each(|warning| print_line!("\nWarning: {warning}"));
-            // They are often the cause of the others.
-            problems.splice(..0, findings.problems);
+        problems.extend(expiries(&spec, home)?);
+        match links.await? {
+            Ok(findings) => {
+                findings.warnings.iter().for_each(|warning| print_line!("\nWarning: {warning}"));
+                // They are often the cause of the others.
+                problems.splice(..0, findings.problems);
+            }
+            Err(error) => problems.push(format!("cannot check the links to other hosts: {error:#}")),
         }
-        Err(error) => problems.push(format!("cannot check the links to other hosts: {error:#}")),
+        anyhow::ensure!(problems.is_empty(), "the cluster is not healthy:\n  {}", problems.join("\n  "));
+        Ok(())
     }
-    anyhow::ensure!(problems.is_empty(), "the cluster is not healthy:\n  {}", problems.join("\n  "));
-    Ok(())
 }
 
 /// Such a host can look healthy: its processes run, and the other members respond.

@@ -4,12 +4,13 @@ use crate::Home;
 use crate::processes::process::{
     Process, {self},
 };
+use crate::processes::{federation, operations};
 use crate::progress::step;
 use std::time::Duration;
 
 /// Processes that only use the API.
-const CLIENTS: [&str; 5] =
-    [crate::processes::federation::PROCESS, "ingress-", "gateway-", "controllers-", "scheduler-"];
+const CLIENTS: [&str; 6] =
+    [operations::PROCESS, federation::PROCESS, "ingress-", "gateway-", "controllers-", "scheduler-"];
 /// Grace period for a process to exit.
 const GRACE: Duration = Duration::from_secs(5);
 /// Grace period for a process that is restarted with new arguments.

@@ -12,6 +12,7 @@ pub mod logs;
 pub mod manifests;
 pub mod nat;
 pub mod nats;
+pub mod operations;
 pub mod process;
 pub mod proxies;
 pub mod shutdown;

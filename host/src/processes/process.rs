@@ -142,6 +142,11 @@ pub fn forget_previous_boot(home: &Home) -> anyhow::Result<()> {
 
 /// Starts a process unless it is running, and returns whether it was started.
 pub fn start(home: &Home, process: &Process) -> anyhow::Result<bool> {
+    start_with_input(home, process, Stdio::null())
+}
+
+/// Like [`start`], with `input` as the standard input.
+pub(super) fn start_with_input(home: &Home, process: &Process, input: Stdio) -> anyhow::Result<bool> {
     // A command and the supervisor may both find that it is not running.
     let _lock = lock_pid_files(home)?;
     if recorded_pid(home, &process.name).is_some() {
@@ -150,7 +155,7 @@ pub fn start(home: &Home, process: &Process) -> anyhow::Result<bool> {
     if let Some(id) = unrecorded_pid(home, &process.name) {
         return record_pid(home, &process.name, id).map(|()| false);
     }
-    let launched = launch(home, process);
+    let launched = launch(home, process, input);
     if launched.is_err() {
         // Earlier PID files stay: on a full disk, they could not be created again.
         _ = std::fs::remove_file(home.starting(&process.name));
@@ -183,7 +188,7 @@ fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
 }
 
 /// Spawns a process and records its PID.
-fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
+fn launch(home: &Home, process: &Process, input: Stdio) -> anyhow::Result<()> {
     let log = open_log(home, &process.name)?;
     let starting = home.starting(&process.name);
     let mut line = process.program.as_os_str().as_bytes().to_vec();
@@ -203,7 +208,7 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
         // A fatal error must be the end of the log, not be followed by a backtrace. Panics keep their backtraces.
         .env("RUST_LIB_BACKTRACE", "0")
         .envs(process.name.starts_with("nats-").then(crate::processes::nats::environment).into_iter().flatten())
-        .stdin(Stdio::null())
+        .stdin(input)
         .stdout(log.try_clone()?)
         .stderr(log)
         .process_group(0)

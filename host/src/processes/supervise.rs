@@ -30,7 +30,7 @@ pub const BACKGROUND: &str = "supervisor";
 const REST: Duration = Duration::from_secs(5);
 /// Interval between checks while one does not.
 const POLL: Duration = Duration::from_millis(100);
-const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+pub(super) const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// Timeout for the supervisor to stop everything and exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the supervisor to re-execute as a new binary.
@@ -40,7 +40,7 @@ const SUCCESSOR_PAUSE: Duration = Duration::from_secs(5);
 /// Timeout of `systemctl`. It counts against the time that systemd allows for stopping.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Uptime after which a process's backoff is reset.
-const BACKOFF_RESET: Duration = Duration::from_secs(30);
+pub(super) const BACKOFF_RESET: Duration = Duration::from_secs(30);
 /// The kubelet's. Under memory pressure the kernel then kills pods first, whose lowest adjustment is -997.
 const OOM_SCORE_ADJUSTMENT: &str = "-999";
 
@@ -285,12 +285,13 @@ pub async fn run_background(home: &Home, maintenance: BoxFuture<'static, ()>) {
     }
 }
 
-/// Keeps the foreground supervisor from restarting anything until the result is dropped.
+/// Keeps the foreground supervisor from restarting anything, and any supervisor from starting `operations`, until the
+/// result is dropped.
 pub fn pause(home: &Home) -> anyhow::Result<Flock<File>> {
     file_lock::lock(&pause_file(home))
 }
 
-fn pause_file(home: &Home) -> std::path::PathBuf {
+pub(super) fn pause_file(home: &Home) -> std::path::PathBuf {
     home.root().join("supervisor.pause")
 }
 

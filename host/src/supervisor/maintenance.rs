@@ -1,11 +1,10 @@
 //! The supervisor's periodic work: log rotation, renewal of credentials, applying the cluster's revocations and the
-//! host's manifests, holding the API's virtual IP, running controllers, and serving the administrator's requests.
+//! host's manifests, holding the API's virtual IP, keeping `operations` running, and serving the administrator's requests.
 
 use crate::config::spec::ClusterSpec;
-use crate::extension::Extension;
 use crate::health::network;
 use crate::membership::{api_address, hosts};
-use crate::processes::{configuration, logs, manifests, nat, process};
+use crate::processes::{configuration, logs, manifests, nat, operations, process};
 use crate::security::credentials;
 use crate::supervisor::{hub, role};
 use crate::{Home, cluster_settings, home, installation, remote};
@@ -29,14 +28,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 const HUB_CHECK_ROUNDS: u64 = 5;
 
 /// Runs until it is dropped. It starts again after a panic, since nothing restarts a background supervisor.
-pub async fn run(home: Home, extension: Extension) {
+pub async fn run(home: Home) {
     if let Err(error) = installation::host::watch(&home) {
         eprintln!("Cannot watch the unfinished upgrade; if it does not end, run: kubus-host rollback: {error:#}");
     }
     if let Err(error) = crate::volumes::archive::resume_pods(&home) {
         eprintln!("Cannot look for pods that an interrupted backup has left paused: {error:#}");
     }
-    while panics::contain(repeat(&home, extension)).await.is_none() {
+    while panics::contain(repeat(&home)).await.is_none() {
         eprintln!("The supervisor's periodic work panicked; restarting it");
     }
 }
@@ -46,9 +45,8 @@ pub async fn run(home: Home, extension: Extension) {
 struct Tasks {
     manifests: JoinSet<()>,
     api_address: JoinSet<()>,
-    controllers: JoinSet<()>,
+    operations: JoinSet<()>,
     remote: JoinSet<()>,
-    checks: JoinSet<()>,
     settings: JoinSet<()>,
     role: JoinSet<()>,
     /// The node that the task `role` was started with.
@@ -59,18 +57,14 @@ struct Tasks {
 
 impl Tasks {
     /// Starts those that `spec` needs, also after a panic.
-    fn update(&mut self, spec: &ClusterSpec, home: &Home, extension: Extension) {
+    fn update(&mut self, spec: &ClusterSpec, home: &Home) {
         self.manifests.try_join_next();
         if spec.manifests_dir.is_some() && self.manifests.is_empty() {
             self.manifests.spawn(manifests::follow(home.clone()));
         }
-        self.controllers.try_join_next();
-        if spec.is_control_plane() && self.controllers.is_empty() {
-            self.controllers.spawn((extension.follow)(home.clone()));
-        }
-        self.checks.try_join_next();
-        if spec.is_control_plane() && self.checks.is_empty() {
-            self.checks.spawn(crate::health::publish::follow(home.clone(), extension));
+        self.operations.try_join_next();
+        if spec.is_control_plane() && self.operations.is_empty() {
+            self.operations.spawn(operations::keep_running(home.clone()));
         }
         self.settings.try_join_next();
         if self.settings.is_empty() && !spec.is_control_plane() {
@@ -103,14 +97,14 @@ impl Tasks {
     }
 }
 
-async fn repeat(home: &Home, extension: Extension) {
+async fn repeat(home: &Home) {
     let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
     let mut tasks = Tasks::default();
-    ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home, extension));
+    ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home));
     for round in 0_u64.. {
         tokio::time::sleep(stretch(INTERVAL)).await;
         let Ok(spec) = ClusterSpec::existing(home) else { continue };
-        tasks.update(&spec, home, extension);
+        tasks.update(&spec, home);
         // One log that fails must not keep the others from being rotated.
         let rotated: Vec<_> = process::known(home).iter().map(|name| logs::rotate(&home.log(name))).collect();
         let rotated: std::io::Result<()> = rotated.into_iter().collect();

@@ -6,10 +6,9 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::grammar::{GlobalArgs, Grammar, Operation};
 use crate::invocation::Invocation;
-use crate::{all_clusters, commands, connection, fail, grammar, guide, release};
+use crate::{all_clusters, commands, connection, fail, grammar, guide};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use kubus_backup::runner;
-use kubus_host::{Extension, Home, HostCommand, SYSTEM_HOME};
+use kubus_host::{HostCommand, SYSTEM_HOME};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
@@ -145,23 +144,10 @@ async fn run_on_host(command: HostCommand, global: &GlobalArgs, context: &Contex
     {
         fail!("this would delete the cluster that runs as a service; to do that, add: --home {SYSTEM_HOME}");
     }
-    process(command.run(home, release::version(), EXTENSION, |line| context.console.line(line)).await)
+    process(commands::host::run(command, home, |line| context.console.line(line)).await)
 }
 
-/// All controllers of a control plane's supervisor.
-const EXTENSION: Extension = Extension { follow: |home| Box::pin(run_controllers(home)), ..kubus_backup::EXTENSION };
 
-async fn run_controllers(home: Home) {
-    let guard_home = home.clone();
-    let guards = runner::with_connections(home.clone(), move |admin, controllers, holder| {
-        let home = guard_home.clone();
-        kubus_guard::run(admin, controllers, holder, move || runner::is_being_restored(&home))
-    });
-    tokio::select! {
-        () = (kubus_backup::EXTENSION.follow)(home) => {}
-        () = guards => {}
-    }
-}
 
 fn fail_with(error: &CliError, console: &Console) -> i32 {
     // The error must be the last line of a supervisor's log.

@@ -57,7 +57,8 @@ impl ControlPlanes<'_> {
         Ok(())
     }
 
-    /// Runs `command`, and meanwhile kills the supervisor that takes a Lease for it. Returns the command's result.
+    /// Runs `command`, and meanwhile kills the supervisor of the host that takes a Lease for it, which ends its
+    /// `operations` process. Returns the command's result.
     pub fn kill_controller_during(
         &self,
         delay: Duration,

@@ -38,7 +38,8 @@ pub fn advance(job: &Job, spec: &ClusterSpec, name: &str) -> anyhow::Result<()> 
         Next::Nothing => {}
         Next::Cancel => cancel(&attempt)?,
         Next::GiveUp => {
-            let message = format!("it was interrupted {ATTEMPT_LIMIT} times; see the logs of the supervisors");
+            let message =
+                format!("it was interrupted {ATTEMPT_LIMIT} times; see logs/operations.log on the control planes");
             record_failure(&attempt, &message)?;
             finish(&attempt, Phase::Failed, &message)?;
         }

@@ -21,7 +21,7 @@ const LONGEST_RETRY: Duration = Duration::from_secs(15 * 60);
 const UNCLAIMED_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many finished ClusterBackups stay.
 const HISTORY_LIMIT: usize = 24;
-/// How often the work is started, since it may be what kills the supervisor.
+/// How often the work is started, since it may be what kills the process.
 pub const ATTEMPT_LIMIT: u32 = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use kubus_api::settings::{
     ClusterSettings, {self},
 };
 use kubus_client::Bus;
-use kubus_host::{Admin, ClusterSpec, Home, Progress, Record, is_overdue, print_line, summary, unless};
+use kubus_host::{Admin, ClusterSpec, Home, Progress, Record, is_overdue, operations, print_line, summary, unless};
 use kubus_proto::Reason;
 use kubus_proto::duration::human;
 use kubus_proto::json::text;
@@ -64,7 +64,7 @@ pub async fn status(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>) -> Vec<S
     let mut failures = record.problems();
     let is_late = record.last_complete.or(record.since).is_some_and(|time| is_overdue(spec, age_s(time)));
     if is_late && failures.is_empty() && has_bucket {
-        failures.push(format!("the off-site backup is overdue; see {}", home.log("supervisor").display()));
+        failures.push(format!("the off-site backup is overdue; see {}", home.log(operations::PROCESS).display()));
     }
     [problems, failures].concat()
 }
@@ -110,7 +110,7 @@ fn stalled_work(admin: &Admin) -> anyhow::Result<Vec<String>> {
         let since = waiting_since.max(text(&lease["spec"]["renewTime"]).parse().unwrap_or_default());
         if now.duration_since(since) > STALL_TIMEOUT {
             problems
-                .push(unknown(since, "no control plane works on the ClusterBackups; see the logs of the supervisors"));
+                .push(unknown(since, "no control plane works on the ClusterBackups; see logs/operations.log on each"));
         }
     }
     Ok(problems)

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Later lines go only to the supervisor's log.
+/// Later lines go only to the log.
 const LOG_LIMIT_BYTES: usize = 64 << 10;
 const MESSAGE_LIMIT_BYTES: usize = 4 << 10;
 /// The shortest time between two writes that only show progress.

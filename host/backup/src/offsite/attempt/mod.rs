@@ -97,7 +97,7 @@ impl<'a> Attempt<'a> {
         Ok(step(text))
     }
 
-    /// Ends a step with a line for the supervisor's log and for the command.
+    /// Ends a step with a line for the log and for the command.
     pub fn done(&self, step: Step, result: String) {
         step.done(&result);
         self.unsaved.borrow_mut().push(result);

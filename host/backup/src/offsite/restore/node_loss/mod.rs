@@ -32,7 +32,7 @@ use tokio::sync::watch;
 const OPT_IN: &str = "kubus.io/restore-on-node-loss";
 /// The annotation of a restored volume with the node that may still have its newer data.
 pub const LEFT_ON: &str = "kubus.io/left-on";
-/// How often nodes and volumes are read while a class has opted in. A watch would keep them all in every supervisor.
+/// How often nodes and volumes are read while a class has opted in. A watch would keep them all on every control plane.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 /// How soon the runner notices what a look has found.
 const WAKE_INTERVAL: Duration = Duration::from_secs(1);
