@@ -1,9 +1,7 @@
 //! Checks that the compiler does not make: dependencies, paths and links in the manual, module headers, file sizes.
 
 use super::build::root;
-use super::layers::{
-    Package, {self},
-};
+use super::layers;
 use anyhow::bail;
 use std::path::{Path, PathBuf};
 
@@ -15,7 +13,7 @@ const LONG_FILES: usize = 12;
 /// Fails with every finding.
 pub fn check() -> anyhow::Result<()> {
     let packages = layers::packages()?;
-    let mut findings: Vec<String> = packages.iter().flat_map(Package::violations).collect();
+    let mut findings: Vec<String> = packages.iter().flat_map(|package| package.violations(&packages)).collect();
     findings.extend(super::module_layers::violations()?);
     findings.extend(super::features::uncovered(&packages));
     for document in documents() {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crates whose tests read the manual.
-const MANUAL_READERS: [&str; 6] = ["apiserver", "cli", "host", "proto", "tests", "xtask"];
+const MANUAL_READERS: [&str; 7] = ["api", "apiserver", "cli", "host", "proto", "tests", "xtask"];
 
 /// The files that differ from where this branch left `revision`, and the untracked ones.
 pub fn files_since(revision: &str) -> anyhow::Result<Vec<PathBuf>> {
