@@ -2,7 +2,6 @@
 
 use crate::address_pool::Pool;
 use crate::certificates::signer::Signer;
-use crate::controller::Configured;
 use crate::node_ipam::PodCidrs;
 use crate::replica::{LEASE, Replica};
 use crate::settings::Settings;
@@ -128,16 +127,6 @@ impl Arguments {
         Ok(is_on.then(|| acme::Config { settings: self.acme.clone(), ca_file: self.acme_ca_file.clone() }))
     }
 
-    fn load_balancer(&self) -> Configured {
-        if self.disable_load_balancer {
-            return Configured::from(&load_balancer::DISABLED);
-        }
-        load_balancer::configured(Pool {
-            ranges: self.load_balancer_pool.clone(),
-            reserved: self.reserved_addresses.clone(),
-        })
-    }
-
     fn settings(&self, credentials: &Credentials) -> anyhow::Result<Settings> {
         let signer = match (&self.cluster_signing_cert_file, &self.cluster_signing_key_file) {
             (Some(certificate), Some(key)) => {
@@ -158,6 +147,11 @@ impl Arguments {
         Ok(Settings {
             signer,
             pod_ranges: self.allocate_node_cidrs.then_some(ranges),
+            load_balancer_pool: Pool {
+                ranges: self.load_balancer_pool.clone(),
+                reserved: self.reserved_addresses.clone(),
+            },
+            domain_owners: self.acme.domain_owners.clone(),
             gateway_port: self.gateway_port,
             ingress_ports: self.ingress_ports.clone(),
             ingress_address: self.ingress_address,
@@ -194,10 +188,11 @@ async fn run() -> anyhow::Result<()> {
         ..ElectionConfig::new(LEASE, bus.identity())
     };
     let settings = arguments.settings(&credentials)?;
-    let mut controllers = table::configured();
-    let load_balancer = controllers.iter_mut().find(|controller| controller.row.name == load_balancer::CONTROLLER.name);
-    *load_balancer.context("the load balancer controller is missing")? = arguments.load_balancer();
-    controllers.push(crate::domain_owners::configured(&arguments.acme.domain_owners));
+    let mut controllers = table::CONTROLLERS.to_vec();
+    if arguments.disable_load_balancer {
+        controllers.retain(|controller| controller.name != load_balancer::CONTROLLER.name);
+        controllers.push(&load_balancer::DISABLED);
+    }
     let role = if arguments.sole_replica { Role::Sole } else { Role::OneOfSeveral };
     let uses_disconnects = !arguments.node_silence_only;
     Ok(Replica { controllers: &controllers, role, bus: &bus, settings, uses_disconnects, acme, problems }

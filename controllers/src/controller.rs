@@ -11,7 +11,6 @@ use crate::pod_gc::Absences;
 use crate::settings::Settings;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::pod;
-use std::sync::Arc;
 
 /// Everything a plan may depend on.
 pub struct Observation<'a> {
@@ -91,24 +90,6 @@ fn may_change_references(change: &Change) -> bool {
         || before.owner_references != after.owner_references
 }
 
-type Planner = dyn Fn(&Observation<'_>, &Key) -> Plan + Send + Sync;
-
-/// A controller as a replica runs it. Its planning function can own settings, which is where new ones go: [`Settings`],
-/// [`Observation`] and [`Controller`] are released, so they get no new fields.
-#[derive(Clone)]
-pub(crate) struct Configured {
-    /// Its name, watches and workers.
-    pub row: &'static Controller,
-    /// Replaces the planning function of `row`.
-    pub plan: Arc<Planner>,
-}
-
-impl From<&'static Controller> for Configured {
-    fn from(row: &'static Controller) -> Self {
-        Self { row, plan: Arc::new(row.plan) }
-    }
-}
-
 /// No keys besides those of cached objects.
 pub fn no_first_keys() -> Vec<Key> {
     Vec::new()
@@ -139,6 +120,7 @@ mod tests {
     use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
     use kubus_proto::kinds::persistent_volume;
     use serde_json::{from_value, json};
+    use std::sync::Arc;
 
     /// The name that the newest state refers to: a volume's claim, or else the label `app`.
     fn newest_reference(_: &Caches, change: &Change) -> Vec<Key> {

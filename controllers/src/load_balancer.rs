@@ -7,7 +7,7 @@ use crate::address_request::{
 };
 use crate::api::FIELD_MANAGER;
 use crate::control_planes;
-use crate::controller::{Configured, Controller, Observation, Watch, no_first_keys, own_key};
+use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
 use crate::ingress_status::first_served;
 use crate::node_lifecycle::is_serving;
@@ -49,28 +49,10 @@ pub static CONTROLLER: Controller = Controller {
         Watch { row: Some(&ingress_class::ROW), keys: |caches, _| all_balanced(caches) },
         Watch { row: Some(&config_map::ROW), keys: keys_of_config_map },
     ],
-    plan: |o, key| {
-        reconcile(o, key, &|service| {
-            assign(
-                o,
-                key,
-                service,
-                &Pool {
-                    ranges: o.settings.load_balancer_pool.iter().map(|range| ipnet::IpNet::V4(*range).into()).collect(),
-                    reserved: Vec::new(),
-                },
-            )
-        })
-    },
+    plan: |o, key| reconcile(o, key, &|service| assign(o, key, service, &o.settings.load_balancer_pool)),
     workers: 1,
     first_keys: no_first_keys,
 };
-
-/// [`CONTROLLER`] with `pool` instead of the ranges in the released settings.
-pub(crate) fn configured(pool: Pool) -> Configured {
-    let plan = move |o: &Observation<'_>, key: &Key| reconcile(o, key, &|service| assign(o, key, service, &pool));
-    Configured { row: &CONTROLLER, plan: Arc::new(plan) }
-}
 
 /// Replaces [`CONTROLLER`] when the load balancer is turned off. It only removes the addresses that that one assigned.
 pub(crate) static DISABLED: Controller = Controller {
@@ -468,7 +450,7 @@ mod tests {
     #[test]
     fn a_pool_gives_each_service_an_address() {
         let mut simulation = cluster();
-        simulation.settings.load_balancer_pool = vec!["198.51.100.0/30".parse().expect("a range")];
+        simulation.settings.load_balancer_pool.ranges = vec!["198.51.100.0/30".parse().expect("a range")];
         add(&simulation, "a", 80, json!({}));
         add(&simulation, "b", 80, json!({}));
         add(&simulation, "c", 80, json!({}));
@@ -490,7 +472,7 @@ mod tests {
     #[test]
     fn pool_honours_requested_and_shared_addresses() {
         let mut simulation = cluster();
-        simulation.settings.load_balancer_pool = vec!["198.51.100.0/29".parse().expect("a range")];
+        simulation.settings.load_balancer_pool.ranges = vec!["198.51.100.0/29".parse().expect("a range")];
         let both = || json!({"metallb.io/loadBalancerIPs": " 198.51.100.1", "metallb.io/allow-shared-ip": "dns"});
         add(&simulation, "any", 53, json!({}));
         add_annotated(&simulation, "dns", 53, both(), json!({}));
@@ -531,7 +513,8 @@ mod tests {
     fn pool_spares_addresses_in_use() {
         let ranges = vec!["192.0.2.1-192.0.2.9".parse().expect("a range")];
         let reserved = vec!["192.0.2.3".parse().expect("an address")];
-        let mut simulation = Simulation::running(vec![configured(Pool { ranges, reserved })]);
+        let mut simulation = Simulation::new(&["service-lb-controller"]);
+        simulation.settings.load_balancer_pool = Pool { ranges, reserved };
         add_node(&simulation, "a", "192.0.2.1");
         let list = kubus_proto::join::CONTROL_PLANES;
         let metadata = json!({"namespace": "kube-system", "name": list});

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 /// The capacity of the queue. Further events are dropped, because a controller must not block on them.
 const QUEUE_LIMIT: usize = 4_096;
-pub(crate) const LIMITS: Limits = Limits { window_seconds: Some(SERIES_WINDOW_SECONDS), rate_limit: None };
+const LIMITS: Limits = Limits { window_seconds: Some(SERIES_WINDOW_SECONDS), rate_limit: None };
 /// Events that a workload gets for each of its pods, with a different message each time.
 const PER_POD: [&str; 2] = ["SuccessfulCreate", "SuccessfulDelete"];
 /// How many of each one workload gets.
@@ -55,7 +55,7 @@ pub async fn write_events<A: ApiServer>(api: Arc<A>, queue: mpsc::Receiver<Event
 
 /// The fields that make two events the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct EventKey {
+struct EventKey {
     component: &'static str,
     uid: String,
     name: String,
@@ -65,7 +65,7 @@ pub(crate) struct EventKey {
 }
 
 impl EventKey {
-    pub(crate) fn of(draft: &EventDraft) -> Self {
+    fn of(draft: &EventDraft) -> Self {
         Self {
             component: draft.component,
             uid: draft.uid.clone(),
@@ -102,7 +102,7 @@ impl<A: ApiServer> Sink for ApiSink<A> {
 }
 
 /// The create or patch that writes `series`.
-pub(crate) fn action(draft: &EventDraft, series: &Series) -> Action {
+fn action(draft: &EventDraft, series: &Series) -> Action {
     let (namespace, name) = (events::namespace(&draft.namespace).to_owned(), series.name.clone());
     if series.is_repeat() {
         let target = Target { row: &event::ROW, namespace, name, uid: String::new(), resource_version: None };
@@ -144,22 +144,27 @@ mod tests {
         }
     }
 
+    fn decide(correlator: &mut events::Correlator<EventKey>, now: Timestamp, draft: &EventDraft) -> Action {
+        let series = correlator.observe(&EventKey::of(draft), &draft.name, now).expect("no rate limit");
+        action(draft, &series)
+    }
+
     #[test]
     fn repetitions_count_up_within_ten_minutes() {
-        let mut correlator = Correlator::default();
+        let mut correlator = events::Correlator::new(LIMITS);
         let at = |s| Timestamp::from_second(s).expect("time");
-        let Action::Create { name, object, .. } = correlator.decide(at(0), &draft("a")) else {
+        let Action::Create { name, object, .. } = decide(&mut correlator, at(0), &draft("a")) else {
             panic!("the first is new");
         };
         assert_eq!(object["involvedObject"]["kind"], "ReplicaSet");
-        let Action::Patch { target, patch, .. } = correlator.decide(at(60), &draft("a")) else {
+        let Action::Patch { target, patch, .. } = decide(&mut correlator, at(60), &draft("a")) else {
             panic!("the second counts");
         };
         assert_eq!((target.name, &patch["count"]), (name, &json!(2)));
-        assert!(matches!(correlator.decide(at(60), &draft("b")), Action::Create { .. }), "another message");
-        assert!(matches!(correlator.decide(at(661), &draft("a")), Action::Create { .. }), "too late");
-        correlator.forget(&draft("a"));
-        assert!(matches!(correlator.decide(at(662), &draft("a")), Action::Create { .. }), "forgotten");
+        assert!(matches!(decide(&mut correlator, at(60), &draft("b")), Action::Create { .. }), "another message");
+        assert!(matches!(decide(&mut correlator, at(661), &draft("a")), Action::Create { .. }), "too late");
+        correlator.forget(&EventKey::of(&draft("a")));
+        assert!(matches!(decide(&mut correlator, at(662), &draft("a")), Action::Create { .. }), "forgotten");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Runs one controller manager replica: its watches, leader election and controllers.
 
 use crate::api::BusApi;
-use crate::controller::Configured;
+use crate::controller::Controller;
 use crate::executor::Executor;
 use crate::informer::{Caches, watch};
 use crate::problems::{
@@ -44,7 +44,7 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) -> Result<(), ReplicaError> {
     Replica {
-        controllers: &table::configured(),
+        controllers: table::CONTROLLERS,
         role: Role::OneOfSeveral,
         bus,
         settings,
@@ -58,7 +58,7 @@ pub async fn run(
 
 /// The configuration of a replica.
 pub(crate) struct Replica<'a> {
-    pub controllers: &'a [Configured],
+    pub controllers: &'a [&'static Controller],
     pub role: Role,
     pub bus: &'a Bus,
     pub settings: Settings,
@@ -105,7 +105,7 @@ impl Replica<'_> {
         let ((recorder, events), (informed, leading)) = (Recorder::new(), channel(false));
         let api = BusApi::new(bus.with_fencing_token(election.fencing_token()));
         let executor = Executor::new(api, leading.clone(), recorder.clone(), Arc::new(move || started.elapsed()));
-        let runtime = Runtime::of(self.controllers, caches.clone(), executor, leading.clone(), self.settings.clone());
+        let runtime = Runtime::new(self.controllers, caches.clone(), executor, leading.clone(), self.settings.clone());
         // No list shows which nodes are alive, so a standby must know that when it takes over.
         tasks.spawn(runtime.clone().receive_reports(reports(bus).await?));
         if self.uses_disconnects {

@@ -3,7 +3,7 @@
 use crate::api::ApiServer;
 use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
-use crate::controller::{Configured, Observation};
+use crate::controller::{Controller, Observation};
 use crate::executor::{Executor, Outcome};
 use crate::informer::watch::Listener;
 use crate::informer::{Caches, Change};
@@ -14,13 +14,11 @@ use crate::plan::{Failure, Live, Now};
 use crate::pod_gc::Absences;
 use crate::queue::WorkQueue;
 use crate::settings::Settings;
-use crate::table;
 use futures::{Stream, StreamExt};
 use kubus_client::Bus;
 use kubus_client::heartbeat::{Closed, Report};
 use kubus_os::panics;
 use kubus_proto::clock;
-use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::rng::{
     HashMap, HashSet, {self},
 };
@@ -39,7 +37,7 @@ pub(crate) const READY_CHECK: Duration = Duration::from_millis(20);
 const READY_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Lane {
-    controller: Configured,
+    controller: &'static Controller,
     queue: Mutex<WorkQueue>,
     wake: Notify,
     failures: Mutex<HashMap<Key, Failure>>,
@@ -65,26 +63,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<A: ApiServer> Runtime<A> {
-    /// Creates controllers that read `caches` and write through `executor` while `leading` is true.
+    /// Runs `controllers`, which read `caches` and write through `executor` while `leading` is true.
     pub fn new(
+        controllers: &[&'static Controller],
         caches: Arc<Caches>,
         executor: Executor<A>,
         leading: watch::Receiver<bool>,
         settings: Settings,
     ) -> Arc<Self> {
-        Self::of(&table::configured(), caches, executor, leading, settings)
-    }
-
-    /// Like [`Runtime::new`], with these controllers.
-    pub(crate) fn of(
-        controllers: &[Configured],
-        caches: Arc<Caches>,
-        executor: Executor<A>,
-        leading: watch::Receiver<bool>,
-        settings: Settings,
-    ) -> Arc<Self> {
-        let lane = |controller: &Configured| Lane {
-            controller: controller.clone(),
+        let lane = |controller: &'static Controller| Lane {
+            controller,
             queue: Mutex::default(),
             wake: Notify::new(),
             failures: Mutex::default(),
@@ -97,7 +85,7 @@ impl<A: ApiServer> Runtime<A> {
             back_offs: BackOffs::default(),
             looks: Recommendations::default(),
             settings,
-            lanes: controllers.iter().map(lane).collect(),
+            lanes: controllers.iter().copied().map(lane).collect(),
             leading,
             has_begun: AtomicBool::new(false),
         })
@@ -107,7 +95,7 @@ impl<A: ApiServer> Runtime<A> {
     pub async fn run(self: Arc<Self>) {
         let mut workers = JoinSet::new();
         for lane in 0..self.lanes.len() {
-            for _ in 0..self.lanes[lane].controller.row.workers {
+            for _ in 0..self.lanes[lane].controller.workers {
                 let runtime = self.clone();
                 workers.spawn(async move { runtime.work(lane).await });
             }
@@ -162,7 +150,7 @@ impl<A: ApiServer> Runtime<A> {
             node_lifecycle::observe(&self.heartbeats, &change);
             for (lane, enqueued) in self.lanes.iter().zip(&mut enqueued) {
                 // The workers run meanwhile, and would reconcile a workload again for each of its pods.
-                for key in lane.controller.row.keys(&self.caches, &change) {
+                for key in lane.controller.keys(&self.caches, &change) {
                     if enqueued.insert(key.clone()) {
                         lock(&lane.queue).add_to_backlog(key);
                         lane.wake.notify_one();
@@ -171,7 +159,7 @@ impl<A: ApiServer> Runtime<A> {
             }
         });
         for lane in &self.lanes {
-            for key in (lane.controller.row.first_keys)() {
+            for key in (lane.controller.first_keys)() {
                 lock(&lane.queue).add(key);
             }
             lane.wake.notify_waiters();
@@ -187,7 +175,7 @@ impl<A: ApiServer> Runtime<A> {
     fn enqueue(&self, change: &Change) {
         node_lifecycle::observe(&self.heartbeats, change);
         for lane in &self.lanes {
-            let keys = lane.controller.row.keys(&self.caches, change);
+            let keys = lane.controller.keys(&self.caches, change);
             if keys.is_empty() {
                 continue;
             }
@@ -197,11 +185,6 @@ impl<A: ApiServer> Runtime<A> {
                 lane.wake.notify_one();
             }
         }
-    }
-
-    /// Records heartbeats until the stream ends.
-    pub async fn receive_heartbeats(self: Arc<Self>, heartbeats: impl Stream<Item = Heartbeat> + Unpin) {
-        self.receive_reports(heartbeats.map(|heartbeat| Report::new(heartbeat, None))).await;
     }
 
     /// Asks the API servers about overdue nodes, until it is dropped.
@@ -219,25 +202,20 @@ impl<A: ApiServer> Runtime<A> {
         }
     }
 
-    /// Records the disconnects of node agents until the stream ends.
-    pub async fn receive_disconnects(self: Arc<Self>, disconnects: impl Stream<Item = String> + Unpin) {
-        self.receive_closed(disconnects.map(|node| Closed { node, connection: None, was_test: false })).await;
-    }
-
-    /// Like [`Runtime::receive_disconnects`], with the agents' test connections.
+    /// Records the disconnects of node agents, and of their test connections, until the stream ends.
     pub(crate) async fn receive_closed(self: Arc<Self>, mut closed: impl Stream<Item = Closed> + Unpin) {
         while let Some(Closed { node, connection, was_test }) = closed.next().await {
             if was_test {
                 self.heartbeats.record_test(&node, self.executor.monotonic());
             } else if connection.is_none_or(|id| self.heartbeats.carries_heartbeats(&node, id)) {
-                self.heartbeats.record_disconnect_at(&node, self.executor.monotonic());
+                self.heartbeats.record_disconnect(&node, self.executor.monotonic());
             }
             self.enqueue_node(&node);
         }
     }
 
     fn enqueue_node(&self, node: &str) {
-        let lane = self.lanes.iter().find(|l| l.controller.row.name == node_lifecycle::CONTROLLER.name);
+        let lane = self.lanes.iter().find(|l| l.controller.name == node_lifecycle::CONTROLLER.name);
         if let Some(lane) = lane.filter(|_| self.is_acting()) {
             lock(&lane.queue).add(Key::new("", node));
             lane.wake.notify_one();
@@ -250,7 +228,7 @@ impl<A: ApiServer> Runtime<A> {
             let key = self.next_key(lane).await;
             // One object must not end every replica in turn.
             if self.is_acting() && panics::contain(self.reconcile(lane, &key)).await.is_none() {
-                tracing::error!(controller = lane.controller.row.name, %key, "reconciliation panicked; retrying");
+                tracing::error!(controller = lane.controller.name, %key, "reconciliation panicked; retrying");
                 lock(&lane.queue).retry(key.clone(), self.executor.monotonic());
             }
             lock(&lane.queue).done(&key);
@@ -281,7 +259,7 @@ impl<A: ApiServer> Runtime<A> {
     }
 
     async fn reconcile(&self, lane: &Lane, key: &Key) {
-        let owner = (lane.controller.row.name, key.clone());
+        let owner = (lane.controller.name, key.clone());
         let failure = lock(&lane.failures).get(key).cloned();
         let in_flight = self.executor.in_flight(&owner, self.caches.as_ref());
         let seed = rng::random();
@@ -304,14 +282,14 @@ impl<A: ApiServer> Runtime<A> {
             let plan = (lane.controller.plan)(&observation, key);
             if !plan.lookups.is_empty() {
                 if let Err(error) = self.executor.look_up(&plan.lookups, &mut live).await {
-                    tracing::debug!(controller = lane.controller.row.name, %key, %error, "lookup failed");
+                    tracing::debug!(controller = lane.controller.name, %key, %error, "lookup failed");
                     lock(&lane.queue).retry(key.clone(), self.executor.monotonic());
                     return;
                 }
                 continue;
             }
             if !plan.steps.is_empty() {
-                tracing::debug!(controller = lane.controller.row.name, %key, steps = plan.steps.len(), "executing a plan");
+                tracing::debug!(controller = lane.controller.name, %key, steps = plan.steps.len(), "executing a plan");
             }
             let requeue_after = plan.requeue_after;
             let outcome = self.executor.carry_out(&owner, plan).await;
@@ -328,7 +306,7 @@ impl<A: ApiServer> Runtime<A> {
             }
             return;
         }
-        tracing::warn!(controller = lane.controller.row.name, %key, "reconciliation exceeded its lookup limit; retrying");
+        tracing::warn!(controller = lane.controller.name, %key, "reconciliation exceeded its lookup limit; retrying");
         lock(&lane.queue).retry(key.clone(), self.executor.monotonic());
     }
 
@@ -405,7 +383,7 @@ mod tests {
         let (recorder, _events) = Recorder::new();
         let clock = Instant::now();
         let executor = Executor::new(api.clone(), leading.clone(), recorder, Arc::new(move || clock.elapsed()));
-        let runtime = Runtime::new(caches.clone(), executor, leading, Settings::default());
+        let runtime = Runtime::new(crate::table::CONTROLLERS, caches.clone(), executor, leading, Settings::default());
         tokio::spawn(runtime.clone().run());
         runtime
     }

@@ -1,8 +1,8 @@
 //! The controllers' settings. Flags set most of them.
 
+use crate::address_pool::Pool;
 use crate::certificates::signer::Signer;
 use crate::node_ipam::PodCidrs;
-use ipnet::Ipv4Net;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,13 +34,15 @@ pub struct Settings {
     /// The source of nodes' pod CIDRs; `None` if pods use Docker's network.
     pub pod_ranges: Option<PodCidrs>,
     /// The address pool for LoadBalancer Services; empty to use the nodes' addresses.
-    pub load_balancer_pool: Vec<Ipv4Net>,
+    pub load_balancer_pool: Pool,
     /// The gateway port on the control plane hosts; `None` if each node routes the `kubernetes` Service itself.
     pub gateway_port: Option<u16>,
     /// The ports of the built-in Ingress controllers on the control plane hosts; empty if there are none.
     pub ingress_ports: Vec<u16>,
     /// The one address that the Ingress controller listens on; `None` for all.
     pub ingress_address: Option<std::net::IpAddr>,
+    /// The entries of `acme-domain-owners`.
+    pub domain_owners: Vec<String>,
 }
 
 impl Default for Settings {
@@ -58,10 +60,11 @@ impl Default for Settings {
             authority: String::new(),
             signer: None,
             pod_ranges: None,
-            load_balancer_pool: Vec::new(),
+            load_balancer_pool: Pool::default(),
             gateway_port: None,
             ingress_ports: Vec::new(),
             ingress_address: None,
+            domain_owners: Vec::new(),
         }
     }
 }

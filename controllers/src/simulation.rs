@@ -3,7 +3,7 @@
 use crate::api::{ApiServer, CallError};
 use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
-use crate::controller::{Configured, Observation};
+use crate::controller::{Controller, Observation};
 use crate::daemon_set::placement::node_of;
 use crate::executor::{Executor, Outcome};
 use crate::informer::custom::tests::row_of;
@@ -286,7 +286,7 @@ fn seconds(clock: &AtomicU64) -> Duration {
 /// Collects the keys that changes make work for.
 struct Collector {
     caches: Arc<Caches>,
-    controllers: Vec<Configured>,
+    controllers: Vec<&'static Controller>,
     dirty: Mutex<BTreeSet<(usize, Key)>>,
 }
 
@@ -298,7 +298,7 @@ impl Listener for Collector {
     fn changed(&self, change: Change) {
         let mut dirty = self.dirty.lock().expect("lock");
         for (i, controller) in self.controllers.iter().enumerate() {
-            dirty.extend(controller.row.keys(&self.caches, &change).into_iter().map(|key| (i, key)));
+            dirty.extend(controller.keys(&self.caches, &change).into_iter().map(|key| (i, key)));
         }
     }
 }
@@ -331,13 +331,8 @@ pub struct Simulation {
 impl Simulation {
     /// An empty cluster with the controllers of these names, all of them where none is named.
     pub fn new(names: &[&str]) -> Self {
-        let controllers: Vec<_> =
-            table::configured().into_iter().filter(|c| names.is_empty() || names.contains(&c.row.name)).collect();
-        Self::running(controllers)
-    }
-
-    /// An empty cluster with these controllers.
-    pub fn running(controllers: Vec<Configured>) -> Self {
+        let controllers = table::CONTROLLERS.iter().copied().filter(|c| names.is_empty() || names.contains(&c.name));
+        let controllers: Vec<_> = controllers.collect();
         let api = Fake::default();
         api.0.lock().expect("lock").second = 1_000;
         let caches = Arc::new(Caches::default());
@@ -479,7 +474,7 @@ impl Simulation {
 
     /// Wants a key of the controller of that name looked at.
     pub fn want(&mut self, name: &str, key: Key) {
-        let i = self.collector.controllers.iter().position(|c| c.row.name == name).expect("controller");
+        let i = self.collector.controllers.iter().position(|c| c.name == name).expect("controller");
         self.collector.dirty.lock().expect("lock").insert((i, key));
     }
 
@@ -487,8 +482,8 @@ impl Simulation {
     pub fn reconcile(&mut self, index: usize, key: &Key) -> Outcome {
         let id = (index, key.clone());
         self.collector.dirty.lock().expect("lock").remove(&id);
-        let controller = self.collector.controllers[index].clone();
-        let owner = (controller.row.name, key.clone());
+        let controller = self.collector.controllers[index];
+        let owner = (controller.name, key.clone());
         let in_flight = self.executor.in_flight(&owner, self.caches.as_ref());
         let second = self.api.0.lock().expect("lock").second;
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -536,7 +531,7 @@ impl Simulation {
             }
             return outcome;
         }
-        panic!("{} only asks", controller.row.name);
+        panic!("{} only asks", controller.name);
     }
 
     /// Lets caches and controllers run until nothing is left to do.

@@ -1,11 +1,11 @@
 //! The list of all controllers. To add one, define a [`Controller`] and list it here.
 
-use crate::controller::{Configured, Controller};
+use crate::controller::Controller;
 use crate::{
     autoscaler, certificates, cluster_role_aggregation, control_planes, cron_job, daemon_set, deployment, disruption,
-    endpoints, garbage, ingress_status, job, load_balancer, namespace, network_policies, node_ipam, node_lifecycle,
-    pod_gc, replicas, root_ca, service_account, service_cidrs, snapshots, stateful_set, taint_eviction, token_secrets,
-    ttl_after_finished, volumes,
+    domain_owners, endpoints, garbage, ingress_status, job, load_balancer, namespace, network_policies, node_ipam,
+    node_lifecycle, pod_gc, replicas, root_ca, service_account, service_cidrs, snapshots, stateful_set, taint_eviction,
+    token_secrets, ttl_after_finished, volumes,
 };
 
 /// The controllers.
@@ -38,6 +38,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &service_cidrs::CONTROLLER,
     &crate::flow_schemas::CONTROLLER,
     &ingress_status::CONTROLLER,
+    &domain_owners::CONTROLLER,
     &network_policies::CONTROLLER,
     &disruption::CONTROLLER,
     &autoscaler::CONTROLLER,
@@ -53,11 +54,6 @@ pub static CONTROLLERS: &[&Controller] = &[
     &taint_eviction::CONTROLLER,
     &pod_gc::CONTROLLER,
 ];
-
-/// The controllers as they run with the released settings alone.
-pub(crate) fn configured() -> Vec<Configured> {
-    CONTROLLERS.iter().copied().map(Configured::from).collect()
-}
 
 #[cfg(test)]
 mod tests {

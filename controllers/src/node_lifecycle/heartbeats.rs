@@ -234,13 +234,8 @@ impl Heartbeats {
         inner.latest.get(node).is_some_and(|(at, _)| *at < inner.since)
     }
 
-    /// Records that the agent of `node` disconnected.
-    pub fn record_disconnect(&self, node: &str) {
-        self.lock().ended.entry(node.to_owned()).or_default();
-    }
-
     /// Records a disconnect at `now`. The agent may only have moved to another NATS server, so it is probed at once.
-    pub(crate) fn record_disconnect_at(&self, node: &str, now: Duration) {
+    pub(crate) fn record_disconnect(&self, node: &str, now: Duration) {
         // A late disconnect must not revive a silent node.
         if self.liveness(node, now).silence >= self.grace {
             return;
@@ -427,7 +422,7 @@ mod tests {
             let heartbeats = Heartbeats::new(at(10));
             heartbeats.record_report(Report::new(last.clone(), Some(1)), at(0));
             if has_disconnected {
-                heartbeats.record_disconnect("n1");
+                heartbeats.record_disconnect("n1", at(1));
             }
             heartbeats.record_report(Report::new(next.clone(), Some(1)), at(seconds));
             let expected = if is_accepted { next } else { last };
@@ -470,7 +465,7 @@ mod tests {
         let at = Duration::from_secs;
         let heartbeats = Heartbeats::new(at(10));
         heartbeats.record(beat(0, false), at(1));
-        heartbeats.record_disconnect("n1");
+        heartbeats.record_disconnect("n1", at(1));
         assert_eq!(heartbeats.liveness("n1", at(2)).timeout(at(10)), DISCONNECT_GRACE);
         heartbeats.begin(at(8));
         assert_eq!(
@@ -513,7 +508,7 @@ mod tests {
     fn inquiries_do_not_delay_detection() {
         assert_eq!(until_silent(&after_one_heartbeat(10), Duration::ZERO, true), (Some(10_000), 4));
         let heartbeats = after_one_heartbeat(10);
-        heartbeats.record_disconnect_at("n1", Duration::from_secs(1));
+        heartbeats.record_disconnect("n1", Duration::from_secs(1));
         assert_eq!(until_silent(&heartbeats, Duration::from_secs(1), true), (Some(2_500), 3));
     }
 
@@ -530,18 +525,18 @@ mod tests {
     fn disconnect_leaves_time_for_probes_but_revives_no_node() {
         let at = Duration::from_secs;
         let heartbeats = after_one_heartbeat(50);
-        heartbeats.record_disconnect_at("n1", at(9));
+        heartbeats.record_disconnect("n1", at(9));
         assert_eq!(until_silent(&heartbeats, at(9), true), (Some(10_500), 3));
         let heartbeats = after_one_heartbeat(10);
         until_silent(&heartbeats, at(0), true);
-        heartbeats.record_disconnect_at("n1", at(30));
+        heartbeats.record_disconnect("n1", at(30));
         assert_eq!(until_silent(&heartbeats, at(30), true).0, Some(30_000));
     }
 
     #[test]
     fn move_to_another_server_gets_the_full_grace_period() {
         let now = Duration::from_secs(1);
-        let events = [Heartbeats::record_test, Heartbeats::record_disconnect_at];
+        let events = [Heartbeats::record_test, Heartbeats::record_disconnect];
         for order in [[0, 1], [1, 0]] {
             let heartbeats = after_one_heartbeat(10);
             order.into_iter().for_each(|index| events[index](&heartbeats, "n1", now));

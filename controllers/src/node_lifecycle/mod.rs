@@ -148,7 +148,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         settings: o.settings,
     };
     let has_two_agents = o.heartbeats.has_two_agents(&key.name, o.now.monotonic);
-    plan_with(o.now, &node, &observed, o.heartbeats.is_stalled(&key.name), has_two_agents)
+    plan(o.now, &node, &observed, o.heartbeats.is_stalled(&key.name), has_two_agents)
 }
 
 /// How many nodes are good and bad now.
@@ -195,13 +195,8 @@ fn settled_in(now: Now, ready: &NodeCondition, settings: &Settings) -> Option<Du
     settings.node_settle.checked_sub(age).filter(|left| !left.is_zero())
 }
 
-/// What must be done about a node.
-pub fn plan(now: Now, node: &Node, observed: &Observed<'_>) -> Plan {
-    plan_with(now, node, observed, None, false)
-}
-
-/// Like [`plan`], given whether the node's pod watch is stalled, and whether it has two agents.
-fn plan_with(now: Now, node: &Node, observed: &Observed<'_>, is_stalled: Option<bool>, has_two_agents: bool) -> Plan {
+/// What must be done about a node, given whether its pod watch is stalled, and whether it has two agents.
+fn plan(now: Now, node: &Node, observed: &Observed<'_>, is_stalled: Option<bool>, has_two_agents: bool) -> Plan {
     let mut plan = Plan::nothing();
     let grace = observed.settings.node_grace;
     let health = Health::of(&observed.sign, grace);

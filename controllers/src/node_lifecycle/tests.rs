@@ -221,8 +221,8 @@ fn most_of_a_small_zone_halts_evictions_and_few_go_one_by_one() {
 #[test]
 fn a_dead_agent_is_not_waited_for() {
     let mut nodes = Nodes::new(3, 20);
-    nodes.cluster.heartbeats.record_disconnect("n1");
-    nodes.cluster.heartbeats.record_disconnect("n2");
+    nodes.cluster.heartbeats.record_disconnect("n1", nodes.cluster.monotonic());
+    nodes.cluster.heartbeats.record_disconnect("n2", nodes.cluster.monotonic());
     nodes.cluster.want("nodelifecycle", Key::new("", "n2"));
     nodes.pass(2, 0..2);
     assert_eq!(nodes.ready(2), pair("True", "R"), "it may come back");

@@ -68,13 +68,8 @@ pub struct Observed<'a> {
 }
 
 impl<'a> Observed<'a> {
-    /// Gathers from the caches what concerns the set with this metadata.
-    pub fn gather(o: &'a Observation<'_>, metadata: &ObjectMeta, related: Option<Vec<Arc<Pod>>>) -> Self {
-        Self::gather_matching(o, metadata, &Selector::everything(), related)
-    }
-
-    /// The same, with only the orphans that `selector` matches.
-    fn gather_matching(
+    /// Gathers from the caches what concerns the set with this metadata, and the orphans that `selector` matches.
+    fn gather(
         o: &'a Observation<'_>,
         metadata: &ObjectMeta,
         selector: &Selector,

@@ -93,7 +93,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(desired) = desired(&set) else {
         return Plan::nothing();
     };
-    let observed = Observed::gather_matching(o, &set.metadata, &desired.selector, related(o.caches, &set));
+    let observed = Observed::gather(o, &set.metadata, &desired.selector, related(o.caches, &set));
     super::plan(o.now, &desired, &observed)
 }
 

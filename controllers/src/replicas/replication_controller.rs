@@ -89,9 +89,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         return Plan::nothing();
     };
     match desired(&rc) {
-        Some(desired) => {
-            super::plan(o.now, &desired, &Observed::gather_matching(o, &rc.metadata, &desired.selector, None))
-        }
+        Some(desired) => super::plan(o.now, &desired, &Observed::gather(o, &rc.metadata, &desired.selector, None)),
         None => Plan::nothing(),
     }
 }

@@ -129,18 +129,14 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         live: o.live,
         in_flight: o.in_flight,
     };
-    plan_with_snapshot(&claim, &observed, &|| restores::source(o.caches, &claim))
-}
-
-/// What must be done next for a claim, in a cluster without snapshots.
-pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed<'_>) -> Plan {
-    plan_with_snapshot(claim, observed, &|| restores::source(&Caches::default(), claim))
+    plan(&claim, &observed, &|| restores::source(o.caches, &claim))
 }
 
 /// Finds the snapshot that a claim is to be restored from. Only claims of the local provisioner need it.
 type FindSnapshot<'a> = &'a dyn Fn() -> Result<Option<restores::Source>, String>;
 
-fn plan_with_snapshot(claim: &PersistentVolumeClaim, observed: &Observed<'_>, snapshot: FindSnapshot<'_>) -> Plan {
+/// What must be done next for a claim.
+fn plan(claim: &PersistentVolumeClaim, observed: &Observed<'_>, snapshot: FindSnapshot<'_>) -> Plan {
     let mut plan = Plan::nothing();
     if !observed.in_flight.is_empty() {
         return plan;

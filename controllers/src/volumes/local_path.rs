@@ -18,13 +18,8 @@ pub(super) const UNUSED: &str = "unused";
 /// The longest name of a directory on Linux.
 const NAME_LIMIT: usize = 255;
 
-/// Why a directory cannot satisfy the claim, if so. A volume provisioned anyway would never be bound to it.
-pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
-    refusal_for(spec, None)
-}
-
-/// The same for a volume of this format.
-pub(super) fn refusal_for(spec: &PersistentVolumeClaimSpec, format: Option<Format>) -> Option<&'static str> {
+/// Why a volume of this format cannot satisfy the claim, if so. A volume provisioned anyway would never be bound to it.
+pub(super) fn refusal(spec: &PersistentVolumeClaimSpec, format: Option<Format>) -> Option<&'static str> {
     if spec.volume_mode.as_deref() == Some("Block") && format.is_none() {
         return Some("volumeMode Block needs a StorageClass with the parameter enforceSize: \"true\"");
     }
@@ -36,12 +31,8 @@ pub(super) fn refusal_for(spec: &PersistentVolumeClaimSpec, format: Option<Forma
     selects.then_some("claim.Spec.Selector is not supported")
 }
 
-/// The volume for a claim on `node`; `None` if the node has not published its volume directory.
-pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Option<Action> {
-    new_volume(claim, class, node, None)
-}
-
-/// The same with an image of this format.
+/// The volume for a claim on `node`, with an image if it has a `format`. `None` if the node has not published its volume
+/// directory.
 pub(super) fn new_volume(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,

@@ -103,7 +103,7 @@ fn try_provision(
         Some(source) if !source.is_beside_claim => return Err("the data source must be in the same namespace".into()),
         _ => {}
     }
-    if let Some(why) = claim.spec.as_ref().and_then(|spec| local_path::refusal_for(spec, format)) {
+    if let Some(why) = claim.spec.as_ref().and_then(|spec| local_path::refusal(spec, format)) {
         return Err(why.to_owned());
     }
 

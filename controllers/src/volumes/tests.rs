@@ -288,7 +288,7 @@ fn a_node_that_supports_it_gets_a_local_volume() {
     let annotations = json!({"kubus.io/local-volumes": "/var/v", "kubus.io/local-volume-source": "local"});
     let node = serde_json::from_value(json!({"metadata": {"annotations": annotations}})).expect("a node");
     let claim = serde_json::from_value(json!({"metadata": {"namespace": "ns", "name": "c", "uid": "u"}}));
-    let action = super::local_path::volume_for(&claim.expect("a claim"), &Default::default(), &node);
+    let action = super::local_path::new_volume(&claim.expect("a claim"), &Default::default(), &node, None);
     let Some(crate::plan::Action::Create { object, .. }) = action else { panic!("no volume") };
     assert_eq!((&object["spec"]["local"]["path"], object["spec"].get("hostPath")), (&json!("/var/v/ns_c_u"), None));
     assert_eq!(object["metadata"]["annotations"]["kubus.io/create-directory"], "unused");
