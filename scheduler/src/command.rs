@@ -66,5 +66,5 @@ async fn run() -> anyhow::Result<()> {
     kubus_client::metrics::spawn_server(&bus);
     let election = ElectionConfig::new(LEASE, bus.identity());
     let role = if arguments.sole_replica { Role::Sole } else { Role::OneOfSeveral };
-    replica::run_as(role, &bus, election, profiles, shutdown).await.context("the scheduler failed")
+    replica::run(role, &bus, election, profiles, shutdown).await.context("the scheduler failed")
 }

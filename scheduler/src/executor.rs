@@ -93,7 +93,7 @@ pub struct Executor<C> {
 impl<C: Cluster> Executor<C> {
     /// Creates the replica `instance`, which schedules pods of `profiles` while `leader` is `true`. Must be called
     /// inside a Tokio runtime.
-    pub(crate) fn from_updates(
+    pub(crate) fn new(
         cluster: C,
         instance: &str,
         profiles: Vec<Profile>,

@@ -10,7 +10,6 @@ use crate::profile::Profile;
 use crate::snapshot::Snapshot;
 use crate::storage_cache::{Attachment, Driver, Pool, StorageChange, VolumeLimits};
 use crate::volume::{Claim, Class, Volume};
-use crate::why::NodeVerdict;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use kubus_client::stored::from_value;
 use kubus_proto::quantity::Quantity;
@@ -25,6 +24,15 @@ pub const CSI_KINDS: [&str; 4] = ["CSIDriver", "CSINode", "CSIStorageCapacity", 
 /// The prefix of a rejection for lack of a resource.
 const INSUFFICIENT: &str = "Insufficient ";
 const MEBIBYTE: i64 = 1 << 20;
+
+/// The result for one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeVerdict {
+    /// The node.
+    pub node: String,
+    /// The reasons for rejecting it, as worded by kube-scheduler; empty if the pod fits.
+    pub against: Vec<String>,
+}
 
 /// The scheduler's view of the objects that were added.
 #[derive(Clone, Debug, Default)]
@@ -67,7 +75,7 @@ impl Explainer {
         Some(())
     }
 
-    pub(crate) fn add_node(&mut self, node: &Node) {
+    fn add_node(&mut self, node: &Node) {
         let Some(spec) = NodeSpec::read(node) else { return };
         if let Some(capacity) = Capacity::from_node(node) {
             self.snapshot.observe_storage(StorageChange::LocalCapacity(Change::Seen((spec.name.clone(), capacity))));
@@ -75,14 +83,10 @@ impl Explainer {
         self.snapshot.set_node(spec);
     }
 
-    pub(crate) fn add_pod(&mut self, pod: &Pod) {
+    fn add_pod(&mut self, pod: &Pod) {
         if let Some(ObservedPod { info, standing: PodState::Assigned(node) }) = ObservedPod::read(pod) {
             self.snapshot.set_pod(info, node);
         }
-    }
-
-    pub(crate) fn observe(&mut self, change: CacheChange) {
-        self.snapshot.observe(change);
     }
 
     /// Filters every node for a pending pod. Returns nothing for other pods.
@@ -141,7 +145,6 @@ fn with_amounts(reason: &str, pod: &PodInfo, node: &NodeInfo) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::why::Cluster;
     use serde_json::json;
 
     fn node(name: &str, taints: &Value) -> Node {
@@ -169,15 +172,12 @@ mod tests {
     #[test]
     fn every_node_says_everything_it_has_against_a_pod() {
         let taint = json!([{"key": "gpu", "effect": "NoSchedule"}]);
-        let cluster = Cluster {
-            nodes: vec![node("n1", &json!([])), node("n2", &taint), node("n3", &json!([]))],
-            pods: vec![
-                pod("big", "1500m", &json!({"nodeName": "n1"})),
-                pod("other", "1500m", &json!({"nodeName": "n2"})),
-            ],
-            ..Cluster::default()
-        };
-        let verdict = cluster.ask(&pod("p", "1", &json!({})));
+        let nodes = [node("n1", &json!([])), node("n2", &taint), node("n3", &json!([]))];
+        let pods = [pod("big", "1500m", &json!({"nodeName": "n1"})), pod("other", "1500m", &json!({"nodeName": "n2"}))];
+        let mut explainer = Explainer::default();
+        nodes.iter().for_each(|node| explainer.add_node(node));
+        pods.iter().for_each(|pod| explainer.add_pod(pod));
+        let verdict = explainer.clone().ask(&pod("p", "1", &json!({})));
         let all: Vec<(&str, String)> =
             verdict.iter().map(|verdict| (verdict.node.as_str(), verdict.against.join("; "))).collect();
         let room = "Insufficient cpu (1 requested, 500m of 2 free)";
@@ -187,9 +187,9 @@ mod tests {
             ("n3", String::new()),
         ];
         assert_eq!(all, expected);
-        assert!(cluster.ask(&cluster.pods[0]).is_empty(), "it has a node");
+        assert!(explainer.clone().ask(&pods[0]).is_empty(), "it has a node");
         let lost = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "none"}}]});
-        let verdict = cluster.ask(&pod("p", "1", &lost));
+        let verdict = explainer.ask(&pod("p", "1", &lost));
         assert!(
             verdict.iter().all(|verdict| verdict.against == ["persistentvolumeclaim \"none\" not found"]),
             "{verdict:?}"

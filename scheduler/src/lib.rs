@@ -41,7 +41,6 @@ mod topology;
 mod volume;
 mod volume_wait;
 mod watch;
-pub mod why;
 
 #[cfg(test)]
 mod fixtures;

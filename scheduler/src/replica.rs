@@ -15,15 +15,6 @@ pub const LEASE: &str = "kube-scheduler";
 
 /// Runs a replica on `bus` until `stop`.
 pub async fn run(
-    bus: &Bus,
-    election: ElectionConfig,
-    profiles: Vec<Profile>,
-    stop: impl Future<Output = ()>,
-) -> Result<(), ExecutorError> {
-    run_as(Role::OneOfSeveral, bus, election, profiles, stop).await
-}
-
-pub(crate) async fn run_as(
     role: Role,
     bus: &Bus,
     election: ElectionConfig,
@@ -52,13 +43,13 @@ pub(crate) async fn run_as(
 async fn lead(role: Role, bus: &Bus, election: &Election, profiles: Vec<Profile>) -> Result<(), ExecutorError> {
     let ((sender, inputs), (informed, leading)) = (mpsc::channel(INPUT_LIMIT), channel(false));
     let mut tasks = JoinSet::new();
-    let progress = watch::spawn_watches(&mut tasks, bus, &sender);
+    let progress = watch::spawn_all(&mut tasks, bus, &sender);
     tasks.spawn(election.inform(progress, informed));
     drop(sender);
     let cluster = BusCluster::new(bus, election.fencing_token());
     tokio::select! {
         biased;
-        ended = Executor::from_updates(cluster, bus.identity(), profiles, inputs, leading).run() => ended,
+        ended = Executor::new(cluster, bus.identity(), profiles, inputs, leading).run() => ended,
         _ = tasks.join_next() => Err(ExecutorError::WatchesEnded),
         () = standing_by(election), if role != Role::Sole => Ok(()),
     }

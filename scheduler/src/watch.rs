@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 
 /// Spawns all watches in `tasks`, sending their changes to `inputs`, which must be empty. Returns the progress of those
 /// that a new leader waits for.
-pub(crate) fn spawn_watches(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Update>) -> Vec<Progress> {
+pub(crate) fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Update>) -> Vec<Progress> {
     // First, so that no pod is scheduled before the limits are known.
     let _ = inputs.try_send(Update::Storage(StorageChange::Readable(true)));
     tasks.spawn(csi_objects(bus.clone(), inputs.clone()));

@@ -139,9 +139,7 @@ impl Testbed {
         let fake = Fake { state: Arc::new(Mutex::new(state)), changed: Arc::default() };
         let (inputs, receiver) = mpsc::channel(INPUT_LIMIT);
         let (leader, leads) = watch::channel(leading);
-        tokio::spawn(
-            Executor::from_updates(fake.clone(), "scheduler-1", vec![Profile::default()], receiver, leads).run(),
-        );
+        tokio::spawn(Executor::new(fake.clone(), "scheduler-1", vec![Profile::default()], receiver, leads).run());
         let bed = Self { fake, inputs, leader };
         for nothing in ObjectCache::nothing() {
             bed.send(Update::Object(nothing)).await;
@@ -308,11 +306,11 @@ async fn it_ends_when_election_or_watches_do() {
     let (leader, leads) = watch::channel(false);
     let bed = Testbed::start(false, 0, vec![]).await;
     drop(leader);
-    let ended = Executor::from_updates(bed.fake.clone(), "scheduler-1", vec![], inputs, leads).run().await;
+    let ended = Executor::new(bed.fake.clone(), "scheduler-1", vec![], inputs, leads).run().await;
     assert!(matches!(ended, Err(ExecutorError::ElectionEnded)));
     let (_keep, leads) = watch::channel(false);
     let (sender, inputs) = mpsc::channel(1);
     drop(sender);
-    let ended = Executor::from_updates(bed.fake.clone(), "scheduler-1", vec![], inputs, leads).run().await;
+    let ended = Executor::new(bed.fake.clone(), "scheduler-1", vec![], inputs, leads).run().await;
     assert!(matches!(ended, Err(ExecutorError::WatchesEnded)));
 }

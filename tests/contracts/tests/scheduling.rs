@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use kubus_client::election::ElectionConfig;
+use kubus_client::election::{ElectionConfig, Role};
 use kubus_client::{Destination, Shortcut, use_shortcut};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, codec};
 use kubus_scheduler::profile::Profile;
@@ -37,7 +37,14 @@ fn scheduler_binds_pods_while_the_csi_kinds_are_forbidden() {
     use_shortcut(&bus, Arc::new(OnceLock::from(Box::new(EarlierRelease(refusals.clone())) as Box<dyn Shortcut>)));
     runtime.spawn(async move {
         let election = ElectionConfig::new("upgraded", "upgraded-1");
-        kubus_scheduler::replica::run(&bus, election, vec![Profile::named("upgraded")], std::future::pending()).await
+        kubus_scheduler::replica::run(
+            Role::OneOfSeveral,
+            &bus,
+            election,
+            vec![Profile::named("upgraded")],
+            std::future::pending(),
+        )
+        .await
     });
     cluster.wait_for("kubus get serviceaccount default", SOON, |_| true);
     cluster.run(r#"run web --image=nginx '--overrides={"spec":{"schedulerName":"upgraded"}}'"#);

@@ -7,7 +7,7 @@ use super::node::{
 use crate::cluster::Cluster;
 use crate::runtime::random;
 use kubus_client::Bus;
-use kubus_client::election::ElectionConfig;
+use kubus_client::election::{ElectionConfig, Role};
 use kubus_controllers::settings::Settings;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl Process {
                 Component::Scheduler => {
                     let election = ElectionConfig::new(kubus_scheduler::replica::LEASE, &identity);
                     let profiles = kubus_scheduler::configuration::load(None).expect("profiles");
-                    _ = kubus_scheduler::replica::run(&bus, election, profiles, stop).await;
+                    _ = kubus_scheduler::replica::run(Role::OneOfSeveral, &bus, election, profiles, stop).await;
                 }
                 Component::Controllers => {
                     let election = ElectionConfig::new(kubus_controllers::replica::LEASE, &identity);

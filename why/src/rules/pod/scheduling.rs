@@ -9,8 +9,7 @@ use crate::rules::{CONTROLLER_TIMEOUT_S, follow};
 use crate::text::{enumerate, labels_text};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::*;
-use kubus_scheduler::explain::{CSI_KINDS, Explainer};
-use kubus_scheduler::why::NodeVerdict;
+use kubus_scheduler::explain::{CSI_KINDS, Explainer, NodeVerdict};
 use serde_json::Value;
 use std::sync::PoisonError;
 

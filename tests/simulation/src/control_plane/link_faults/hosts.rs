@@ -14,7 +14,7 @@ use futures::StreamExt;
 use kubus_apiserver::server::Dispatcher;
 use kubus_apiserver::{monitor_routes, request_subject, submit_request};
 use kubus_client::Bus;
-use kubus_client::election::ElectionConfig;
+use kubus_client::election::{ElectionConfig, Role};
 use kubus_client::heartbeat::witness;
 use kubus_controllers::settings::Settings;
 use kubus_proto::chunk;
@@ -92,7 +92,7 @@ impl Hosts {
         tokio::spawn(async move {
             let election = ElectionConfig::new(kubus_scheduler::replica::LEASE, bus.identity());
             let profiles = kubus_scheduler::configuration::load(None).expect("profiles");
-            _ = kubus_scheduler::replica::run(&bus, election, profiles, pending()).await;
+            _ = kubus_scheduler::replica::run(Role::OneOfSeveral, &bus, election, profiles, pending()).await;
         });
     }
 
