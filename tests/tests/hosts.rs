@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use kubus_tests::chaos::faults::{Fault, Step, mix, schedule};
-use kubus_tests::chaos::workload::Workload;
+use kubus_tests::chaos::workload::{CLIENTS, PAUSE, Workload};
 use kubus_tests::chaos::{
     changes, pods, runner, {self},
 };
@@ -38,7 +38,7 @@ async fn nothing_is_lost_while_hosts_fail() {
     let on = (seed % 3) as usize;
     let always = [Fault::Corruption(on, (seed % 100) as u8), Fault::Mistake((on + 1) % 3, on)];
     steps.extend(always.map(|fault| Step { fault, lasts: Duration::ZERO, rest: Duration::from_secs(1) }));
-    let outcome = runner::run(&testbed, 3, seed, &steps, Duration::MAX).await;
+    let outcome = runner::run(&testbed, 3, seed, &steps, Duration::MAX, PAUSE).await;
     let outcome = outcome.unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
     println!("{}", outcome.markdown());
     assert!(outcome.violations.is_empty(), "{}", outcome.violations.join("\n"));
@@ -50,7 +50,7 @@ async fn writes_go_on_while_only_nats_or_only_direct_connections_are_partitioned
     let all = mix(seed, &schedule(seed, 3, 100));
     let plan = ["NATS partitioned", "direct connections partitioned"]
         .map(|name| all.iter().find(|step| step.fault.name() == name).unwrap().clone());
-    let outcome = runner::run(&testbed, 3, seed, &plan, Duration::MAX).await;
+    let outcome = runner::run(&testbed, 3, seed, &plan, Duration::MAX, PAUSE).await;
     let outcome = outcome.unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
     assert_eq!((outcome.violations, outcome.faults.len()), (Vec::new(), plan.len()));
 }
@@ -59,7 +59,7 @@ async fn writes_go_on_while_only_nats_or_only_direct_connections_are_partitioned
 async fn control_planes_come_and_go_and_no_write_fails() {
     let testbed = testbed(3, 1, false);
     let [first, second, third, worker] = &testbed.hosts[..] else { panic!("four hosts") };
-    let workload = Workload::start(&chaos::credentials(&testbed, 2).unwrap()).await.unwrap();
+    let workload = Workload::start(&chaos::credentials(&testbed, 2).unwrap(), CLIENTS, PAUSE).await.unwrap();
     let members = |host: &Host| {
         let list = host.kubus(&["member", "list"]).unwrap();
         list.lines().skip(1).filter_map(|line| line.split_whitespace().next()?.parse::<u64>().ok()).collect::<Vec<_>>()

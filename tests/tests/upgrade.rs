@@ -1,7 +1,7 @@
 //! A rolling upgrade from the last release, under load and with running pods. Needs root.
 #![allow(clippy::unwrap_used)]
 
-use kubus_tests::chaos::workload::Workload;
+use kubus_tests::chaos::workload::{CLIENTS, PAUSE, Workload};
 use kubus_tests::chaos::{
     pods, {self},
 };
@@ -98,7 +98,7 @@ async fn a_rolling_upgrade_fails_no_write_and_restarts_no_container() {
     assert_keepers_work(&testbed, "before");
     let containers = || testbed.hosts.iter().map(|host| pods::containers(host).unwrap()).collect::<Vec<_>>();
     let before = containers();
-    let workload = Workload::start(&chaos::credentials(&testbed, 3).unwrap()).await.unwrap();
+    let workload = Workload::start(&chaos::credentials(&testbed, 3).unwrap(), CLIENTS, PAUSE).await.unwrap();
 
     // The worker is second, so that both an older and a newer node meet API servers of both versions.
     for host in [0, 3, 1, 2].map(|index| &testbed.hosts[index]) {

@@ -221,7 +221,7 @@ impl Run {
         let has_faults = steps.iter().any(|step| step.fault != Fault::Nothing);
         let absences = has_faults.then(|| Outages::start(&testbed, control_planes, seed));
         let pause = Duration::from_millis(arguments.client_pause_ms);
-        let mut outcome = runner::run_paced(&testbed, control_planes, seed, &steps, limit, pause).await?;
+        let mut outcome = runner::run(&testbed, control_planes, seed, &steps, limit, pause).await?;
         match absences.map(Outages::stop).transpose() {
             Ok(absences) => {
                 outcome.outages = absences.unwrap_or_default();

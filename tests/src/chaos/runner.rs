@@ -6,7 +6,7 @@ use super::outages::Outage;
 use super::report::{
     Sample, {self},
 };
-use super::workload::{CLIENTS, PAUSE, Record, Workload};
+use super::workload::{CLIENTS, Record, Workload};
 use super::{RECOVERY_TIMEOUT, credentials};
 use crate::history;
 use crate::testbed::Testbed;
@@ -53,19 +53,9 @@ pub struct Outcome {
     pub pods: Option<Vec<String>>,
 }
 
-/// Injects `steps` one at a time under load until `limit` has passed, then checks the history.
+/// Injects `steps` one at a time under load until `limit` has passed, then checks the history. Clients wait for
+/// `pause` after each request.
 pub async fn run(
-    testbed: &Testbed,
-    control_planes: usize,
-    seed: u64,
-    steps: &[Step],
-    limit: Duration,
-) -> anyhow::Result<Outcome> {
-    run_paced(testbed, control_planes, seed, steps, limit, PAUSE).await
-}
-
-/// The same with clients that wait for `pause` after each request.
-pub async fn run_paced(
     testbed: &Testbed,
     control_planes: usize,
     seed: u64,
@@ -73,7 +63,7 @@ pub async fn run_paced(
     limit: Duration,
     pause: Duration,
 ) -> anyhow::Result<Outcome> {
-    let workload = Workload::paced(&credentials(testbed, control_planes)?, CLIENTS, pause).await?;
+    let workload = Workload::start(&credentials(testbed, control_planes)?, CLIENTS, pause).await?;
     let monitor = testbed.hosts.iter().any(|host| host.has_engine).then(|| DuplicateMonitor::start(&testbed.hosts));
     let mut done = Vec::new();
     let mut memory = Vec::new();

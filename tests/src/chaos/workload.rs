@@ -15,13 +15,13 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 /// Clients per control plane.
-pub(super) const CLIENTS: usize = 3;
+pub const CLIENTS: usize = 3;
 /// Registers, each a ConfigMap.
 const REGISTERS: usize = 12;
 /// Request timeout. The outcome of a write that times out is unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between a client's calls, which keeps the history short enough to check.
-pub(super) const PAUSE: Duration = Duration::from_millis(15);
+pub const PAUSE: Duration = Duration::from_millis(15);
 /// How long watchers may take to receive the final writes.
 const FINAL_WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 const PATH: &str = "/api/v1/namespaces/default/configmaps";
@@ -88,13 +88,9 @@ async fn read(bus: &Bus, register: usize) -> anyhow::Result<u64> {
 }
 
 impl Workload {
-    /// Creates the registers, and starts clients and a watcher for each control plane.
-    pub async fn start(credentials: &[Credentials]) -> anyhow::Result<Self> {
-        Self::paced(credentials, CLIENTS, PAUSE).await
-    }
-
-    /// The same with `count` clients for each control plane, which wait for `pause` after each call.
-    pub(super) async fn paced(credentials: &[Credentials], count: usize, pause: Duration) -> anyhow::Result<Self> {
+    /// Creates the registers, and starts a watcher and `count` clients for each control plane. Clients wait for `pause`
+    /// after each call.
+    pub async fn start(credentials: &[Credentials], count: usize, pause: Duration) -> anyhow::Result<Self> {
         let bus = Bus::connect(&credentials[0]).await?;
         for register in 0..REGISTERS {
             let object = json!({"metadata": {"name": name(register)}, "data": {"value": "0"}});

@@ -41,7 +41,7 @@ pub(super) async fn run(
     if let Some(transfer) = scenario.transfer {
         transfer.prepare(site).await?;
     }
-    let workload = Workload::paced(&credentials(&site.testbed, site.control_planes)?, 1, POLL_INTERVAL).await?;
+    let workload = Workload::start(&credentials(&site.testbed, site.control_planes)?, 1, POLL_INTERVAL).await?;
     let workload_began = Instant::now() - workload.elapsed();
     let roles = eventually(async || Roles::find(site, random).await).await?;
     let scope = Scope::new(scenario, &roles);
