@@ -9,16 +9,12 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kube::runtime::WatchStreamExt;
 use kube::runtime::reflector::{
     Store, {self},
 };
-use kube::runtime::watcher::{
-    Event, watcher, {self},
-};
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::runtime::watcher::Event;
+use kube::{Resource, ResourceExt};
 use kubus_client::Bus;
-use kubus_client::backoff::WatchBackoff;
 use kubus_client::watch::{self, Progress, objects};
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
@@ -30,40 +26,20 @@ const DEBOUNCE: Duration = Duration::from_millis(5);
 trait Kind: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static {}
 impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Kind for K {}
 
-/// Lists and watches a kind.
-trait Source {
-    fn events<K: Kind>(&self) -> BoxStream<'static, Result<Event<K>, String>>;
-}
-
-impl Source for Bus {
-    fn events<K: Kind>(&self) -> BoxStream<'static, Result<Event<K>, String>> {
-        let events = objects::<K>(self, &K::url_path(&(), None), Progress::default()).map_ok(|event| match event {
-            watch::Event::Init => Event::Init,
-            watch::Event::InitApply(object) => Event::InitApply(object),
-            watch::Event::InitDone => Event::InitDone,
-            watch::Event::Apply(object) => Event::Apply(object),
-            watch::Event::Delete(object) => Event::Delete(object),
-        });
-        events.map_err(|error| error.to_string()).boxed()
-    }
-}
-
-impl Source for Client {
-    fn events<K: Kind>(&self) -> BoxStream<'static, Result<Event<K>, String>> {
-        watcher(Api::all(self.clone()), watcher::Config::default())
-            .backoff(WatchBackoff::default())
-            .map_err(|error| error.to_string())
-            .boxed()
-    }
-}
-
 /// Returns a cache of one kind and a stream with an item per change. The cache updates only while the stream is polled.
-fn cache<K>(source: &impl Source) -> (Store<K>, BoxStream<'static, ()>)
+fn cache<K>(bus: &Bus) -> (Store<K>, BoxStream<'static, ()>)
 where
     K: Kind,
 {
     let (store, mut writer) = reflector::store::<K>();
-    let changes = source.events::<K>().filter_map(move |mut event| {
+    let events = objects::<K>(bus, &K::url_path(&(), None), Progress::default()).map_ok(|event| match event {
+        watch::Event::Init => Event::Init,
+        watch::Event::InitApply(object) => Event::InitApply(object),
+        watch::Event::InitDone => Event::InitDone,
+        watch::Event::Apply(object) => Event::Apply(object),
+        watch::Event::Delete(object) => Event::Delete(object),
+    });
+    let changes = events.filter_map(move |mut event| {
         if let Ok(Event::Apply(object) | Event::InitApply(object)) = &mut event {
             // Managed fields are about half of an object's size, and the proxy does not need them.
             object.managed_fields_mut().clear();
@@ -83,20 +59,11 @@ where
 }
 
 /// Calls `publish` once all caches have synced, and again after each batch of changes.
-pub async fn follow(client: Client, publish: impl FnMut(Observed)) {
-    follow_source(client, publish).await;
-}
-
-/// Like [`follow`], but directly over NATS, where one undecodable object does not fail the whole list.
-pub(crate) async fn follow_bus(bus: Bus, publish: impl FnMut(Observed)) {
-    follow_source(bus, publish).await;
-}
-
-async fn follow_source(source: impl Source, mut publish: impl FnMut(Observed)) {
-    let (ingresses, of_ingresses) = cache::<Ingress>(&source);
-    let (classes, of_classes) = cache::<IngressClass>(&source);
-    let (services, of_services) = cache::<Service>(&source);
-    let (slices, of_slices) = cache::<EndpointSlice>(&source);
+pub(crate) async fn follow(bus: Bus, mut publish: impl FnMut(Observed)) {
+    let (ingresses, of_ingresses) = cache::<Ingress>(&bus);
+    let (classes, of_classes) = cache::<IngressClass>(&bus);
+    let (services, of_services) = cache::<Service>(&bus);
+    let (slices, of_slices) = cache::<EndpointSlice>(&bus);
     let mut changes = stream::select_all([of_ingresses, of_classes, of_services, of_slices]);
     while changes.next().await.is_some() {
         let debounce = tokio::time::sleep(DEBOUNCE);

@@ -110,14 +110,8 @@ async fn run() -> anyhow::Result<()> {
     let stop = CancellationToken::new();
     let records = Recorder { metrics: metrics.clone(), log };
     let workers = Workers::start().context("cannot start the worker threads")?;
-    let proxy = Proxy::with_workers(
-        table.clone(),
-        records,
-        arguments.https_port,
-        stop.clone(),
-        workers,
-        arguments.front.clone(),
-    );
+    let proxy =
+        Proxy::new(table.clone(), records, arguments.https_port, stop.clone(), workers, arguments.front.clone());
     let (places, connections) = (Arc::new(ConnectionLimit::new(max.max(1))), TaskTracker::new());
 
     let listener = |port, tls| {

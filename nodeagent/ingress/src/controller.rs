@@ -75,9 +75,9 @@ impl Controller {
         let saving = OptionFuture::from(self.store.take().map(|store| store.follow(served.subscribe())));
         let outputs = Outputs { secrets: watch::Sender::default(), writes: watch::Sender::default(), served, reporter };
         tokio::join!(
-            cluster::follow_bus(bus.clone(), |all| drop(observed.send_replace(Some(Arc::new(all))))),
+            cluster::follow(bus.clone(), |all| drop(observed.send_replace(Some(Arc::new(all))))),
             gateway_api::follow(&bus, &resources),
-            secrets::follow_into(bus.clone(), outputs.secrets.subscribe(), self.certificates.clone(), loaded),
+            secrets::follow(bus.clone(), outputs.secrets.subscribe(), self.certificates.clone(), loaded),
             gateway_api::send_writes(bus.clone(), outputs.writes.subscribe()),
             challenges::follow(&bus, &challenges),
             reporting,

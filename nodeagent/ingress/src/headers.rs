@@ -24,19 +24,6 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 /// Maximum length of a client-supplied request ID. A longer one is replaced.
 const REQUEST_ID_BYTES: usize = 128;
 
-/// The connection details that the backend receives in `X-Forwarded-*` headers.
-#[derive(Clone, Debug)]
-pub struct Origin<'a> {
-    /// The client's address.
-    pub address: IpAddr,
-    /// The listener's port.
-    pub port: u16,
-    /// Whether the client used TLS.
-    pub is_tls: bool,
-    /// The host as the client sent it.
-    pub host: &'a str,
-}
-
 /// Removes hop-by-hop headers. Returns the upgrade protocol, if any.
 pub fn strip(headers: &mut HeaderMap) -> Option<HeaderValue> {
     if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
@@ -91,11 +78,6 @@ pub fn upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(header::UPGRADE, protocol);
 }
 
-/// Prepares request headers for the backend. Forwarding headers from the client are not trusted and are replaced.
-pub fn forward(headers: &mut HeaderMap, origin: &Origin<'_>) {
-    Forwarding::new(origin.address, origin.port, origin.is_tls).apply(headers, origin.host);
-}
-
 /// The forwarding headers that all requests of a connection share.
 pub(crate) struct Forwarding(Vec<(HeaderName, HeaderValue)>);
 
@@ -113,7 +95,7 @@ impl Forwarding {
         Self(all.into_iter().filter_map(header).collect())
     }
 
-    /// See [`forward`].
+    /// Prepares request headers for the backend. Forwarding headers from the client are not trusted and are replaced.
     pub fn apply(&self, headers: &mut HeaderMap, host: &str) {
         // hyper sends `100 Continue` itself when the body is read.
         headers.remove(header::EXPECT);
@@ -198,7 +180,7 @@ mod tests {
         all.append("cookie", HeaderValue::from_static("a=1"));
         all.append("cookie", HeaderValue::from_static("b=2"));
         let address = "192.0.2.1".parse().expect("an address");
-        forward(&mut all, &Origin { address, port: 443, is_tls: true, host: "foo.com" });
+        Forwarding::new(address, 443, true).apply(&mut all, "foo.com");
         let expected = [
             "cookie: a=1; b=2",
             "host: foo.com",

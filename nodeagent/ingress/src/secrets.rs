@@ -100,13 +100,8 @@ impl Stores {
     }
 }
 
-/// Keeps `certificates` in sync with the Secrets in `wanted`.
-pub async fn follow(bus: Bus, wanted: watch::Receiver<BTreeSet<Key>>, certificates: Arc<Certificates>) {
-    follow_into(bus, wanted, certificates, watch::Sender::default()).await;
-}
-
-/// Like [`follow`], and also keeps their contents in `loaded`.
-pub(crate) async fn follow_into(
+/// Keeps `certificates` in sync with the Secrets in `wanted`, and their contents in `loaded`.
+pub(crate) async fn follow(
     bus: Bus,
     mut wanted: watch::Receiver<BTreeSet<Key>>,
     certificates: Arc<Certificates>,

@@ -1,6 +1,5 @@
 //! The settings that every route has. Optional behaviour is in `filters`. No I/O.
 
-use k8s_openapi::api::networking::v1::Ingress;
 use kubus_proto::ingress_annotations::Annotations;
 use std::time::Duration;
 
@@ -60,11 +59,7 @@ impl Default for Settings {
 
 impl Settings {
     /// Parses the annotations. Invalid values are ignored.
-    pub fn of(ingress: &Ingress) -> Self {
-        Self::of_annotations(&Annotations::of(ingress))
-    }
-
-    pub(crate) fn of_annotations(annotations: &Annotations<'_>) -> Self {
+    pub(crate) fn of(annotations: &Annotations<'_>) -> Self {
         let Annotations { routing, backend, .. } = annotations;
         let to_tls = match (routing.forces_tls, routing.redirects_to_tls) {
             (true, _) => TlsRedirect::Always,
@@ -104,7 +99,7 @@ mod tests {
             let annotation = format!("{PREFIX}{name}");
             let ingress = json!({"metadata": {"annotations": {annotation: value}}});
             let ingress = serde_json::from_value(ingress).expect("an ingress");
-            assert_eq!(Settings::of(&ingress), expected, "{name}: {value}");
+            assert_eq!(Settings::of(&Annotations::of(&ingress)), expected, "{name}: {value}");
         }
     }
 }

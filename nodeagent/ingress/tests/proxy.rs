@@ -97,7 +97,7 @@ impl Front {
         let metrics = Arc::new(Metrics::new(None));
         let records = Recorder { metrics: metrics.clone(), log: None };
         let table = Arc::new(ArcSwap::from_pointee(table));
-        let proxy = Proxy::new(table, records, 8_443, CancellationToken::new());
+        let proxy = Proxy::new(table, records, 8_443, CancellationToken::new(), Default::default(), Default::default());
         let address = unreachable_backend().await;
         let (open, is_open) = watch::channel(true);
         let places = Arc::new(ConnectionLimit::new(100));
@@ -321,7 +321,10 @@ async fn pod_that_fails_on_reuse(requests: Arc<AtomicUsize>) -> SocketAddr {
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = socket.accept().await {
             for response in ["HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n", ""] {
-                assert!(stream.read(&mut [0; 4_096]).await.is_ok());
+                // The proxy has closed the connection, which is no request.
+                if stream.read(&mut [0; 4_096]).await.unwrap() == 0 {
+                    break;
+                }
                 requests.fetch_add(1, Ordering::Relaxed);
                 stream.write_all(response.as_bytes()).await.unwrap();
             }

@@ -155,13 +155,8 @@ struct Inner {
 }
 
 impl Proxy {
-    /// Creates a proxy that routes by the current contents of `table`.
-    pub fn new(table: Arc<ArcSwap<Table>>, records: Recorder, tls_port: u16, stop: CancellationToken) -> Self {
-        Self::with_workers(table, records, tls_port, stop, Workers::default(), Front::default())
-    }
-
-    /// Like [`Proxy::new`], but its listeners hand their connections to `workers`.
-    pub(crate) fn with_workers(
+    /// Creates a proxy that routes by the current contents of `table`. Its listeners hand their connections to `workers`.
+    pub fn new(
         table: Arc<ArcSwap<Table>>,
         records: Recorder,
         tls_port: u16,
@@ -208,10 +203,6 @@ impl Proxy {
     }
 
     /// Handles a request. Failures become error pages.
-    pub async fn handle(&self, peer: Arc<Peer>, request: Request<Incoming>) -> Response<Body> {
-        self.serve(&Connection::new(peer), request).await
-    }
-
     pub(crate) async fn serve(&self, connection: &Connection, mut request: Request<Incoming>) -> Response<Body> {
         let mut visitor = self.inner.front.visitor(&connection.peer, request.headers());
         if connection.has_tls_in_front {

@@ -14,7 +14,7 @@ pub(crate) struct Worker {
 
 /// The workers of a process, which run until it exits. The default has none.
 #[derive(Default)]
-pub(crate) struct Workers {
+pub struct Workers {
     all: Vec<Worker>,
     next: AtomicUsize,
 }
@@ -32,7 +32,7 @@ impl Workers {
     }
 
     /// The worker for a new connection.
-    pub fn choose(&self) -> Option<&Worker> {
+    pub(crate) fn choose(&self) -> Option<&Worker> {
         self.all.get(self.next.fetch_add(1, Ordering::Relaxed).checked_rem(self.all.len())?)
     }
 }

@@ -84,7 +84,7 @@ impl<'a> Source<'a> {
     }
 
     fn route(&self, service: &str) -> Arc<Route> {
-        let settings = Settings::of_annotations(&self.annotations);
+        let settings = Settings::of(&self.annotations);
         Arc::new(Route { ingress: self.key.clone(), service: service.to_owned(), backends: Vec::new(), settings })
     }
 
@@ -252,7 +252,7 @@ impl Compiler<'_> {
     ) -> Option<(Arc<Route>, Filters)> {
         let service = backend.service.as_ref()?;
         let (found, external_host) = self.backends.of_ingress(&owner.key.0, service);
-        let settings = Settings::of_annotations(&main.annotations);
+        let settings = Settings::of(&main.annotations);
         let settings = Settings { speech: settings.speech.or(Some(found.speech)), ..settings };
         let tls = shared.backend_tls.clone().map(|mut tls| {
             if tls.name.is_empty() {

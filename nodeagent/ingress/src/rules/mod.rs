@@ -43,16 +43,6 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// Builds the table from the Ingresses that this controller serves. If two claim the same host and path, the older
-    /// wins. Routes whose annotations name a Secret are blocked.
-    pub fn table(&self) -> Table {
-        let (secrets, mut regexes) = (Secrets::new(), Regexes::default());
-        let mut compiler = Compiler::new(self, &secrets, &mut regexes);
-        compiler.compiled.table.anywhere.owners = self.owners().unwrap_or_default();
-        compiler.add_ingresses(self);
-        compiler.compiled.table
-    }
-
     pub(crate) fn owners(&self) -> Option<DomainOwners> {
         self.classes.iter().find_map(|class| DomainOwners::published_in(class))
     }

@@ -4,6 +4,14 @@ use super::*;
 use crate::table::{Miss, Query};
 use serde_json::{Value, json};
 
+fn compile(observed: &Observed) -> Table {
+    let secrets = Secrets::new();
+    let mut regexes = Regexes::default();
+    let mut compiler = Compiler::new(observed, &secrets, &mut regexes);
+    compiler.add_ingresses(observed);
+    compiler.compiled.table
+}
+
 fn backend(service: &str) -> Value {
     json!({"service": {"name": service, "port": {"number": 80}}})
 }
@@ -33,7 +41,7 @@ fn the_older_ingress_keeps_its_paths_and_foreign_ones_have_none() {
         ],
         ..Observed::default()
     };
-    let table = observed.table();
+    let table = compile(&observed);
     let asked = [("foo.com", "/"), ("foo.com", "/new"), ("bar.com", "/")];
     assert_eq!(services(&table, &asked), ["old:80", "new:80", ""]);
     assert_eq!(table.ingresses, 2);
@@ -50,7 +58,7 @@ fn certificates_are_for_the_hosts_that_are_named() {
         ],
         ..Observed::default()
     };
-    let mut certificates: Vec<(String, Key)> = observed.table().certificates.into_iter().collect();
+    let mut certificates: Vec<(String, Key)> = compile(&observed).certificates.into_iter().collect();
     certificates.sort();
     let found: Vec<_> = certificates.iter().map(|(host, (_, name))| (host.as_str(), name.as_str())).collect();
     assert_eq!(found, [("", "all"), ("bar.com", "bar"), ("foo.com", "all")]);
@@ -75,7 +83,7 @@ fn unmatched_path_of_a_host_reaches_no_broader_ingress() {
             let shop = json!({"rules": [rule("shop.test", "/cart", "shop"), rule("*.shop.test", "/cart", "shop")]});
             let ingresses =
                 vec![in_namespace(namespace, ingress("other", "01", spec.clone())), ingress("shop", "02", shop)];
-            let table = Observed { ingresses, ..Observed::default() }.table();
+            let table = compile(&Observed { ingresses, ..Observed::default() });
             let asked = [("shop.test", "/cart"), ("shop.test", "/x"), ("eu.shop.test", "/x"), ("blog.test", "/x")];
             assert_eq!(services(&table, &asked), ["shop:80", "", "", "other:80"], "{spec}");
         }
@@ -88,7 +96,7 @@ fn default_backend_on_a_shared_host_needs_the_namespace_of_its_oldest_ingress() 
         let late = json!({"rules": [rule("shop.test", "/late", "late")], "defaultBackend": backend("late")});
         let shop = ingress("shop", "01", json!({"rules": [rule("shop.test", "/cart", "shop")]}));
         let ingresses = vec![shop, in_namespace(namespace, ingress("late", "02", late))];
-        let table = Observed { ingresses, ..Observed::default() }.table();
+        let table = compile(&Observed { ingresses, ..Observed::default() });
         assert_eq!(services(&table, &[("shop.test", "/x"), ("shop.test", "/late")]), [expected, "late:80"]);
     }
 }
@@ -101,7 +109,7 @@ fn default_backend_of_a_canary_stays_on_its_hosts() {
             ingress.spec.as_mut().expect("a spec").default_backend = serde_json::from_value(backend("rest")).ok();
             Arc::new(ingress)
         });
-        let table = Observed { ingresses: ingresses.into(), ..Observed::default() }.table();
+        let table = compile(&Observed { ingresses: ingresses.into(), ..Observed::default() });
         let found = table.find(&Query::of_host("shop"), "/x", b"/x").expect("the default backend");
         assert_eq!(found.rule.filters.is_some(), is_split, "{host}");
     }
@@ -112,7 +120,7 @@ fn host_gets_no_certificate_from_a_namespace_without_rules_for_it() {
     let tls = json!([{"secretName": "default"}, {"hosts": ["shop.test"], "secretName": "named"}]);
     let other = in_namespace("b", ingress("other", "01", json!({"tls": tls, "defaultBackend": backend("other")})));
     let ingresses = vec![other, ingress("shop", "02", json!({"rules": [rule("shop.test", "/", "shop")]}))];
-    let table = Observed { ingresses, ..Observed::default() }.table();
+    let table = compile(&Observed { ingresses, ..Observed::default() });
     let secret = |host| table.certificate(host).map(|(_, name)| name.as_str());
     assert_eq!((secret("shop.test"), secret("blog.test")), (None, Some("default")));
 }
@@ -123,7 +131,7 @@ const PROTECTED: &str = "whitelist-source-range=192.0.2.0/24";
 fn table(ingresses: &[(&str, &str, &str)]) -> Table {
     let ingresses =
         ingresses.iter().map(|(name, rule, annotations)| Arc::new(fixtures::ingress(name, rule, annotations)));
-    Observed { ingresses: ingresses.collect(), ..Observed::default() }.table()
+    compile(&Observed { ingresses: ingresses.collect(), ..Observed::default() })
 }
 
 /// The name of the Ingress that gets each of `paths`, or a status code.
