@@ -1,21 +1,27 @@
 //! One node's agent: starts and stops the tasks for its Node object, heartbeats and pods.
 
 use crate::api::NodeApi;
+use crate::configs::Configs;
+use crate::event::Recorder;
 use crate::eviction::{
     Evictor, {self},
 };
+use crate::image::ImageFetcher;
 use crate::image::collection::Policy;
 use crate::image::collector;
 use crate::image::loaded::{
     LoadedImages, {self},
 };
+use crate::image::pulled::PulledImages;
 use crate::image::registries::RegistrySettings;
-use crate::managers::Managers;
+use crate::managers::HostManagers;
 use crate::network::Network;
 use crate::node::allocatable::Amounts;
 use crate::node::object::{Health, NodeFacts};
+use crate::node::register::Registration;
 use crate::node::{heartbeat, images, local_volumes, register};
-use crate::pod::context::{AgentContext, Context, NodeContext, Released, STARTS_IN_FLIGHT};
+use crate::pod::admission;
+use crate::pod::context::{Context, NodeContext, STARTS_IN_FLIGHT};
 use crate::runtime::{Runtime, RuntimeError};
 use crate::shutdown::{
     Periods, {self},
@@ -25,6 +31,7 @@ use crate::stats::Stats;
 use crate::sync::{
     Pods, {self},
 };
+use crate::telemetry::{LazyLogStore, StoppedRuns};
 use crate::{static_pods, usage};
 use futures::FutureExt;
 use futures::stream::{
@@ -35,7 +42,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 /// How long shutdown waits for container starts in flight.
@@ -46,7 +53,7 @@ const CHANGES_LIMIT: usize = 64;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The configuration of a node.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub struct AgentConfig {
     /// Node's name.
     pub node: String,
@@ -72,6 +79,26 @@ pub struct AgentConfig {
     pub images: Policy,
     /// Eviction thresholds.
     pub eviction: eviction::Settings,
+    /// What the node requires of new pods. The default admits them by their resources alone.
+    pub policy: admission::Policy,
+    /// `None` for simulated nodes and for an agent that may not mount.
+    pub host: Option<HostManagers>,
+    /// `None` for simulated nodes, and if logs are not kept.
+    pub log_store: Option<Arc<LazyLogStore>>,
+    /// `None` for the default.
+    pub heartbeat_interval: Option<Duration>,
+    /// Time between samples of resource usage; `None` for the default.
+    pub usage_interval: Option<Duration>,
+    /// How long deleted local volumes are kept; `None` for the default.
+    pub volume_retention: Option<Duration>,
+    /// False for simulated nodes, which need no registry settings.
+    pub pulls_images: bool,
+    /// Whether its containers are simulated, and end with this process.
+    pub is_simulated: bool,
+    /// What the Node object says beyond its facts.
+    pub registration: Registration,
+    /// Where pods listened before their containers were restarted.
+    pub stopped_runs: Arc<StoppedRuns>,
 }
 
 /// A running agent. Dropping it is like killing it: containers keep running.
@@ -92,20 +119,10 @@ impl Agent {
         runtime: Arc<dyn Runtime>,
         api: Arc<dyn NodeApi>,
     ) -> Result<Self, RuntimeError> {
-        Self::start_with(config, runtime, api, Managers::default()).await
-    }
-
-    pub(crate) async fn start_with(
-        config: AgentConfig,
-        runtime: Arc<dyn Runtime>,
-        api: Arc<dyn NodeApi>,
-        managers: Managers,
-    ) -> Result<Self, RuntimeError> {
         let (host, images) = tokio::join!(runtime.facts(), images::list(runtime.as_ref()));
         let mut host = host?;
         host.cpus = config.cpus.unwrap_or(host.cpus);
         host.memory_bytes = config.memory_bytes.unwrap_or(host.memory_bytes);
-        let managers = Managers { memory_capacity_bytes: Some(host.memory_bytes), ..managers };
         let reserved = config.reserved + Amounts::for_thresholds(&config.eviction.thresholds, &host);
         let left = reserved.left_of(&host);
         let volumes = local_volumes::directory(&config.data_dir);
@@ -132,29 +149,45 @@ impl Agent {
             machine_id: read("/etc/machine-id"),
             boot_id: read("/proc/sys/kernel/random/boot_id"),
         };
-        let mut context = Context::new(runtime.clone(), api.clone(), node, config.network);
-        let node_dir = managers.host.as_ref().map_or(context.node.data_dir.as_path(), |host| host.kubelet_dir.root());
-        let registries = managers.pulls_images.then(|| RegistrySettings::new(api.clone(), &context.node.data_dir));
-        let loaded = managers.pulls_images.then(|| LoadedImages::open(&context, &facts.host.architecture));
+        let mut context = Context {
+            runtime: runtime.clone(),
+            api: api.clone(),
+            recorder: Recorder::start(api.clone(), &node.name),
+            images: ImageFetcher::new(runtime.clone(), PulledImages::open(node.data_dir.join("images.json"))),
+            configs: Arc::new(Configs::new(api.clone())),
+            node,
+            starts: Semaphore::new(STARTS_IN_FLIGHT),
+            network: config.network,
+            mirrors: Default::default(),
+            policy: config.policy,
+            allocations: Default::default(),
+            memory_capacity_bytes: facts.host.memory_bytes,
+            accounts: Default::default(),
+            host: config.host,
+            log_store: config.log_store,
+            is_simulated: config.is_simulated,
+            operations: Arc::default(),
+            stopped_runs: config.stopped_runs,
+        };
+        let node_dir = context.host.as_ref().map_or(context.node.data_dir.as_path(), |host| host.kubelet_dir.root());
+        let registries = config.pulls_images.then(|| RegistrySettings::new(api.clone(), &context.node.data_dir));
+        let loaded = config.pulls_images.then(|| LoadedImages::open(&context, &facts.host.architecture));
         context.images = context.images.with_node_dir(node_dir).with_registries(registries).with_loaded(loaded);
         let context = Arc::new(context);
-        let agent_context = Arc::new(AgentContext { released: Released::Shared(context.clone()), managers });
-        let managers = &agent_context.managers;
         let (health_sender, health) =
             watch::channel(Health { images: images.unwrap_or_default(), ..Health::default() });
         let (leaving, left) = watch::channel(false);
         let pods = Pods::new(context.mirrors.clone());
-        let heartbeat =
-            heartbeat::beat_every(managers.heartbeat_interval, api.clone(), config.node, health.clone(), left);
+        let heartbeat = heartbeat::beat(config.heartbeat_interval, api.clone(), config.node, health.clone(), left);
         let heartbeat = tokio::spawn(heartbeat);
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
-        tasks.spawn(usage::sample(agent_context.clone(), newest));
-        let log_directory = managers.host.as_ref().map(|host| host.logs.directory().to_owned());
-        let stats = Stats::new(context.clone(), pods.clone(), managers.operations.clone(), log_directory);
+        tasks.spawn(usage::sample(context.clone(), config.usage_interval, newest));
+        let log_directory = context.host.as_ref().map(|host| host.logs.directory().to_owned());
+        let stats = Stats::new(context.clone(), pods.clone(), context.operations.clone(), log_directory);
         tasks.spawn(stats.clone().follow(samples.clone()));
         let mut devices = watch::channel(Default::default()).1;
-        if let Some(host) = &managers.host {
+        if let Some(host) = &context.host {
             tasks.spawn(host.csi.clone().run(context.recorder.clone()));
             tasks.spawn(crate::node::storage::run(api.clone(), context.node.data_dir.clone()));
             // These return if device plugins are off.
@@ -164,20 +197,13 @@ impl Agent {
         }
         tasks.spawn(loaded::follow(context.clone()));
         tasks.spawn(collector::run(context.clone(), config.images));
-        tasks.spawn(local_volumes::clean_with(api.clone(), runtime.clone(), volumes, managers.volume_retention));
+        tasks.spawn(local_volumes::clean(api.clone(), runtime.clone(), volumes, config.volume_retention));
         let evictor =
             Evictor { context: context.clone(), pods: pods.clone(), settings: config.eviction, images: config.images };
         tasks.spawn(evictor.run(samples, health_sender.clone()));
         tasks.spawn(images::follow(runtime.clone(), health_sender.clone()));
         tasks.spawn(heartbeat::check(runtime, health_sender.clone()));
-        tasks.spawn(register::run_with(
-            api,
-            facts,
-            managers.registration.clone(),
-            health,
-            devices,
-            context.recorder.clone(),
-        ));
+        tasks.spawn(register::run(api, facts, config.registration, health, devices, context.recorder.clone()));
         let changes = if config.sources.is_empty() {
             context.api.watch_pods()
         } else {
@@ -185,7 +211,7 @@ impl Agent {
             tasks.spawn(static_pods::run(context.clone(), pods.clone(), config.sources, sender));
             stream::poll_fn(move |task| changes.poll_recv(task)).boxed()
         };
-        tasks.spawn(sync::follow(agent_context.clone(), pods.clone(), changes));
+        tasks.spawn(sync::follow(context.clone(), pods.clone(), changes));
         Ok(Self { context, pods, stats, tasks, leaving, heartbeat, health: health_sender })
     }
 
@@ -199,7 +225,7 @@ impl Agent {
         &self.pods
     }
 
-    pub(crate) fn stats(&self) -> Arc<Stats> {
+    pub fn stats(&self) -> Arc<Stats> {
         self.stats.clone()
     }
 

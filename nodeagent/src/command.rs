@@ -11,7 +11,7 @@ use crate::kubelet_api::{
 use crate::maintenance::{
     CommandLine, {self},
 };
-use crate::managers::{HostManagers, Managers};
+use crate::managers::HostManagers;
 use crate::mounts::{
     KubeletDir, {self},
 };
@@ -258,20 +258,6 @@ async fn start(
         RuntimeKind::Sim => Network::default(),
     };
     let sources = sources(arguments, data_dir)?;
-    let config = AgentConfig {
-        sources,
-        images: arguments.image_policy()?,
-        eviction: arguments.eviction().context("invalid eviction thresholds")?,
-        reserved: arguments.system_reserved + arguments.kube_reserved,
-        node: node.clone(),
-        node_ip,
-        labels: crate::node::labels::permitted(arguments.label_map()),
-        max_pods: arguments.max_pods,
-        data_dir: if arguments.sim_credentials_dir.is_some() { data_dir.join(&node) } else { data_dir.to_owned() },
-        cpus: arguments.cpus,
-        memory_bytes: arguments.memory_bytes,
-        network,
-    };
     let host = match arguments.runtime {
         RuntimeKind::Docker if can_mount() => {
             Some(host_managers(arguments, options, &node, data_dir, api.clone()).await)
@@ -290,7 +276,19 @@ async fn start(
     let stores = (arguments.runtime == RuntimeKind::Docker).then_some(data_dir);
     let telemetry = Telemetry::new(&options.telemetry, stores)?;
     let log_store = telemetry.logs();
-    let managers = Managers {
+    let config = AgentConfig {
+        sources,
+        images: arguments.image_policy()?,
+        eviction: arguments.eviction().context("invalid eviction thresholds")?,
+        reserved: arguments.system_reserved + arguments.kube_reserved,
+        node: node.clone(),
+        node_ip,
+        labels: crate::node::labels::permitted(arguments.label_map()),
+        max_pods: arguments.max_pods,
+        data_dir: if arguments.sim_credentials_dir.is_some() { data_dir.join(&node) } else { data_dir.to_owned() },
+        cpus: arguments.cpus,
+        memory_bytes: arguments.memory_bytes,
+        network,
         policy,
         host,
         log_store,
@@ -301,9 +299,8 @@ async fn start(
         is_simulated: arguments.runtime == RuntimeKind::Sim,
         registration,
         stopped_runs: telemetry.stopped_runs.clone(),
-        ..Managers::default()
     };
-    let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;
+    let agent = Agent::start(config, runtime.clone(), api).await.context("cannot start the agent")?;
     if let Some(problem) = problem {
         tracing::warn!("{problem}");
         agent.context().recorder.record_node(&node, true, "MountsUnavailable", problem);
@@ -316,7 +313,7 @@ async fn start(
         agent.context().clone(),
         agent.stats(),
     ));
-    tokio::spawn(streams::serve_with(bus, node, agent.pods().clone(), runtime, Some(agent.stats())));
+    tokio::spawn(streams::serve(bus, node, agent.pods().clone(), runtime, agent.stats()));
     Ok(agent)
 }
 

@@ -2,7 +2,7 @@
 
 use crate::api::Change;
 use crate::pod::container::owner;
-use crate::pod::context::{AgentContext, Context};
+use crate::pod::context::Context;
 use crate::pod::message::{Event, Record};
 use crate::pod::perform::blocking;
 use crate::pod::state::Verdict;
@@ -92,11 +92,7 @@ impl Pods {
 }
 
 /// Runs the pods from `changes`. Returns when that stream ends, which happens only when the agent stops.
-pub(crate) async fn follow(
-    context: Arc<AgentContext<'static>>,
-    pods: Pods,
-    mut changes: BoxStream<'static, Change<Pod>>,
-) {
+pub(crate) async fn follow(context: Arc<Context>, pods: Pods, mut changes: BoxStream<'static, Change<Pod>>) {
     let (done, mut ended) = mpsc::unbounded_channel();
     let (found, leaving) = (BTreeMap::new(), BTreeMap::new());
     let mut sync = Sync { context: context.clone(), pods, done, found, leaving, known: false };
@@ -155,7 +151,7 @@ async fn look(context: &Context, uid: Option<&str>) -> Result<BTreeMap<String, V
 }
 
 struct Sync {
-    context: Arc<AgentContext<'static>>,
+    context: Arc<Context>,
     pods: Pods,
     done: mpsc::UnboundedSender<String>,
     /// What the runtime had when the agent started, until its pods are known.
@@ -186,7 +182,7 @@ impl Sync {
                 // New pods and resizes are checked against what the running pods have.
                 all.iter()
                     .filter(|pod| has_started(pod) && !is_finished(pod))
-                    .for_each(|pod| self.context.managers.allocations().adopt(pod));
+                    .for_each(|pod| self.context.allocations().adopt(pod));
                 all.sort_by_key(|pod| (!is_finished(pod), !has_started(pod), pod.metadata.creation_timestamp.clone()));
                 for pod in all {
                     self.apply(pod).await;
@@ -206,7 +202,7 @@ impl Sync {
                 self.vanish(uid(&pod), pod.metadata.deletion_grace_period_seconds).await;
             }
         }
-        let resized = self.context.managers.allocations().retry(&self.context.node);
+        let resized = self.context.allocations().retry(&self.context.node);
         for pod in resized {
             self.pods.tell(&uid(&pod), Notice::Event(Event::Updated(pod))).await;
         }
@@ -214,7 +210,7 @@ impl Sync {
 
     /// Lets a pod end that is gone.
     async fn vanish(&mut self, uid: String, grace_s: Option<i64>) {
-        self.context.managers.allocations().release(&uid);
+        self.context.allocations().release(&uid);
         if let Some(handle) = self.pods.get(&uid) {
             self.leaving.insert(uid, None);
             // A task that just ended needs no notice.
@@ -241,10 +237,10 @@ impl Sync {
             return;
         }
         if is_finished(&pod) {
-            self.context.managers.allocations().release(&uid);
+            self.context.allocations().release(&uid);
         }
         if let Some(handle) = self.pods.get(&uid) {
-            let allocated = self.context.managers.allocations().update(pod.clone(), &self.context.node);
+            let allocated = self.context.allocations().update(pod.clone(), &self.context.node);
             if handle.notices.send(Notice::Event(Event::Updated(allocated))).await.is_ok() {
                 return;
             }
@@ -266,7 +262,7 @@ impl Sync {
             }
             other => other,
         };
-        let pod = self.context.managers.allocations().update(pod, &self.context.node);
+        let pod = self.context.allocations().update(pod, &self.context.node);
         let handle = task::start(self.context.clone(), pod, observed, reception, self.done.clone());
         handles.insert(uid, handle);
     }
@@ -277,18 +273,18 @@ impl Sync {
             return Ok(());
         }
         if has_no_containers && !has_started(pod) {
-            self.context.managers.policy.check(pod)?;
-            if let Some(message) = self.context.managers.policy.warning(pod) {
+            self.context.policy.check(pod)?;
+            if let Some(message) = self.context.policy.warning(pod) {
                 self.context.record(
                     pod,
                     Record { warning: true, reason: "SELinuxDisabled", message, field_path: String::new() },
                 );
             }
             if !self.context.mirrors.is_static(&uid(pod)) {
-                return self.context.managers.allocations().admit(pod, &self.context.node);
+                return self.context.allocations().admit(pod, &self.context.node);
             }
         }
-        self.context.managers.allocations().adopt(pod);
+        self.context.allocations().adopt(pod);
         Ok(())
     }
 

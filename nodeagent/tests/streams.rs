@@ -57,7 +57,13 @@ impl Bench {
         cluster.create_pod(NODE, "p", json!({"containers": [{"name": "c", "image": "nginx:1"}]}));
         let pod = cluster.running("p").await;
         let node = bus(&nats, &subject::node_identity(NODE)).await;
-        tokio::spawn(streams::serve(node, NODE.to_owned(), agent.pods().clone(), Arc::new(runtime.clone())));
+        tokio::spawn(streams::serve(
+            node,
+            NODE.to_owned(),
+            agent.pods().clone(),
+            Arc::new(runtime.clone()),
+            agent.stats(),
+        ));
         let client = bus(&nats, "admin").await;
         let uid = pod["metadata"]["uid"].as_str().unwrap().to_owned();
         let bench = Self { client, runtime, uid, _agent: agent, _nats: nats, _folder: folder };

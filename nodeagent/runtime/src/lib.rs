@@ -597,12 +597,9 @@ pub trait Runtime: Send + Sync + 'static {
     fn counters(&self) -> BoxFuture<'_, Result<Vec<Counters>, RuntimeError>>;
     /// Resource usage of the host.
     fn host(&self) -> BoxFuture<'_, Result<HostCounters, RuntimeError>>;
-    /// Disk usage of every container of this node. This is expensive for the daemon.
-    fn written(&self) -> BoxFuture<'_, Result<Vec<Layer>, RuntimeError>>;
-    /// The same, each with the bytes of it that are its log.
-    fn written_with_logs(&self) -> BoxFuture<'_, Result<Vec<(Layer, u64)>, RuntimeError>> {
-        Box::pin(async { Ok(self.written().await?.into_iter().map(|layer| (layer, 0)).collect()) })
-    }
+    /// Disk usage of every container of this node, each with the bytes of it that are its log. This is expensive for the
+    /// daemon.
+    fn written(&self) -> BoxFuture<'_, Result<Vec<(Layer, u64)>, RuntimeError>>;
     /// Lists every container of this node.
     fn list(&self) -> BoxFuture<'_, Result<Vec<Listed>, RuntimeError>>;
     /// Inspects one container.
@@ -614,79 +611,53 @@ pub trait Runtime: Send + Sync + 'static {
     /// Pulls the image, with credentials if given.
     fn pull<'a>(&'a self, reference: &'a str, login: Option<&'a Login>) -> BoxFuture<'a, Result<ImageInfo, PullError>>;
     /// Pulls the image `source` without credentials, and leaves it under the name `reference` instead.
-    fn pull_as<'a>(&'a self, _source: &'a str, _reference: &'a str) -> BoxFuture<'a, Result<ImageInfo, PullError>> {
-        Box::pin(std::future::ready(Err(PullError::Refused("this runtime cannot use registry settings".to_owned()))))
-    }
+    fn pull_as<'a>(&'a self, source: &'a str, reference: &'a str) -> BoxFuture<'a, Result<ImageInfo, PullError>>;
     /// Asks the registry whether `login` may read the image. Needed by a runtime whose pull can succeed from its cache.
     fn confirm_access<'a>(
         &'a self,
-        _reference: &'a str,
-        _login: Option<&'a Login>,
-    ) -> BoxFuture<'a, Result<(), PullError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+        reference: &'a str,
+        login: Option<&'a Login>,
+    ) -> BoxFuture<'a, Result<(), PullError>>;
     /// Loads an archive in the format of `docker save`.
-    fn load_image(&self, _archive: BoxStream<'static, io::Result<Bytes>>) -> BoxFuture<'_, Result<(), RuntimeError>> {
-        Box::pin(std::future::ready(Err(RuntimeError::Refused("this runtime stores no images".to_owned()))))
-    }
+    fn load_image(&self, archive: BoxStream<'static, io::Result<Bytes>>) -> BoxFuture<'_, Result<(), RuntimeError>>;
     /// Every named image on this host. Empty for a runtime that stores none.
-    fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>> {
-        Box::pin(std::future::ready(Ok(Vec::new())))
-    }
+    fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>>;
     /// Ids of the images that any container on this daemon uses, including containers of other nodes and users.
     fn images_in_use(&self) -> BoxFuture<'_, Result<BTreeSet<String>, RuntimeError>>;
     /// Removes an image's name, and the image with its last name. Fails while a container uses it.
     fn remove_image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Finds or creates the node's pod network. `None` if the runtime has no networks.
-    fn pod_network<'a>(&'a self, _spec: &'a NetworkSpec) -> BoxFuture<'a, Result<Option<PodNetwork>, RuntimeError>> {
-        Box::pin(std::future::ready(Ok(None)))
-    }
+    fn pod_network<'a>(&'a self, spec: &'a NetworkSpec) -> BoxFuture<'a, Result<Option<PodNetwork>, RuntimeError>>;
     /// Runs `kubus-nodeagent` as root in a container, with `arguments` followed by the mounted `directories`. A runtime without
     /// real containers does nothing.
     fn run_helper<'a>(
         &'a self,
-        _arguments: Vec<String>,
-        _directories: &'a [std::path::PathBuf],
-    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+        arguments: Vec<String>,
+        directories: &'a [std::path::PathBuf],
+    ) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Creates and starts a sandbox, or adopts the existing one.
     fn start_sandbox<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, RuntimeError>>;
     /// Creates and starts a container. If this attempt was already started, returns that container in whatever state it
     /// is.
-    fn start_container<'a>(&'a self, spec: &'a ContainerSpec) -> BoxFuture<'a, Result<Observed, StartError>>;
-    /// The same with devices.
-    fn start_container_with<'a>(
+    fn start_container<'a>(
         &'a self,
         spec: &'a ContainerSpec,
-        _devices: &'a Devices,
-    ) -> BoxFuture<'a, Result<Observed, StartError>> {
-        self.start_container(spec)
-    }
+        devices: &'a Devices,
+    ) -> BoxFuture<'a, Result<Observed, StartError>>;
     /// Creates or updates the cgroup that holds all containers of a pod.
-    fn limit_pod<'a>(&'a self, _uid: &'a str, _limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+    fn limit_pod<'a>(&'a self, uid: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Detailed counters of the node's running containers and of their pods.
-    fn statistics(&self) -> BoxFuture<'_, Result<Vec<Statistics>, RuntimeError>> {
-        Box::pin(async { Ok(self.counters().await?.into_iter().filter(|c| c.own).map(Statistics::from).collect()) })
-    }
+    fn statistics(&self) -> BoxFuture<'_, Result<Vec<Statistics>, RuntimeError>>;
     /// Whether it can make the mounts below a read-only mount read-only too.
-    fn has_recursive_read_only(&self) -> bool {
-        false
-    }
+    fn has_recursive_read_only(&self) -> bool;
     /// Writes the files of the image with this id into an existing directory.
     fn unpack_image<'a>(
         &'a self,
-        _id: &'a str,
-        _directory: &'a std::path::Path,
-    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+        id: &'a str,
+        directory: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// The contents of `/etc/passwd` and `/etc/group` of the image with this id; `None` if images have no files.
-    fn image_accounts<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<Option<[String; 2]>, RuntimeError>> {
-        Box::pin(std::future::ready(Ok(None)))
-    }
+    fn image_accounts<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<[String; 2]>, RuntimeError>>;
     /// Changes the limits of a running container.
     fn resize_container<'a>(&'a self, id: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Sends a signal (`SIGTERM`, `SIGKILL`). A container that is not running is not an error.
@@ -707,22 +678,16 @@ pub trait Runtime: Send + Sync + 'static {
     /// session.
     fn exit_code<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<Option<i32>, RuntimeError>>;
     /// How far the process of an exec session has come.
-    fn exec_state<'a>(&'a self, _id: &'a SessionId) -> BoxFuture<'a, Result<exec::ExecState, RuntimeError>> {
-        Box::pin(std::future::ready(Ok(exec::ExecState::Running)))
-    }
+    fn exec_state<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<exec::ExecState, RuntimeError>>;
     /// Kills the process of an exec session. An attached main process keeps running.
     fn abandon<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Connects to a pod's port, from inside its network namespace if the runtime can enter it.
     fn dial<'a>(&'a self, sandbox: &'a SandboxInfo, port: u16)
     -> BoxFuture<'a, Result<Box<dyn Connection>, DialError>>;
     /// The addresses of a pod's listening TCP and UDP sockets.
-    fn listening<'a>(&'a self, _sandbox: &'a SandboxInfo) -> BoxFuture<'a, io::Result<[Vec<SocketAddr>; 2]>> {
-        Box::pin(std::future::ready(Err(io::Error::other("its runtime has no sockets"))))
-    }
+    fn listening<'a>(&'a self, sandbox: &'a SandboxInfo) -> BoxFuture<'a, io::Result<[Vec<SocketAddr>; 2]>>;
     /// Connects to an address as the node's host network sees it.
-    fn connect_from_node(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Connection>>> {
-        Box::pin(async move { Ok(Box::new(tokio::net::TcpStream::connect(address).await?) as Box<dyn Connection>) })
-    }
+    fn connect_from_node(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Connection>>>;
     /// Connects to a pod's IP address; unlike [`dial`](Self::dial), it does not reach servers on the pod's loopback.
     fn reach<'a>(
         &'a self,

@@ -55,21 +55,13 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Watches the node's own object.
     fn watch_node(&self) -> BoxStream<'static, Change<Node>>;
     /// Watches every Node.
-    fn watch_nodes(&self) -> BoxStream<'static, Change<Node>> {
-        Box::pin(futures::stream::pending())
-    }
+    fn watch_nodes(&self) -> BoxStream<'static, Change<Node>>;
     /// Watches every Service.
-    fn watch_services(&self) -> BoxStream<'static, Change<Service>> {
-        Box::pin(futures::stream::pending())
-    }
+    fn watch_services(&self) -> BoxStream<'static, Change<Service>>;
     /// Watches every EndpointSlice.
-    fn watch_endpoint_slices(&self) -> BoxStream<'static, Change<EndpointSlice>> {
-        Box::pin(futures::stream::pending())
-    }
+    fn watch_endpoint_slices(&self) -> BoxStream<'static, Change<EndpointSlice>>;
     /// Watches every NetworkPolicy.
-    fn watch_network_policies(&self) -> BoxStream<'static, Change<NetworkPolicy>> {
-        Box::pin(futures::stream::pending())
-    }
+    fn watch_network_policies(&self) -> BoxStream<'static, Change<NetworkPolicy>>;
     /// Watches the node's local PersistentVolumes.
     fn watch_volumes(&self) -> BoxStream<'static, Change<PersistentVolume>>;
     /// Notifies of each change of the ConfigMap or Secret with this uid, when the subscription starts, and when a
@@ -137,15 +129,11 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Patches the node's status (strategic merge).
     fn patch_node_status(&self, patch: Value) -> BoxFuture<'_, Result<(), ApiFailure>>;
     /// Sends any other request, and returns the response. A PATCH is a JSON merge patch, and a null `body` stands for none.
-    fn request(&self, _method: Method, path: String, _body: Value) -> BoxFuture<'_, Result<Value, ApiFailure>> {
-        Box::pin(std::future::ready(Err(ApiFailure::Refused(format!("{path} is not served")))))
-    }
+    fn request(&self, method: Method, path: String, body: Value) -> BoxFuture<'_, Result<Value, ApiFailure>>;
     /// Publishes a heartbeat.
     fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<(), ApiFailure>>;
     /// Notifies when the control plane asks for a heartbeat, and after a reconnect. Not part of the API.
-    fn heartbeat_probes(&self) -> BoxStream<'static, ()> {
-        Box::pin(futures::stream::pending())
-    }
+    fn heartbeat_probes(&self) -> BoxStream<'static, ()>;
     /// Publishes the resource usage of the node and its pods.
     fn usage(&self, usage: NodeUsage) -> BoxFuture<'_, Result<(), ApiFailure>>;
 }

@@ -127,7 +127,7 @@ impl Evictor {
             Vec::new()
         });
         let mut all: BTreeMap<String, Written> = BTreeMap::new();
-        for layer in layers {
+        for (layer, _) in layers {
             let containers = &mut all.entry(layer.uid).or_default().containers;
             *containers.entry(layer.container).or_default() += layer.bytes;
         }

@@ -78,16 +78,7 @@ pub struct NodeLocation<'a> {
     pub zone: &'a str,
 }
 
-/// The frontends of every Service that has a cluster IP.
-pub fn frontends<'a>(
-    services: impl IntoIterator<Item = &'a Service>,
-    slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
-    place: NodeLocation<'_>,
-) -> Vec<Frontend> {
-    ports(services, slices, place).into_iter().map(|port| port.frontend).collect()
-}
-
-/// The same, with all their endpoints.
+/// The ports of every Service that has a cluster IP, with all their endpoints.
 pub(super) fn ports<'a>(
     services: impl IntoIterator<Item = &'a Service>,
     slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
@@ -244,11 +235,12 @@ mod tests {
             "ports": [{"name": "", "port": 8080, "protocol": "TCP"}], "endpoints": endpoints}))
         .expect("a slice");
         let slices = [(("a".to_owned(), "web".to_owned()), vec![&slice])].into();
-        frontends(
+        let found = ports(
             [&service],
             &slices,
             NodeLocation { node: "n1", addresses: &[Ipv4Addr::new(192, 0, 2, 1)].into(), zone: "" },
-        )
+        );
+        found.into_iter().map(|port| port.frontend).collect()
     }
 
     fn endpoints() -> Value {
@@ -290,8 +282,8 @@ mod tests {
                 "endpoints": endpoints()});
             let slice: EndpointSlice = serde_json::from_value(slice).expect("a slice");
             let place = NodeLocation { node: "n1", addresses: &BTreeSet::new(), zone: "" };
-            let found = frontends([&service], &[(Default::default(), vec![&slice])].into(), place);
-            found.first().map(|frontend| frontend.backends.len())
+            let found = ports([&service], &[(Default::default(), vec![&slice])].into(), place);
+            found.first().map(|port| port.frontend.backends.len())
         };
         let none = json!({});
         assert_eq!(backends(&none, &none), Some(2));

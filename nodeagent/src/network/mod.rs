@@ -163,10 +163,6 @@ pub struct Network {
 impl Network {
     /// Starts Services, DNS and NetworkPolicy. What fails is retried and shown on the Node. An agent without privileges leaves
     /// its pods on Docker's default network.
-    pub async fn start(config: NetworkConfig, runtime: Arc<dyn Runtime>, api: Arc<dyn NodeApi>) -> Self {
-        Self::start_with(config, Options::default(), None, None, runtime, api).await
-    }
-
     pub(crate) async fn start_with(
         config: NetworkConfig,
         options: Options,

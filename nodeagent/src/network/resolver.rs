@@ -4,7 +4,6 @@
 use super::CLUSTER_DOMAIN;
 use crate::runtime::SandboxSpec;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::network::DNS_ADDRESS;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// The host's resolver configuration.
@@ -153,28 +152,16 @@ pub(super) fn configure(
     warnings
 }
 
-/// Prepends cluster DNS and its search domains to the pod's own settings, if its `dnsPolicy` asks for that.
-pub fn ask_cluster(pod: &Pod, host_domains: &[String], sandbox: &mut SandboxSpec) {
-    if base(pod) == Base::Cluster {
-        let host = ResolvConf { searches: host_domains.to_vec(), ..ResolvConf::default() };
-        configure(Some(DNS_ADDRESS), pod, host, sandbox);
-    }
-}
-
-/// Search domains of the host, from the text of its `resolv.conf`.
-pub fn host_domains(resolv_conf: &str) -> Vec<String> {
-    ResolvConf::read(resolv_conf).searches
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubus_proto::network::DNS_ADDRESS;
     use serde_json::{Value, json};
 
     fn asked(spec: Value, own: SandboxSpec) -> SandboxSpec {
         let pod: Pod = serde_json::from_value(json!({"metadata": {"namespace": "a"}, "spec": spec})).expect("a pod");
         let mut sandbox = own;
-        ask_cluster(&pod, &["example.com".to_owned()], &mut sandbox);
+        configure(Some(DNS_ADDRESS), &pod, ResolvConf::read("search example.com\n"), &mut sandbox);
         sandbox
     }
 
@@ -184,12 +171,12 @@ mod tests {
         assert_eq!(plain.dns_servers, ["10.96.0.10"]);
         assert_eq!(plain.dns_search, ["a.svc.cluster.local", "svc.cluster.local", "cluster.local", "example.com"]);
         assert_eq!(plain.dns_options, ["ndots:5"]);
-        for spec in [
-            json!({"containers": [], "dnsPolicy": "Default"}),
-            json!({"containers": [], "dnsPolicy": "None"}),
-            json!({"containers": [], "hostNetwork": true}),
+        for (spec, dns_search) in [
+            (json!({"containers": [], "dnsPolicy": "Default"}), vec!["example.com".to_owned()]),
+            (json!({"containers": [], "dnsPolicy": "None"}), Vec::new()),
+            (json!({"containers": [], "hostNetwork": true}), vec!["example.com".to_owned()]),
         ] {
-            assert_eq!(asked(spec, SandboxSpec::default()), SandboxSpec::default());
+            assert_eq!(asked(spec, SandboxSpec::default()), SandboxSpec { dns_search, ..SandboxSpec::default() });
         }
         let own = SandboxSpec {
             dns_options: vec!["ndots:2".into()],
@@ -257,6 +244,6 @@ mod tests {
 
     #[test]
     fn the_last_search_line_of_the_host_counts() {
-        assert_eq!(host_domains("search a.b\nnameserver 1.1.1.1\nsearch c.d e.f\n"), ["c.d", "e.f"]);
+        assert_eq!(ResolvConf::read("search a.b\nnameserver 1.1.1.1\nsearch c.d e.f\n").searches, ["c.d", "e.f"]);
     }
 }

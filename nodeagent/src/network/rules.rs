@@ -5,7 +5,7 @@
 use super::access::HEALTH_PORTS;
 use super::content::Content;
 use super::firewall::PEER_MARK;
-use super::frontend::{Frontend, Port};
+use super::frontend::Port;
 use super::load_balancing::{INSIDE, INSIDE_EXTERNAL, INSIDE_NODE, MASQUERADE_MARK, NODE, OUTSIDE};
 use super::marks::{
     OWN, SERVICE, {self},
@@ -50,11 +50,6 @@ impl HostPorts {
 }
 
 /// The rules for the ports of a Service.
-pub fn services(frontends: &[Frontend], host: &HostPorts) -> Content {
-    ports(&frontends.iter().cloned().map(Port::from).collect::<Vec<_>>(), host)
-}
-
-/// The same for ports with all their endpoints.
 pub(super) fn ports(ports: &[Port], host: &HostPorts) -> Content {
     let mut content = Content::default();
     for Port { frontend, cluster_backends, .. } in ports {
@@ -238,6 +233,7 @@ table ip {table} {{
 
 #[cfg(test)]
 mod tests {
+    use super::super::frontend::Frontend;
     use super::*;
     use std::net::SocketAddrV4;
 
@@ -261,7 +257,7 @@ mod tests {
             others: [Ipv4Addr::new(192, 0, 2, 2)].into(),
             taken: [(Protocol::Tcp, 22), (Protocol::Udp, 30_080)].into(),
         };
-        services(frontends, &host)
+        ports(&frontends.iter().cloned().map(Port::from).collect::<Vec<_>>(), &host)
     }
 
     fn whole(frontends: &[Frontend]) -> String {

@@ -38,17 +38,7 @@ pub async fn check(runtime: Arc<dyn Runtime>, health: watch::Sender<Health>) {
 }
 
 /// Publishes heartbeats of `node` until `leaving` is set, then a final one that announces the exit.
-pub async fn beat(
-    api: Arc<dyn NodeApi>,
-    node: String,
-    health: watch::Receiver<Health>,
-    leaving: watch::Receiver<bool>,
-) {
-    beat_every(None, api, node, health, leaving).await;
-}
-
-/// Like [`beat`], with another interval than the default.
-pub(crate) async fn beat_every(
+pub(crate) async fn beat(
     interval: Option<Duration>,
     api: Arc<dyn NodeApi>,
     node: String,

@@ -12,7 +12,6 @@ use crate::eviction::signal::Signal;
 use crate::eviction::threshold::Threshold;
 use crate::pod::volumes::{Cause, helper};
 use crate::runtime::Runtime;
-use crate::runtime::sim::{SimConfig, SimRuntime};
 use deleted::Deleted;
 use futures::StreamExt;
 use holds::Holds;
@@ -44,12 +43,7 @@ pub fn directory(data_dir: &Path) -> PathBuf {
 }
 
 /// Watches local volumes and reclaims the directories of deleted ones.
-pub async fn clean(api: Arc<dyn NodeApi>, directory: PathBuf) {
-    clean_with(api, Arc::new(SimRuntime::new(SimConfig::default())), directory, None).await;
-}
-
-/// The same with a runtime, whose helper moves and removes the files of other users.
-pub(crate) async fn clean_with(
+pub(crate) async fn clean(
     api: Arc<dyn NodeApi>,
     runtime: Arc<dyn Runtime>,
     directory: PathBuf,

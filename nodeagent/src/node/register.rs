@@ -28,12 +28,12 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// What a Node says beyond its [`NodeFacts`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Registration {
+pub struct Registration {
     /// The machine's ID at its cloud provider.
     pub provider_id: Option<String>,
     /// The port of the kubelet API; 0 if it is off.
     pub kubelet_port: u16,
-    pub exposure: Exposure,
+    pub(crate) exposure: Exposure,
 }
 
 impl Registration {
@@ -66,12 +66,7 @@ fn provider_id(node: &Node) -> Option<&str> {
 }
 
 /// Keeps the Node object registered and up to date.
-pub async fn run(api: Arc<dyn NodeApi>, facts: NodeFacts, health: watch::Receiver<Health>, recorder: Recorder) {
-    run_with(api, facts, Registration::default(), health, watch::channel(Counts::default()).1, recorder).await;
-}
-
-/// The same with a provider ID, a kubelet port and the resources of device plugins.
-pub(crate) async fn run_with(
+pub(crate) async fn run(
     api: Arc<dyn NodeApi>,
     facts: NodeFacts,
     registration: Registration,

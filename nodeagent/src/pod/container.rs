@@ -127,13 +127,8 @@ pub struct Start<'a> {
     pub processes_of: Option<String>,
 }
 
-/// Builds the container's spec.
-pub fn build(start: Start<'_>) -> ContainerSpec {
-    build_with_capacity(start, None)
-}
-
-/// The kernel's OOM scores refer to the node's memory capacity. Without one, the allocatable memory stands in.
-pub(super) fn build_with_capacity(start: Start<'_>, memory_capacity_bytes: Option<i64>) -> ContainerSpec {
+/// Builds the container's spec. The kernel's OOM scores refer to the node's memory capacity.
+pub(super) fn build(start: Start<'_>, memory_capacity_bytes: i64) -> ContainerSpec {
     let Start { pod, container, env, .. } = start;
     let expanded = |list: &Option<Vec<String>>| -> Vec<String> {
         let lookup = |name: &str| env.iter().find(|(k, _)| k == name).map(|(_, v)| v.clone());
@@ -170,7 +165,7 @@ pub(super) fn build_with_capacity(start: Start<'_>, memory_capacity_bytes: Optio
         working_dir: container.working_dir.clone().unwrap_or_default(),
         mounts: start.mounts,
         memory: start.memory,
-        limits: resources::limits(pod, container, memory_capacity_bytes.unwrap_or(start.around.node_memory_bytes)),
+        limits: resources::limits(pod, container, memory_capacity_bytes),
         user: user::user(pod, container, start.image),
         groups: user::groups(pod),
         privileged: own.privileged == Some(true),
@@ -235,7 +230,7 @@ mod tests {
                     "capabilities": {"add": ["NET_ADMIN"], "drop": ["ALL"]}}}]},
         }))
         .expect("a pod");
-        let built = build(Start {
+        let start = Start {
             pod: &pod,
             container: &spec(&pod).containers[0],
             attempt: 3,
@@ -247,7 +242,8 @@ mod tests {
             around: &DownwardValues::default(),
             seccomp: None,
             processes_of: None,
-        });
+        };
+        let built = build(start, 0);
         assert_eq!(built.command, ["sh", "-c", "echo"]);
         assert_eq!(built.args, ["$(A)", "$(B)"]);
         assert_eq!((built.user.as_str(), built.groups.as_slice()), ("5:7", ["9".to_owned()].as_slice()));

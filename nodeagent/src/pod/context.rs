@@ -4,17 +4,20 @@ use crate::api::NodeApi;
 use crate::configs::Configs;
 use crate::event::{About, News, Recorder};
 use crate::image::ImageFetcher;
-use crate::image::pulled::PulledImages;
-use crate::managers::Managers;
+use crate::managers::HostManagers;
 use crate::network::Network;
+use crate::pod::accounts::Accounts;
+use crate::pod::admission::Policy;
+use crate::pod::allocation::Allocations;
 use crate::pod::env::DownwardValues;
 use crate::pod::message::Record;
 use crate::runtime::{Runtime, SandboxInfo};
 use crate::static_pods::mirror::Mirrors;
+use crate::stats::Operations;
+use crate::telemetry::{LazyLogStore, StoppedRuns};
 use k8s_openapi::api::core::v1::Pod;
-use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Semaphore;
 
 /// Concurrent container and sandbox starts per node. More make the Docker daemon slower.
@@ -33,31 +36,6 @@ pub struct NodeContext {
     pub memory_bytes: i64,
     /// Where pods' files are, absolute.
     pub data_dir: PathBuf,
-}
-
-/// Shared by all pods of a node: the successor of [`Context`], to which it dereferences. It contains one, because
-/// `Agent::context` hands that out, and its semaphore and image fetcher cannot be in two places.
-pub(crate) struct AgentContext<'a> {
-    pub released: Released<'a>,
-    /// Everything that was added since the release.
-    pub managers: Managers,
-}
-
-/// The agent's own [`Context`], or one that the caller of a released function lends.
-pub(crate) enum Released<'a> {
-    Shared(Arc<Context>),
-    Borrowed(&'a Context),
-}
-
-impl Deref for AgentContext<'_> {
-    type Target = Context;
-
-    fn deref(&self) -> &Context {
-        match &self.released {
-            Released::Shared(context) => context,
-            Released::Borrowed(context) => context,
-        }
-    }
 }
 
 /// Shared by all pods of a node.
@@ -80,22 +58,30 @@ pub struct Context {
     pub network: Network,
     /// The mirror pods of static pods.
     pub mirrors: Mirrors,
+    /// What the node requires of new pods.
+    pub(crate) policy: Policy,
+    /// What its pods occupy.
+    pub(crate) allocations: Mutex<Allocations>,
+    /// The node's memory, including what is reserved.
+    pub(crate) memory_capacity_bytes: i64,
+    /// The users of its images.
+    pub(crate) accounts: Accounts,
+    /// `None` for simulated nodes and for an agent that may not mount.
+    pub(crate) host: Option<HostManagers>,
+    /// `None` for simulated nodes, and if logs are not kept.
+    pub(crate) log_store: Option<Arc<LazyLogStore>>,
+    /// Whether its containers are simulated, and end with this process.
+    pub(crate) is_simulated: bool,
+    /// Counts and times what is done for pods.
+    pub(crate) operations: Arc<Operations>,
+    /// Where pods listened before their containers were restarted.
+    pub(crate) stopped_runs: Arc<StoppedRuns>,
 }
 
 impl Context {
-    /// For the pods of `node`.
-    pub fn new(runtime: Arc<dyn Runtime>, api: Arc<dyn NodeApi>, node: NodeContext, network: Network) -> Self {
-        Self {
-            recorder: Recorder::start(api.clone(), &node.name),
-            images: ImageFetcher::new(runtime.clone(), PulledImages::open(node.data_dir.join("images.json"))),
-            configs: Arc::new(Configs::new(api.clone())),
-            runtime,
-            api,
-            node,
-            starts: Semaphore::new(STARTS_IN_FLIGHT),
-            network,
-            mirrors: Mirrors::default(),
-        }
+    /// Locks the allocations.
+    pub(crate) fn allocations(&self) -> MutexGuard<'_, Allocations> {
+        self.allocations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records an event on a pod.

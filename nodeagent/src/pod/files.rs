@@ -106,7 +106,7 @@ async fn write(context: &Context, pod: &Pod, sources: Sources) {
             Err(error) => tracing::debug!(%error, "cannot update a volume; keeping its files"),
         }
     }
-    let written = blocking(move || volumes::apply_with(&directory, &plan, &owners).map_err(|e| e.to_string())).await;
+    let written = blocking(move || volumes::apply(&directory, &plan, &owners).map_err(|e| e.to_string())).await;
     if let Err(error) = written {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         tracing::warn!(pod = name, %error, "cannot write the files of a volume");

@@ -3,8 +3,7 @@
 mod limits;
 mod removal;
 
-pub use limits::resize;
-pub(super) use limits::{limit_pod, try_resize};
+pub(super) use limits::{limit_pod, resize};
 pub(super) use removal::remove_container;
 pub(crate) use removal::{tear_down_pod, tear_down_sandbox};
 
@@ -12,7 +11,7 @@ use super::accounts::Entry;
 use super::container::{
     Start, {self},
 };
-use super::context::{AgentContext, Context};
+use super::context::Context;
 use super::env::{
     Needs, Sources, {self},
 };
@@ -241,7 +240,7 @@ pub struct ContainerStart {
 
 /// Makes and starts a container.
 pub(crate) async fn create_and_start(
-    context: &AgentContext<'_>,
+    context: &Context,
     identities: &Identities,
     pod: &Arc<Pod>,
     start: ContainerStart,
@@ -251,7 +250,7 @@ pub(crate) async fn create_and_start(
 }
 
 async fn try_start(
-    context: &AgentContext<'_>,
+    context: &Context,
     identities: &Identities,
     pod: &Arc<Pod>,
     start: ContainerStart,
@@ -265,7 +264,7 @@ async fn try_start(
     if let Some(refusal) = user::refusal(pod, container, &start.image) {
         return Err(config(refusal));
     }
-    let seccomp = context.managers.policy.seccomp.profile(&context.node.data_dir, pod, container).await;
+    let seccomp = context.policy.seccomp.profile(&context.node.data_dir, pod, container).await;
     let seccomp = seccomp.map_err(|error| create(error.to_string()))?;
     let mut sources = sources(context, pod, env::needs(container)).await.map_err(|e| config(e.to_string()))?;
     sources.services = match services(context, pod).await {
@@ -307,13 +306,13 @@ async fn try_start(
         seccomp,
         processes_of: start.processes_of,
     };
-    let mut spec = container::build_with_capacity(inputs, context.managers.memory_capacity_bytes);
-    if context.managers.is_simulated && simulation::is_task(pod, start.index) {
+    let mut spec = container::build(inputs, context.memory_capacity_bytes);
+    if context.is_simulated && simulation::is_task(pod, start.index) {
         spec.command = simulation::task_command(&spec.command, &spec.args);
         spec.args.clear();
     }
     let name = user::account_name(pod, container, &start.image);
-    let account = context.managers.accounts.find(context.runtime.as_ref(), &start.image.id, &name).await;
+    let account = context.accounts.find(context.runtime.as_ref(), &start.image.id, &name).await;
     match account.map_err(|error| create(error.to_string()))? {
         Entry::Found(account) => {
             let identity = user::identity(pod, container, account);
@@ -323,7 +322,7 @@ async fn try_start(
         Entry::Missing => return Err(create(format!("the image's /etc/passwd has no user {name:?}; set runAsUser"))),
         Entry::Unknown => {}
     }
-    let mut devices = match &context.managers.host {
+    let mut devices = match &context.host {
         Some(host) => host.devices.allocate(pod, container, &mut spec).await.map_err(config)?,
         None => Devices::default(),
     };
@@ -340,7 +339,7 @@ async fn try_start(
     if pod.metadata.generation > Some(1) {
         limits::make_room(context, pod).await;
     }
-    match context.runtime.start_container_with(&spec, &devices).await {
+    match context.runtime.start_container(&spec, &devices).await {
         Ok(observed) => Ok(Box::new(found(context, pod, Observed { image: start.image, ..observed }).await)),
         Err(StartError::Create(error @ RuntimeError::SubPath(_))) => Err(config(error.to_string())),
         Err(StartError::Create(error)) => Err(create(error.to_string())),
@@ -363,7 +362,7 @@ fn mounts(
 ) -> Result<(Vec<BindMount>, Vec<MemoryMount>), String> {
     use std::os::unix::fs::PermissionsExt;
     let (mut mounts, memory) =
-        volumes::mounts_with(pod, container, directory, env, has_recursive).map_err(|e| e.to_string())?;
+        volumes::mounts(pod, container, directory, env, has_recursive).map_err(|e| e.to_string())?;
     if let Some(target) = container.termination_message_path.as_ref().filter(|p| !p.is_empty()) {
         let log = volumes::termination_log(directory, &container.name, attempt);
         let make = || {

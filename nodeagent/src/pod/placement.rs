@@ -3,7 +3,7 @@
 
 use super::admission::rejected;
 use super::allocation::shortage_message;
-use super::context::AgentContext;
+use super::context::Context;
 use super::state::{Verdict, spec, uid};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_proto::node_affinity::NodeAffinity;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Why the node does not take a new pod, if it does not.
-pub(super) async fn refusal(context: &AgentContext<'_>, pod: &Pod) -> Option<Verdict> {
+pub(super) async fn refusal(context: &Context, pod: &Pod) -> Option<Verdict> {
     if !is_by_hand(pod) || context.mirrors.is_static(pod.metadata.uid.as_deref().unwrap_or_default()) {
         return None;
     }
@@ -22,7 +22,7 @@ pub(super) async fn refusal(context: &AgentContext<'_>, pod: &Pod) -> Option<Ver
     // The pod is admitted if the Node cannot be read.
     let node = context.api.node().await.ok()??;
     let allocatable = quantities(node.status.as_ref().and_then(|status| status.allocatable.as_ref()));
-    let mut allocations = context.managers.allocations();
+    let mut allocations = context.allocations();
     shortage(pod, &allocations.earlier(pod), &allocatable)
         .or_else(|| mismatch(&affinity, &context.node.name, &node.metadata.labels.unwrap_or_default()))
         .inspect(|_| allocations.release(uid(pod)))

@@ -3,7 +3,7 @@
 mod adoption;
 mod resizes;
 
-use super::context::AgentContext;
+use super::context::Context;
 use super::handler::{
     Target, {self},
 };
@@ -79,14 +79,14 @@ pub enum Reception {
 
 /// Starts the task of `pod` with what the runtime has of it. `done` is sent the uid when the task ends.
 pub(crate) fn start(
-    context: Arc<AgentContext<'static>>,
+    context: Arc<Context>,
     pod: Arc<Pod>,
     observed: Vec<Observed>,
     reception: Reception,
     done: mpsc::UnboundedSender<String>,
 ) -> PodHandle {
     // An adopted pod may never set up volumes here, and a purge finds its log files by this directory.
-    if let Some(host) = context.managers.host.as_ref().filter(|_| !observed.is_empty())
+    if let Some(host) = context.host.as_ref().filter(|_| !observed.is_empty())
         && let Err(error) = host.kubelet_dir.create_pod(pod.metadata.uid.as_deref().unwrap_or_default())
     {
         tracing::warn!(%error, "cannot create an adopted pod's directory");
@@ -98,7 +98,7 @@ pub(crate) fn start(
     let uid = state.uid().to_owned();
     let known = pod.status.clone().unwrap_or_default();
     let task = Task {
-        observer: PodObserver::new(context.managers.operations.clone()),
+        observer: PodObserver::new(context.operations.clone()),
         context,
         refusal: container::refusal(&pod),
         resizes: ResizeProgress::new(&pod),
@@ -144,7 +144,7 @@ enum Write {
 }
 
 struct Task {
-    context: Arc<AgentContext<'static>>,
+    context: Arc<Context>,
     observer: PodObserver,
     /// The unsupported field that keeps the pod from starting.
     refusal: Option<String>,
@@ -263,7 +263,7 @@ impl Task {
         self.state = state;
         self.observer.observe(&self.state);
         self.wake = None;
-        self.log_copies.follow(&self.context.managers, &self.context.runtime, &self.state);
+        self.log_copies.follow(&self.context, &self.state);
         let mut over = false;
         for command in commands {
             over |= self.perform(command, now);
@@ -362,7 +362,7 @@ impl Task {
                 let restarting = View::of(&self.state).sandbox.filter(|_| self.state.intent == Intent::Run);
                 async move {
                     if let Some(sandbox) = restarting {
-                        context.managers.stopped_runs.observe(&*context.runtime, &sandbox, &id).await;
+                        context.stopped_runs.observe(&*context.runtime, &sandbox, &id).await;
                     }
                     perform::signal(&context, &pod, &id, &signal, &drained).await
                 }

@@ -6,9 +6,8 @@ mod file;
 mod format;
 
 use crate::directories::entries;
-use crate::managers::Managers;
+use crate::pod::context::Context;
 use crate::pod::state::{ContainerState, PodState, Run, container};
-use crate::runtime::Runtime;
 use crate::telemetry::LazyLogStore;
 use copy::LogCopy;
 use kubus_telemetry::PodInfo;
@@ -95,12 +94,12 @@ pub struct LogCopies {
 
 impl LogCopies {
     /// Starts to copy the log of each container that is new in `state`.
-    pub fn follow(&mut self, managers: &Managers, runtime: &Arc<dyn Runtime>, state: &PodState) {
-        let files = managers.host.as_ref().map(|host| &host.logs);
-        if files.is_none() && managers.log_store.is_none() {
+    pub fn follow(&mut self, context: &Context, state: &PodState) {
+        let files = context.host.as_ref().map(|host| &host.logs);
+        if files.is_none() && context.log_store.is_none() {
             return;
         }
-        self.store.clone_from(&managers.log_store);
+        self.store.clone_from(&context.log_store);
         let is_current = |known: &PodInfo| {
             !known.uid.is_empty() && known.labels.iter().eq(state.pod.metadata.labels.iter().flatten())
         };
@@ -122,13 +121,13 @@ impl LogCopies {
                     Some((path.ok()?, files.max_size))
                 });
                 let copy = LogCopy {
-                    runtime: runtime.clone(),
+                    runtime: context.runtime.clone(),
                     id: id.to_owned(),
                     tty: container(&state.pod, index).is_some_and(|container| container.tty == Some(true)),
                     container: one.name.clone(),
                     attempt,
                     pod: self.pod.subscribe(),
-                    store: managers.log_store.clone(),
+                    store: context.log_store.clone(),
                     file,
                 };
                 self.tasks.insert(id.to_owned(), Some(AbortOnDropHandle::new(tokio::spawn(copy.run()))));

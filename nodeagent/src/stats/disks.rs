@@ -149,10 +149,8 @@ impl Disks {
         let runtime = self.context.runtime.clone();
         let layers = async move {
             let began = Instant::now();
-            let layers = runtime
-                .written_with_logs()
-                .await
-                .inspect_err(|error| tracing::debug!(%error, "cannot measure containers"));
+            let layers =
+                runtime.written().await.inspect_err(|error| tracing::debug!(%error, "cannot measure containers"));
             (layers.unwrap_or_default(), began.elapsed())
         };
         refresh(&self.layers, layers).into_iter().chain(self.start_volumes()).collect()

@@ -52,19 +52,8 @@ impl StreamFailure {
     }
 }
 
-/// Serves the streams of `node` until it is dropped.
-pub async fn serve(bus: Bus, node: String, pods: Pods, runtime: Arc<dyn Runtime>) {
-    serve_with(bus, node, pods, runtime, None).await;
-}
-
-/// The same, and the node's resource usage.
-pub(crate) async fn serve_with(
-    bus: Bus,
-    node: String,
-    pods: Pods,
-    runtime: Arc<dyn Runtime>,
-    stats: Option<Arc<Stats>>,
-) {
+/// Serves the streams and the resource usage of `node` until it is dropped.
+pub async fn serve(bus: Bus, node: String, pods: Pods, runtime: Arc<dyn Runtime>, stats: Arc<Stats>) {
     let server = Server {
         stats,
         bus,
@@ -92,7 +81,7 @@ struct Server {
     bus: Bus,
     pods: Pods,
     runtime: Arc<dyn Runtime>,
-    stats: Option<Arc<Stats>>,
+    stats: Arc<Stats>,
     slots: Arc<Semaphore>,
     opening: Arc<Semaphore>,
     sessions: Arc<Mutex<Sessions>>,
@@ -170,15 +159,15 @@ impl Server {
     async fn session(&self, open: OpenStream, halves: (StreamSender, StreamReceiver), has_slot: bool) {
         let (mut sender, mut receiver) = halves;
         let view = self.pods.in_api(&open.uid).map(|handle| handle.view.borrow().clone());
-        let stats = self
-            .stats
-            .clone()
-            .filter(|_| open.uid.is_empty() && matches!(open.operation, Operation::PortForward { port: KUBELET_PORT }));
-        let result = match (view, stats) {
+        let is_for_stats =
+            open.uid.is_empty() && matches!(open.operation, Operation::PortForward { port: KUBELET_PORT });
+        let result = match view {
             _ if !has_slot => Err(StreamFailure(format!("node {:?} has too many streams", open.ticket.node))),
-            (_, Some(stats)) => port::carry(stats.connect(), &mut sender, &mut receiver).await.map(|()| None),
-            (Some(view), None) => run(&view, open.operation, self.runtime.as_ref(), &mut sender, &mut receiver).await,
-            (None, None) => Err(StreamFailure(format!("pod {:?} is not on this node", open.pod))),
+            _ if is_for_stats => {
+                port::carry(self.stats.clone().connect(), &mut sender, &mut receiver).await.map(|()| None)
+            }
+            Some(view) => run(&view, open.operation, self.runtime.as_ref(), &mut sender, &mut receiver).await,
+            None => Err(StreamFailure(format!("pod {:?} is not on this node", open.pod))),
         };
         let (code, error) = match result {
             Ok(code) => (code, String::new()),

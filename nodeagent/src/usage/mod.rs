@@ -1,6 +1,6 @@
 //! Samples and publishes the resource usage of the node and its pods every ten seconds.
 
-use crate::pod::context::{AgentContext, Context};
+use crate::pod::context::Context;
 use crate::runtime::{Counters, HostCounters, SANDBOX};
 use jiff::Timestamp;
 use kubus_proto::usage::{ContainerUsage, NodeUsage, PodUsage, USAGE_INTERVAL_MS, Usage};
@@ -27,10 +27,14 @@ pub struct Sample {
 }
 
 /// Samples and publishes periodically, and shares the latest sample through `newest`.
-pub(crate) async fn sample(context: Arc<AgentContext<'static>>, newest: watch::Sender<Option<Arc<Sample>>>) {
-    let Context { api, runtime, mirrors, .. } = &**context;
-    let operations = &context.managers.operations;
-    let period = context.managers.usage_interval.unwrap_or(Duration::from_millis(USAGE_INTERVAL_MS));
+pub(crate) async fn sample(
+    context: Arc<Context>,
+    interval: Option<Duration>,
+    newest: watch::Sender<Option<Arc<Sample>>>,
+) {
+    let Context { api, runtime, mirrors, .. } = &*context;
+    let operations = &context.operations;
+    let period = interval.unwrap_or(Duration::from_millis(USAGE_INTERVAL_MS));
     let mut interval = tokio::time::interval(period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before: Option<Arc<Sample>> = None;

@@ -10,10 +10,13 @@ use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::{
     ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
 };
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kubus_nodeagent::api::{ApiFailure, Change, NodeApi};
 use kubus_nodeagent::pod::tokens::TokenNeed;
 use kubus_proto::heartbeat::Heartbeat;
+use kubus_proto::request::Method;
 use kubus_proto::usage::NodeUsage;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -272,6 +275,30 @@ fn changes<K: serde::de::DeserializeOwned + Send + 'static>(
 }
 
 impl NodeApi for FakeNode {
+    fn watch_nodes(&self) -> BoxStream<'static, Change<Node>> {
+        Box::pin(stream::pending())
+    }
+
+    fn watch_services(&self) -> BoxStream<'static, Change<Service>> {
+        Box::pin(stream::pending())
+    }
+
+    fn watch_endpoint_slices(&self) -> BoxStream<'static, Change<EndpointSlice>> {
+        Box::pin(stream::pending())
+    }
+
+    fn watch_network_policies(&self) -> BoxStream<'static, Change<NetworkPolicy>> {
+        Box::pin(stream::pending())
+    }
+
+    fn request(&self, _method: Method, path: String, _body: Value) -> BoxFuture<'_, Result<Value, ApiFailure>> {
+        Box::pin(std::future::ready(Err(ApiFailure::Refused(format!("{path} is not served")))))
+    }
+
+    fn heartbeat_probes(&self) -> BoxStream<'static, ()> {
+        Box::pin(stream::pending())
+    }
+
     fn watch_pods(&self) -> BoxStream<'static, Change<Pod>> {
         let objects = self.cluster.objects();
         let node = self.node.clone();

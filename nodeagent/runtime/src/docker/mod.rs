@@ -181,11 +181,7 @@ impl Runtime for DockerRuntime {
         usage::host(self).boxed()
     }
 
-    fn written(&self) -> BoxFuture<'_, Result<Vec<Layer>, RuntimeError>> {
-        async { Ok(usage::written(self).await?.into_iter().map(|(layer, _)| layer).collect()) }.boxed()
-    }
-
-    fn written_with_logs(&self) -> BoxFuture<'_, Result<Vec<(Layer, u64)>, RuntimeError>> {
+    fn written(&self) -> BoxFuture<'_, Result<Vec<(Layer, u64)>, RuntimeError>> {
         usage::written(self).boxed()
     }
 
@@ -258,11 +254,7 @@ impl Runtime for DockerRuntime {
         if spec.handler.is_empty() { self.sandbox_starts.track(start).boxed() } else { start }
     }
 
-    fn start_container<'a>(&'a self, spec: &'a ContainerSpec) -> BoxFuture<'a, Result<Observed, StartError>> {
-        async move { lifecycle::start_container(self, spec, &Devices::default()).await }.boxed()
-    }
-
-    fn start_container_with<'a>(
+    fn start_container<'a>(
         &'a self,
         spec: &'a ContainerSpec,
         devices: &'a Devices,

@@ -1,13 +1,12 @@
 //! The DNS records of Services and pods. Pure.
 
-use super::service::{ServiceNames, pointers, undashed};
+use super::service::{ServiceNames, undashed};
 use crate::network::CLUSTER_DOMAIN;
 use crate::network::cache::Key;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::OnceLock;
 
 /// The record type of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +65,6 @@ pub fn inner(name: &str) -> Option<&str> {
 #[derive(Clone, Debug, Default)]
 pub struct Records {
     pub(super) services: BTreeMap<Key, ServiceNames>,
-    reverse_names: OnceLock<BTreeSet<String>>,
 }
 
 impl Records {
@@ -82,18 +80,7 @@ impl Records {
             let slices = slices.get(&key).map(Vec::as_slice).unwrap_or_default();
             Some((key, ServiceNames::new(host, service.spec.as_ref()?, slices)))
         };
-        Self { services: services.into_iter().filter_map(names).collect(), ..Self::default() }
-    }
-
-    /// The names that have PTR records.
-    pub fn addresses(&self) -> impl Iterator<Item = &String> {
-        let all = || self.services.values().flat_map(ServiceNames::addresses).map(reverse).collect();
-        self.reverse_names.get_or_init(all).iter()
-    }
-
-    /// Looks up `name`, ignoring case and a trailing dot.
-    pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
-        lookup(&self.services, |address| pointers(self.services.values(), address), name, wanted)
+        Self { services: services.into_iter().filter_map(names).collect() }
     }
 }
 
@@ -154,10 +141,11 @@ fn reverse(address: IpAddr) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::zone::Zone;
     use super::*;
     use serde_json::json;
 
-    fn names() -> Records {
+    fn names() -> Zone {
         let service = |value| serde_json::from_value::<Service>(value).expect("a service");
         let services = [
             service(json!({"metadata": {"name": "board", "namespace": "default"},
@@ -184,7 +172,13 @@ mod tests {
             "endpoints": [{"addresses": ["10.0.0.4"], "hostname": "board-0"}, {"addresses": ["10.0.0.5"]}]}))
         .expect("a slice");
         let key = |name: &str| ("default".to_owned(), name.to_owned());
-        Records::new(&services, &[(key("mongo"), vec![&slice, &ipv6]), (key("board"), vec![&own])].into())
+        let slices = BTreeMap::from([(key("mongo"), vec![&slice, &ipv6]), (key("board"), vec![&own])]);
+        let mut zone = Zone::default();
+        for service in &services {
+            let name = service.metadata.name.as_deref().expect("a name");
+            zone.set(key(name), Some(Records::new([service], &slices)));
+        }
+        zone
     }
 
     #[test]

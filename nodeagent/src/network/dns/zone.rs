@@ -37,7 +37,7 @@ impl Zone {
         }
     }
 
-    /// Looks up `name`, like [`Records::lookup`].
+    /// Looks up `name`, ignoring case and a trailing dot.
     pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
         let reverse = |address: IpAddr| {
             let keys = self.addresses.get(&address).into_iter().flatten();

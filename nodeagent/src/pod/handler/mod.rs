@@ -1,6 +1,6 @@
 //! Probe and lifecycle hook handlers: HTTP, TCP, gRPC, exec and sleep.
 
-use super::context::AgentContext;
+use super::context::Context;
 use super::expansion::expand;
 use super::hook::Hook;
 use super::probe::{Kind, Outcome};
@@ -31,7 +31,7 @@ const DEFAULT_PORT: u16 = 80;
 /// The running container that a handler acts on.
 pub(super) struct Target<'a> {
     /// What the pod's node has.
-    pub context: &'a AgentContext<'a>,
+    pub context: &'a Context,
     /// Its pod.
     pub pod: &'a Pod,
     /// Which of the pod's containers.
@@ -98,7 +98,7 @@ impl Target<'_> {
 
     /// Runs a process in the container and returns its truncated output and exit code.
     async fn run(&self, command: &[String], limit: Duration) -> Result<(String, Option<i32>), ExecError> {
-        let simulated = self.context.managers.is_simulated.then(|| simulation::task_command(command, &[]));
+        let simulated = self.context.is_simulated.then(|| simulation::task_command(command, &[]));
         exec::run(self.context.runtime.as_ref(), self.id, simulated.as_deref().unwrap_or(command), limit).await
     }
 }
@@ -155,7 +155,7 @@ async fn try_probe(target: &Target<'_>, probe: &Probe, limit: Duration) -> Resul
         });
     }
     // The simulator serves neither TLS nor gRPC, and a probe's `host` would be a real one.
-    if target.context.managers.is_simulated {
+    if target.context.is_simulated {
         let http_port = probe.http_get.as_ref().map(|action| &action.port);
         if let Some(port) = http_port.or(probe.tcp_socket.as_ref().map(|action| &action.port)) {
             target.port(port)?;
@@ -203,7 +203,7 @@ async fn try_hook(target: &Target<'_>, handler: &LifecycleHandler) -> Result<(),
         };
     }
     if let Some(action) = &handler.http_get {
-        if target.context.managers.is_simulated {
+        if target.context.is_simulated {
             return Ok(());
         }
         return http::hook(target, action, limit).await;

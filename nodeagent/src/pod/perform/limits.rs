@@ -2,7 +2,7 @@
 
 use super::field_path;
 use crate::pod::context::Context;
-use crate::pod::message::{Event, Record};
+use crate::pod::message::Record;
 use crate::pod::resources;
 use crate::pod::state::{Role, container as container_at, containers, uid};
 use k8s_openapi::api::core::v1::Pod;
@@ -28,13 +28,7 @@ pub(super) async fn make_room(context: &Context, pod: &Pod) {
 }
 
 /// Applies the resources in the pod's spec to a running container.
-pub async fn resize(context: &Context, pod: &Pod, index: usize, id: &str) -> Event {
-    // The result is recorded as an event.
-    let _ = try_resize(context, pod, index, id).await;
-    Event::Tick
-}
-
-pub async fn try_resize(context: &Context, pod: &Pod, index: usize, id: &str) -> Result<(), String> {
+pub async fn resize(context: &Context, pod: &Pod, index: usize, id: &str) -> Result<(), String> {
     let Some(container) = container_at(pod, index) else { return Ok(()) };
     let limits = resources::requested_limits(pod, &container, context.node.memory_bytes);
     make_room(context, pod).await;

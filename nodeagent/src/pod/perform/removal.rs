@@ -1,7 +1,7 @@
 //! Removes a pod's sandbox, containers, mounts and files.
 
 use super::{pod_directory, uid};
-use crate::pod::context::{AgentContext, Context};
+use crate::pod::context::Context;
 use crate::pod::message::{Event, Record};
 use crate::pod::volumes;
 use k8s_openapi::api::core::v1::Pod;
@@ -9,7 +9,7 @@ use kubus_volumes::Users;
 use std::path::Path;
 
 /// Removes a sandbox; its address may be another pod's from then on. With the last one of a pod its emptyDir volumes go.
-pub(crate) async fn tear_down_sandbox(context: &AgentContext<'_>, pod: &Pod, id: &str, is_last: bool) -> Event {
+pub(crate) async fn tear_down_sandbox(context: &Context, pod: &Pod, id: &str, is_last: bool) -> Event {
     context.network.leave(uid(pod)).await;
     let mut emptied = Ok(());
     if is_last {
@@ -30,7 +30,7 @@ pub(in crate::pod) async fn remove_container(context: &Context, id: &str) -> Eve
 }
 
 /// Removes everything the runtime and the disk have of the pod.
-pub(crate) async fn tear_down_pod(context: &AgentContext<'_>, pod: &Pod) -> Event {
+pub(crate) async fn tear_down_pod(context: &Context, pod: &Pod) -> Event {
     let uid = pod.metadata.uid.clone().unwrap_or_default();
     if let Err(error) = context.runtime.remove_pod(&uid).await {
         tracing::warn!(%uid, %error, "cannot remove the pod's containers");
@@ -41,7 +41,7 @@ pub(crate) async fn tear_down_pod(context: &AgentContext<'_>, pod: &Pod) -> Even
     if let Err(error) = release(context, pod).await {
         return Event::Removed(Err(error));
     }
-    if let Some(host) = &context.managers.host {
+    if let Some(host) = &context.host {
         host.logs.remove(&uid);
         host.kubelet_dir.forget(&uid);
     }
@@ -49,8 +49,8 @@ pub(crate) async fn tear_down_pod(context: &AgentContext<'_>, pod: &Pod) -> Even
 }
 
 /// Frees the devices of a pod whose containers have exited for good, and unmounts its volumes.
-async fn release(context: &AgentContext<'_>, pod: &Pod) -> Result<(), String> {
-    if let Some(host) = &context.managers.host {
+async fn release(context: &Context, pod: &Pod) -> Result<(), String> {
+    if let Some(host) = &context.host {
         host.devices.release(uid(pod)).await;
         volumes::setup::tear_down(host, uid(pod)).await.map_err(|error| report_unmount(context, pod, error))?;
     }

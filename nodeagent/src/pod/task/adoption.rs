@@ -26,7 +26,7 @@ impl Task {
     }
 
     fn load_planned_stop(&self, now: Timestamp) -> Option<PlannedStop> {
-        if self.context.managers.is_simulated {
+        if self.context.is_simulated {
             return PlannedStop::from_status(&self.state.pod, now);
         }
         let record = record_file::read(&self.planned_stop_file());

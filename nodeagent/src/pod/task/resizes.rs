@@ -16,7 +16,7 @@ impl Task {
             let (context, pod) = (self.context.clone(), self.state.pod.clone());
             let resized = async move {
                 let result = match &attempt.container {
-                    Some((index, id)) => perform::try_resize(&context, &pod, *index, id).await,
+                    Some((index, id)) => perform::resize(&context, &pod, *index, id).await,
                     None => perform::limit_pod(&context, &pod).await,
                 };
                 (attempt, result)
@@ -33,7 +33,7 @@ impl Task {
         self.identities.report(&mut next, &self.status);
         self.resizes.amend(&mut next);
         crate::pod::volumes::report_mounts(&self.state.pod, &mut next, self.context.runtime.has_recursive_read_only());
-        let pending = self.context.managers.allocations().pending(self.state.uid());
+        let pending = self.context.allocations().pending(self.state.uid());
         let pending = pending.map(|pending| (RESIZE_PENDING, (true, Some(pending.reason), Some(pending.message))));
         let was_resizing = self.status.conditions.iter().flatten().any(|c| c.type_ == RESIZE_IN_PROGRESS);
         let in_progress = self.resizes.in_progress().or(restarts_for_resize(&self.state, was_resizing).then_some(None));

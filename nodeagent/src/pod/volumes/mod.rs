@@ -25,8 +25,7 @@ pub(crate) use error::{Cause, blocking};
 pub use kubus_runtime::disk_usage as size;
 pub use kubus_runtime::host::pod_directory;
 pub(crate) use layout::Layout;
-pub use mounts::{MountError, mounts};
-pub(crate) use mounts::{mounts_with, report_mounts};
+pub(crate) use mounts::{mounts, report_mounts};
 pub(crate) use nesting::arrange as arrange_mounts;
 pub(crate) use ownership::{Owners, give as apply_ownership};
 pub use ownership::{Ownership, of as ownership};
@@ -40,7 +39,6 @@ use k8s_openapi::api::core::v1::{Pod, Volume};
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Component, Path, PathBuf};
 
 /// A volume cannot be made.
@@ -115,19 +113,6 @@ pub fn termination_log(pod_dir: &Path, container: &str, attempt: u32) -> PathBuf
 pub fn kept(data_dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(data_dir.join("pods")).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
-}
-
-/// Removes a directory recursively; a missing one is not an error. Blocks.
-pub fn remove(directory: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(directory) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Removes what `pod` has in its emptyDir volumes. Blocks.
-pub fn remove_scratch(pod: &Pod, pod_dir: &Path) -> io::Result<()> {
-    scratch_directories(pod, pod_dir).iter().try_for_each(|directory| remove(directory))
 }
 
 /// The directories of the emptyDir volumes of `pod`.
@@ -229,16 +214,7 @@ fn descending(path: &str) -> Result<PathBuf, Cause> {
 }
 
 /// Makes what `plan` says; files that changed are replaced. Blocks: run it where blocking is allowed.
-pub fn apply(
-    pod_dir: &Path,
-    plan: &BTreeMap<String, Backing>,
-    ownership: Option<Ownership>,
-) -> Result<(), VolumeError> {
-    apply_with(pod_dir, plan, &Owners { ownership, ..Owners::default() })
-}
-
-/// The same with the owners of tokens.
-pub(crate) fn apply_with(pod_dir: &Path, plan: &BTreeMap<String, Backing>, owners: &Owners) -> Result<(), VolumeError> {
+pub(crate) fn apply(pod_dir: &Path, plan: &BTreeMap<String, Backing>, owners: &Owners) -> Result<(), VolumeError> {
     plan.iter()
         .try_for_each(|(name, backing)| apply_one(pod_dir, name, backing, owners).map_err(|cause| cause.of(name)))
 }

@@ -33,9 +33,6 @@ pub enum MountError {
         /// Why.
         reason: String,
     },
-    /// It is wanted as a device and not as files.
-    #[error("volume {0:?}: volumeDevices are not supported by the node")]
-    Device(String),
     /// What is below it cannot be made read-only.
     #[error("volume {0:?} requested recursive read-only mode, but it is not supported by the runtime")]
     Recursive(String),
@@ -43,21 +40,7 @@ pub enum MountError {
 
 /// The mounts of `container`, of the host's files and of volumes in memory.
 /// Blocks: run it where blocking is allowed.
-pub fn mounts(
-    pod: &Pod,
-    container: &Container,
-    pod_dir: &Path,
-    env: &[(String, String)],
-) -> Result<(Vec<BindMount>, Vec<MemoryMount>), MountError> {
-    // The result has no place for one.
-    if let Some(device) = container.volume_devices.iter().flatten().next() {
-        return Err(MountError::Device(device.name.clone()));
-    }
-    mounts_with(pod, container, pod_dir, env, false)
-}
-
-/// The same for a runtime that may have recursive read-only mounts, and a caller that adds the devices.
-pub(crate) fn mounts_with(
+pub(crate) fn mounts(
     pod: &Pod,
     container: &Container,
     pod_dir: &Path,

@@ -12,7 +12,7 @@ use crate::mounts::{
     Kind, {self},
 };
 use crate::node::local_volumes;
-use crate::pod::context::{AgentContext, Context};
+use crate::pod::context::Context;
 use crate::pod::env::Sources;
 use crate::pod::hold;
 use crate::pod::message::Record;
@@ -43,8 +43,8 @@ struct Setup<'a> {
 }
 
 /// Creates the pod's directories. This must precede the start of its sandbox, which depends on the layout.
-pub fn create_directories(context: &AgentContext<'_>, pod: &Pod) -> io::Result<Layout> {
-    let kubelet_dir = context.managers.host.as_ref().map(|host| &host.kubelet_dir);
+pub fn create_directories(context: &Context, pod: &Pod) -> io::Result<Layout> {
+    let kubelet_dir = context.host.as_ref().map(|host| &host.kubelet_dir);
     // First, because a restarted agent finds the pods that have mounts by this directory.
     let layout = Layout::choose(&pod_directory(context, pod), kubelet_dir.map(|root| root.pod(uid(pod))))?;
     kubelet_dir.map(|root| root.create_pod(uid(pod))).transpose()?;
@@ -71,7 +71,7 @@ fn is_needed(pod: &Pod, volume: &Volume) -> bool {
 }
 
 /// Creates, fills and mounts the pod's volumes. It may be repeated.
-pub async fn set_up(context: &AgentContext<'_>, pod: &Pod) -> Result<(), SetupError> {
+pub async fn set_up(context: &Context, pod: &Pod) -> Result<(), SetupError> {
     let (needed, unused): (Vec<&Volume>, Vec<&Volume>) =
         spec(pod).volumes.iter().flatten().partition(|volume| is_needed(pod, volume));
     let users: Vec<&Container> = containers(pod).map(|(container, _)| container).collect();
@@ -87,7 +87,7 @@ pub async fn set_up(context: &AgentContext<'_>, pod: &Pod) -> Result<(), SetupEr
 
 /// Runs before each start of a container. Sets up the volumes that only an ephemeral container mounts, and those whose
 /// directory was lost or restored since the pod's start.
-pub async fn set_up_late(context: &AgentContext<'_>, pod: &Pod, container: &Container) -> Result<(), SetupError> {
+pub async fn set_up_late(context: &Context, pod: &Pod, container: &Container) -> Result<(), SetupError> {
     let volumes = spec(pod).volumes.iter().flatten();
     let directory = pod_directory(context, pod);
     let is_due =
@@ -123,14 +123,14 @@ fn token_error(volume: &Volume, failure: ApiFailure) -> SetupError {
 }
 
 async fn set_up_volumes(
-    context: &AgentContext<'_>,
+    context: &Context,
     pod: &Pod,
     users: &[&Container],
     volumes: &[&Volume],
 ) -> Result<(), SetupError> {
     let layout = &create_directories(context, pod).map_err(SetupError::Directory)?;
     let sources = sources(context, pod, volumes).await?;
-    let (directory, host) = (pod_directory(context, pod), context.managers.host.as_ref());
+    let (directory, host) = (pod_directory(context, pod), context.host.as_ref());
     let mut all = Vec::new();
     for volume in volumes {
         all.push(Setup { context, host, layout, pod, volume, claimed: claimed(pod, volume, &sources) });
@@ -151,7 +151,7 @@ async fn set_up_volumes(
         helper::apply_ownership(context.runtime.as_ref(), &directory, &mut plan, ownership).await?;
     }
     let owners = super::Owners::of(pod, &directory);
-    Ok(blocking(move || Ok(super::apply_with(&directory, &plan, &owners))).await??)
+    Ok(blocking(move || Ok(super::apply(&directory, &plan, &owners))).await??)
 }
 
 /// Unmounts the volumes of a pod whose containers have exited.

@@ -118,7 +118,7 @@ fn recursive_read_only_follows_the_runtime_and_is_reported() {
     ] {
         let mount = json!([{"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": mode}]);
         let pod = pod(json!([{"name": "v", "hostPath": {"path": "/"}}]), mount);
-        let found = mounts_with(&pod, &spec(&pod).containers[0], pod_dir, &[], has_recursive);
+        let found = mounts(&pod, &spec(&pod).containers[0], pod_dir, &[], has_recursive);
         assert_eq!(found.ok().map(|(binds, _)| binds[0].propagation), expected, "{mode}");
         let mut status = of(json!({"containerStatuses": [{"name": "c"}]}));
         report_mounts(&pod, &mut status, has_recursive);
@@ -142,7 +142,7 @@ fn a_pod_of_an_earlier_release_keeps_its_paths_and_token_modes() {
     pod.spec.as_mut().expect("a spec").security_context = Some(of(json!({"runAsUser": 5})));
     let mounted = |pod_dir: &Path| {
         Layout::choose(pod_dir, Some(root.path().join("kubelet"))).expect("a layout");
-        mounts(&pod, &spec(&pod).containers[0], pod_dir, &[])
+        mounts(&pod, &spec(&pod).containers[0], pod_dir, &[], false)
     };
     let (binds, memory) = mounted(&old).expect("mounted");
     assert_eq!((Path::new(&binds[0].source), binds[0].part.as_str()), (old.join("volumes/disk").as_path(), "$(UNSET)"));
@@ -211,11 +211,11 @@ fn volumes_are_made_and_mounted() {
     );
     let plan = plan(&pod, |_| true, &sources(&pod), &DownwardValues::default()).expect("planned");
     let pod_dir = folder.path().join("pod");
-    apply(&pod_dir, &plan, None).expect("made");
-    apply(&pod_dir, &plan, None).expect("made again");
+    apply(&pod_dir, &plan, &Owners::default()).expect("made");
+    apply(&pod_dir, &plan, &Owners::default()).expect("made again");
     let env = [("POD".to_owned(), "p".to_owned())];
     let container = &spec(&pod).containers[0];
-    let (binds, memory) = mounts(&pod, container, &pod_dir, &env).expect("mounted");
+    let (binds, memory) = mounts(&pod, container, &pod_dir, &env, false).expect("mounted");
     assert!(Path::new(&binds[0].source).ends_with("volumes/empty") && binds[0].part == "logs/p");
     assert_eq!(binds[1].source, host.display().to_string());
     assert!(host.is_dir() && binds[1].read_only && binds[1].propagation == "rslave");
@@ -226,9 +226,6 @@ fn volumes_are_made_and_mounted() {
     );
     let quick = MemoryVolume { name: "quick".into(), id: "kubus_u_quick".into(), size_bytes: 1 << 20, group: None };
     assert_eq!(memory, [MemoryMount { volume: quick, target: "/q".into(), read_only: false }]);
-    let device = of(json!({"name": "c", "volumeDevices": [{"name": "disk", "devicePath": "/dev/x"}]}));
-    let refused = mounts(&pod, &device, &pod_dir, &env);
-    assert_eq!(refused, Err(MountError::Device("disk".to_owned())), "a program must not miss it when it runs");
     std::fs::remove_dir_all(&pod_dir).expect("removed");
     assert!(host.is_dir(), "what is the host's stays");
 }
