@@ -24,7 +24,7 @@ use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, node_leas
 use crate::usage::{
     UsageCache, {self},
 };
-use crate::{bootstrap, history, monitor, own_kinds, peers};
+use crate::{bootstrap, history, migrate, monitor, peers};
 use anyhow::Context;
 use clap::Parser;
 use futures::FutureExt;
@@ -279,7 +279,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     if let Some(auditor) = &auditor {
         api = api.with_auditor(auditor.clone());
     }
-    tasks.spawn(own_kinds::task::run(api.for_own_tasks(), replica.clone(), nats.clone(), arguments.id));
+    tasks.spawn(migrate::run(api.for_own_tasks(), arguments.id));
     let system_objects = bootstrap::run_with(
         api.for_own_tasks(),
         store.leadership(),
@@ -287,7 +287,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
         arguments.service_ipv6_cidr,
         arguments.disabled,
     );
-    tasks.spawn(own_kinds::task::precede_namespaces(api.clone()).then(|()| system_objects));
+    tasks.spawn(migrate::precede_namespaces(api.clone()).then(|()| system_objects));
     tasks.spawn(crd_finalizer::run(api.for_own_tasks(), store.leadership()));
     tasks.spawn(api_service_availability::run(api.for_own_tasks(), store.leadership()));
     tasks.spawn(quota_status::run(api.for_own_tasks(), store.leadership()));

@@ -19,6 +19,7 @@ mod discovery;
 mod error;
 mod flow_control;
 mod history;
+mod migrate;
 mod monitor;
 mod objects;
 mod openapi;

@@ -1,10 +1,9 @@
 //! Checks the members periodically, logs divergence, and exports what `kubus status` shows as metrics.
 
-use kubus_api::backups::{BackupLedger, LedgerSpec, UPLOADS_LEDGER, legacy};
+use kubus_api::backups::{BackupLedger, LedgerSpec, UPLOADS_LEDGER};
 use kubus_api::{GROUP, Kind};
 use kubus_client::{backups, certificate};
 use kubus_proto::codec;
-use kubus_proto::kinds::config_map;
 use kubus_proto::server_status::{Health, Member};
 use kubus_storage::state::Key;
 use kubus_storage::store::{Consensus, StoreDirs};
@@ -65,10 +64,7 @@ impl Collector for OffsiteMetrics {
             |key: Key| state.get(&key).and_then(|object| codec::decode::<serde_json::Value>(&object.bytes).ok());
         let ledger =
             stored(ledger_key(UPLOADS_LEDGER)).and_then(|ledger| serde_json::from_value::<BackupLedger>(ledger).ok());
-        let mut record = ledger.unwrap_or_default().status;
-        if let Some(config_map) = stored(Key::new(config_map::ROW.resource_key(), "kube-system", legacy::CONFIG_MAP)) {
-            record = legacy::with_config_map(record, &config_map);
-        }
+        let record = ledger.unwrap_or_default().status;
         if record.since.is_none() {
             return Ok(());
         }

@@ -48,6 +48,8 @@ pub struct State {
     pub actions: Vec<String>,
     /// Refuses actions before they are looked at.
     pub refusal: Option<Refusal>,
+    /// The responses to `Lookup::Served`, by path.
+    served: HashMap<String, Value>,
 }
 
 /// The simulated API server; clones share it.
@@ -266,7 +268,10 @@ impl ApiServer for Fake {
                     .collect(),
                 more: 0,
             },
-            Lookup::Served { path, .. } => Found::Refused(format!("{path} is not served")),
+            Lookup::Served { path, .. } => match state.served.get(path) {
+                Some(object) => Found::Object(object.clone()),
+                None => Found::Refused(format!("{path} is not served")),
+            },
             Lookup::CustomKinds => Found::Kinds(
                 state
                     .objects
@@ -370,6 +375,11 @@ impl Simulation {
         let text = |v: &Value| v.as_str().unwrap_or_default().to_owned();
         let (namespace, name) = (text(&object["metadata"]["namespace"]), text(&object["metadata"]["name"]));
         self.api.0.lock().expect("lock").create(row, &namespace, &name, &object).expect("created")
+    }
+
+    /// Responds to lookups of `path` with `object`.
+    pub fn serve(&self, path: String, object: Value) {
+        self.api.0.lock().expect("lock").served.insert(path, object);
     }
 
     /// Patches an object, without preconditions.

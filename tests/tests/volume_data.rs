@@ -86,7 +86,10 @@ fn lost_volume_holds_its_pod_until_it_is_back_and_a_deleted_one_expires() {
     let (cluster, directory) = start(&[("KUBUS_NODE_ARGUMENTS", "--deleted-volume-retention=1s")]);
     let away = directory.with_file_name(".away");
     fs::rename(&directory, &away).unwrap();
-    cluster.run("kubus annotate pv --all kubus.io/last-backup=20301231T120000Z-abcd");
+    let volume = cluster.run("kubus -n shop get pvc data-db-0 -o jsonpath={.spec.volumeName}");
+    let ledger = serde_json::json!({"apiVersion": "kubus.io/v1alpha1", "kind": "BackupLedger",
+        "metadata": {"name": "volumes"}, "status": {"volumes": {volume.trim(): {"newestBackup": "20301231T120000Z-abcd"}}}});
+    cluster.run(&format!("kubus create -f {}", cluster.manifest("ledger.json", &ledger.to_string())));
     cluster.run("kubus -n shop delete pod db-0");
     wait_for_diagnosis(&cluster, &directory, "kubus backup restore --key FILE --claim shop/data-db-0");
     fs::rename(&away, &directory).unwrap();

@@ -3,7 +3,7 @@
 
 use super::rbac::PolicyRule;
 use super::{Attributes, Relations};
-use kubus_api::{GROUP, gate, host};
+use kubus_api::{GROUP, host};
 use kubus_proto::gateway_api;
 use kubus_proto::ingress::OWN_CLASS;
 
@@ -71,8 +71,8 @@ const UPDATE: &[&str] = &["update", "patch"];
 const RECORD: &[&str] = &["create", "update", "patch"];
 const ELECT: &[&str] = &["get", "list", "watch", "create", "update", "patch"];
 const REPORT: &[&str] = &["get", "create", "patch"];
-/// The CRD that says whether every host is upgraded.
-const GATE: Only = Only::Named("", gate::DEFINITION);
+/// The CRD from which the components of 0.5.0 learn that they may use Kubus' own kinds.
+const SETTINGS_CRD: Only = Only::Named("", "clustersettings.kubus.io");
 
 /// The reviews that a caller creates about itself.
 const SELF_REVIEWS: &[&str] = &["selfsubjectreviews", "selfsubjectaccessreviews", "selfsubjectrulesreviews"];
@@ -106,7 +106,7 @@ static RULES: &[Rule] = &[
     rule(Role::Ingress, "", &["secrets"], &["get"], Only::Certificates),
     rule(Role::Ingress, "", &["events"], RECORD, Only::All),
     rule(Role::Ingress, GROUP, &["acmechallengesets"], LIST_WATCH, Only::All),
-    rule(Role::Ingress, "apiextensions.k8s.io", &["customresourcedefinitions"], &["get"], GATE),
+    rule(Role::Ingress, "apiextensions.k8s.io", &["customresourcedefinitions"], &["get"], SETTINGS_CRD),
     // Gateway API starts when its CRDs appear, and selects namespaces by their labels.
     rule(Role::Ingress, "apiextensions.k8s.io", &["customresourcedefinitions"], LIST_WATCH, Only::All),
     rule(Role::Ingress, "", &["namespaces"], LIST_WATCH, Only::All),
@@ -165,7 +165,7 @@ static RULES: &[Rule] = &[
     rule(Role::Node, "storage.k8s.io", &["volumeattachments"], &["get"], Only::Own),
     rule(Role::Node, "", &["persistentvolumeclaims/status"], &["patch"], Only::Referenced),
     rule(Role::Node, "", &["serviceaccounts/token"], &["create"], Only::Referenced),
-    rule(Role::Node, "apiextensions.k8s.io", &["customresourcedefinitions"], &["get"], GATE),
+    rule(Role::Node, "apiextensions.k8s.io", &["customresourcedefinitions"], &["get"], SETTINGS_CRD),
     rule(Role::Node, GROUP, &["clusterhosts", "clusterhosts/status"], REPORT, Only::OwnHost),
     rule(Role::Node, GROUP, &["nodesnapshotsets", "nodesnapshotsets/status"], REPORT, Only::OwnName),
     rule(Role::Node, GROUP, &["clusterimages", "clusterimages/data"], &["get", "list"], Only::All),

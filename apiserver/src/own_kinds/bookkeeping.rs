@@ -14,8 +14,7 @@ use serde_json::Value;
 /// Starts the names of Kubus' own objects in `kube-system`, and of the sources of its Events.
 const PREFIX: &str = "kubus-";
 /// The ConfigMaps that API servers and host commands write with the administrator's identity.
-const ADMIN_CONFIG_MAPS: [&str; 6] =
-    [CONTROL_PLANES, REGISTRY, TOKEN_USES, "kubus-host-settings", "kubus-offsite-backups", "kubus-upgrade-routes"];
+const ADMIN_CONFIG_MAPS: [&str; 4] = [CONTROL_PLANES, REGISTRY, TOKEN_USES, "kubus-upgrade-routes"];
 
 /// Whether a ConfigMap records what the cluster has issued or who belongs to it. With an earlier version, a key that was
 /// issued since could not be revoked, and a revoked one would work again.

@@ -6,7 +6,7 @@ use kubus_api::GROUP;
 use kubus_proto::kinds::custom_resource_definition::ROW;
 use kubus_proto::{ApiError, KindRow};
 use kubus_storage::state::Key;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The JSON pointer to a CRD's schema.
 const SCHEMA: &str = "/spec/versions/0/schema/openAPIV3Schema";
@@ -59,7 +59,7 @@ pub(super) fn key(plural: &str) -> Key {
 
 impl File {
     /// The CRD with its shared parts filled in.
-    pub fn definition(&self, is_gate_open: bool) -> Result<Value, ApiError> {
+    pub fn definition(&self) -> Result<Value, ApiError> {
         let read = |yaml| kubus_manifest::from_str::<Value>(yaml).map_err(|error| internal(self.plural, &error));
         let mut definition = read(self.yaml)?;
         let mut shared = read(SHARED)?;
@@ -72,29 +72,6 @@ impl File {
                 }
             }
         }
-        if self.purpose == Purpose::Operation && !is_gate_open {
-            protect_author_from_old_leader(schema);
-        }
         Ok(definition)
     }
-}
-
-/// An API server of 0.4.0 serves these CRDs like any other, so it would store any author and any change of a request.
-/// It drops the status of a new object, which tells its objects from stamped ones.
-fn protect_author_from_old_leader(schema: &mut Value) {
-    let fields = schema["properties"]["spec"]["properties"].as_object().into_iter().flatten();
-    let immutable = fields.filter(|(name, _)| *name != "cancel").map(|(name, _)| {
-        let [new, old] = ["self", "oldSelf"].map(|object| format!("(has({object}.spec) && has({object}.spec.{name}))"));
-        json!({
-            "rule": format!("{new} == {old} && (!{new} || self.spec.{name} == oldSelf.spec.{name})"),
-            "message": format!("spec.{name} is immutable"),
-        })
-    });
-    let mut rules: Vec<Value> = immutable.collect();
-    rules.push(json!({
-        "rule": "has(self.status) || !has(self.spec) || !has(self.spec.author)",
-        "message": "only the API server sets spec.author",
-    }));
-    rules.extend(schema["x-kubernetes-validations"].as_array().into_iter().flatten().cloned());
-    schema["x-kubernetes-validations"] = rules.into();
 }

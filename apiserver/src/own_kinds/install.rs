@@ -3,37 +3,33 @@
 use super::definitions::{
     FILES, File, {self},
 };
-use super::{Purpose, gate, operations};
+use super::{Purpose, operations};
 use crate::error::internal;
 use crate::objects::{decode_stored, encode_for_store};
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use jiff::Timestamp;
-use kubus_api::{gate as record, snapshot_api};
+use kubus_api::snapshot_api;
 use kubus_proto::kinds::custom_resource_definition::ROW;
 use kubus_proto::time::timestamp;
 use kubus_proto::{ApiError, clock, rng};
-use kubus_storage::state::{Action, Key, Op, Outcome, RequestId, Require, State, Transaction};
+use kubus_storage::state::{Action, Op, Outcome, RequestId, Require, State, Transaction};
 use kubus_validation::custom::definition::update_status;
 use kubus_validation::{ResourceStrategy, strategy};
 use serde_json::{Value, json};
 
 /// The annotation of a CRD with the release that wrote its schema.
 const RELEASE: &str = "kubus.io/release";
+/// An annotation of the CRD of ClusterSettings. Without it, the hosts that still run 0.5.0 return to 0.4.0's ConfigMaps.
+const HOSTS_UPGRADED: &str = "kubus.io/hosts-upgraded";
 
-/// Whether every host is upgraded from 0.4.0.
-pub(crate) fn is_gate_open(state: &State) -> bool {
-    let stored = state.get(&Key::new(ROW.resource_key(), "", record::DEFINITION));
-    stored.and_then(|stored| stored.decode().ok()).is_some_and(|definition| record::is_open(&definition))
+/// Whether the CRDs have been written. They are in one commit, so any of them tells.
+pub(crate) fn are_installed(state: &State) -> bool {
+    state.get(&definitions::key("clustersettings")).is_some()
 }
 
-/// Installs Kubus' own kinds as in a new cluster.
+/// Writes all CRDs of Kubus' own kinds that differ, in one commit.
 pub async fn install_own_kinds(api: &Api) -> Result<(), ApiError> {
-    install(api, true).await
-}
-
-/// Writes all CRDs that differ in one commit.
-pub(super) async fn install(api: &Api, is_gate_open: bool) -> Result<(), ApiError> {
     let now = clock::now();
     // Before the CRDs get the new epoch, which lets controllers read the operations.
     for op in operations::fail_restored(&api.current(), api.epoch, now)? {
@@ -42,17 +38,17 @@ pub(super) async fn install(api: &Api, is_gate_open: bool) -> Result<(), ApiErro
     let state = api.current();
     let epoch = api.epoch;
     // Parsing all files must not delay a new leader's heartbeats.
-    let ops = run_blocking("the CRDs cannot be read", move || plan_all(&state, is_gate_open, epoch, now)).await??;
+    let ops = run_blocking("the CRDs cannot be read", move || plan_all(&state, epoch, now)).await??;
     if ops.is_empty() { Ok(()) } else { commit(api, ops).await }
 }
 
-fn plan_all(state: &State, is_gate_open: bool, epoch: u64, now: Timestamp) -> Result<Vec<Op>, ApiError> {
+fn plan_all(state: &State, epoch: u64, now: Timestamp) -> Result<Vec<Op>, ApiError> {
     let mut ops = Vec::new();
     for file in FILES {
         let key = definitions::key(file.plural);
         let stored = state.get(&key).cloned();
         let old = stored.as_deref().map(decode_stored).transpose()?.unwrap_or_default();
-        if let Some(new) = plan(file, &old, is_gate_open, epoch, now)? {
+        if let Some(new) = plan(file, &old, epoch, now)? {
             let require = stored.map_or_else(Require::absent, |stored| Require::revision(stored.revision));
             ops.push(Op { key, require, action: Action::Put(encode_for_store(&ROW, &new)?) });
         }
@@ -61,21 +57,20 @@ fn plan_all(state: &State, is_gate_open: bool, epoch: u64, now: Timestamp) -> Re
 }
 
 /// The CRD to store in place of `old`, which is null if there is none.
-fn plan(file: &File, old: &Value, is_gate_open: bool, epoch: u64, now: Timestamp) -> Result<Option<Value>, ApiError> {
-    let writer = old["metadata"]["annotations"][RELEASE].as_str().and_then(gate::release);
+fn plan(file: &File, old: &Value, epoch: u64, now: Timestamp) -> Result<Option<Value>, ApiError> {
+    let writer = old["metadata"]["annotations"][RELEASE].as_str().and_then(release);
     // An older schema would prune the fields of the hosts that are upgraded already.
-    let mut new = if writer > gate::release(kubus_proto::VERSION) { old.clone() } else { shipped(file, is_gate_open)? };
+    let mut new = if writer > release(kubus_proto::VERSION) { old.clone() } else { shipped(file)? };
     let annotations = &mut new["metadata"]["annotations"];
     match file.purpose {
-        Purpose::Settings => annotations[record::ANNOTATION] = json!(is_gate_open.to_string()),
+        Purpose::Settings => annotations[HOSTS_UPGRADED] = json!("true"),
         Purpose::Operation => annotations[operations::EPOCH] = json!(epoch.to_string()),
         Purpose::Record => {}
     }
-    let has_snapshot_api = is_gate_open || old["metadata"]["annotations"][snapshot_api::ANNOTATION].is_string();
-    if has_snapshot_api && definitions::key(file.plural).name == snapshot_api::DEFINITION {
+    if definitions::key(file.plural).name == snapshot_api::DEFINITION {
         annotations[snapshot_api::ANNOTATION] = json!("true");
     }
-    // A leader of 0.4.0 lets users edit and delete the CRD.
+    // Release 0.4.0 let users edit and delete the CRD.
     let compared = ["/spec", "/metadata/annotations", "/metadata/deletionTimestamp"];
     if compared.iter().all(|field| new.pointer(field) == old.pointer(field)) {
         return Ok(None);
@@ -88,9 +83,15 @@ fn plan(file: &File, old: &Value, is_gate_open: bool, epoch: u64, now: Timestamp
     Ok(Some(new))
 }
 
+/// The release in a version such as `v1.36.0+kubus.0.5.0`.
+fn release(version: &str) -> Option<[u32; 3]> {
+    let mut numbers = version.split_once("+kubus.")?.1.split(['.', '-']).map(|number| number.parse().ok());
+    Some([numbers.next()??, numbers.next()??, numbers.next()??])
+}
+
 /// This release's CRD, as a create would store it.
-fn shipped(file: &File, is_gate_open: bool) -> Result<Value, ApiError> {
-    let mut definition = file.definition(is_gate_open)?;
+fn shipped(file: &File) -> Result<Value, ApiError> {
+    let mut definition = file.definition()?;
     let strategy = ResourceStrategy::BuiltIn(strategy::of(&ROW));
     strategy.default(&mut definition);
     strategy.prepare_create(&mut definition);
@@ -98,7 +99,7 @@ fn shipped(file: &File, is_gate_open: bool) -> Result<Value, ApiError> {
     Ok(definition)
 }
 
-async fn commit(api: &Api, ops: Vec<Op>) -> Result<(), ApiError> {
+pub(crate) async fn commit(api: &Api, ops: Vec<Op>) -> Result<(), ApiError> {
     let id = RequestId { request: rng::uuid(), part: 0 };
     match api.propose(vec![Transaction { id, ops }]).await?.first() {
         Some(Outcome::Done { .. } | Outcome::Repeated { .. }) => Ok(()),
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     fn planned(file: &File, old: &Value) -> Option<Value> {
-        plan(file, old, true, 0, Timestamp::UNIX_EPOCH).expect(file.plural)
+        plan(file, old, 0, Timestamp::UNIX_EPOCH).expect(file.plural)
     }
 
     #[test]

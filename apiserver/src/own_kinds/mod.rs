@@ -3,14 +3,11 @@
 
 pub(crate) mod bookkeeping;
 mod definitions;
-mod gate;
 pub(crate) mod install;
 pub(crate) mod operations;
 pub(crate) mod settings;
-pub(crate) mod task;
 
 pub(crate) use definitions::is_own_definition;
-pub(crate) use install::is_gate_open;
 
 use kubus_api::{API_VERSION, GROUP};
 use kubus_proto::KindRow;

@@ -290,6 +290,9 @@ impl Api {
         };
         trail.set_resource(&call.path, call.verb, &call.attributes());
         operations::refuse_restored(call.row(), call.verb, &state, self.epoch)?;
+        if call.row().group == kubus_api::GROUP {
+            crate::migrate::check_converted(&state, call.row().plural)?;
+        }
 
         // 4. Flow control. The seats are held until the response is ready. Each part of a large one takes its own.
         let flow = self.flow_control.classify(&call.flow(), &state);

@@ -8,16 +8,16 @@ use super::{Api, response};
 use crate::audit::Trail;
 use crate::authorize;
 use crate::checker::Checker;
-use crate::objects::{decode_except, decode_stored};
+use crate::objects::decode_except;
 use jiff::Timestamp;
 use kubus_api::host::ClusterHostSpec;
-use kubus_api::problems::{NAMESPACE, Problem, ProblemList, ProblemReceiverSpec, ProblemSpec, ReceiverStatus, legacy};
+use kubus_api::problems::{Problem, ProblemList, ProblemReceiverSpec, ProblemSpec};
 use kubus_api::{GROUP, Kind, Object};
-use kubus_proto::kinds::{config_map, event, pod};
+use kubus_proto::kinds::{event, pod};
 use kubus_proto::path::query_pairs;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, Reason, Verb};
-use kubus_storage::state::{Key, State};
+use kubus_storage::state::State;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -83,31 +83,18 @@ fn parameters(query: &str) -> Result<(String, Timestamp), ApiError> {
 /// The problems of the cluster, or those that are in a namespace or affect it.
 fn saved(state: &State, namespace: &str) -> Result<Vec<Problem>, ApiError> {
     let namespaces = Vec::from_iter((!namespace.is_empty()).then(|| namespace.to_owned()));
-    let mut problems: BTreeMap<String, Problem> = BTreeMap::new();
-    for (name, object) in state.list(&config_map::ROW.resource_key(), Some(NAMESPACE), None) {
-        if legacy::history_namespace(&name.name).is_some() {
-            problems.extend(legacy::entries::<Problem>(&decode_stored(object)?));
-        }
-    }
-    // During the conversion, an object is newer than its entry in a ConfigMap.
-    let converted = objects::<ProblemSpec>(state)?.into_iter().filter_map(Problem::from_object);
-    problems.extend(converted.map(|problem| (problem.id.clone(), problem)));
-    let visible = problems.into_values().filter(|problem| problem.concerns(&namespaces));
+    let problems = objects::<ProblemSpec>(state)?.into_iter().filter_map(Problem::from_object);
+    let visible = problems.filter(|problem| problem.concerns(&namespaces));
     Ok(visible.map(|problem| problem.restricted_to(&namespaces)).collect())
 }
 
 fn failing_receivers(state: &State) -> Result<BTreeMap<String, String>, ApiError> {
-    let mut statuses = BTreeMap::new();
-    if let Some(object) = state.get(&Key::new(config_map::ROW.resource_key(), NAMESPACE, legacy::STATUS_NAME)) {
-        statuses.extend(legacy::entries::<ReceiverStatus>(&decode_stored(object)?));
-    }
-    for receiver in objects::<ProblemReceiverSpec>(state)? {
-        statuses.insert(receiver.name().to_owned(), receiver.status);
-    }
-    Ok(statuses.into_iter().filter_map(|(name, status)| Some((name, status.error?))).collect())
+    let receivers = objects::<ProblemReceiverSpec>(state)?.into_iter();
+    Ok(receivers.filter_map(|receiver| Some((receiver.name().to_owned(), receiver.status.error?))).collect())
 }
 
 fn objects<K: Kind>(state: &State) -> Result<Vec<Object<K>>, ApiError> {
+    crate::migrate::check_converted(state, K::PLURAL)?;
     let mut objects = Vec::new();
     for (_, stored) in state.list(&format!("{GROUP}/{}", K::PLURAL), None, None) {
         let (object, _) = decode_except(stored, &[["metadata", "managedFields"]])?;

@@ -24,7 +24,7 @@ impl Cluster {
         cluster.post("/api/v1/nodes", node).await.ok(201);
         let claim = cluster.claim().await;
         let annotations = json!({"pv.kubernetes.io/provisioned-by": "kubus.io/local-path",
-            "kubus.io/create-directory": "true", "kubus.io/last-backup": "b1"});
+            "kubus.io/create-directory": "true"});
         let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["n1"]});
         let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "local": {"path": "/v/d"},
             "persistentVolumeReclaimPolicy": policy,
@@ -78,6 +78,10 @@ async fn retained_volume_returns_to_every_restored_version_of_its_claim() {
 #[tokio::test]
 async fn deleted_volume_is_created_again_and_a_preview_says_if_its_data_is_gone() {
     let (cluster, claim) = Cluster::with_volume("Delete").await;
+    kubus_apiserver::install_own_kinds(&cluster.api).await.expect("installed");
+    let ledger = json!({"apiVersion": "kubus.io/v1alpha1", "kind": "BackupLedger", "metadata": {"name": "volumes"},
+        "status": {"volumes": {"pvc-1": {"newestBackup": "b1"}}}});
+    cluster.post("/apis/kubus.io/v1alpha1/backupledgers", ledger).await.ok(201);
     cluster.remove(CLAIM).await;
     cluster.remove(VOLUME).await;
     let preview = cluster.undo(&format!("{UNDO}&dryRun=All")).await.warnings.concat();

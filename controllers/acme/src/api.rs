@@ -11,8 +11,6 @@ use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::{Value, json};
 
 pub const CLASSES_PATH: &str = "/apis/networking.k8s.io/v1/ingressclasses";
-pub const APPLY_PATCH: &str = "application/apply-patch+yaml";
-pub const MERGE_PATCH: &str = "application/merge-patch+json";
 const JSON_PATCH: &str = "application/json-patch+json";
 const MANAGER: &str = "fieldManager=kubus-acme";
 
@@ -50,12 +48,8 @@ async fn send(bus: &Bus, request: ApiRequest) -> Result<Value, BusError> {
     Ok(codec::decode(&bus.request_ok(request).await?)?)
 }
 
-pub async fn get(bus: &Bus, path: &str) -> Result<Option<Value>, BusError> {
-    unless_missing(send(bus, ApiRequest::new(Method::Get, path)).await)
-}
-
-pub async fn list(bus: &Bus, path: &str, query: &str) -> Result<Vec<Value>, BusError> {
-    let list = send(bus, ApiRequest { query: query.to_owned(), ..ApiRequest::new(Method::Get, path) }).await?;
+pub async fn list(bus: &Bus, path: &str) -> Result<Vec<Value>, BusError> {
+    let list = send(bus, ApiRequest::new(Method::Get, path)).await?;
     Ok(items(&list["items"]).cloned().collect())
 }
 
@@ -63,10 +57,10 @@ pub async fn delete(bus: &Bus, path: &str) -> Result<(), BusError> {
     unless_missing(bus.request_ok(ApiRequest::new(Method::Delete, path)).await).map(drop)
 }
 
-pub async fn patch(bus: &Bus, path: &str, content_type: &str, patch: &Value) -> Result<Value, BusError> {
+async fn patch(bus: &Bus, path: &str, patch: &Value) -> Result<Value, BusError> {
     let request = ApiRequest {
-        query: if content_type == APPLY_PATCH { format!("{MANAGER}&force=true") } else { MANAGER.to_owned() },
-        content_type: content_type.to_owned(),
+        query: MANAGER.to_owned(),
+        content_type: JSON_PATCH.to_owned(),
         body: codec::encode(patch)?.into(),
         ..ApiRequest::new(Method::Patch, path)
     };
@@ -76,7 +70,7 @@ pub async fn patch(bus: &Bus, path: &str, content_type: &str, patch: &Value) -> 
 /// Replaces the status of `object`, or creates the object with it. Returns its uid.
 pub async fn write_status<K: Kind>(bus: &Bus, object: &Object<K>) -> Result<String, BusError> {
     let replacement = json!([{"op": "add", "path": "/status", "value": object.status}]);
-    let patched = unless_missing(patch(bus, &object.status_path(), JSON_PATCH, &replacement).await)?;
+    let patched = unless_missing(patch(bus, &object.status_path(), &replacement).await)?;
     let written = match patched {
         Some(written) => written,
         None => {

@@ -18,9 +18,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How often the leader checks whether every host is upgraded, until they are.
-const GATE_INTERVAL: Duration = Duration::from_secs(10);
-
 /// The controller's flags.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -86,7 +83,7 @@ async fn lead(
             memory.forget_reports();
             plan.wake_at = clock::now();
         }
-        statuses.send_replace(store.has_objects().then_some(known));
+        statuses.send_replace(Some(known));
         for (source, report) in plan.events {
             tracing::info!(namespace = source.namespace, reason = report.reason.as_str(), "{report}");
             events(source, report);
@@ -96,7 +93,6 @@ async fn lead(
             tasks.spawn(async move { (context.execute(&task).await, task) });
         }
         let pause = Duration::try_from(plan.wake_at.duration_since(clock::now())).unwrap_or_default();
-        let pause = if store.is_converted { pause } else { pause.min(GATE_INTERVAL) };
         tokio::select! {
             biased;
             Some(joined) = tasks.join_next() => {

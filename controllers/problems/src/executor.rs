@@ -12,11 +12,10 @@ use crate::symptom::Symptom;
 use crate::tracker::Tracker;
 use crate::{lock, retention, text, transport};
 use futures::future::BoxFuture;
-use kubus_api::gate;
-use kubus_api::problems::{NAMESPACE, SETTINGS_NAME, Settings, Subject, legacy};
+use kubus_api::problems::{NAMESPACE, SETTINGS_NAME, Settings, Subject};
 use kubus_client::{Bus, BusError};
 use kubus_proto::clock;
-use kubus_proto::kinds::{config_map, custom_resource_definition, secret};
+use kubus_proto::kinds::secret;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
@@ -102,8 +101,8 @@ struct Term<'a> {
     notifier: Notifier,
     saved: Saved,
     events: mpsc::Sender<Transition>,
-    /// Those of the settings, the gate and the failed checks, once they have been read.
-    revisions: Option<[Option<u64>; 4]>,
+    /// Those of the settings and the failed checks, once they have been read.
+    revisions: Option<[Option<u64>; 2]>,
     checks: Vec<Symptom>,
 }
 
@@ -175,16 +174,11 @@ impl Term<'_> {
         let Evaluator { bus, cluster, agenda, .. } = *self.evaluator;
         let deleted = std::mem::take(&mut lock(agenda).deleted_records);
         deleted.iter().for_each(|name| self.saved.note_deleted(name));
-        let revisions @ [of_settings, ..] = [
-            cluster.revision(&secret::ROW, NAMESPACE, SETTINGS_NAME),
-            cluster.revision(&custom_resource_definition::ROW, "", gate::DEFINITION),
-            cluster.revision(&config_map::ROW, NAMESPACE, legacy::CHECKS_NAME),
-            Some(lock(agenda).host_changes),
-        ];
+        let revisions @ [of_settings, ..] =
+            [cluster.revision(&secret::ROW, NAMESPACE, SETTINGS_NAME), Some(lock(agenda).host_changes)];
         if self.revisions == Some(revisions) {
             return Ok(());
         }
-        self.saved.read_gate(bus).await?;
         self.checks = store::failed_checks(bus).await?.iter().map(Symptom::from_check).collect();
         let settings = match of_settings {
             Some(_) => store::claim_settings(bus, &self.config.cluster_id).await?,

@@ -25,7 +25,6 @@ use k8s_openapi::api::core::v1::Node;
 use kubus_api::kept_data::{
     UNDELETE_SNAPSHOT, {self},
 };
-use kubus_api::node_snapshots::legacy;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::local_data::DELETED_VOLUMES;
 use kubus_proto::local_snapshots::{Request, SNAPSHOT_LIMIT, State};
@@ -76,8 +75,6 @@ fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     if let (Some(Object::Node(before)), Some(Object::Node(after))) = (&change.before, &change.after)
         && is_responsive(before) == is_responsive(after)
         && annotation(&before.metadata, DELETED_VOLUMES) == annotation(&after.metadata, DELETED_VOLUMES)
-        && legacy::has_old_agent(before) == legacy::has_old_agent(after)
-        && (before.metadata.annotations == after.metadata.annotations || legacy::read(before) == legacy::read(after))
     {
         return Vec::new();
     }
@@ -177,8 +174,10 @@ fn follow_node(o: &Observation<'_>, api: &Api, content: &Content, plan: &mut Pla
         state if content.snapshot_handle.is_none() => take(o, api, content, (&inventory, &handle), state, plan),
         // An undo or a recovery has brought the content back.
         None if kept_data::has_snapshot(&node.metadata, &handle.id) => {
-            if inventory.request(&handle.id).is_none() {
-                plan.act(inventory.send(&handle.id, UNDELETE_SNAPSHOT, Target::exact));
+            if inventory.request(&handle.id).is_none()
+                && let Some(undelete) = inventory.send(&handle.id, UNDELETE_SNAPSHOT, Target::exact)
+            {
+                plan.act(undelete);
             }
             Ok(())
         }
@@ -260,6 +259,7 @@ fn take(
     if !is_ready(inventory.node) {
         return Err(format!("node {} is not ready; the snapshot is taken when it is", handle.node));
     }
+    let unreported = || format!("node {} has not listed its snapshots; the snapshot is taken when it has", handle.node);
     // Without its finalizer, the content could go and leave the data behind.
     if inventory.request(&handle.id).is_some() || !has_finalizer(&content.metadata, CONTENT_FINALIZER) {
         return Ok(());
@@ -272,7 +272,7 @@ fn take(
         if remaining.is_zero() {
             // The error's time is that of the last attempt, so the backoff survives a change of leader.
             write_error(content, &error, o.now.wall, plan);
-            plan.act(inventory.send(&handle.id, request, Target::any_version));
+            plan.act(inventory.send(&handle.id, request, Target::any_version).ok_or_else(unreported)?);
         } else {
             plan.again_after(remaining);
         }
@@ -282,7 +282,7 @@ fn take(
         return Err(format!("node {} has {SNAPSHOT_LIMIT} snapshots, which is the limit; delete some", handle.node));
     }
     // The exact version, so that the count is right.
-    plan.act(inventory.send(&handle.id, request, Target::exact));
+    plan.act(inventory.send(&handle.id, request, Target::exact).ok_or_else(unreported)?);
     if content.error.is_some() {
         plan.act(patch_status(content.subject(), json!({"error": null})));
     }
@@ -366,12 +366,16 @@ fn request_deletion(
     let warning = |reason, message| event(content.subject(), Severity::Warning, reason, message);
     let request = inventory.request(&handle.id);
     let last_attempt = annotation(&content.metadata, DELETION_REQUESTED).and_then(|time| time.parse().ok());
-    let delete = inventory.send(&handle.id, Request::Delete, Target::exact);
-    if request.is_none() && inventory.state(&handle.id).is_none() {
+    let Some(delete) = inventory.send(&handle.id, Request::Delete, Target::exact) else {
         // A Node that has just registered may have the data without listing it yet.
-        if content.creation_time.is_some() && last_attempt.is_none() && !inventory.is_reported() {
-            plan.act(delete);
+        let may_have_data = content.creation_time.is_some();
+        if may_have_data {
+            let message = format!("node {} has not listed its snapshots; it deletes the data when it has", handle.node);
+            plan.events.push(warning("SnapshotDeletePending", message));
         }
+        return !may_have_data;
+    };
+    if request.is_none() && inventory.state(&handle.id).is_none() {
         return true;
     }
     let is_sent = request == Some(&Request::Delete);

@@ -7,7 +7,7 @@ use crate::volumes::fixture::{
     add_claim, start_pod, {self},
 };
 use k8s_openapi::api::core::v1::Node;
-use kubus_api::node_snapshots::{NodeSnapshotSet, NodeSnapshots, legacy};
+use kubus_api::node_snapshots::{NodeSnapshotSet, NodeSnapshots};
 use kubus_client::watch::Event;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{custom_resource_definition, node};
@@ -47,13 +47,6 @@ pub(super) fn sets() -> &'static KindRow {
 
 /// The used claim `data` of 1Gi on `n1`, and the classes `delete`, which is the default, `retain` and `foreign`.
 pub(super) fn cluster() -> Simulation {
-    let cluster = legacy_cluster();
-    create_set(&cluster, BTreeMap::new());
-    cluster
-}
-
-/// The same with an agent of 0.4.0.
-pub(super) fn legacy_cluster() -> Simulation {
     let mut cluster = fixture::cluster();
     for kind in ["VolumeSnapshot", "VolumeSnapshotContent", "VolumeSnapshotClass", "NodeSnapshotSet"] {
         cluster.create(&custom_resource_definition::ROW, crd(kind));
@@ -74,6 +67,7 @@ pub(super) fn legacy_cluster() -> Simulation {
     }
     add_claim(&mut cluster, "data", "btrfs", "1Gi", Some("n1"), json!({}));
     start_pod(&mut cluster, "data");
+    create_set(&cluster, BTreeMap::new());
     cluster
 }
 
@@ -103,7 +97,7 @@ pub(super) fn error(cluster: &Simulation) -> String {
     snapshot(cluster)["status"]["error"]["message"].as_str().unwrap_or_default().to_owned()
 }
 
-pub(super) fn first_node(cluster: &Simulation) -> Node {
+fn first_node(cluster: &Simulation) -> Node {
     serde_json::from_value(cluster.get(&node::ROW, "", "n1").expect("n1")).expect("a node")
 }
 
@@ -111,14 +105,14 @@ fn first_set(cluster: &Simulation) -> Option<NodeSnapshotSet> {
     cluster.get(sets(), "", "n1").map(|set| serde_json::from_value(set).expect("a set"))
 }
 
-/// Gives `n1` its set, as its agent does once every host is upgraded.
+/// Gives `n1` its set, as its agent does.
 pub(super) fn create_set(cluster: &Simulation, snapshots: BTreeMap<String, State>) {
     cluster.create(sets(), json!(NodeSnapshotSet::for_node(&first_node(cluster), snapshots)));
 }
 
 /// What `n1` lists and has been asked for.
 pub(super) fn on_node(cluster: &Simulation) -> NodeSnapshots {
-    first_set(cluster).map_or_else(|| legacy::read(&first_node(cluster)), |set| set.status)
+    first_set(cluster).map(|set| set.status).unwrap_or_default()
 }
 
 /// Executes the requests of `n1`, with `failure` as the result of each. Returns their number.
@@ -136,8 +130,6 @@ pub(super) fn execute_requests(cluster: &Simulation, failure: Option<&str>) -> u
     }
     if first_set(cluster).is_some() {
         cluster.patch(sets(), "", "n1", before.patch_to(&after));
-    } else {
-        cluster.patch(&node::ROW, "", "n1", legacy::patch_to(&first_node(cluster), &after));
     }
     before.requests.len()
 }

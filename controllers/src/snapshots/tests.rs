@@ -5,7 +5,6 @@ use super::fixture::*;
 use crate::simulation::Simulation;
 use crate::volumes::SELECTED_NODE;
 use crate::volumes::fixture::{GIB, add_claim, add_node, annotations, assert_event, claim, start_pod, volume};
-use kubus_api::node_snapshots::{NodeSnapshots, legacy};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::local_snapshots::{Request, SNAPSHOT_LIMIT, SOURCE_NODE};
 use kubus_proto::sized_volumes::CAPACITY;
@@ -197,24 +196,16 @@ fn lost_snapshot_is_reported_and_never_taken_again() {
 }
 
 #[test]
-fn snapshot_of_an_old_agent_stays_ready_when_the_node_gets_its_set() {
-    let mut cluster = legacy_cluster();
-    add_snapshot(&mut cluster, "data", None);
-    run(&mut cluster);
-    cluster.pass(600);
-    let content = cluster.list(contents());
-    assert_eq!(content[0]["status"]["readyToUse"], true);
-
+fn deletion_waits_for_a_node_that_has_not_listed_its_snapshots() {
+    let mut cluster = with_snapshot("delete");
     let listing = on_node(&cluster).snapshots;
-    cluster.patch(&node::ROW, "", "n1", legacy::patch_to(&first_node(&cluster), &NodeSnapshots::default()));
+    cluster.delete(sets(), "", "n1", None);
+    delete_snapshot(&mut cluster);
+    assert_eq!(cluster.list(contents()).len(), 1);
+
     create_set(&cluster, listing);
     run(&mut cluster);
-    assert_eq!(cluster.list(contents()), content);
-
-    let node = first_node(&cluster);
-    delete_snapshot(&mut cluster);
     assert_eq!(counts(&cluster), [0, 0, 0]);
-    assert_eq!(first_node(&cluster), node);
 }
 
 #[test]
@@ -410,17 +401,7 @@ fn error_and_finalizer_of_the_snapshot_controller_cause_no_writes() {
 /// However the caches lag and whenever the snapshot is deleted, a restored volume finds its data, and nothing is left over.
 #[test]
 fn random_histories_neither_lose_nor_leak_data() {
-    run_random_histories(cluster, sets());
-}
-
-#[test]
-fn random_histories_with_an_old_agent_neither_lose_nor_leak_data() {
-    run_random_histories(legacy_cluster, &node::ROW);
-}
-
-/// `requests` is the kind that carries the node's requests and results.
-fn run_random_histories(cluster: fn() -> Simulation, requests: &'static kubus_proto::KindRow) {
-    let rows = [snapshots(), contents(), requests, &persistent_volume::ROW, &persistent_volume_claim::ROW];
+    let rows = [snapshots(), contents(), sets(), &persistent_volume::ROW, &persistent_volume_claim::ROW];
     let mut restored = 0;
     for seed in 0..100 {
         let random = &mut StdRng::seed_from_u64(seed);

@@ -212,7 +212,7 @@ fn outage(
     let state = if nodes.iter().any(|node| reaches(volume, node)) { "is not ready" } else { "no longer exists" };
     let claim = format!("{}/{}", object::namespace(&claim.metadata), object::name(&claim.metadata));
     let path = directory_of(volume)?;
-    let advice = match newest_backup(ledger, object::name(&volume.metadata), |key| annotation(&volume.metadata, key)) {
+    let advice = match newest_backup(ledger, object::name(&volume.metadata)) {
         Some(backup) => format!(
             "the newest backup with it is {backup}; bring the host back, or restore it on another; \
              next: kubus backup restore --key FILE --claim {claim} --to-node NODE"

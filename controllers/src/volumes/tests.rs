@@ -304,7 +304,9 @@ fn with_local_volume(annotation: &str) -> Simulation {
     );
     cluster.create(&pod::ROW, mounting("first"));
     let claim = cluster.create(&persistent_volume_claim::ROW, claim("c", json!({"spec": {"volumeName": "v"}})));
-    let annotations = json!({"kubus.io/create-directory": annotation, "kubus.io/last-backup": "b1"});
+    let annotations = json!({"kubus.io/create-directory": annotation});
+    let ledger = json!({"status": {"volumes": {"v": {"newestBackup": "b1"}}}});
+    cluster.serve(kubus_api::backups::volumes_ledger_path(), ledger);
     let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["n1"]});
     let spec = json!({"claimRef": {"namespace": "ns", "name": "c", "uid": claim["metadata"]["uid"]},
         "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}});

@@ -67,7 +67,8 @@ pub async fn settle(spec: &ClusterSpec, home: &Home) -> anyhow::Result<bool> {
     let spec = spec.clone();
     Admin::run(home, move |admin| {
         let controller = admin.as_controller()?;
-        if progress.is_none() && spec.offsite.is_none() && admin.wait(Record::read(&admin.bus))?.since.is_some() {
+        let restored = admin.wait(Record::read_when_served(&admin.bus))?;
+        if progress.is_none() && spec.offsite.is_none() && restored.since.is_some() {
             eprintln!("Warning: the cluster's off-site backups are off until you run: kubus up --backup-bucket URL");
         }
         if progress.is_some() || spec.offsite.is_none() {

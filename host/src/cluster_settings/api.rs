@@ -1,7 +1,6 @@
 //! Typed requests for the objects of hosts and settings.
 
 use crate::refusal::unless;
-use kubus_api::gate;
 use kubus_client::Bus;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
@@ -42,10 +41,4 @@ pub async fn apply<T: DeserializeOwned>(bus: &Bus, path: &str, manager: &str, ob
 pub async fn delete(bus: &Bus, path: &str, preconditions: Value) -> anyhow::Result<()> {
     let request = with_body(Method::Delete, path, &serde_json::json!({"preconditions": preconditions}))?;
     unless(Reason::Conflict, unless(Reason::NotFound, send::<Value>(bus, request).await)).map(drop)
-}
-
-/// Whether every host is upgraded. An API server of release 0.4.0 forbids a worker to ask.
-pub async fn is_upgraded(bus: &Bus) -> anyhow::Result<bool> {
-    let definition = unless(Reason::Forbidden, get::<Value>(bus, gate::PATH).await)?;
-    Ok(definition.flatten().is_some_and(|definition| gate::is_open(&definition)))
 }

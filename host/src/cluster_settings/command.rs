@@ -3,7 +3,7 @@
 use super::adoption::Adoption;
 use super::exchange::{Exchange, Session};
 use super::memory::{Memory, fingerprints};
-use super::{api, credentials, hosts, legacy, restart, values};
+use super::{api, credentials, hosts, restart, values};
 use crate::backup::takeover;
 use crate::config::field::Field;
 use crate::config::options::Request;
@@ -110,12 +110,7 @@ pub fn postpone_restart(name: &str, spec: &ClusterSpec, home: &Home) -> anyhow::
 /// The spec of a joining control plane with the cluster's current settings, which also override its file.
 pub async fn inherit(spec: &ClusterSpec, request: &Request, home: &Home, bus: &Bus) -> anyhow::Result<ClusterSpec> {
     let stored: Option<ClusterSettings> = api::get(bus, &ClusterSettings::path_of("", NAME)).await?;
-    let Some(settings) = stored else {
-        let ids: Vec<u64> = spec.control_planes.iter().map(|member| member.id).collect();
-        let changes = legacy::agreed_changes(&values::saved(spec, home), &legacy::of_members(bus, &ids).await?)?;
-        let mut changed = spec.clone();
-        return changed.change(&changes, ports::chooser()).map(|()| changed);
-    };
+    let Some(settings) = stored else { return Ok(spec.clone()) };
     let secret = credentials::read_secret(bus).await?;
     let memory = Memory { epoch: Some(spec.epoch), standing: fingerprints(&request.standing), ..Memory::default() };
     let mut adoption = Adoption::new(spec.clone(), memory, &settings.spec.values, secret.as_deref(), home);
@@ -145,19 +140,12 @@ pub async fn publish(spec: &ClusterSpec, home: &Home, is_locked: bool) {
 async fn try_publish(spec: &ClusterSpec, home: &Home, is_locked: bool) -> anyhow::Result<()> {
     let session = Session::open(spec, home).await?;
     let lock = if is_locked { None } else { Some(home::lock_async(home).await?) };
-    let is_given = !Memory::load(spec, home).given.is_empty();
     let mut delays = BACKOFF.within(CONFLICT_TIMEOUT);
-    let exchange = loop {
+    let mut exchange = loop {
         match (session.exchange().await, delays.next()) {
-            (Err(error), Some(delay)) if is_conflict(&error) => tokio::time::sleep(delay).await,
+            (Err(error), Some(delay)) if is_transient(&error) => tokio::time::sleep(delay).await,
             (result, _) => break result?,
         }
-    };
-    let Some(mut exchange) = exchange else {
-        if is_given && spec.control_planes.len() > spec.local().count() {
-            eprintln!("Warning: until every host is upgraded, repeat a cluster setting on each control plane");
-        }
-        return legacy::publish(spec, home, &session.admin).await;
     };
     hosts::report(&session.bus, &mut exchange.host, &exchange.spec, home, None).await?;
     drop(lock);
@@ -168,8 +156,10 @@ async fn try_publish(spec: &ClusterSpec, home: &Home, is_locked: bool) -> anyhow
     Ok(())
 }
 
-fn is_conflict(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(BusError::Api(refusal)) if matches!(refusal.reason, Reason::Conflict | Reason::AlreadyExists))
+/// A conflict with another host, or a leader that has yet to install the kinds and convert old state.
+fn is_transient(error: &anyhow::Error) -> bool {
+    let reasons = [Reason::Conflict, Reason::AlreadyExists, Reason::NotFound, Reason::ServiceUnavailable];
+    matches!(error.downcast_ref(), Some(BusError::Api(refusal)) if reasons.contains(&refusal.reason))
 }
 
 async fn await_others(session: &Session, exchange: &Exchange) {

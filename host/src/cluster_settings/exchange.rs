@@ -27,7 +27,6 @@ pub struct Session {
     pub admin: Bus,
     /// A component's connection, whose writes `kubus undo` does not take for a user's.
     pub bus: Bus,
-    pub is_upgraded: bool,
 }
 
 /// The state after an exchange.
@@ -47,23 +46,18 @@ impl Session {
     pub async fn open(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Self> {
         let replica = spec.replica().context("this host is not a control plane")?;
         let admin = connection::connect(home).await?.with_deadline(REQUEST_TIMEOUT);
-        let is_upgraded = api::is_upgraded(&admin).await?;
         let credentials = Credentials::load(&home.credentials(&format!("controllers-{replica}")))?;
         let bus = Bus::connect(&credentials).await?.with_deadline(REQUEST_TIMEOUT);
-        Ok(Self { home: home.clone(), replica, admin, bus, is_upgraded })
+        Ok(Self { home: home.clone(), replica, admin, bus })
     }
 
-    /// The caller holds the home's lock. It returns `None` while each host still keeps its own settings.
-    pub async fn exchange(&self) -> anyhow::Result<Option<Exchange>> {
+    /// The caller holds the home's lock.
+    pub async fn exchange(&self) -> anyhow::Result<Exchange> {
         let Self { home, bus, .. } = self;
         let spec = ClusterSpec::existing(home)?;
         ensure!(spec.restore.is_none(), "the cluster is being restored");
         let mut memory = Memory::load(&spec, home);
         let saved = values::saved(&spec, home);
-        if !self.is_upgraded {
-            // The hosts' values will be compared, so that the first to write does not win.
-            return settled(memory, saved).save(home).map(|()| None);
-        }
         let ids = self.member_ids(&spec).await?;
         let all = self.current_hosts(&spec, &ids).await?;
         let find = |id: u64| all.iter().find(|host| host.member() == Some(id));
@@ -104,7 +98,7 @@ impl Session {
             Some(host) => host.clone(),
             None => hosts::apply(bus, &control_plane_name(self.replica), json!([])).await?,
         };
-        Ok(Some(Exchange { spec, memory, settings, secret, host, ids, has_published }))
+        Ok(Exchange { spec, memory, settings, secret, host, ids, has_published })
     }
 
     async fn member_ids(&self, spec: &ClusterSpec) -> anyhow::Result<Vec<u64>> {

@@ -8,7 +8,7 @@ use super::memory::{
 use super::restart::{
     Restarter, Restarts, {self},
 };
-use super::{api, credentials, hosts, legacy};
+use super::{api, credentials, hosts};
 use crate::backup::record::Record;
 use crate::config::retention;
 use crate::config::spec::ClusterSpec;
@@ -32,7 +32,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// While the API fails, or a restart or the upgrade of other hosts is awaited.
+/// While the API fails, or a restart is awaited.
 const WAIT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 /// While a setting does not work on this host.
 const FAILURE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
@@ -92,13 +92,8 @@ impl Follower {
         let times = modified(&files);
         let session = Session::open(&spec, &self.home).await?;
         let lock = home::lock_async(&self.home).await?;
-        let exchange = session.exchange().await?;
+        let mut exchange = session.exchange().await?;
         drop(lock);
-        let Some(mut exchange) = exchange else {
-            drop(session);
-            sleep(self.delay(WAIT_BACKOFF)).await;
-            return Ok(());
-        };
         if exchange.host.status.observed_settings != exchange.settings.revision() {
             self.attempts = 0;
         }
@@ -268,9 +263,6 @@ async fn report(
         let metadata = json!({"resourceVersion": current.metadata.resource_version});
         let patch = json!({"metadata": metadata, "status": {"conditions": conditions}});
         unless(Reason::Conflict, api::patch::<Value>(bus, &current.status_path(), patch).await)?;
-    }
-    if ids.iter().all(|id| all.iter().any(|host| host.member() == Some(*id))) {
-        legacy::remove_config_map(bus).await?;
     }
     Ok(())
 }

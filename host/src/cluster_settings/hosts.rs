@@ -1,6 +1,6 @@
 //! Reads and writes `ClusterHost` objects.
 
-use super::{api, legacy, values};
+use super::{api, values};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::refusal::unless;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 const MANAGER: &str = "kubus-supervisor";
 const MESSAGE_LIMIT_BYTES: usize = 1_000;
 
-/// All hosts that have reported. There are none until every host is upgraded from release 0.4.0.
+/// All hosts that have reported.
 pub async fn list(bus: &Bus) -> anyhow::Result<Vec<ClusterHost>> {
     let list: Option<Value> = api::get(bus, &ClusterHost::collection_path("")).await?;
     Ok(from_list(&list.unwrap_or_default()))
@@ -37,7 +37,7 @@ pub async fn workers(bus: &Bus, nodes: &Value) -> anyhow::Result<Vec<String>> {
     let reported: BTreeSet<&str> = items(&hosts["items"]).map(|host| text(&host["metadata"]["name"])).collect();
     let name_if_worker = |node: &Value| {
         let name = text(&node["metadata"]["name"]);
-        (reported.contains(worker_name(name).as_str()) || legacy::of_node(node).is_some()).then(|| name.to_owned())
+        reported.contains(worker_name(name).as_str()).then(|| name.to_owned())
     };
     Ok(items(&nodes["items"]).filter_map(name_if_worker).collect())
 }

@@ -11,7 +11,6 @@ mod credentials;
 mod exchange;
 mod follow;
 pub mod hosts;
-pub mod legacy;
 mod memory;
 pub mod origins;
 mod proposal;

@@ -3,7 +3,7 @@
 use super::adoption::Adoption;
 use super::memory::Memory;
 use super::proposal::Situation;
-use super::{legacy, restart, values};
+use super::{restart, values};
 use crate::Home;
 use crate::config::tests::spec_of;
 use jiff::Timestamp;
@@ -100,21 +100,6 @@ fn api_server_stops_only_if_a_quorum_remains_or_none_could() {
         let member = |id| Member { id, is_voter: true, is_leader: false, health: health(id), lag: None };
         assert_eq!(restart::can_stop(1, &Vec::from_iter((1..=voters).map(member))), expected, "{down} of {voters}");
     }
-}
-
-#[test]
-fn a_joining_host_takes_the_changes_that_all_control_planes_have() {
-    let home = Home::at("/home".into());
-    let report = |spec| legacy::read(&legacy::report(&spec, &home)).expect("a report");
-    let oidc = "oidc-issuer-url: 'https://id.test', oidc-client-id: c, oidc-required-claim: [a=b, c=d]";
-    let token = format!("{{address: 10.0.0.1, load-balancer-pool: 10.0.0.8/30, disable: metrics, {oidc}}}");
-    let mut joining = spec_of(&token).expect("valid");
-    let current = "address: 10.0.0.2, load-balancer-pool: [10.0.0.16/30, 10.0.0.20/30], history-retention: 30d";
-    let others =
-        ["", ", store-quota: 1Gi"].map(|more| report(spec_of(&format!("{{{current}{more}}}")).expect("valid")));
-    let changes = legacy::agreed_changes(&values::saved(&joining, &home), &others).expect("valid");
-    joining.change(&changes, |port| port).expect("valid");
-    assert_eq!(report(joining).settings, others[0].settings);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A worker's `ClusterHost`. Its Node owns it, so that both are deleted together.
 
-use super::{api, hosts, legacy};
+use super::{api, hosts};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::security::identity;
@@ -15,14 +15,11 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::fr
 /// How often a worker checks that its object still exists. `kubus up` reports a change at once.
 const INTERVAL: Duration = Duration::from_secs(600);
 
-/// Reports this worker. It returns false if some host is not upgraded yet.
-pub async fn publish(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<bool> {
+/// Reports this worker.
+pub async fn publish(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<()> {
     let node_name = &spec.nodes.first().context("this host has no node")?.name;
     let node: Option<Value> = api::get(bus, &format!("/api/v1/nodes/{node_name}")).await?;
     let node = node.context("the node has not registered yet")?;
-    if !api::is_upgraded(bus).await? {
-        return legacy::annotate(bus, &node, Some(legacy::report(spec, home))).await.map(|()| false);
-    }
     let name = worker_name(node_name);
     let owners = json!([{"apiVersion": "v1", "kind": "Node", "name": node_name, "uid": node["metadata"]["uid"]}]);
     let stored: Option<ClusterHost> = api::get(bus, &ClusterHost::path_of("", &name)).await?;
@@ -30,8 +27,7 @@ pub async fn publish(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Resu
         Some(host) => host,
         None => hosts::apply(bus, &name, owners).await?,
     };
-    hosts::report(bus, &mut host, spec, home, None).await?;
-    legacy::annotate(bus, &node, None).await.map(|()| true)
+    hosts::report(bus, &mut host, spec, home, None).await
 }
 
 /// Runs in the supervisor until it is dropped.
@@ -41,7 +37,7 @@ pub async fn follow(home: Home) {
     loop {
         tokio::time::sleep(delay).await;
         let result = connect_and_publish(&home).await;
-        delay = if matches!(result, Ok(true)) { INTERVAL } else { RETRY_BACKOFF.after(delay).min(RETRY_BACKOFF.limit) };
+        delay = if result.is_ok() { INTERVAL } else { RETRY_BACKOFF.after(delay).min(RETRY_BACKOFF.limit) };
         let error = result.err().map(|error| format!("{error:#}")).unwrap_or_default();
         if !error.is_empty() && error != printed {
             eprintln!("Cannot report this host, retrying: {error}");
@@ -50,7 +46,7 @@ pub async fn follow(home: Home) {
     }
 }
 
-async fn connect_and_publish(home: &Home) -> anyhow::Result<bool> {
+async fn connect_and_publish(home: &Home) -> anyhow::Result<()> {
     let spec = ClusterSpec::existing(home)?;
     let bus = Bus::connect(&Credentials::load(&home.credentials(&identity::own_node(&spec)?))?).await?;
     publish(&spec, home, &bus).await

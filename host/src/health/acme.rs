@@ -4,7 +4,7 @@ use crate::progress::print_line;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kubus_api::ConditionStatus;
-use kubus_api::acme::{AcmeLedger, AutoCertificate, Record, Saved, legacy};
+use kubus_api::acme::{AcmeLedger, AutoCertificate, Record, Saved};
 use kubus_client::{Bus, BusError, stored};
 use kubus_proto::json::items;
 use kubus_proto::request::Method;
@@ -23,12 +23,9 @@ pub async fn status(bus: &Bus) -> Vec<String> {
     print(bus).await.unwrap_or_else(|error| vec![format!("cannot list the automatic certificates: {error:#}")])
 }
 
-/// A kind that 0.4.0 does not serve has no objects.
-async fn list(bus: &Bus, path: &str, query: &str) -> Result<Vec<Value>, BusError> {
-    match bus.request_ok(ApiRequest { query: query.to_owned(), ..ApiRequest::new(Method::Get, path) }).await {
-        Err(BusError::Api(error)) if error.reason == kubus_proto::Reason::NotFound => Ok(Vec::new()),
-        body => Ok(items(&codec::decode::<Value>(&body?)?["items"]).cloned().collect()),
-    }
+async fn list(bus: &Bus, path: &str) -> Result<Vec<Value>, BusError> {
+    let body = bus.request_ok(ApiRequest::new(Method::Get, path)).await?;
+    Ok(items(&codec::decode::<Value>(&body)?["items"]).cloned().collect())
 }
 
 /// Since when, and why, the saved state is out of date.
@@ -37,7 +34,7 @@ async fn staleness(bus: &Bus) -> anyhow::Result<Option<String>> {
     if let Some(since) = abandoned_since(&lease, Timestamp::now()) {
         return Ok(Some(format!("unknown since {since:.0}: no controller manager is running; run: kubus up")));
     }
-    for object in list(bus, &AutoCertificate::collection_path(""), "").await? {
+    for object in list(bus, &AutoCertificate::collection_path("")).await? {
         let mut conditions = stored::from_value::<AutoCertificate>(&object)?.status.conditions.into_iter();
         if let Some(unknown) = conditions.find(|condition| condition.status == ConditionStatus::Unknown) {
             return Ok(Some(unknown.message));
@@ -54,9 +51,7 @@ fn abandoned_since(lease: &Lease, now: Timestamp) -> Option<Timestamp> {
 }
 
 async fn print(bus: &Bus) -> anyhow::Result<Vec<String>> {
-    // In this order, a conversion between the two reads hides nothing.
-    let config_maps = list(bus, legacy::STATE_PATH, legacy::STATE_QUERY).await?;
-    let saved = Saved::new(&list(bus, &AcmeLedger::collection_path(""), "").await?, &config_maps);
+    let saved = Saved::new(&list(bus, &AcmeLedger::collection_path("")).await?);
     let staleness = staleness(bus).await?;
     let no_problem = if staleness.is_some() { "unknown" } else { "-" };
     let mut problems = saved.damage;

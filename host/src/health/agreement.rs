@@ -1,13 +1,11 @@
 //! Finds the hosts that cannot apply the cluster's settings, or that disagree about one.
 
-use crate::cluster_settings::legacy::{
-    Report, {self},
-};
 use crate::cluster_settings::values::{OF_INGRESS, OF_WORKERS};
 use crate::cluster_settings::{hosts, values};
 use crate::config::spec::ClusterSpec;
 use crate::progress::summary;
 use kubus_api::host::{ClusterHost, worker_name};
+use kubus_api::settings::Values;
 use kubus_client::Bus;
 use kubus_proto::INGRESS_ROLE;
 use kubus_proto::json::{items, text};
@@ -15,6 +13,12 @@ use kubus_proto::kinds::node;
 use kubus_proto::server_status::{Health, Member};
 use serde_json::Value;
 use std::collections::BTreeMap;
+
+/// A host's address and its cluster settings.
+struct Report {
+    host: String,
+    settings: Values,
+}
 
 /// The problems with the settings of the `members`, and of the Ready workers in the list of `nodes`.
 pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: &Value) -> Vec<String> {
@@ -24,24 +28,15 @@ pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: 
             return Ok(hosts.iter().filter_map(hosts::obstacle).collect());
         }
         hosts.retain(|host| host.member().is_none_or(|id| members.iter().any(|member| member.id == id)));
-        let ids = members.iter().map(|member| member.id);
-        let unreported: Vec<u64> = ids.filter(|id| hosts.iter().all(|host| host.member() != Some(*id))).collect();
-        let reports = legacy::of_members(bus, &unreported).await?;
-        anyhow::Ok(compare(&hosts, members, reports, nodes))
+        anyhow::Ok(compare(&hosts, members, nodes))
     };
     read.await.unwrap_or_else(|error| vec![format!("cannot compare the hosts' settings: {error:#}")])
 }
 
-/// `reports` are those of the control planes that have no object among the `hosts`.
-pub(super) fn compare(
-    hosts: &[ClusterHost],
-    members: &[Member],
-    mut reports: Vec<Report>,
-    nodes: &Value,
-) -> Vec<String> {
+pub(super) fn compare(hosts: &[ClusterHost], members: &[Member], nodes: &Value) -> Vec<String> {
     let report_of =
         |host: &ClusterHost| Report { host: host.status.address.clone(), settings: host.status.settings.clone() };
-    reports.extend(hosts.iter().filter(|host| host.member().is_some()).map(report_of));
+    let mut reports: Vec<Report> = hosts.iter().filter(|host| host.member().is_some()).map(report_of).collect();
     let control_planes: Vec<String> = reports.iter().map(|report| report.host.clone()).collect();
     // A control plane that is down takes the settings when it returns.
     let is_down = |id| members.iter().any(|member| member.id == id && member.health == Health::Unreachable);
@@ -51,8 +46,7 @@ pub(super) fn compare(
     let by_name: BTreeMap<&str, &ClusterHost> = hosts.iter().map(|host| (host.name(), host)).collect();
     for object in items(&nodes["items"]).filter(|object| node::is_ready(object) == Some(true)) {
         let name = text(&object["metadata"]["name"]);
-        let report =
-            legacy::of_node(object).or_else(|| by_name.get(worker_name(name).as_str()).copied().map(report_of));
+        let report = by_name.get(worker_name(name).as_str()).copied().map(report_of);
         // A worker writes this itself, and may have become a control plane since.
         let Some(mut report) = report.filter(|report| !control_planes.contains(&report.host)) else { continue };
         let of_ingress = if object["metadata"]["labels"][INGRESS_ROLE].is_null() { &[][..] } else { &OF_INGRESS };

@@ -72,7 +72,7 @@ impl Overview {
         let is_stopped =
             |name: &str| control_planes().any(|host| host.status.stopped_nodes.iter().any(|node| node == name));
         problems.extend(status::node_problems(&self.nodes, is_stopped));
-        problems.extend(agreement::compare(&self.hosts, &self.members, Vec::new(), &self.nodes));
+        problems.extend(agreement::compare(&self.hosts, &self.members, &self.nodes));
         problems
     }
 

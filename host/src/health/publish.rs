@@ -23,17 +23,14 @@ const MESSAGE_LIMIT_BYTES: usize = 2_000;
 /// Runs until it is dropped. `check_backups` returns the problems of the off-site backups and the volumes.
 pub async fn follow<F: Future<Output = Vec<String>>>(home: Home, check_backups: impl Fn(ClusterSpec, Bus) -> F) {
     let mut printed = String::new();
-    let mut is_converted = false;
     for round in 1_u64.. {
         tokio::time::sleep(INTERVAL).await;
-        let work = Box::pin(publish(&home, &check_backups, round.is_multiple_of(SLOW_ROUNDS), &mut is_converted));
+        let work = Box::pin(publish(&home, &check_backups, round.is_multiple_of(SLOW_ROUNDS)));
         let result = tokio::time::timeout(TIMEOUT, silently(work)).await.unwrap_or_else(|timeout| Err(timeout.into()));
         let error = result.err().map(|error| format!("{error:#}")).unwrap_or_default();
         if !error.is_empty() && error != printed {
             eprintln!("Cannot publish this host's problems, retrying: {error}");
         }
-        // The store may be a restored one when it is back.
-        is_converted &= error.is_empty();
         printed = error;
     }
 }
@@ -42,14 +39,13 @@ async fn publish<F: Future<Output = Vec<String>>>(
     home: &Home,
     check_backups: &impl Fn(ClusterSpec, Bus) -> F,
     is_slow_round: bool,
-    is_converted: &mut bool,
 ) -> anyhow::Result<()> {
     let spec = ClusterSpec::existing(home)?;
     let Some(replica) = spec.replica().filter(|_| spec.restore.is_none() && !spec.awaits_vote) else { return Ok(()) };
     // An idle connection receives every bookmark, which costs more than a new one in each round.
     let bus = connection::connect(home).await?;
     let members = members::list(&bus).await?;
-    let mut store = Store { home, bus: &bus, replica, is_converted };
+    let store = Store { home, bus: &bus, replica };
     let stored = store.read().await?;
     let mut reports = Vec::new();
     if members.iter().any(|member| member.is_leader && spec.local().any(|local| local.id == member.id)) {

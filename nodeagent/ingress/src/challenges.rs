@@ -19,7 +19,6 @@ pub async fn follow(bus: &Bus, challenges: &watch::Sender<Vec<Challenge>>) {
             Ok(Event::InitDone) => publish(std::mem::take(&mut listed)),
             Ok(Event::Apply(set)) => publish(set.status.challenges),
             Ok(Event::Delete(_)) => publish(Vec::new()),
-            // An API server of 0.4.0 refuses every attempt.
             Err(error) if error.to_string() == last_error => {}
             Err(error) => {
                 tracing::info!(%error, "cannot watch the ACME challenges yet; retrying");

@@ -90,7 +90,7 @@ spec:
                     type: string
                 authoritative:
                   type: boolean
-                  description: Set once every host is upgraded, and the ConfigMap of release 0.4.0 no longer counts.
+                  description: Whether the ledger has replaced the ConfigMap of release 0.4.0.
                 listing:
                   type: object
                   description: The bucket as a control plane last saw it.

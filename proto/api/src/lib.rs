@@ -4,7 +4,6 @@ pub mod acme;
 mod author;
 pub mod backups;
 pub mod condition;
-pub mod gate;
 pub mod kept_data;
 pub mod node_snapshots;
 mod object;

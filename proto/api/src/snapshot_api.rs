@@ -14,5 +14,5 @@ pub const KINDS: [(&str, &str, bool); 3] = [
 ];
 /// The CRD that has [`ANNOTATION`].
 pub const DEFINITION: &str = "nodesnapshotsets.kubus.io";
-/// Present once all API servers can serve the kinds. It stays if the [gate](super::gate) closes, since objects may exist.
+/// Present once all API servers can serve the kinds.
 pub const ANNOTATION: &str = "kubus.io/snapshot-api";

@@ -26,7 +26,10 @@ and `explain`.
 const SECTIONS: [(&str, &str); 3] = [
     ("user", "Keys that you set"),
     ("own", "Keys that Kubus sets"),
-    ("legacy", "Keys of 0.4.0\n\nKubus uses these only until every host is upgraded."),
+    (
+        "legacy",
+        "Keys of 0.4.0\n\nKubus converts these to its own kinds when it starts, also after a restore. It still uses `purge.kubus.io/` for a node without a supervisor.",
+    ),
 ];
 
 fn read(path: impl AsRef<Path>) -> String {

@@ -76,6 +76,8 @@ fn backups_without_a_bucket_are_reported_until_they_are_turned_off() {
     cluster.run("status");
     // What remains if the only host with the bucket is lost during the upgrade from 0.4.0.
     cluster.run("create configmap kubus-offsite-backups -n kube-system --from-literal=since=2026-01-01T00:00:00Z");
+    let limit = std::time::Duration::from_secs(30);
+    cluster.wait_for("kubus get backupledger offsite -o jsonpath={.status.since}", limit, |since| !since.is_empty());
     let status = cluster.fails("status");
     assert!(status.contains("no remaining control plane has their bucket"), "{status}");
     let backup = cluster.home().join("with-uploads").display().to_string();

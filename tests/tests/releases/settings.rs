@@ -51,7 +51,6 @@ fn a_killed_store_keeps_its_last_writes_problems_receivers_silences_and_registri
     let released: Value = unpack(RELEASE, "xz -dc problems.json.xz", cluster.home()).parse().unwrap();
     let mut released = identities(&released["items"]);
     assert_eq!(identities(&cluster.json("kubus problems -n shop")["items"]), released);
-    // The conversion starts a minute after the upgrade.
     cluster.wait_for("kubus get configmaps -n kube-system", 2 * LIMIT, |names| {
         !names.contains("kubus-problems") && !names.contains("kubus-receiver-status")
     });
@@ -79,7 +78,7 @@ fn the_acme_account_and_settings_get_another_certificate_from_pebble() {
     );
     cluster.wait_for("kubus get secret new -n kept", LIMIT, |_| true);
 
-    // The state is converted a minute after the start, with the names that the release has issued.
+    // The state is converted at the start, with the names that the release has issued.
     cluster.wait_for("kubus get configmaps -n kube-system -l kubus.io/acme-state -o name", LIMIT * 2, str::is_empty);
     let ledger = cluster.json("kubus get acmeledger kept");
     let mut records = ledger["status"]["certificates"].as_object().unwrap().iter();

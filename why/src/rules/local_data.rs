@@ -60,7 +60,7 @@ fn outage(view: &View, claim: Claim) -> Option<Finding> {
     let ledger = view.optional(|| view.get((kubus_api::API_VERSION, "BackupLedger"), "", VOLUMES_LEDGER));
     let is_unknown = matches!(ledger, Lookup::Unknown);
     let ledger = ledger.found().map_or(&serde_json::Value::Null, |ledger| &ledger.json);
-    let (advice, next) = match newest_backup(ledger, volume.name(), |key| volume.annotation(key)) {
+    let (advice, next) = match newest_backup(ledger, volume.name()) {
         Some(backup) => (
             phrase!("the newest backup with it is {}; bring the host back, or restore it on another", Name(&backup)),
             Some(format!(

@@ -35,9 +35,13 @@ async fn lost_local_data_is_named_with_its_node_and_backup() {
     let claim = object("v1 PersistentVolumeClaim d", "spec: {volumeName: v}, status: {phase: Bound}");
     let volume = object(
         "v1 PersistentVolume v",
-        "metadata: {annotations: {kubus.io/last-backup: b1}}, spec: {local: {path: /v/d},
+        "spec: {local: {path: /v/d},
           claimRef: {uid: PersistentVolumeClaim-d}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [
             {key: kubernetes.io/hostname, operator: In, values: [n1]}]}]}}}",
+    );
+    let ledger = object(
+        "kubus.io/v1alpha1 BackupLedger volumes",
+        "metadata: {namespace: null}, status: {volumes: {v: {newestBackup: b1}}}",
     );
     let event = |reason: &str, state: &str| {
         let message = format!("the data of claim a/d {state} /v/d on node n1; backup b1; next: kubus backup restore");
@@ -51,7 +55,7 @@ async fn lost_local_data_is_named_with_its_node_and_backup() {
         (&pending, vec![outage.clone()], vec!["/nodes", "/persistentvolumes"], "VolumeUnavailable"),
         (&waiting, vec![node(), event("FailedMount", "is missing:")], vec![], "VolumeLost"),
     ] {
-        let objects = [pod.clone(), claim.clone(), volume.clone()].into_iter().chain(more);
+        let objects = [pod.clone(), claim.clone(), volume.clone(), ledger.clone()].into_iter().chain(more);
         let mut fake = Fake { forbidden, ..Fake::with(objects) };
         for _ in ["pod", "claim"] {
             let report = fake.explain().await;
@@ -73,7 +77,7 @@ async fn lost_local_data_is_named_with_its_node_and_backup() {
         (&pending, vec![], "NodeUnreachable"),
         (&pending, vec!["/nodes", "/persistentvolumes"], "VolumeUnavailable"),
     ] {
-        let objects = [pod, &claim, &volume, &failed, &reported].map(Value::clone);
+        let objects = [pod, &claim, &volume, &ledger, &failed, &reported].map(Value::clone);
         let mut fake = Fake { forbidden, ..Fake::with(objects) };
         for _ in ["pod", "claim"] {
             let report = fake.explain().await;

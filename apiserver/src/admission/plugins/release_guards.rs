@@ -8,7 +8,6 @@ use crate::authorize::components::Role;
 use crate::crd::registry;
 use crate::history::managers::{UNDO_MANAGER, is_derived};
 use crate::objects::{encode_for_store, key_of, name_of, namespace_of};
-use crate::own_kinds::is_gate_open;
 use crate::pipeline::FIRST_STAGED_REVISION;
 use crate::webhook::cache::Stop;
 use kubus_api::release_guard::{
@@ -100,8 +99,8 @@ fn add_guard(request: &Request<'_>, workload: &Value, output: &mut Output) -> Re
     }
     let warnings = &mut output.outcome.warnings;
     let kind = registry::find(request.state, GROUP, VERSION, ReleaseGuardSpec::PLURAL);
-    let Some(kind) = kind.filter(|_| is_gate_open(request.state)) else {
-        warnings.push("this change is not guarded; first finish `kubus upgrade`".to_owned());
+    let Some(kind) = kind else {
+        warnings.push("this change is not guarded, because ReleaseGuards are not served yet".to_owned());
         return Ok(());
     };
     if let Some(obstacle) = obstacle(request, workload) {

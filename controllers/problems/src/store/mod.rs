@@ -1,7 +1,6 @@
 //! The checker's requests to the store.
 
 mod events;
-mod legacy;
 mod saved;
 
 pub use events::{EVENTS_LIMIT, EventSink, Transition};
@@ -70,16 +69,11 @@ async fn put<K: Kind>(api: &dyn Api, object: &Object<K>) -> Result<String, BusEr
 
 /// The findings of the control planes' supervisors, each once.
 pub async fn failed_checks(api: &dyn Api) -> Result<Vec<FailedCheck>, BusError> {
-    // In the order of their conversion, so that none is missed.
-    let unconverted = legacy::failed_checks(api).await?;
-    let hosts = match list::<ClusterHostSpec>(api).await {
-        Err(BusError::Api(error)) if error.reason == Reason::NotFound => Vec::new(),
-        hosts => hosts?,
-    };
+    let hosts = list::<ClusterHostSpec>(api).await?;
     // A worker can write anything into its own status.
     let control_planes = hosts.into_iter().filter(|host| host.member().is_some());
     let published = control_planes.flat_map(|host| [host.status.failed_checks, host.status.failed_cluster_checks]);
-    let checks = unconverted.into_iter().chain(published.flatten());
+    let checks = published.flatten();
     Ok(BTreeMap::from_iter(checks.map(|check| (check.name.clone(), check))).into_values().collect())
 }
 

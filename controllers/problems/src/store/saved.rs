@@ -1,9 +1,7 @@
 //! The problems and the receivers' status as the store has them. Only differences are written, so an idle cluster writes
 //! nothing.
 
-use super::legacy::ConfigMaps;
-use super::{Api, Transition, delete, get, list, put};
-use kubus_api::gate;
+use super::{Api, Transition, delete, list, put};
 use kubus_api::problems::*;
 use kubus_client::BusError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,89 +12,50 @@ const REWRITES_LIMIT: usize = 50;
 pub type Statuses = BTreeMap<String, ReceiverStatus>;
 
 pub struct Saved {
-    /// What readers and the next leader get. An object overrides its entry in the ConfigMaps.
+    /// What readers and the next leader get.
     pub problems: Vec<Problem>,
     pub statuses: Statuses,
     /// What has been written since the caller last took these, to record them as Events.
     pub transitions: Vec<Transition>,
-    /// The IDs whose objects may differ from `problems`: not yet converted, deleted by a user, or after a failed write.
+    /// The IDs whose objects may differ from `problems`: deleted by a user, or after a failed write.
     stale_problems: BTreeSet<String>,
     /// Likewise for `statuses`.
     stale_statuses: BTreeSet<String>,
-    legacy: ConfigMaps,
-    /// False while a host may run 0.4.0.
-    uses_objects: bool,
 }
 
 impl Saved {
     pub async fn load(api: &dyn Api) -> Result<Self, BusError> {
-        let legacy = ConfigMaps::load(api).await?;
-        let mut saved = Self {
-            problems: legacy.problems(),
-            statuses: legacy.statuses(),
+        let problems = list::<ProblemSpec>(api).await?;
+        let receivers = list::<ProblemReceiverSpec>(api).await?;
+        Ok(Self {
+            problems: problems.into_iter().filter_map(Problem::from_object).collect(),
+            statuses: receivers.into_iter().map(|receiver| (receiver.name().to_owned(), receiver.status)).collect(),
             transitions: Vec::new(),
             stale_problems: BTreeSet::new(),
             stale_statuses: BTreeSet::new(),
-            legacy,
-            uses_objects: false,
-        };
-        saved.read_gate(api).await?;
-        Ok(saved)
-    }
-
-    /// Changes over to objects if every host is upgraded.
-    pub async fn read_gate(&mut self, api: &dyn Api) -> Result<(), BusError> {
-        if self.uses_objects || !gate::is_open(&get(api, gate::PATH).await?) {
-            return Ok(());
-        }
-        let problems = list::<ProblemSpec>(api).await?;
-        let receivers = list::<ProblemReceiverSpec>(api).await?;
-        self.stale_problems = self.problems.iter().map(|problem| problem.id.clone()).collect();
-        self.stale_statuses = self.statuses.keys().cloned().collect();
-        for problem in problems.into_iter().filter_map(Problem::from_object) {
-            if self.stale_problems.remove(&problem.id) {
-                self.problems.retain(|other| other.id != problem.id);
-            }
-            self.problems.push(problem);
-        }
-        for receiver in receivers {
-            self.stale_statuses.remove(receiver.name());
-            self.statuses.insert(receiver.name().to_owned(), receiver.status);
-        }
-        self.uses_objects = true;
-        Ok(())
+        })
     }
 
     /// Has a deleted object written again, if it is still wanted. Deleting a problem must not hide it.
     pub fn note_deleted(&mut self, name: &str) {
-        if self.uses_objects && self.problems.iter().any(|problem| problem.id == name) {
+        if self.problems.iter().any(|problem| problem.id == name) {
             self.stale_problems.insert(name.to_owned());
         }
-        if self.uses_objects && self.statuses.contains_key(name) {
+        if self.statuses.contains_key(name) {
             self.stale_statuses.insert(name.to_owned());
         }
     }
 
     /// Whether [`Self::save`] has nothing to do.
     pub fn has(&self, problems: &[Problem], statuses: &Statuses) -> bool {
-        let is_settled = match self.uses_objects {
-            true => self.stale_problems.is_empty() && self.stale_statuses.is_empty() && self.legacy.is_empty(),
-            false => self.legacy.is_certain(),
-        };
+        let is_settled = self.stale_problems.is_empty() && self.stale_statuses.is_empty();
         is_settled && self.problems == problems && self.statuses == *statuses
     }
 
     /// After a success, a reader of the store gets `problems` and `statuses`.
     pub async fn save(&mut self, api: &dyn Api, problems: Vec<Problem>, statuses: &Statuses) -> Result<(), BusError> {
-        if self.uses_objects {
-            let result = self.save_problems(api, &problems).await;
-            result.and(self.save_statuses(api, statuses).await)?;
-            if self.stale_problems.is_empty() {
-                self.legacy.save(api, &[], &Statuses::new()).await?;
-            }
-        } else {
-            self.legacy.save(api, &problems, statuses).await?;
-        }
+        let result = self.save_problems(api, &problems).await;
+        result.and(self.save_statuses(api, statuses).await)?;
         self.problems = problems;
         self.statuses.clone_from(statuses);
         Ok(())

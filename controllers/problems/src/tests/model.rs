@@ -1,11 +1,10 @@
-//! Seeded hours of failures, flapping, failovers, slow receivers and their outages, failing store writes and an upgrade.
+//! Seeded hours of failures, flapping, failovers, slow receivers and their outages, and failing store writes.
 
 use super::store::Store;
 use super::*;
 use crate::elapsed;
 use crate::executor::UNSAVED_TIMEOUT;
 use crate::progress::Progress;
-use futures::executor::block_on;
 use kubus_api::problems::checker::{
     PAUSE_LIMIT, {self},
 };
@@ -34,7 +33,6 @@ fn simulate(random: &mut StdRng) {
     let mut unrecorded: Vec<(String, String)> = Vec::new();
     let mut store = Store::new(random.random());
     let mut saved = store.load();
-    let upgrade_step = random.random_range(0..STEPS / 2);
     let mut progress = Progress::default();
     progress.set_leading(true, world.now);
     let mut last_saved = world.now;
@@ -43,10 +41,6 @@ fn simulate(random: &mut StdRng) {
     // How many of the accepted messages the store has recorded.
     let mut recorded = 0;
     for step in 0..STEPS {
-        if step == upgrade_step {
-            store.open_gate();
-            block_on(saved.read_gate(&store)).expect("reads do not fail");
-        }
         if random.random_ratio(1, 40) {
             store.failure_rate = [0.0, 0.0, 0.5, 1.0][random.random_range(0..4)];
         }
@@ -116,7 +110,6 @@ fn simulate(random: &mut StdRng) {
     store.failure_rate = 0.0;
     store.save(&mut saved, &world).expect("saved");
     store.assert_has(&world);
-    assert_eq!(store.count("configmaps"), 0);
 
     for problem in &world.tracker.problems {
         for name in ["hook", "team", "alerts"] {

@@ -1,11 +1,10 @@
-//! A store whose writes can fail before or after they are committed, and the conversion of 0.4.0's state in it.
+//! A store whose writes can fail before or after they are committed.
 
 use super::*;
 use crate::lock;
 use crate::store::{Api, Saved};
 use futures::executor::block_on;
 use futures::future::BoxFuture;
-use kubus_api::gate;
 use kubus_client::BusError;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, Reason, codec};
@@ -26,11 +25,6 @@ pub struct Store {
 impl Store {
     pub fn new(seed: u64) -> Self {
         Self { objects: Mutex::default(), random: Mutex::new(StdRng::seed_from_u64(seed)), failure_rate: 0.0 }
-    }
-
-    pub fn open_gate(&self) {
-        let definition = json!({"metadata": {"annotations": {gate::ANNOTATION: "true"}}});
-        lock(&self.objects).insert(gate::PATH.to_owned(), definition);
     }
 
     pub fn count(&self, plural: &str) -> usize {
@@ -64,9 +58,7 @@ impl Store {
         let path = &request.path;
         let body: Value = codec::decode(&request.body).unwrap_or_default();
         match (request.method, path.strip_suffix("/status")) {
-            (Method::Get, _)
-                if ["/configmaps", "/problems", "/problemreceivers"].iter().any(|end| path.ends_with(end)) =>
-            {
+            (Method::Get, _) if ["/problems", "/problemreceivers"].iter().any(|end| path.ends_with(end)) => {
                 let items = objects.iter().filter(|(key, _)| key.starts_with(path)).map(|(_, object)| object);
                 return Some(json!({"items": Vec::from_iter(items)}));
             }
@@ -100,7 +92,6 @@ impl Api for Store {
 fn problem_gets_an_event_when_it_opens_and_when_it_is_resolved() {
     let mut world = World::new([("hook", receiver(Format::Webhook))]);
     let store = Store::new(0);
-    store.open_gate();
     let mut saved = store.load();
     for step in 0..100 {
         world.run(STEP_S, (step < 50).then(|| crash("shop", "web")).as_slice());
@@ -110,7 +101,7 @@ fn problem_gets_an_event_when_it_opens_and_when_it_is_resolved() {
 }
 
 #[test]
-fn interrupted_conversion_keeps_every_problem_and_repeats_no_notification() {
+fn failover_keeps_every_problem_and_repeats_no_notification() {
     let symptoms = Vec::from_iter((0..60).map(|number| crash(&format!("team-{}", number % 3), &number.to_string())));
     let mut world = World::new([("hook", receiver(Format::Webhook))]);
     world.run(60, &symptoms);
@@ -118,9 +109,7 @@ fn interrupted_conversion_keeps_every_problem_and_repeats_no_notification() {
     let sent = world.log("hook");
     let mut store = Store::new(0);
     store.save(&mut store.load(), &world).expect("saved");
-    assert_eq!(["configmaps", "problems"].map(|plural| store.count(plural)), [4, 0]);
 
-    store.open_gate();
     for failure_rate in [0.1, 0.1, 0.5, 0.0, 0.0] {
         store.failure_rate = failure_rate;
         let mut saved = store.load();
@@ -130,7 +119,7 @@ fn interrupted_conversion_keeps_every_problem_and_repeats_no_notification() {
         store.assert_has(&world);
         assert_eq!(saved.transitions, []);
     }
-    assert_eq!(["configmaps", "problems", "problemreceivers"].map(|plural| store.count(plural)), [0, 60, 1]);
+    assert_eq!(["problems", "problemreceivers"].map(|plural| store.count(plural)), [60, 1]);
     assert_eq!(world.log("hook"), sent);
     store.failure_rate = 1.0;
     store.save(&mut store.load(), &world).expect("an idle leader writes nothing");

@@ -6,15 +6,13 @@ mod schedule;
 
 pub use crate::offsite::attempt::wait_for_claims;
 
-use crate::offsite::{attempt, configured, index, volume_ledger};
+use crate::offsite::{attempt, configured, index};
 use crate::runner::{
     Controller, Job, Plan, {self},
 };
 use jiff::Timestamp;
 use kubus_api::backups::ClusterBackup;
-use kubus_host::record::are_hosts_upgraded;
-use kubus_host::{Admin, ClusterSpec, Home, Progress, Record};
-use kubus_os::retry::Backoff;
+use kubus_host::{ClusterSpec, Home};
 use plan::{HostState, Settings};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,7 +20,6 @@ use std::time::Duration;
 /// How often the host's saved settings are read, and the timers compared with the clock.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
 const SETTINGS_INTERVAL_WITHOUT_BUCKET: Duration = Duration::from_secs(5);
-const CONVERSION_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 #[derive(Default)]
 struct Backups(Mutex<HostState>);
@@ -79,30 +76,5 @@ fn settings_of(spec: &ClusterSpec) -> Settings {
 
 /// Runs until it is dropped.
 pub async fn follow(home: Home) {
-    let conversion = async {
-        convert(&home).await;
-        std::future::pending::<()>().await;
-    };
-    tokio::select! {
-        () = runner::run(home.clone(), Backups::default()) => {}
-        () = conversion => {}
-    }
-}
-
-/// Converts the state of release 0.4.0 once every host is upgraded. That is idempotent, and so needs no Lease.
-async fn convert(home: &Home) {
-    for delay in CONVERSION_RETRY.delays() {
-        tokio::time::sleep(delay).await;
-        let converted = Admin::run(home, |admin| {
-            if Progress::is_running(&admin.home) || !admin.wait(are_hosts_upgraded(&admin.bus))? {
-                return Ok(false);
-            }
-            let controller = admin.as_controller()?;
-            let converted = Record::convert(&controller).and_then(|()| volume_ledger::convert(&controller));
-            Ok(converted.inspect_err(|error| eprintln!("Cannot convert the state of the backups: {error:#}")).is_ok())
-        });
-        if converted.await.unwrap_or(false) {
-            return;
-        }
-    }
+    runner::run(home, Backups::default()).await;
 }

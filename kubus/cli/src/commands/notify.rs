@@ -8,11 +8,11 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
+use kubus_api::List;
 use kubus_api::problems::*;
-use kubus_api::{List, gate};
 use kubus_formats::parse_duration;
 use kubus_proto::json::text;
-use kubus_proto::kinds::{config_map, secret};
+use kubus_proto::kinds::secret;
 use kubus_proto::time_span::{
     TimeSpan, {self},
 };
@@ -162,15 +162,9 @@ async fn get(row: &KindRow, name: &str, context: &Context) -> Result<Value> {
 }
 
 async fn statuses(context: &Context) -> Result<BTreeMap<String, ReceiverStatus>> {
-    let mut statuses: BTreeMap<String, ReceiverStatus> =
-        legacy::entries(&get(&config_map::ROW, legacy::STATUS_NAME, context).await?).collect();
     let receivers: List<ProblemReceiverSpec> =
-        match context.get_typed(&ProblemReceiver::collection_path(""), Query::new()).await {
-            Err(error) if error.is(Reason::NotFound) => List::default(),
-            other => other?,
-        };
-    statuses.extend(receivers.items.into_iter().map(|receiver| (receiver.name().to_owned(), receiver.status)));
-    Ok(statuses)
+        context.get_typed(&ProblemReceiver::collection_path(""), Query::new()).await?;
+    Ok(receivers.items.into_iter().map(|receiver| (receiver.name().to_owned(), receiver.status)).collect())
 }
 
 async fn edit(context: &Context, change: &(dyn Fn(&mut Settings) -> Result<()> + Sync)) -> Result<()> {
@@ -245,20 +239,8 @@ async fn set(args: &SetArgs, context: &Context) -> Result<String> {
     };
     // An earlier release would store the receiver and never use it.
     problems::list(NAMESPACE, "", context).await?;
-    if (args.remind.is_some() || args.dashboard_url.is_some()) && !is_upgraded(context).await? {
-        fail!("--remind and --dashboard-url work once every host is upgraded from 0.4.0; see: kubus status");
-    }
     edit(context, &change).await?;
     Ok(format!("Saved receiver {name}\nNext: kubus notify test {name}"))
-}
-
-/// Release 0.4.0 ignores the settings that it does not know, and drops them when it writes the Secret.
-async fn is_upgraded(context: &Context) -> Result<bool> {
-    let definition: Result<Value> = context.get_typed(gate::PATH, Query::new()).await;
-    match definition {
-        Err(error) if error.is(Reason::NotFound) => Ok(false),
-        other => Ok(gate::is_open(&other?)),
-    }
 }
 
 async fn list(context: &Context) -> Result<String> {

@@ -8,7 +8,7 @@ use crate::settings::Settings;
 use crate::table::{Key, PathKind, Rank, Route, Rule, Scope, literal_prefix};
 use http::StatusCode;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressSpec};
-use kubus_api::acme::{DomainOwners, legacy};
+use kubus_api::acme::DomainOwners;
 use kubus_proto::ingress::{DEFAULT_BACKEND_IGNORED, is_served};
 use kubus_proto::ingress_annotations::{Annotations, Effect, HeaderValueMatch, Part, Template};
 use regex::bytes::Regex;
@@ -109,8 +109,6 @@ impl Compiler<'_> {
             .collect();
         ours.sort_by_key(|&ingress| seniority(&ingress.metadata));
         self.compiled.table.ingresses = ours.len();
-        self.compiled.table.anywhere.challenges =
-            observed.classes.iter().flat_map(|class| legacy::challenges_in(class)).collect();
         let owners = &self.owners().clone();
         let sources: Vec<Source<'_>> = ours
             .into_iter()

@@ -1,4 +1,4 @@
-//! Follows the node's NodeSnapshotSet, and creates it once every host is upgraded.
+//! Follows the node's NodeSnapshotSet, and creates it if it is missing.
 //!
 //! A watch would show a node the sets of the others, so the agent reads its own after each invalidation.
 
@@ -8,7 +8,6 @@ use futures::future::OptionFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Node;
-use kubus_api::gate;
 use kubus_api::node_snapshots::{NodeSnapshotSet, NodeSnapshots};
 use kubus_proto::local_snapshots::State;
 use kubus_proto::request::Method;
@@ -18,46 +17,28 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the agent checks whether the other hosts have been upgraded.
-const GATE_INTERVAL: Duration = Duration::from_secs(30);
 /// How soon the set is read after a write has met a newer version.
 const CONFLICT_DELAY: Duration = Duration::from_millis(200);
 
-/// Where the node lists its snapshots.
-pub(super) enum Listing {
-    Unknown,
-    /// In 0.4.0's annotations.
-    Legacy,
-    Set(Box<NodeSnapshotSet>),
-}
-
 pub(super) struct Follower {
     api: Arc<dyn NodeApi>,
-    pub listing: Listing,
-    /// Whether no host runs 0.4.0. A rollback makes it false again.
-    pub is_upgraded: bool,
-    /// `None` while `listing` is a set that is up to date.
+    /// `None` until it has been read or created.
+    pub set: Option<NodeSnapshotSet>,
+    /// `None` while `set` is up to date.
     read_at: Option<Instant>,
     /// The object that `invalidations` are about.
     uid: String,
     invalidations: BoxStream<'static, ()>,
 }
 
-fn decode(object: Value) -> Result<Box<NodeSnapshotSet>, ApiFailure> {
+fn decode(object: Value) -> Result<NodeSnapshotSet, ApiFailure> {
     serde_json::from_value(object).map_err(|error| ApiFailure::Refused(error.to_string()))
 }
 
 impl Follower {
     pub(super) fn new(api: Arc<dyn NodeApi>) -> Self {
         let invalidations = stream::pending().boxed();
-        Self {
-            api,
-            listing: Listing::Unknown,
-            is_upgraded: false,
-            read_at: Some(Instant::now()),
-            uid: String::new(),
-            invalidations,
-        }
+        Self { api, set: None, read_at: Some(Instant::now()), uid: String::new(), invalidations }
     }
 
     /// Returns when [`Self::refresh`] has work.
@@ -71,7 +52,7 @@ impl Follower {
         self.invalidate();
     }
 
-    pub(super) fn invalidate(&mut self) {
+    fn invalidate(&mut self) {
         self.read_at = Some(Instant::now());
     }
 
@@ -80,46 +61,22 @@ impl Follower {
         if self.read_at.is_none_or(|time| time > Instant::now()) {
             return;
         }
-        self.listing = self.read(node, snapshots).await.unwrap_or_else(|error| {
+        self.set = read(self.api.as_ref(), node, snapshots).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read or create the NodeSnapshotSet; retrying");
-            Listing::Unknown
+            None
         });
-        if let Listing::Set(set) = &self.listing
+        if let Some(set) = &self.set
             && self.uid != set.uid()
         {
             self.uid = set.uid().to_owned();
             self.invalidations = self.api.touches(&self.uid).fuse().boxed();
         }
-        self.read_at = match self.listing {
-            Listing::Unknown => Some(Instant::now() + RETRY_INTERVAL),
-            _ if self.is_upgraded => None,
-            _ => Some(Instant::now() + GATE_INTERVAL),
-        };
-    }
-
-    async fn read(
-        &mut self,
-        node: &Node,
-        snapshots: impl FnOnce() -> BTreeMap<String, State>,
-    ) -> Result<Listing, ApiFailure> {
-        let api = self.api.as_ref();
-        self.is_upgraded = get(api, gate::PATH.to_owned()).await?.is_some_and(|definition| gate::is_open(&definition));
-        let name = node.metadata.name.as_deref().unwrap_or_default();
-        if let Some(object) = get(api, NodeSnapshotSet::path_of("", name)).await? {
-            // The garbage collector deletes the set of an earlier Node.
-            let set = decode(object)?;
-            return Ok(if set.belongs_to(node) { Listing::Set(set) } else { Listing::Unknown });
-        }
-        if !self.is_upgraded {
-            return Ok(Listing::Legacy);
-        }
-        let set = json!(NodeSnapshotSet::for_node(node, snapshots()));
-        api.request(Method::Post, NodeSnapshotSet::collection_path(""), set).await.and_then(decode).map(Listing::Set)
+        self.read_at = self.set.is_none().then(|| Instant::now() + RETRY_INTERVAL);
     }
 
     /// Replaces the status, unless the set has changed. A request that was replaced meanwhile must not be removed.
     pub(super) async fn write(&mut self, wanted: &NodeSnapshots) -> Result<(), ApiFailure> {
-        let Listing::Set(set) = &mut self.listing else { return Err(ApiFailure::Gone) };
+        let Some(set) = &mut self.set else { return Err(ApiFailure::Gone) };
         let mut patch = set.status.patch_to(wanted);
         patch["metadata"] = json!({"resourceVersion": set.metadata.resource_version});
         let written = self.api.request(Method::Patch, set.status_path(), patch).await.and_then(decode);
@@ -132,10 +89,20 @@ impl Follower {
     }
 }
 
-async fn get(api: &dyn NodeApi, path: String) -> Result<Option<Value>, ApiFailure> {
-    match api.request(Method::Get, path, Value::Null).await {
-        // An API server of 0.4.0 refuses these reads.
-        Err(ApiFailure::Gone | ApiFailure::Refused(_)) => Ok(None),
-        result => result.map(Some),
-    }
+/// `None` while the set is that of an earlier Node, which the garbage collector deletes.
+async fn read(
+    api: &dyn NodeApi,
+    node: &Node,
+    snapshots: impl FnOnce() -> BTreeMap<String, State>,
+) -> Result<Option<NodeSnapshotSet>, ApiFailure> {
+    let name = node.metadata.name.as_deref().unwrap_or_default();
+    let object = match api.request(Method::Get, NodeSnapshotSet::path_of("", name), Value::Null).await {
+        Err(ApiFailure::Gone) => {
+            let set = json!(NodeSnapshotSet::for_node(node, snapshots()));
+            api.request(Method::Post, NodeSnapshotSet::collection_path(""), set).await?
+        }
+        result => result?,
+    };
+    let set = decode(object)?;
+    Ok(set.belongs_to(node).then_some(set))
 }

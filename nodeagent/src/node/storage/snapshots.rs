@@ -1,17 +1,14 @@
 //! Takes and deletes the snapshots that the node's NodeSnapshotSet requests, and lists them there.
 
-use super::snapshot_set::{Follower, Listing};
+use super::snapshot_set::Follower;
 use super::{RETRY_INTERVAL, Storage, outcome};
-use crate::api::ApiFailure;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use k8s_openapi::api::core::v1::Node;
 use kubus_api::kept_data::UNDELETE_SNAPSHOT;
-use kubus_api::node_snapshots::{NodeSnapshots, legacy};
+use kubus_api::node_snapshots::NodeSnapshots;
 use kubus_proto::local_snapshots::{Request, State};
 use kubus_volumes::{Snapshots, Users, Volume};
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -40,9 +37,8 @@ pub(super) async fn serve(mut storage: Storage) {
         let mut pause = RESYNC_INTERVAL;
         let node = storage.node.borrow_and_update().clone();
         if let Some(node) = &node {
-            let annotated = legacy::read(node);
-            follower.refresh(node, || updated(&annotated, snapshots.list(), &[]).snapshots).await;
-            if let Some((place, current)) = choose(&follower.listing, &annotated) {
+            follower.refresh(node, || snapshots.list()).await;
+            if let Some(current) = follower.set.as_ref().map(|set| set.status.clone()) {
                 finished.retain(|done| current.requests.get(&done.id) == Some(&done.request));
                 for (id, request) in current.valid_requests() {
                     let is_known = running_ids.contains(id) || finished.iter().any(|done| done.id == *id);
@@ -52,29 +48,18 @@ pub(super) async fn serve(mut storage: Storage) {
                     }
                 }
                 let wanted = updated(&current, snapshots.list(), &finished);
-                // A controller manager that went back to 0.4.0 reads only the annotations.
-                let snapshots = if follower.is_upgraded { BTreeMap::new() } else { wanted.snapshots.clone() };
-                let copy = NodeSnapshots { snapshots, ..NodeSnapshots::default() };
-                let written = match place {
-                    Place::Node if wanted != current => {
-                        Some(annotate(&mut storage, node, &wanted).await.inspect(|()| follower.invalidate()))
+                if wanted != current {
+                    match follower.write(&wanted).await {
+                        // The same request may follow before the agent has read the object without it.
+                        Ok(()) => {
+                            finished.clear();
+                            continue;
+                        }
+                        Err(error) => {
+                            tracing::debug!(%error, "cannot list the snapshots");
+                            pause = RETRY_INTERVAL;
+                        }
                     }
-                    Place::Set if wanted != current => Some(follower.write(&wanted).await),
-                    // The annotations go only when the set is up to date.
-                    Place::Set if annotated != copy => Some(annotate(&mut storage, node, &copy).await),
-                    _ => None,
-                };
-                match written {
-                    // The same request may follow before the agent has read the object without it.
-                    Some(Ok(())) => {
-                        finished.clear();
-                        continue;
-                    }
-                    Some(Err(error)) => {
-                        tracing::debug!(%error, "cannot list the snapshots");
-                        pause = RETRY_INTERVAL;
-                    }
-                    None => {}
                 }
             }
         }
@@ -89,33 +74,6 @@ pub(super) async fn serve(mut storage: Storage) {
             () = tokio::time::sleep(pause) => {}
         }
     }
-}
-
-/// The object whose requests are executed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    Node,
-    Set,
-}
-
-/// Requests in 0.4.0's annotations come first, because they were made before the set existed.
-fn choose(listing: &Listing, annotated: &NodeSnapshots) -> Option<(Place, NodeSnapshots)> {
-    let has_older_requests = annotated.valid_requests().next().is_some();
-    match listing {
-        Listing::Set(set) if !has_older_requests => Some((Place::Set, set.status.clone())),
-        Listing::Unknown if !has_older_requests => None,
-        _ => Some((Place::Node, annotated.clone())),
-    }
-}
-
-/// Writes 0.4.0's annotations, and waits until the watch shows that.
-async fn annotate(storage: &mut Storage, node: &Node, wanted: &NodeSnapshots) -> Result<(), ApiFailure> {
-    let mut patch = legacy::patch_to(node, wanted);
-    // A request that has changed meanwhile must not be removed.
-    patch["metadata"]["resourceVersion"] = json!(node.metadata.resource_version);
-    storage.api.patch_node(patch).await?;
-    _ = storage.node.changed().await;
-    Ok(())
 }
 
 fn execute(storage: &Storage, id: String, request: Request) -> BoxFuture<'static, Finished> {
@@ -166,41 +124,21 @@ fn updated(current: &NodeSnapshots, ready: BTreeMap<String, State>, finished: &[
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn annotated(annotations: serde_json::Value) -> Node {
-        serde_json::from_value(json!({"metadata": {"annotations": annotations}})).expect("a node")
-    }
+    use serde_json::json;
 
     #[test]
     fn the_list_follows_the_disk_and_keeps_failures_until_their_deletion() {
         let ready = State::Ready { time: 1, block: false };
         let failed = State::Failed { error: "full".to_owned() };
-        let listing = json!({"lost": ready, "failed": failed, "deleted": failed}).to_string();
-        let node =
-            annotated(json!({"kubus.io/snapshots": listing, "snapshot.kubus.io/deleted": r#"{"action":"delete"}"#}));
+        let listing = json!({"lost": ready, "failed": failed, "deleted": failed});
+        let current = json!({"snapshots": listing, "requests": {"deleted": Request::Delete}});
+        let current: NodeSnapshots = serde_json::from_value(current).expect("a status");
         let finished = [Finished { id: "deleted".to_owned(), request: Request::Delete, result: Ok(()) }];
         let on_disk = BTreeMap::from([("new".to_owned(), ready.clone())]);
-        let current = legacy::read(&node);
         let next = updated(&current, on_disk.clone(), &finished);
 
         let status = json!({"requests": {"deleted": null}, "snapshots": {"lost": null, "deleted": null, "new": ready}});
         assert_eq!(current.patch_to(&next), json!({"status": status}));
-        let listing = json!({"failed": failed, "new": ready}).to_string();
-        let annotations = json!({"kubus.io/snapshots": listing, "snapshot.kubus.io/deleted": null});
-        assert_eq!(legacy::patch_to(&node, &next), json!({"metadata": {"annotations": annotations}}));
         assert_eq!(updated(&next, on_disk, &[]), next);
-    }
-
-    #[test]
-    fn requests_in_annotations_are_executed_before_those_of_the_set() {
-        let place = |listing: &Listing, id: &str| {
-            let node = annotated(json!({format!("snapshot.kubus.io/{id}"): r#"{"action":"delete"}"#}));
-            choose(listing, &legacy::read(&node)).map(|(place, _)| place)
-        };
-        let set = Listing::Set(Box::default());
-        assert_eq!(place(&set, "a"), Some(Place::Node));
-        assert_eq!(place(&set, ".."), Some(Place::Set));
-        assert_eq!(place(&Listing::Legacy, ".."), Some(Place::Node));
-        assert_eq!(place(&Listing::Unknown, ".."), None);
     }
 }

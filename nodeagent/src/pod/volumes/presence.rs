@@ -134,7 +134,7 @@ async fn lost_message(
     let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let volume_name = volume.metadata.name.as_deref().unwrap_or_default();
-    let (backups, remedy) = match newest_backup(&ledger, volume_name, |key| annotation(&volume.metadata, key)) {
+    let (backups, remedy) = match newest_backup(&ledger, volume_name) {
         Some(backup) => (
             format!("the newest backup with it is {backup}"),
             format!("kubus backup restore --key FILE --claim {namespace}/{name}"),

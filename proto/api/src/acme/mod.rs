@@ -3,7 +3,6 @@
 mod certificate;
 mod challenge;
 mod hashes;
-pub mod legacy;
 mod owners;
 mod report;
 mod saved;
@@ -16,7 +15,7 @@ pub use owners::{DomainOwners, OWNERS_ANNOTATION, Reservation};
 pub use report::{Reason, Report, event_prefix};
 pub use saved::Saved;
 pub use settings::{ANY_NAMESPACE, DNS_PORT, LETS_ENCRYPT, Settings, SettingsError, is_within, parse_server};
-pub use state::{AcmeLedger, FailingName, NamespaceState, Order, Record, Validity};
+pub use state::{AcmeLedger, AcmeLedgerSpec, FailingName, NamespaceState, Order, Record, Validity};
 
 /// The annotation of an Ingress, or the TLS option of a listener, that asks for a certificate with `true`.
 pub const REQUEST_KEY: &str = "kubus.io/acme";

@@ -1,7 +1,6 @@
 //! `BackupLedger`: what the control planes share about the bucket. It outlasts requests, claims and namespaces.
 
-use super::legacy;
-use crate::{ClusterResourceScope, Condition, Kind, Object};
+use crate::{ClusterResourceScope, Condition, Kind, Object, condition};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -65,7 +64,7 @@ pub struct LedgerStatus {
     /// The retention holds of all control planes, as `TIME/INTERVAL`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<String>,
-    /// Until this is set, the fields above are those of [`legacy::CONFIG_MAP`], if that exists.
+    /// Whether the ledger has replaced the ConfigMap of release 0.4.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authoritative: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -117,6 +116,14 @@ impl LedgerStatus {
         lacks.chain(self.warning.clone()).collect()
     }
 
+    /// Makes the condition `Failing` follow the other fields.
+    pub fn update_condition(&mut self, now: Timestamp) {
+        let problems = self.problems();
+        let reason = if problems.is_empty() { "NoFailureRecorded" } else { "FailureRecorded" };
+        let failing = Condition::new("Failing", !problems.is_empty(), reason, problems.join("; "), now);
+        condition::set(&mut self.conditions, failing);
+    }
+
     /// Every recorded failure, as `kubus status` prints it.
     pub fn problems(&self) -> Vec<String> {
         let bucket = self.listing.as_ref().map_or("the bucket", |listing| &listing.bucket);
@@ -135,12 +142,8 @@ pub fn volumes_ledger_path() -> String {
     BackupLedger::path_of("", VOLUMES_LEDGER)
 }
 
-/// The newest backup with the data of a PersistentVolume, given its name and annotations. `ledger` is the object at
+/// The newest backup with the data of a PersistentVolume, given its name. `ledger` is the object at
 /// [`volumes_ledger_path`], or null. It is not decoded, because it has every volume.
-pub fn newest_backup<'a>(
-    ledger: &'a Value,
-    volume: &str,
-    annotation: impl FnOnce(&str) -> Option<&'a str>,
-) -> Option<&'a str> {
-    annotation(legacy::LAST_BACKUP).or_else(|| ledger["status"]["volumes"][volume]["newestBackup"].as_str())
+pub fn newest_backup<'a>(ledger: &'a Value, volume: &str) -> Option<&'a str> {
+    ledger["status"]["volumes"][volume]["newestBackup"].as_str()
 }

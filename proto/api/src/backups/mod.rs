@@ -2,7 +2,6 @@
 
 mod claim;
 mod ledger;
-pub mod legacy;
 mod request;
 
 pub use claim::{ClaimBackup, ClaimBackupSpec, ClaimBackupStatus, RestorePoint};

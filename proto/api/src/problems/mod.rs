@@ -1,7 +1,6 @@
 //! The stored problems and the notification settings, for the crates that read or write them. No I/O.
 
 pub mod checker;
-pub mod legacy;
 mod news;
 mod objects;
 mod problem;

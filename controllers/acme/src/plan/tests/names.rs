@@ -1,7 +1,7 @@
 //! Certificates with several names, of which some fail.
 
 use super::*;
-use kubus_api::acme::{Saved, legacy};
+use kubus_api::acme::Saved;
 
 impl World {
     fn issued(hosts: &str) -> Self {
@@ -115,18 +115,14 @@ fn certificate_and_state_of_0_4_0_with_a_covered_name_cause_no_order() {
     certificate.names.insert("www.own.test".into());
     let inputs = "*.own.test www.own.test --acme-domain-owners=own.test=shop --acme-domain-owners=reserved.test=other \
         --acme-dns-zones=own.test";
-    let held = Vec::from_iter(certificate.names.iter().map(hash));
-    let validity = json!({"not_before": certificate.validity.not_before, "not_after": certificate.validity.not_after});
-    let mut released = json!({"orders": [], "certificates": {"web": {"source": "ingress/web", "inputs": hash(inputs),
-        "held": held, "validity": validity, "failed_checks": 0, "failed_orders": 0, "retry_at": null, "problem": null}}});
-    let config_map =
-        json!({"metadata": {"labels": {"kubus.io/acme-state": "shop"}}, "data": {"state": released.to_string()}});
-    world.memory = Memory::new(Saved::new(&[], &[config_map]).state);
+    let held = Vec::from_iter(certificate.names.iter().map(|name| hash(name).to_string()));
+    let record = json!({"source": "ingress/web", "inputs": hash(inputs).to_string(), "held": held,
+        "validity": certificate.validity});
+    let ledger = json!({"metadata": {"name": "shop"}, "status": {"certificates": {"web": record}}});
+    let state = Saved::new(&[ledger]).state;
+    world.memory = Memory::new(state.clone());
     assert_eq!(world.run(DAY), 0);
-    // 0.4.0 reads a missing field as null.
-    released["certificates"]["web"].as_object_mut().expect("a record").retain(|_, value| !value.is_null());
-    let written = legacy::to_config_map("shop", &world.memory.state["shop"]);
-    assert_eq!(written["data"]["state"].as_str().and_then(|text| text.parse::<Value>().ok()), Some(released));
+    assert_eq!(world.memory.state, state);
     assert_eq!(world.run(DAY * 3), 1);
     assert_eq!(world.renewals(), 1);
     assert_eq!(world.valid_names(), "*.own.test");

@@ -1,7 +1,7 @@
-//! The AutoCertificates, and the conversion of 0.4.0's state.
+//! The AutoCertificates.
 
 use super::*;
-use kubus_api::acme::{AutoCertificateStatus, Saved, legacy};
+use kubus_api::acme::{AutoCertificateStatus, Saved};
 
 /// Applies the changes, and returns the reasons in those that it wrote.
 fn publish(statuses: &Statuses, objects: &mut BTreeMap<Key, AutoCertificateStatus>) -> Vec<String> {
@@ -33,7 +33,7 @@ fn auto_certificate_follows_the_state_and_is_not_rewritten_while_idle() {
 }
 
 #[test]
-fn converted_state_orders_nothing_again_and_keeps_its_backoff() {
+fn reloaded_state_orders_nothing_again_and_keeps_its_backoff() {
     let mut world = World::default();
     world.ask("shop/issued", "a.test");
     assert_eq!(world.run(MINUTE), 1);
@@ -41,9 +41,8 @@ fn converted_state_orders_nothing_again_and_keeps_its_backoff() {
     world.ask("shop/failing", "b.test");
     world.run(MINUTE * 30);
 
-    let converted = Saved::new(&[], &[legacy::to_config_map("shop", &world.memory.state["shop"])]).state;
-    let ledger = json!({"metadata": {"name": "shop"}, "status": converted["shop"]});
-    let state = Saved::new(&[ledger], &[]).state;
+    let ledger = json!({"metadata": {"name": "shop"}, "status": world.memory.state["shop"]});
+    let state = Saved::new(&[ledger]).state;
     assert_eq!(state, world.memory.state);
     world.memory = Memory::new(state);
     assert_eq!(world.run(MINUTE * 10), 0);

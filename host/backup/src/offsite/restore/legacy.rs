@@ -1,8 +1,7 @@
-//! What release 0.4.0 has left of its restores, or still does beside this one.
+//! What release 0.4.0 has left of its restores.
 
 use crate::offsite::survey::VOLUMES_PATH;
 use anyhow::Context;
-use kubus_api::gate;
 use kubus_host::{Admin, OFFSITE_DIRECTORY, home, unless};
 use kubus_proto::Reason;
 use kubus_proto::json::text;
@@ -29,16 +28,4 @@ pub fn finish_relocation(admin: &Admin) -> anyhow::Result<()> {
     unless(Reason::AlreadyExists, controller.api(Method::Post, VOLUMES_PATH, &new))
         .with_context(|| format!("cannot create the volume {name} again; run this again"))?;
     home::remove(&journal)
-}
-
-/// Whether the first control plane that responds has that release. It then restores a lost node's claims without a Lease.
-pub fn handles_node_loss(admin: &Admin) -> anyhow::Result<bool> {
-    if unless(Reason::NotFound, admin.api(Method::Get, gate::PATH, &Value::Null))?
-        .is_some_and(|found| gate::is_open(&found))
-    {
-        return Ok(false);
-    }
-    let hosts = admin.hosts()?;
-    let first = hosts.iter().filter(|host| host.member.is_some()).find_map(|host| host.description.as_ref().ok());
-    Ok(first.is_some_and(|description| !description.moves_attributes))
 }

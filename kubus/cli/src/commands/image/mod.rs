@@ -11,7 +11,6 @@ use clap::builder::NonEmptyStringValueParser;
 use futures::stream::{
     StreamExt, {self},
 };
-use kubus_api::gate;
 use kubus_api::image::{ClusterImage, ClusterImageSpec, ImageNode, canonical_name};
 use kubus_host::step;
 use kubus_proto::json::entries;
@@ -62,9 +61,6 @@ async fn load(arguments: Vec<String>, any_platform: bool, context: &Context) -> 
     let list = context.list(&node::ROW, "", Query::new()).await?["items"].take();
     let nodes = ImageNode::select(serde_json::from_value(list).map_err(|error| CliError::message(error.to_string()))?);
     let Some(first) = nodes.first() else { fail!("no node of this cluster runs containers") };
-    if !is_upgraded(context).await? {
-        fail!("not every host is upgraded yet; run `kubus upgrade`");
-    }
     transfer::check_permission(first, context).await?;
 
     let architectures: BTreeSet<String> = nodes.iter().map(|node| node.architecture.clone()).collect();
@@ -98,13 +94,6 @@ async fn load(arguments: Vec<String>, any_platform: bool, context: &Context) -> 
         fail!("some nodes lack an image; each tries again once a minute:\n  {}", failures.join("\n  "));
     }
     Ok(())
-}
-
-async fn is_upgraded(context: &Context) -> Result<bool> {
-    match context.get_path(gate::PATH, Query::new(), codec::JSON).await {
-        Err(error) if error.is(Reason::NotFound) => Ok(false),
-        definition => Ok(gate::is_open(&definition?)),
-    }
 }
 
 /// The architectures for which a name is loaded now.

@@ -57,7 +57,7 @@ pub async fn run(namespace: Option<&str>, context: &Context) -> Result<()> {
         let annotations = &volume["metadata"]["annotations"];
         let mut node = (persistent_volume::ROW.scope)(volume);
         node.extend(annotations[MOVING_TO].as_str().map(|hold| format!(" (moving to {})", move_target(hold))));
-        let backup = newest_backup(&ledger, text(&volume["metadata"]["name"]), |key| annotations[key].as_str());
+        let backup = newest_backup(&ledger, text(&volume["metadata"]["name"]));
         let cells = [
             claim.0.as_str(),
             &claim.1,

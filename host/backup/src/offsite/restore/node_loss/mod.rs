@@ -2,7 +2,6 @@
 
 mod plan;
 
-use super::legacy;
 use super::reservation::claim_of;
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::operations::{
@@ -104,9 +103,6 @@ impl Controller for NodeLoss {
 
     fn execute(&self, job: &Job, _: &str) -> anyhow::Result<()> {
         self.has_work.store(false, Ordering::Relaxed);
-        if legacy::handles_node_loss(&job.admin)? {
-            return Ok(());
-        }
         let classes = self.classes.borrow().clone();
         // In this order, a volume is read after the operation that has changed it.
         let all = operations::list(&job.admin)?;

@@ -1,7 +1,5 @@
 //! The published findings of the control planes, which are in the status of their ClusterHosts.
 
-mod legacy;
-
 use crate::Home;
 use kubus_api::host::{ClusterHost, FailedCheck, control_plane_name};
 use kubus_client::{Bus, Credentials};
@@ -24,18 +22,10 @@ pub struct Store<'a> {
     pub bus: &'a Bus,
     /// This host's member.
     pub replica: u64,
-    /// Whether 0.4.0's ConfigMap is gone for good. It outlasts a round, to save requests.
-    pub is_converted: &'a mut bool,
 }
 
 impl Store<'_> {
-    pub async fn read(&mut self) -> anyhow::Result<Findings> {
-        if !*self.is_converted {
-            if let Some(findings) = legacy::read_or_convert(self).await? {
-                return Ok(findings);
-            }
-            *self.is_converted = true;
-        }
+    pub async fn read(&self) -> anyhow::Result<Findings> {
         let mut findings = Findings::new();
         for host in crate::cluster_settings::hosts::list(self.bus).await? {
             let Some(member) = host.member() else { continue };
@@ -47,7 +37,7 @@ impl Store<'_> {
     }
 
     pub async fn write(&self, scope: Scope, checks: &[FailedCheck]) -> anyhow::Result<()> {
-        self.send(if *self.is_converted { patch(scope, checks)? } else { legacy::apply(scope, checks)? }).await
+        self.send(patch(scope, checks)?).await
     }
 
     /// Sends as a component, so that `kubus undo` does not take the write for a user's change.

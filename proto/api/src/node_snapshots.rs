@@ -2,8 +2,6 @@
 //!
 //! Both are in the status. So users can write neither, and the agent removes a request in the write that lists its result.
 
-pub mod legacy;
-
 use super::{ClusterResourceScope, Kind, Object};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
