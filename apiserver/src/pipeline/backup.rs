@@ -6,29 +6,14 @@ use super::parts::Source;
 use super::{Api, store_error};
 use bytes::Bytes;
 use futures::StreamExt;
-use kubus_proto::join::BACKUP_PATH;
 use kubus_proto::parts::PART_BYTES;
-use kubus_proto::{ApiError, ApiRequest, ApiResponse};
+use kubus_proto::{ApiError, ApiResponse};
 use kubus_storage::BackupPieces;
 
-/// The query that asks for a backup that release 0.2.0 can read. It is built as a whole.
-const OLD_FORMAT: &str = "format=2";
-
 impl Api {
-    /// Adapts the request of a client that cannot pull parts, and so is of release 0.2.0 or earlier.
-    pub(crate) fn adapt_to_old_client(request: &mut ApiRequest) {
-        if request.path == BACKUP_PATH {
-            request.query = OLD_FORMAT.to_owned();
-        }
-    }
-
     /// Responds with a backup of the current state.
     pub(super) async fn backup(&self, call: &PathCall) -> Result<ApiResponse, ApiError> {
-        let pieces: BackupPieces = if call.query == OLD_FORMAT {
-            Box::new(std::iter::once(self.store.backup().await.map_err(store_error)?))
-        } else {
-            self.store.backup_in_pieces().await.map_err(store_error)?
-        };
+        let pieces = self.store.backup_in_pieces().await.map_err(store_error)?;
         let parts = futures::stream::try_unfold(pieces, |mut pieces| {
             run_blocking("cannot encode the backup", move || next_part(&mut pieces).map(|part| (part, pieces)))
         });

@@ -166,10 +166,7 @@ impl Dispatcher {
         }
     }
 
-    async fn handle(&self, identity: &str, mut request: ApiRequest, can_pull: bool) -> Outcome {
-        if !can_pull {
-            Api::adapt_to_old_client(&mut request);
-        }
+    async fn handle(&self, identity: &str, request: ApiRequest, can_pull: bool) -> Outcome {
         let (method, path, trace_id) = (request.method, request.path.clone(), request.trace_id);
         let connect = request.accept == STREAM_ACCEPT;
         let subject = Subject::of(method, &path, request.query.contains("watch=true"), connect);

@@ -33,21 +33,15 @@ const NAMESPACE: &str = "kube-system";
 struct Polls {
     /// Consecutive failures of each member.
     failures: BTreeMap<u64, u32>,
-    /// Members that last responded as a release without the check.
-    old: BTreeSet<u64>,
 }
 
 impl Polls {
-    fn record(&mut self, responses: &[(u64, Option<bool>)]) {
+    fn record(&mut self, responses: &[(u64, bool)]) {
         let before = std::mem::take(self);
-        for &(id, response) in responses {
-            let has_failed = response == Some(false);
+        for &(id, is_ready) in responses {
             let failures =
-                if has_failed { before.failures.get(&id).map_or(1, |count| count.saturating_add(1)) } else { 0 };
+                if is_ready { 0 } else { before.failures.get(&id).map_or(1, |count| count.saturating_add(1)) };
             self.failures.insert(id, failures);
-            if response.is_none() || (has_failed && before.old.contains(&id)) {
-                self.old.insert(id);
-            }
         }
     }
 
@@ -59,8 +53,7 @@ impl Polls {
         self.failures.iter().filter(|(_, count)| **count >= FAILURES_LIMIT).map(|(id, _)| *id).collect()
     }
 
-    /// The value that the annotation of `list` should have. There is none while a member of an old release could become
-    /// the leader, since it would never update it.
+    /// The value that the annotation of `list` should have.
     fn annotation(&self, list: &Value) -> Option<String> {
         let annotated = list["metadata"]["annotations"][UNREADY_ANNOTATION].as_str().unwrap_or_default();
         let is_unready = |id: &&String| match id.parse::<u64>().map(|id| self.failures.get(&id)) {
@@ -73,7 +66,7 @@ impl Polls {
         };
         let ids = list["data"].as_object()?.iter().map(|(id, _)| id);
         let unready: Vec<&str> = ids.filter(is_unready).map(String::as_str).collect();
-        (self.old.is_empty() && !unready.is_empty()).then(|| unready.join(","))
+        (!unready.is_empty()).then(|| unready.join(","))
     }
 }
 
@@ -117,12 +110,12 @@ mod tests {
     use super::*;
 
     /// The annotation after each poll of member 2, starting from `annotated`.
-    fn annotations(annotated: Option<&str>, responses: &[Option<bool>]) -> Vec<String> {
+    fn annotations(annotated: Option<&str>, responses: &[bool]) -> Vec<String> {
         let data = json!({"1": "192.0.2.1", "2": "192.0.2.2", "next": "3"});
         let mut list = json!({"metadata": {"annotations": {UNREADY_ANNOTATION: annotated}}, "data": data});
         let mut polls = Polls::default();
-        let poll = |response: &Option<bool>| {
-            polls.record(&[(1, Some(true)), (2, *response)]);
+        let poll = |response: &bool| {
+            polls.record(&[(1, true), (2, *response)]);
             let annotation = polls.annotation(&list);
             list["metadata"]["annotations"][UNREADY_ANNOTATION] = json!(annotation);
             annotation.unwrap_or_default()
@@ -132,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_member_is_unready_from_its_third_failure_in_a_row_until_it_recovers() {
-        let (up, down) = (Some(true), Some(false));
+        let (up, down) = (true, false);
         assert_eq!(annotations(None, &[down, down, up, down, down, down, up]), ["", "", "", "", "", "2", ""]);
         assert_eq!(annotations(Some("2"), &[down, up]), ["2", ""], "after a change of leader");
     }
@@ -141,24 +134,17 @@ mod tests {
     fn polls_slow_down_only_for_a_single_member_that_is_ready() {
         let mut polls = Polls::default();
         assert!(!polls.is_alone_and_ready(&[1]), "not polled yet");
-        polls.record(&[(1, Some(true))]);
+        polls.record(&[(1, true)]);
         assert!(polls.is_alone_and_ready(&[1]));
         assert!(!polls.is_alone_and_ready(&[1, 2]));
-        polls.record(&[(1, Some(false))]);
+        polls.record(&[(1, false)]);
         assert!(!polls.is_alone_and_ready(&[1]));
-    }
-
-    #[test]
-    fn no_member_is_annotated_until_all_are_upgraded() {
-        let (up, down) = (Some(true), Some(false));
-        assert_eq!(annotations(Some("2"), &[None, down, down, down]), [""; 4]);
-        assert_eq!(annotations(None, &[None, up, down, down, down]), ["", "", "", "", "2"]);
     }
 
     #[test]
     fn a_listed_host_outside_raft_is_unready() {
         let mut polls = Polls::default();
-        polls.record(&[(1, Some(true))]);
+        polls.record(&[(1, true)]);
         assert_eq!(polls.annotation(&json!({"data": {"1": "192.0.2.1", "4": "192.0.2.4"}})).as_deref(), Some("4"));
     }
 }

@@ -86,7 +86,7 @@ impl End {
     }
 }
 
-/// All parts at once, as release 0.2.0 sends them and as a backup of format 2 has them.
+/// All parts at once, as a backup of format 2 has them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Archive {
     end: End,

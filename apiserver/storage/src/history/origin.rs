@@ -114,7 +114,7 @@ impl StatusUpdates {
 pub(crate) struct Origin {
     /// The leader's limits, so that replicas with different flags keep the same history.
     pub retention: Retention,
-    /// Whether history must not start with this command, because a member would not record it.
+    /// Whether history must not start with this command. Only the stored log entries of releases up to 0.5.0 set it.
     pub must_wait: bool,
     /// Each author, after the number of consecutive transactions that are its own.
     pub authors: Vec<(usize, Author)>,

@@ -7,7 +7,6 @@ use super::network::{CallError, Peers, response_of};
 use super::quorum_first::{
     Progress, {self},
 };
-use super::server::UNKNOWN_REQUEST;
 use super::wire::{
     Message, rpc, {self},
 };
@@ -25,14 +24,8 @@ use tokio::time::Instant;
 
 /// A message up to this size is sent at once and may be repeated, in bytes.
 const SMALL_BYTES: usize = 16 << 10;
-/// A larger message goes in frames, in bytes. Only a snapshot for release 0.2.0 is that large.
-const LIMIT_BYTES: usize = 8 << 20;
 /// The copies of a piece. A window takes at most a second, so a piece without a response by then is probably lost.
 const PIECE: Hedge = Hedge { interval: Duration::from_millis(1_500), copies: 3 };
-/// The speed at which frames are expected to arrive: 1 Mbit/s.
-const SLOWEST_BYTES_PER_MS: usize = 125;
-/// The speed at which a member is expected to store a message.
-const STORED_BYTES_PER_MS: usize = 1_000;
 /// A message whose pieces take longer than this shows a slow link.
 const SLOW_TRANSFER: Duration = Duration::from_millis(500);
 /// How long a link then counts as slow.
@@ -99,9 +92,6 @@ pub(super) async fn send(
         return hedge.run(|timeout| peers.router.ask(target, rpc, frames[0].clone(), timeout)).await;
     }
     let timeout = hedge.interval * hedge.copies;
-    if bytes > LIMIT_BYTES {
-        return send_frames(peers, target, rpc, frames, timeout).await;
-    }
     // After a failure the window is not put back, so the next transfer starts with a small one.
     let mut window = peers.transfers.lock().windows.remove(&target).unwrap_or_default();
     let response = if frames.len() == 1 && bytes <= window.limit() {
@@ -113,13 +103,8 @@ pub(super) async fn send(
     } else {
         // One lost response must not cost another transfer. Appends and snapshot steps are idempotent.
         let hedge = Hedge { copies: hedge.copies.max(2), ..hedge };
-        match send_pieces(peers, target, rpc, &wire::join(&frames), &mut window).await {
-            Ok(run) => hedge.run(|timeout| peers.router.ask(target, rpc::ASSEMBLED, run.clone(), timeout)).await?,
-            Err(CallError::Refused(_, reason)) if reason.starts_with(UNKNOWN_REQUEST) => {
-                send_frames(peers, target, rpc, frames, timeout).await?
-            }
-            Err(error) => return Err(error),
-        }
+        let run = send_pieces(peers, target, rpc, &wire::join(&frames), &mut window).await?;
+        hedge.run(|timeout| peers.router.ask(target, rpc::ASSEMBLED, run.clone(), timeout)).await?
     };
     peers.transfers.lock().windows.insert(target, window);
     Ok(response)
@@ -171,26 +156,6 @@ async fn send_pieces(
         is_paused.store(false, Ordering::Relaxed);
     }
     wire::single_frame(&(rpc, id)).map_err(refused)
-}
-
-/// Sends one frame after another, as releases up to 0.4.0 expect.
-async fn send_frames(
-    peers: &Peers,
-    target: u64,
-    rpc: &str,
-    frames: Vec<Bytes>,
-    timeout: Duration,
-) -> Result<Bytes, CallError> {
-    let total: usize = frames.iter().map(Bytes::len).sum();
-    let last = frames.len() - 1;
-    let mut response = Bytes::new();
-    for (position, frame) in frames.into_iter().enumerate() {
-        // The last response follows the write of the whole message to disk.
-        let write_ms = if position == last { total / STORED_BYTES_PER_MS } else { 0 };
-        let more = Duration::from_millis((frame.len() / SLOWEST_BYTES_PER_MS + write_ms) as u64);
-        response = peers.router.ask(target, rpc, frame, timeout + more).await?;
-    }
-    Ok(response)
 }
 
 /// The messages that this member receives in pieces.

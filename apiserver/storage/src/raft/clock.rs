@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// How far the wall clock may move against the monotonic one between two commands, in milliseconds.
 const DRIFT_MS: i64 = 2_000;
 /// How far a new leader's wall clock may advance the store's time, in milliseconds. It covers an election or a restart,
-/// so in a healthy cluster the store's time stays the date, which is what release 0.2.0 takes it for.
+/// so in a healthy cluster the store's time stays the date.
 const TAKEOVER_MS: i64 = 60_000;
 /// How long a member may take to report its clock. It bounds the error of the comparison.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -93,7 +93,7 @@ impl Timekeeper {
     }
 }
 
-/// The wall clock of each member that responds, as of the return. Release 0.2.0 does not respond.
+/// The wall clock of each member that responds, as of the return.
 pub(super) async fn of_members(raft: &Raft, peers: &Peers) -> Vec<(u64, i64)> {
     let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
     let read = |id: u64| async move {

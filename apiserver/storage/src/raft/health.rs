@@ -70,7 +70,7 @@ pub(super) async fn members(raft: &Raft, peers: &Peers, revision: u64) -> Vec<Me
     let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
     let ids: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
     let (reports, polled) = join(fetch_reports(peers, &ids, Some(revision)), readiness::poll(peers, &ids)).await;
-    let unready: Vec<u64> = polled.iter().filter(|(_, is_ready)| *is_ready == Some(false)).map(|(id, _)| *id).collect();
+    let unready: Vec<u64> = polled.iter().filter(|(_, is_ready)| !is_ready).map(|(id, _)| *id).collect();
     evaluate(&reports, &membership.voter_ids().collect::<Vec<_>>(), &unready)
 }
 
@@ -101,8 +101,6 @@ fn evaluate(reports: &[(u64, Result<Report, CallError>)], voters: &[u64], unread
             // It does not apply the log. Either sign alone is normal: lag under load, and failed reads without a quorum.
             Ok(report) if report.revision < newest && unready.contains(id) => Health::Unreachable,
             Ok(_) => Health::Healthy,
-            // A release without this RPC.
-            Err(CallError::Refused(_, reason)) if reason.starts_with("unknown request") => Health::Healthy,
             Err(_) => Health::Unreachable,
         },
     };

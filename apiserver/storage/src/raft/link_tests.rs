@@ -26,8 +26,6 @@ struct Links {
     /// A third of the messages to these hosts arrive only with a retransmission.
     lossy: BTreeSet<u64>,
     lossy_messages: usize,
-    /// Makes the members lack the RPCs that release 0.4.0 lacks.
-    is_released: bool,
 }
 
 impl Links {
@@ -107,9 +105,7 @@ impl Transport for Host {
     fn ask(&self, to: u64, rpc: &str, frame: Bytes, limit: Duration) -> BoxFuture<'static, Result<Bytes, CallError>> {
         let network = self.network.clone();
         let from = self.id;
-        let is_unknown =
-            network.links().is_released && [wire::rpc::PIECE, wire::rpc::RELAY, lossy_leader::RPC].contains(&rpc);
-        let rpc = if is_unknown { "unknown" } else { rpc }.to_owned();
+        let rpc = rpc.to_owned();
         let exchange = tokio::spawn(async move {
             network.transmit(from, to, frame.len()).await?;
             let member = network.links().members.get(&to).cloned()?;
@@ -151,13 +147,6 @@ async fn large_entry_is_sent_once_and_keeps_the_leader() {
         let sent = network.links().sent_bytes as u64;
         assert!(sent < (size - 1) * 1_250_000, "{case}: {sent} bytes");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn large_entry_reaches_members_of_the_previous_release() {
-    let network = Network::start(3).await;
-    network.links().is_released = true;
-    network.replica(1).propose(large_write()).await.expect("commits");
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,15 +216,11 @@ async fn leader_with_a_lossy_link_hands_over_to_a_member_with_good_links() {
 #[tokio::test(start_paused = true)]
 async fn leader_stays_unless_another_member_offers_better_links() {
     type Impair = fn(&mut Links);
-    let cases: [(&str, u64, Impair); 5] = [
+    let cases: [(&str, u64, Impair); 4] = [
         ("a lossy follower", 3, |links| links.lossy = [2].into()),
         ("two lossy followers of four", 5, |links| links.lossy = [2, 3].into()),
         ("all members are distant", 3, |links| links.latency = Duration::from_millis(150)),
         ("every quorum needs the leader", 2, |links| links.lossy = [1].into()),
-        ("members of the previous release", 3, |links| {
-            links.lossy = [1].into();
-            links.is_released = true;
-        }),
     ];
     for (case, size, impair) in cases {
         let network = Network::start_direct(size).await;

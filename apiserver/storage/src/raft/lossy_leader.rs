@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The RPC that returns whether a member can lead without the one in the request. Release 0.4.0 refuses it.
+/// The RPC that returns whether a member can lead without the one in the request.
 pub(super) const RPC: &str = "links";
 /// A ping that never goes over NATS. Any response will do, so no member needs to know it.
 pub(super) const PING: &str = "directping";

@@ -14,7 +14,6 @@ mod early_election;
 mod epoch;
 mod health;
 mod hedge;
-mod history_start;
 mod leadership;
 mod leadership_transfer;
 mod log;

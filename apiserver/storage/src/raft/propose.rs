@@ -104,11 +104,6 @@ impl Proposer {
         self.origin.rcu(|origin| Origin { retention, ..Origin::clone(origin) });
     }
 
-    /// Sets whether later entries keep history from starting.
-    pub fn delay_history(&self, must_wait: bool) {
-        self.origin.rcu(|origin| Origin { must_wait, ..Origin::clone(origin) });
-    }
-
     /// Commits transactions; see [`crate::store::Consensus::propose`].
     pub async fn propose(&self, author: Author, transactions: Vec<Transaction>) -> Result<Vec<Outcome>, StoreError> {
         let reservation = Arc::new(self.budget.admit(&author, &transactions, &self.shared.state.load())?);

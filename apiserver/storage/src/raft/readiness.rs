@@ -7,7 +7,7 @@ use super::campaign::{
     SLOWEST_COMMIT, {self},
 };
 use super::log::{Log, VoteWrite};
-use super::network::{CallError, Peers};
+use super::network::Peers;
 use super::state_machine::Position;
 use super::types::Raft;
 use crate::store::disk::Disk;
@@ -112,17 +112,15 @@ pub fn member_ids(replica: &Replica) -> Vec<u64> {
     replica.raft.metrics().borrow_watched().membership_config.nodes().map(|(id, _)| *id).collect()
 }
 
-/// Asks every member whether it can serve. `None` is the response of a release that does not check.
-pub async fn poll_readiness(replica: &Replica) -> Vec<(u64, Option<bool>)> {
+/// Asks every member whether it can serve.
+pub async fn poll_readiness(replica: &Replica) -> Vec<(u64, bool)> {
     poll(&replica.peers, &member_ids(replica)).await
 }
 
-pub(super) async fn poll(peers: &Peers, ids: &[u64]) -> Vec<(u64, Option<bool>)> {
+pub(super) async fn poll(peers: &Peers, ids: &[u64]) -> Vec<(u64, bool)> {
     let ask = |id: u64| async move {
-        match peers.call::<(), bool>(id, RPC, &(), stretch(RPC_TIMEOUT)).await {
-            Err(CallError::Refused(_, reason)) if reason.starts_with("unknown request") => (id, None),
-            response => (id, Some(response.unwrap_or(false))),
-        }
+        let response = peers.call::<(), bool>(id, RPC, &(), stretch(RPC_TIMEOUT)).await;
+        (id, response.unwrap_or(false))
     };
     join_all(ids.iter().copied().map(ask)).await
 }

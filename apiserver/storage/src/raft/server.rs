@@ -35,8 +35,6 @@ use tokio::time::Instant;
 const CONCURRENT: usize = 256;
 /// Makes the response to an introduction fill an Ethernet packet. A link that drops those is of no use.
 const PADDING: [u8; FULL_PACKET_BYTES] = [0; FULL_PACKET_BYTES];
-/// The start of the error for an RPC that a member does not know. It is the same in every release.
-pub(super) const UNKNOWN_REQUEST: &str = "unknown request";
 
 /// Handles the RPCs of one member.
 pub struct Server {
@@ -159,7 +157,6 @@ impl Server {
                 Ok(request) => encode(self.raft.handle_transfer_leader(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(text(error))),
             },
-            rpc::SNAPSHOT => encode(self.early.acknowledging(self.snapshots.whole(message)).await.map_err(text)),
             SNAPSHOT_STEP => encode(self.early.acknowledging(self.snapshots.step(message)).await),
             rpc::READ => {
                 let index = barrier::read_index(&self.raft).await;
@@ -181,7 +178,6 @@ impl Server {
                 Err(error) => encode::<()>(Err(text(error))),
             },
             rpc::PRESSURE => encode(Ok(self.budget.measure())),
-            rpc::HISTORY => encode(Ok(())),
             rpc::CLOCK => encode(Ok(kubus_proto::clock::now().as_millisecond())),
             // Every release shows a member that refuses as unhealthy.
             rpc::HEALTH if self.reporter.readiness.is_hung() => encode::<()>(Err("its disk hangs".to_owned())),
@@ -189,7 +185,7 @@ impl Server {
                 Ok(digest_at) => encode(Ok(self.reporter.report(digest_at).await)),
                 Err(error) => encode::<()>(Err(text(error))),
             },
-            other => encode::<()>(Err(format!("{UNKNOWN_REQUEST} {other}"))),
+            other => encode::<()>(Err(format!("unknown request {other}"))),
         }
     }
 

@@ -10,9 +10,7 @@ use super::open::{
 };
 use super::state_machine::{StateMachine, decode_applied};
 use super::types::Raft;
-use super::{
-    BackupError, Replica, Transport, config, health, history_start, lossy_leader, server, spawn, starved_leader,
-};
+use super::{BackupError, Replica, Transport, config, health, lossy_leader, server, spawn, starved_leader};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
 use crate::store::disk::DiskError;
@@ -201,10 +199,6 @@ async fn open_and_assemble(
         replica.tasks.push(spawn(lossy_leader::run(id, replica.raft.clone(), replica.peers.clone(), leadership)));
     }
     replica.tasks.push(spawn(watermark.keep_synced()));
-    // A cluster with objects may be in the middle of an upgrade. A new one records from its first entry.
-    replica.proposer.delay_history(!others.is_empty() && replica.state().revision() > 0);
-    let (raft, peers, shared) = (replica.raft.clone(), replica.peers.clone(), replica.shared.clone());
-    replica.tasks.push(spawn(history_start::run(id, raft, peers, shared, replica.proposer.clone())));
     let leadership = replica.leadership.clone();
     replica.tasks.push(spawn(starved_leader::run(id, replica.raft.clone(), replica.peers.clone(), leadership)));
     (replica.stop, replica.thread) = (stop, Mutex::new(Some(thread)));

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The RPC that returns whether a member has the CPU time and the disk space to lead. Release 0.4.0 refuses it.
+/// The RPC that returns whether a member has the CPU time and the disk space to lead.
 pub(super) const RPC: &str = "spare";
 const RPC_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval of the leader's checks.

@@ -21,8 +21,6 @@ pub mod rpc {
     pub const VOTE: &str = "vote";
     /// Pre-vote, which does not change the term.
     pub const PRE_VOTE: &str = "prevote";
-    /// A snapshot as one message, from or to release 0.2.0 and earlier.
-    pub const SNAPSHOT: &str = "snapshot";
     /// Leadership transfer.
     pub const TRANSFER: &str = "transfer";
     /// ReadIndex: a follower asks the leader which index it must apply before it serves a read.
@@ -31,8 +29,6 @@ pub mod rpc {
     pub const FREE_SPACE: &str = "room";
     /// Asks for a member's progress and state digest.
     pub const HEALTH: &str = "health";
-    /// Asks whether a member records history.
-    pub const HISTORY: &str = "history";
     /// Asks for a member's wall clock.
     pub(crate) const CLOCK: &str = "clock";
     /// Asks how full a member's disk is.
@@ -57,7 +53,7 @@ const FRAME_BYTES: usize = HEADER_BYTES + CHUNK_BYTES;
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of partial messages. Each sender has at most one snapshot and one append in flight.
 const TRANSFERS_LIMIT: usize = 16;
-/// Maximum message size, in bytes. Only the snapshot of an earlier release comes close.
+/// Maximum message size, in bytes.
 const MESSAGE_LIMIT: usize = 2 << 30;
 
 /// A message is malformed.

@@ -3,9 +3,9 @@
 
 mod envelope;
 pub(crate) mod pieces;
+mod whole;
 
 use super::start::RaftOptions;
-use super::transfer::whole::SnapshotMessage;
 use super::types::{LogId, Membership, SnapshotMeta, TypeConfig, Vote};
 use super::{Mark, state_machine, verify};
 use crate::encryption::Keyring;
@@ -28,6 +28,7 @@ use openraft::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use whole::SnapshotMessage;
 
 /// How far a restore advances the revision. Clients may have seen later revisions than the backup has, and those must
 /// not be reused.
@@ -56,8 +57,7 @@ impl BackupError {
     }
 }
 
-/// Encodes the state, whose older history is on `disk`, as a file of format 2. A caller that wants a backup as a whole
-/// may be of release 0.2.0, and must be able to read it.
+/// Encodes the state, whose older history is on `disk`, as a file of format 2.
 pub(super) fn create_whole(state: &State, disk: &dyn Disk, keyring: &Keyring) -> Bytes {
     let mut content = layout::encode(&SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state, keyring));
     // Encoding these types into a vector cannot fail.

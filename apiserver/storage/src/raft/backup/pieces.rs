@@ -3,10 +3,10 @@
 use super::envelope::{
     EnvelopeError, {self},
 };
+use super::whole;
 use super::{BackupError, Mark};
 use crate::encryption::Keyring;
 use crate::history::Timeline;
-use crate::raft::transfer::whole;
 use crate::state::{Key, Limits, Snapshot, State};
 use crate::store::disk::Disk;
 use crate::store::layout::LoadError;

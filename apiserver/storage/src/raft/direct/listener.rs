@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// How long an introduction admits a key. Release 0.4.0 has 3 s.
+/// How long an introduction admits a key.
 const INTRODUCTION_LIFETIME: Duration = Duration::from_secs(4);
 /// A member's checks of readiness keep its connection busy, so an idle one has lost its other end.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,13 +4,11 @@
 mod receiver;
 #[cfg(test)]
 mod tests;
-pub(super) mod whole;
 
 pub(super) use receiver::Receiver;
 
 use super::blocking::block_in_place;
 use super::network::{CallError, Peers};
-use super::server::UNKNOWN_REQUEST;
 use super::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::state::State;
 use crate::store::records;
@@ -67,12 +65,7 @@ pub(super) async fn send(
 ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
     let transfer = rng::random();
     let step = |index, step| call(peers, target, Request { transfer, index, step });
-    match step(0, Step::Begin).await {
-        Err(CallError::Refused(_, reason)) if reason.starts_with(UNKNOWN_REQUEST) => {
-            return whole::send(peers, target, vote, meta, &state).await;
-        }
-        response => response?,
-    };
+    step(0, Step::Begin).await?;
     tracing::info!(target, objects = state.len(), "sending a snapshot");
     let (mut pieces, mut index) = (records::pieces(state, peers.disk.clone(), peers.keyring.clone()), 1);
     while let Some(piece) = block_in_place(|| pieces.next()) {

@@ -1,7 +1,7 @@
 //! Receives snapshots, one at a time. Each record goes into the next generation of the store and into a new state, which
 //! shares the objects that have not changed with the current one.
 
-use super::{Request, Response, Step, whole};
+use super::{Request, Response, Step};
 use crate::encryption::Keyring;
 use crate::raft::blocking::block_in_place;
 use crate::raft::state_machine::{SharedState, SnapshotData};
@@ -14,7 +14,7 @@ use crate::store::records::{
     Record, {self},
 };
 use crate::store::staging::{Staged, Staging};
-use anyhow::{Context, bail};
+use anyhow::bail;
 use openraft::raft::SnapshotResponse;
 use serde::Serialize;
 use std::sync::{Arc, Weak};
@@ -100,24 +100,6 @@ impl Receiver {
             }
             _ => bail!("a step of the snapshot transfer is out of order"),
         }
-    }
-
-    /// Installs a snapshot that came as one message.
-    pub async fn whole(&self, message: Message) -> anyhow::Result<SnapshotResponse<TypeConfig>> {
-        let mut transfer = self.transfer.try_lock().ok().context("another snapshot is being installed")?;
-        *transfer = None;
-        let installed = async {
-            let (vote, meta, partial) = block_in_place(|| {
-                let mut partial = self.begin()?;
-                let (vote, meta, mut records) = whole::read(message, &self.keyring)?;
-                records.try_for_each(|record| self.add(&mut partial, [record]))?;
-                anyhow::Ok((vote, meta, partial))
-            })?;
-            self.install(vote, meta, partial).await
-        };
-        let installed = installed.await;
-        self.remove_unused();
-        installed
     }
 
     /// A failed write would stop this replica. Refusing the snapshot only makes it lag until there is space.

@@ -1,4 +1,4 @@
-//! Snapshots and backups in pieces: their memory, repeated steps, and the formats of the previous release.
+//! Snapshots and backups in pieces: their memory, repeated steps, and the older backup format.
 
 use super::*;
 use crate::encryption::Keyring;
@@ -100,17 +100,15 @@ fn old_pods_are_compressed_while_they_are_loaded() {
     assert_eq!((is_plain("p0"), is_plain("p1"), loaded.snapshot()), (false, true, snapshot));
 }
 
-/// Loses every second response, or pretends that the target is of the previous release.
+/// Loses every second response.
 struct Faulty {
     nats: async_nats::Client,
-    is_old: bool,
     requests: AtomicUsize,
 }
 
 impl Transport for Faulty {
     fn ask(&self, target: u64, rpc: &str, frame: Bytes, _: Duration) -> BoxFuture<'static, Result<Bytes, CallError>> {
-        let rpc = if self.is_old && rpc == SNAPSHOT_STEP { "not-yet-known" } else { rpc };
-        let is_lost = !self.is_old && self.requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
+        let is_lost = self.requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
         let response = self.nats.ask(target, rpc, frame, Duration::from_secs(20));
         response.map(move |response| if is_lost { Err(CallError::Timeout(target)) } else { response }).boxed()
     }
@@ -131,12 +129,12 @@ async fn snapshots_install_once_despite_lost_responses_and_share_unchanged_objec
     cluster.start_one(2, 0).await;
     let (follower, mut state) = (cluster.replicas[&2].clone(), state(4));
     let shared = |state: &State| state.get(&Key::new("/configmaps", "d", "n1")).cloned();
-    for (index, is_old) in [(1, false), (2, true), (3, false)] {
+    for index in 1..=3 {
         let nats = connect(&cluster.nats).await;
-        let faulty = Arc::new(Faulty { nats, is_old, requests: AtomicUsize::new(0) });
+        let faulty = Arc::new(Faulty { nats, requests: AtomicUsize::new(0) });
         let peers = Peers::new(faulty, Arc::new(MemoryDisk::default()), cluster.keyring.clone());
         // An earlier leader left in the middle of a transfer.
-        for (index, step) in (0..).zip([Step::Begin, Step::Piece(abandoned_piece())]).filter(|_| !is_old) {
+        for (index, step) in (0..).zip([Step::Begin, Step::Piece(abandoned_piece())]) {
             call(&peers, 2, Request { transfer: 7, index, step }).await.map(drop).expect("a step");
         }
         apply(&mut state, put(100 + index, &format!("new{index}")), 1);
