@@ -77,7 +77,7 @@ pub async fn exchange(address: SocketAddr) -> Outcome {
     }
 }
 
-/// The gateway returns as much padding as it gets, so this tests both directions. That of release 0.4.0 returns none.
+/// The gateway returns as much padding as it gets, so this tests both directions.
 async fn loses_large_packets(gateway: SocketAddr, ca: &str) -> bool {
     let Ok(builder) = ClientBuilder::direct().trusting(ca.as_bytes()) else { return false };
     let agent = builder.blocking(Timeout::Request(PROBE_TIMEOUT), Redirects::Never);

@@ -13,7 +13,7 @@ pub fn of_this_host() -> &'static str {
     known.map_or(std::env::consts::ARCH, |(_, kubernetes)| kubernetes)
 }
 
-/// The architecture in a host's Node, for a host that is down or runs release 0.3.0.
+/// The architecture in a host's Node, for a host that is down.
 pub(super) fn from_nodes(host: &Host, nodes: &Value) -> Option<String> {
     let node = items(&nodes["items"]).find(|node| host.has_name(text(&node["metadata"]["name"])))?;
     Some(text(&node["status"]["nodeInfo"]["architecture"]).to_owned()).filter(|name| !name.is_empty())

@@ -2,7 +2,7 @@
 
 use super::streams::{Reader, Writer};
 use super::transfer::{Dialer, Transfer};
-use super::{Admin, Host, Request, UNKNOWN_REQUEST, execute};
+use super::{Admin, Host, Request, execute};
 use serde_json::Value;
 use std::cell::RefCell;
 use std::io::{
@@ -18,7 +18,6 @@ impl Admin {
     pub fn converse(&self, host: &Host, request: Request, turns: Turns<'_>) -> anyhow::Result<Value> {
         self.check_stop()?;
         let Some(node) = host.listener.clone() else { return self.converse_here(request, turns) };
-        anyhow::ensure!(host.description.as_ref().is_ok_and(|host| host.resumes_transfers), UNKNOWN_REQUEST);
         let transfer = RefCell::new(self.wait(Transfer::dial(Dialer::new(self.bus.clone(), node)))?);
         let result = (|| {
             let mut reader = Reader::until_end(&transfer, &self.runtime);

@@ -74,13 +74,11 @@ pub enum Request {
     SendVolume(PassRequest),
     /// Applies the pass that follows.
     ReceiveVolume(PassRequest),
-    /// Removes what the moves of a volume have left on a node. Release 0.4.0 lacks the last field, and keeps every copy.
+    /// Removes what the moves of a volume have left on a node.
     EndMove { node: String, directory: String, sets_aside: bool, keeps_until_purged: Option<bool> },
     /// Gives up a deleted volume, and returns whether its node has yet to remove files of it.
     PurgeVolume { node: String, uid: String },
-    /// Starts the conversation of an incremental backup.
-    BackUpVolume(restic::BackupRequest),
-    /// Starts that of its restore.
+    /// Starts the conversation of an incremental backup's restore.
     RestoreSnapshot(restic::RestoreRequest),
     /// Starts the incremental backup of several volumes at one point in time.
     BackUpVolumes { node: String },
@@ -97,15 +95,11 @@ pub struct Description {
     /// The PID of each process that should run, if it does.
     pub processes: Vec<(String, Option<i32>)>,
     pub upgrade: installation::host::State,
-    /// Whether it resumes a transfer whose stream broke. Release 0.3.0 does not.
-    pub resumes_transfers: bool,
-    /// Whether its moves keep extended attributes, ACLs and inode flags. Those of release 0.4.0 do not.
+    /// These four are always true. A control plane of release 0.5.0 refuses or degrades transfers without them.
+    resumes_transfers: bool,
     pub moves_attributes: bool,
-    /// Whether it knows [`Request::BackUpVolumes`]. Release 0.4.0 does not.
-    pub captures_groups: bool,
-    /// Whether it knows [`Request::ImportVolume`]. Release 0.4.0 does not.
-    pub imports_volumes: bool,
-    /// Release 0.3.0 does not report it.
+    captures_groups: bool,
+    imports_volumes: bool,
     architecture: Option<String>,
 }
 
@@ -136,7 +130,6 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::RestoreVolumes { node } => {
             serde_json::json!(archive::write_selected(&spec, home, &node, input)?)
         }
-        Request::BackUpVolume(request) => return restic::back_up(&spec, home, &request, input, output),
         Request::BackUpVolumes { node } => return group::back_up(&spec, home, &node, input, output),
         Request::RestoreSnapshot(request) => return restic::restore(&spec, home, &request, input, output),
         Request::ImportVolume(request) => serde_json::json!(import::receive(&spec, home, &request, input)?),
@@ -276,7 +269,7 @@ impl Admin {
     }
 
     /// Repeats `work` while one of its transfers breaks, a few times. An error that a host reported ends it. A transfer
-    /// resumes by itself, unless the host's supervisor restarts or is of release 0.3.0.
+    /// resumes by itself, unless the host's supervisor restarts.
     pub fn retrying<T>(&self, work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
         work.retry(Backoff::constant(RETRY_DELAY).delays().take(TRANSFER_ATTEMPTS - 1))
             .when(Failure::is_break)
@@ -297,8 +290,7 @@ impl Admin {
         input: &mut dyn Read,
         output: &mut dyn Write,
     ) -> anyhow::Result<()> {
-        let resumes = host.description.as_ref().is_ok_and(|description| description.resumes_transfers);
-        self.exchange(host, (!resumes).then_some(CONNECT_TIMEOUT), request, input, output)
+        self.exchange(host, None, request, input, output)
     }
 
     /// With `single_stream`, the timeout for opening it, the transfer does not resume.
@@ -351,7 +343,7 @@ impl Host {
         }
     }
 
-    /// `amd64` or `arm64`. Unknown for a control plane of release 0.3.0 that has no node.
+    /// `amd64` or `arm64`. Unknown for a host that is down and has no node.
     pub fn architecture(&self) -> Option<&str> {
         let reported = self.description.as_ref().ok().and_then(|description| description.architecture.as_deref());
         reported.or(self.node_architecture.as_deref())

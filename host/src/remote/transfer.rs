@@ -167,7 +167,7 @@ impl Transfer {
         }
     }
 
-    /// A transfer that ends with its stream, as those of release 0.3.0 do.
+    /// A transfer that ends with its stream.
     pub fn single(halves: Halves) -> Self {
         Self::new(Source::None, Some(halves))
     }

@@ -5,7 +5,7 @@ use crate::volumes::archive::{data_directory, volume};
 use crate::{Home, pipe};
 use anyhow::Context;
 use kubus_proto::sized_volumes::Format;
-use kubus_volumes::{Move, Pass, Protocol, Size, Users, Volume, rename_durably, set_aside, set_aside_until_purged};
+use kubus_volumes::{Move, Pass, Size, Users, Volume, rename_durably, set_aside, set_aside_until_purged};
 use serde::{Deserialize, Serialize};
 use std::io::{
     Read, Write, {self},
@@ -31,7 +31,7 @@ pub struct PassRequest {
     pub format: Option<String>,
     /// The volume's capacity.
     pub bytes: u64,
-    /// Whether the target knows [`Protocol::Current`].
+    /// Always true. Without it, a source of release 0.5.0 leaves out inode flags and shared extents.
     #[serde(default)]
     pub is_target_current: bool,
 }
@@ -73,8 +73,7 @@ pub fn send(spec: &ClusterSpec, home: &Home, request: &PassRequest, output: &mut
     if request.is_last {
         place.wait_until_unused()?;
     }
-    let protocol = if request.is_target_current { Protocol::Current } else { Protocol::First };
-    Ok(Move::new(place.volume).send(request.pass(), protocol, output)?)
+    Ok(Move::new(place.volume).send(request.pass(), output)?)
 }
 
 /// Returns the bytes of the pass's changes.

@@ -2,9 +2,7 @@
 
 use crate::space::Space;
 use crate::staging::{lock, unlocked_entries};
-use crate::sync::{
-    Protocol, {self},
-};
+use crate::sync;
 use crate::view::descriptor_path;
 use crate::volume::{Size, Volume};
 use kubus_proto::local_snapshots::is_id;
@@ -92,11 +90,11 @@ impl Move {
     }
 
     /// On the source: writes what has changed since the last pass.
-    pub fn send(&self, pass: Pass<'_>, protocol: Protocol, output: &mut dyn Write) -> io::Result<()> {
+    pub fn send(&self, pass: Pass<'_>, output: &mut dyn Write) -> io::Result<()> {
         self.run(pass, |directory| {
             let began = SystemTime::now();
             let view = self.volume.view()?;
-            sync::send(&view.path(), began, &directory.join(INDEX), protocol, output)
+            sync::send(&view.path(), began, &directory.join(INDEX), output)
         })
     }
 

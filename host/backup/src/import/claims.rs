@@ -179,11 +179,6 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
             self.args.to_node.iter().all(|wanted| wanted == node),
             "an earlier run has put it or its pod's other claim on {node}; continue there, or first delete that claim"
         );
-        let host = self.target.survey.host_of(node).and_then(|host| host.description.as_ref().ok());
-        ensure!(
-            host.is_none_or(|host| host.imports_volumes),
-            "{node} runs an older release; see: kubus upgrade --help"
-        );
         step.note = match &step.data {
             Data::Directory(path) => format!("on {node}, with the data of {}", path.display()),
             _ => format!("on {node}, with its data, which a temporary pod in the source reads"),

@@ -53,7 +53,7 @@ fn planned(objects: Vec<Value>, flags: &str, claims: &[Value]) -> (String, Strin
     target.add(NODES, json!({"items": [node]}));
     target.add(&claims_path("shop"), json!({"items": claims}));
     let listing = serde_json::from_value(json!({"directory": "/v", "names": [], "deleted": []}));
-    target.survey.listings.insert("a".to_owned(), listing.ok());
+    target.survey.listings.insert("a".to_owned(), listing.expect("a listing"));
     let selection = Selection::new(objects, &[], &args);
     let plan = Plan::new(&selection, &target, &Host, &args);
     (plan.preview().join("\n"), plan.refusals.join("\n"))

@@ -40,7 +40,7 @@ pub fn survey(admin: &Admin) -> anyhow::Result<Survey> {
 /// The other nodes that have the volume's directory, in place or as a deleted volume.
 pub fn holders<'a>(survey: &'a Survey, volume: &LocalVolume) -> Vec<&'a str> {
     let name = volume.directory();
-    let listings = survey.listings.iter().filter_map(|(node, listing)| Some((node.as_str(), listing.as_ref()?)));
+    let listings = survey.listings.iter().map(|(node, listing)| (node.as_str(), listing));
     let holding = listings.filter(|(_, listing)| listing.names.contains(name) || listing.deleted.contains(name));
     holding.map(|(node, _)| node).filter(|node| *node != volume.node).collect()
 }
@@ -48,7 +48,7 @@ pub fn holders<'a>(survey: &'a Survey, volume: &LocalVolume) -> Vec<&'a str> {
 /// The node that a volume has gone to since `time`, if there is no doubt about that.
 fn moved_to<'a>(survey: &'a Survey, volume: &LocalVolume, time: Timestamp) -> Option<&'a str> {
     let [node] = holders(survey, volume)[..] else { return None };
-    let listing = survey.listings.get(node)?.as_ref()?;
+    let listing = survey.listings.get(node)?;
     let is_newer = listing.changed.get(volume.directory()).is_some_and(|second| *second >= time.as_second());
     let is_missing = matches!(survey.presence(volume), Presence::Lost | Presence::Unreachable);
     (is_missing && is_newer && volume.object["metadata"]["annotations"][LEFT_ON] != node).then_some(node)

@@ -4,7 +4,7 @@ use super::restic::Policy;
 use super::volume_ledger;
 use kubus_api::backups::VolumeEntry;
 use kubus_host::archive::Listing;
-use kubus_host::{Admin, Host, Request, UNKNOWN_REQUEST, unless};
+use kubus_host::{Admin, Host, Request, unless};
 use kubus_proto::Reason;
 use kubus_proto::json::{items, text};
 use kubus_proto::kinds::node;
@@ -206,8 +206,6 @@ pub enum Presence {
     Lost,
     /// Its host does not respond, or is no longer in the cluster.
     Unreachable,
-    /// Its host runs release 0.3.0, which cannot list directories.
-    Unknown,
 }
 
 #[derive(Default)]
@@ -215,8 +213,8 @@ pub struct Survey {
     pub hosts: Vec<Host>,
     pub nodes: BTreeMap<String, NodeFacts>,
     pub volumes: Vec<LocalVolume>,
-    /// By node, for the hosts that responded; `None` from release 0.3.0.
-    pub listings: BTreeMap<String, Option<Listing>>,
+    /// By node, for the hosts that responded.
+    pub listings: BTreeMap<String, Listing>,
     /// The store's revision.
     pub revision: u64,
 }
@@ -266,7 +264,7 @@ impl Survey {
         loop {
             let survey = super::copies::survey(admin)?;
             let is_returning = |volume: &&LocalVolume| {
-                let listing = survey.listings.get(&volume.node).and_then(Option::as_ref);
+                let listing = survey.listings.get(&volume.node);
                 listing.is_some_and(|listing| listing.deleted.contains(volume.directory()))
             };
             let returning = survey.missing().find(is_returning).map(|volume| (volume.claim(), volume.node.clone()));
@@ -280,16 +278,13 @@ impl Survey {
     }
 
     /// A value of `listings`, if the node's host responds.
-    pub fn list(&self, admin: &Admin, node: &str) -> Option<Option<Listing>> {
-        match admin.call(self.host_of(node)?, Request::ListVolumes { node: node.to_owned() }, &mut std::io::empty()) {
-            Ok(listing) => Some(Some(listing)),
-            Err(error) => format!("{error:#}").contains(UNKNOWN_REQUEST).then_some(None),
-        }
+    pub fn list(&self, admin: &Admin, node: &str) -> Option<Listing> {
+        admin.call(self.host_of(node)?, Request::ListVolumes { node: node.to_owned() }, &mut std::io::empty()).ok()
     }
 
     /// Forgets the directories that a node no longer has, and returns those that its last archive lacks, with the causes.
     pub fn drop_vanished(&mut self, admin: &Admin, node: &str) -> BTreeMap<String, String> {
-        let Some((Some(now), Some(listing))) = self.list(admin, node).zip(self.listings.get_mut(node)) else {
+        let Some((now, listing)) = self.list(admin, node).zip(self.listings.get_mut(node)) else {
             let is_sized = |volume: &&LocalVolume| volume.directory().ends_with(SIZED_SUFFIX);
             let unconfirmed =
                 |volume: &LocalVolume| (volume.directory().to_owned(), "its host no longer responds".to_owned());
@@ -305,7 +300,7 @@ impl Survey {
     pub fn unclaimed(&self, admin: &Admin) -> Vec<String> {
         let mut found = Vec::new();
         for node in self.hosts.iter().flat_map(Host::nodes) {
-            let Some(Some(Listing { directory, mut names, .. })) = self.list(admin, node) else { continue };
+            let Some(Listing { directory, mut names, .. }) = self.list(admin, node) else { continue };
             self.volumes.iter().for_each(|volume| _ = names.remove(volume.directory()));
             found.extend(names.iter().map(|name| format!("{node}:{}", directory.join(name).display())));
         }
@@ -329,14 +324,13 @@ impl Survey {
     pub fn presence(&self, volume: &LocalVolume) -> Presence {
         match self.listings.get(&volume.node) {
             None => Presence::Unreachable,
-            Some(None) => Presence::Unknown,
-            Some(Some(listing)) if listing.names.contains(volume.directory()) => Presence::Present,
-            Some(Some(_)) => Presence::Lost,
+            Some(listing) if listing.names.contains(volume.directory()) => Presence::Present,
+            Some(_) => Presence::Lost,
         }
     }
 
     pub fn is_readable(&self, volume: &LocalVolume) -> bool {
-        matches!(self.presence(volume), Presence::Present | Presence::Unknown)
+        self.presence(volume) == Presence::Present
     }
 
     /// The volumes that have had data, which cannot be read now.
@@ -388,7 +382,6 @@ mod tests {
             volume("lost", "label", json!({})),
             volume("unused", "label", json!({"annotations": {CREATE_DIRECTORY: "true"}})),
             volume("deleted", "label", json!({"deletionTimestamp": "2030-01-01T00:00:00Z"})),
-            volume("of-old-release", "b", json!({})),
             volume("of-deleted-node", "c", json!({})),
         ];
         let listing = Listing {
@@ -400,7 +393,7 @@ mod tests {
             point_in_time: [].into(),
             omissions: [].into(),
         };
-        let listings = [("a".to_owned(), Some(listing)), ("b".to_owned(), None)].into();
+        let listings = [("a".to_owned(), listing)].into();
         let survey = Survey { volumes: volumes.into_iter().flatten().collect(), listings, ..Survey::default() };
         assert_eq!(
             kubus_host::summary(&survey.gaps()),

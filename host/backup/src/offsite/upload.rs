@@ -177,7 +177,7 @@ impl<'a> Uploader<'a> {
         // The backup itself does not depend on them.
         let pods = volume.pods(self.admin).unwrap_or_default();
         Incremental::report_ignored(self, volume, &pods);
-        let Some(Some(listing)) = survey.listings.get(&volume.node) else { return };
+        let Some(listing) = survey.listings.get(&volume.node) else { return };
         self.report_omissions(volume, listing.omissions.get(volume.directory()).map_or(&[], Vec::as_slice));
         let Some(&is_point_in_time) = listing.point_in_time.get(volume.directory()) else { return };
         manifest.point_in_time.insert(id, is_point_in_time);

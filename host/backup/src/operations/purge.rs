@@ -8,7 +8,7 @@ use kubus_api::kept_data::{
     Entry, {self},
 };
 use kubus_api::volume_operation::{PurgeSpec, PurgeStatus};
-use kubus_host::{Admin, Request, UNKNOWN_REQUEST, unless};
+use kubus_host::{Admin, Request, unless};
 use kubus_proto::Reason;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
@@ -76,9 +76,8 @@ fn remove_files(run: &Run<'_>, spec: &PurgeSpec) -> anyhow::Result<bool> {
         let Observed { node, kept, .. } = observe(admin, spec)?;
         let request = Request::PurgeVolume { node: spec.node.clone(), uid: spec.volume_uid.clone() };
         let has_files: bool = match host.as_ref().map(|host| admin.call(host, request, &mut std::io::empty())) {
-            Some(Ok(has_files)) => has_files,
-            Some(Err(error)) if !format!("{error:#}").contains(UNKNOWN_REQUEST) => return Err(error),
-            _ => legacy::purge(&run.job.controller, &node, &spec.volume_uid, kept.is_some())?,
+            Some(response) => response?,
+            None => legacy::purge(&run.job.controller, &node, &spec.volume_uid, kept.is_some())?,
         };
         if !has_files && kept.is_none() {
             return Ok(true);

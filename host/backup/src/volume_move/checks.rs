@@ -253,7 +253,6 @@ fn check_volume(survey: &Survey, volume: &LocalVolume, target: &Target<'_>) -> a
         Presence::Lost => {
             bail!("{claim} has no data on {source}: no pod has used it yet, or it is lost; see: kubus why")
         }
-        Presence::Unknown => bail!("the release on {source} cannot move volumes; see: kubus upgrade --help"),
         Presence::Unreachable => bail!(
             "the host of {source} does not respond; if it is lost, run: \
              kubus backup restore --key FILE --claim {claim} --to-node {}",

@@ -5,7 +5,7 @@ use crate::offsite::release_pods;
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::operations::Run;
 use anyhow::Context;
-use kubus_host::{Host, Request, UNKNOWN_REQUEST};
+use kubus_host::{Host, Request};
 use std::path::PathBuf;
 
 /// Removes the partial copies of volumes that stay where they are.
@@ -39,11 +39,9 @@ pub fn finish(run: &Run<'_>, volumes: &[&LocalVolume], target: &str) -> anyhow::
         // If its own directory is lost, another node's may be all that is left.
         let is_present = survey.presence(volume) == Presence::Present;
         for node in nodes {
-            match host(&survey, node).and_then(|host| end(run, host, node, volume, is_present && node != target)) {
-                Err(error) if format!("{error:#}").contains(UNKNOWN_REQUEST) => {}
-                result => result
-                    .with_context(|| format!("{} is on {target} now, but {node} has not cleaned up", volume.claim()))?,
-            }
+            host(&survey, node)
+                .and_then(|host| end(run, host, node, volume, is_present && node != target))
+                .with_context(|| format!("{} is on {target} now, but {node} has not cleaned up", volume.claim()))?;
         }
     }
     Ok(())

@@ -55,7 +55,7 @@ impl Copier<'_> {
             is_last,
             format: volume.object["metadata"]["annotations"][FORMAT].as_str().map(str::to_owned),
             bytes: capacity_bytes(volume),
-            is_target_current: self.target.host.description.as_ref().is_ok_and(|host| host.moves_attributes),
+            is_target_current: true,
         };
         let source = super::host(self.survey, &volume.node)?;
         let (mut reader, writer) = io::pipe()?;

@@ -22,11 +22,10 @@ use checks::{Target, claims};
 use copy::Copier;
 use hold::Hold;
 use kubus_api::volume_operation::{MoveSpec, MoveStatus, MovedVolume};
-use kubus_host::{Host, UNKNOWN_REQUEST};
+use kubus_host::Host;
 use kubus_proto::local_data::MOVE_HOLD_TIMEOUT;
 use plan::{Action, Facts, Goal, Stage};
 use serde_json::Value;
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,8 +52,7 @@ pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
     }
     let Err(error) = mover.drive(Goal::Move) else { return Ok(()) };
     let Some(status) = run.operation().status.r#move else { return Err(error) };
-    let cause = format!("{error:#}").replace(UNKNOWN_REQUEST, "a host's release cannot move volumes; upgrade it");
-    let message = format!("cannot move {}: {cause}. No data is lost; see: kubus volume list", claims(&mover.volumes));
+    let message = format!("cannot move {}: {error:#}. No data is lost; see: kubus volume list", claims(&mover.volumes));
     // What interrupted the move may still keep a node or a pod from being ready.
     if !is_continued && !is_transient(&error) {
         return Err(anyhow!(message));
@@ -198,15 +196,6 @@ impl<'a> Mover<'a> {
         group.pods.iter().try_for_each(|pod| checks::check_node_name(admin, pod, target.name))?;
         group.pods.iter().try_for_each(|pod| pods::evict(admin, pod, true))?;
         self.run.report(group.describe(&target))?;
-        let nodes: BTreeSet<&str> = volumes.iter().map(|volume| volume.node.as_str()).chain([target.name]).collect();
-        for node in nodes {
-            if host(self.survey, node)?.description.as_ref().is_ok_and(|description| !description.moves_attributes) {
-                self.run.report(format!(
-                    "Warning: the release on {node} does not keep extended attributes, ACLs and flags in a move. If the \
-                     files have any, upgrade it first: kubus upgrade"
-                ))?;
-            }
-        }
         Ok(group.pods)
     }
 }

@@ -13,8 +13,6 @@ const HEAD_LIMIT_BYTES: u64 = 64 << 10;
 pub enum Message {
     /// One of restic's requests.
     Request(Request),
-    /// The backup has its point in time, and pods may change the volume again.
-    Captured,
     /// The restored data is whole, and is put in place after the response.
     Complete,
     /// The result, which gets no response.

@@ -4,14 +4,10 @@ use super::conversation::{ControlPlane, Message};
 use super::group::Report;
 use super::program;
 pub use super::restore::restore;
-use crate::config::spec::ClusterSpec;
-use crate::volumes::archive::{data_directory, volume};
-use crate::{Home, pipe};
+use crate::Home;
 use anyhow::bail;
-use kubus_volumes::{Archiver, Capture, Changes, Inspection, Users, View, Volume};
+use kubus_volumes::{Archiver, Changes, Inspection, View, Volume};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::SystemTime;
@@ -78,28 +74,7 @@ fn outcome(backup: &Output, is_stable: bool) -> Outcome {
     }
 }
 
-/// For a control plane of release 0.4.0, which asks for one volume at a time.
-pub fn back_up(
-    spec: &ClusterSpec,
-    home: &Home,
-    request: &BackupRequest,
-    input: &mut dyn Read,
-    output: &mut dyn Write,
-) -> anyhow::Result<()> {
-    let mut control_plane = ControlPlane { input, output };
-    let _waiting = pipe::waiting();
-    let volume = volume(spec, home, &request.node, &request.directory)?;
-    let users = Users::new(&data_directory(spec, home, &request.node));
-    let mut capture = Capture::take(std::slice::from_ref(&volume), &users, true)?;
-    let view = capture.views.remove(0)?;
-    if view.is_stable() {
-        control_plane.send(Message::Captured)?;
-    }
-    read_view(home, request, &volume, &view, capture.since, &mut control_plane)?;
-    control_plane.finish(Value::Null)
-}
-
-/// Adds a snapshot of the view to the repository. `since` is that of its [`Capture`].
+/// Adds a snapshot of the view to the repository. `since` is that of its [`kubus_volumes::Capture`].
 pub(super) fn read_view(
     home: &Home,
     request: &BackupRequest,

@@ -20,7 +20,6 @@ pub mod walk;
 pub use attributes::extended_bytes_at;
 pub use inspection::{Archiver, Inspection};
 pub use receive::receive;
-pub use record::Protocol;
 pub use send::send;
 
 use record::{Record, Sink};
@@ -50,6 +49,6 @@ fn copy(
         receiver.put(Record::Share)?;
     }
     let is_on_btrfs = has_storage_flags && flags::is_on_btrfs(&source)?;
-    send::Sender::new(is_on_btrfs, Protocol::Current, &mut receiver).directory(&source, Path::new(""))?;
+    send::Sender::new(is_on_btrfs, &mut receiver).directory(&source, Path::new(""))?;
     receiver.sync()
 }

@@ -25,15 +25,6 @@ pub const NAMES_LIMIT_BYTES: usize = 512 << 20;
 /// What a name takes in a collection, besides its bytes.
 const NAME_OVERHEAD_BYTES: usize = 80;
 
-/// The records that a receiver knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
-    /// That of release 0.4.0, without `Flags`, `Release`, `Share` and hard links to symbolic links.
-    First,
-    /// All of them.
-    Current,
-}
-
 /// The BLAKE3 hash of a chunk.
 pub type Digest = [u8; 32];
 

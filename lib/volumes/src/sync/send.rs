@@ -4,7 +4,7 @@ use super::attributes::Attributes;
 use super::chunks::Chunks;
 use super::flags::{Flags, is_on_btrfs};
 use super::index::{DIGESTS_LIMIT_BYTES, Entry, Index};
-use super::record::{CHUNK_BYTES, Digest, Protocol, Record, Sink, digest, name_bytes};
+use super::record::{CHUNK_BYTES, Digest, Record, Sink, digest, name_bytes};
 use super::{sharing, walk};
 use crate::view::descriptor_path;
 use rustix::fs::OFlags;
@@ -32,27 +32,21 @@ const HOLE: Digest = [0; 32];
 
 /// Sends the differences between the file `index` and the directory or block image at `path`, and updates the index.
 /// `began` must be from before `path` was opened.
-pub fn send(
-    path: &Path,
-    began: SystemTime,
-    index: &Path,
-    protocol: Protocol,
-    output: &mut dyn Write,
-) -> io::Result<()> {
+pub fn send(path: &Path, began: SystemTime, index: &Path, output: &mut dyn Write) -> io::Result<()> {
     let top = File::open(path)?;
     // A write to a mapped page changes the file's time only if the page was clean.
     nix::unistd::syncfs(&top)?;
     let is_directory = top.metadata()?.is_dir();
     let mut output = BufWriter::with_capacity(CHUNK_BYTES, output);
-    if is_directory && protocol == Protocol::Current {
+    if is_directory {
         Index::open(index)?.release_removed(&top, &mut output)?;
         if sharing::is_needed(&top, None)? {
             output.put(Record::Share)?;
         }
     }
+    let mut sender = Sender::new(is_on_btrfs(&top)?, &mut output);
     // The flags of a block image are its node's choice.
-    let mut sender =
-        Sender::new(is_on_btrfs(&top)?, if is_directory { protocol } else { Protocol::First }, &mut output);
+    sender.sends_flags = is_directory;
     sender.index = Some(Index::open(index)?);
     if is_directory {
         // Not for an image, whose time a loop device need not update.
@@ -70,7 +64,7 @@ pub fn send(
 
 pub struct Sender<'a> {
     sink: &'a mut dyn Sink,
-    protocol: Protocol,
+    sends_flags: bool,
     /// `None` if there is only one pass.
     index: Option<Index>,
     /// A file whose last change is older than this second gets a newer time with its next one.
@@ -94,10 +88,10 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 impl<'a> Sender<'a> {
-    pub fn new(is_on_btrfs: bool, protocol: Protocol, sink: &'a mut dyn Sink) -> Self {
+    pub fn new(is_on_btrfs: bool, sink: &'a mut dyn Sink) -> Self {
         Self {
             sink,
-            protocol,
+            sends_flags: true,
             index: None,
             settled_before: i64::MIN,
             is_on_btrfs,
@@ -124,8 +118,7 @@ impl<'a> Sender<'a> {
         if !kind.is_dir() && !kind.is_file() {
             let found = walk::unless_gone(special_file(directory, name)).map_err(unreadable(path))?;
             let Some((metadata, record)) = found.filter(|(found, _)| found.file_type() == kind) else { return Ok(()) };
-            let can_link = !kind.is_symlink() || self.protocol == Protocol::Current;
-            return if can_link && self.send_link(&metadata, path)? { Ok(()) } else { self.sink.put(record) };
+            return if self.send_link(&metadata, path)? { Ok(()) } else { self.sink.put(record) };
         }
         let Some(opened) = walk::open(directory, name, OFlags::RDONLY).map_err(unreadable(path))? else {
             return Ok(());
@@ -160,7 +153,7 @@ impl<'a> Sender<'a> {
     }
 
     fn send_flags(&mut self, file: &File, path: &Path) -> io::Result<Flags> {
-        if self.protocol == Protocol::First {
+        if !self.sends_flags {
             return Ok(Flags::default());
         }
         let flags = Flags::from_file(file, self.is_on_btrfs).map_err(unreadable(path))?;

@@ -1,8 +1,8 @@
 //! Passes between two directories.
 
 use super::attributes::Attributes;
-use super::record::{CHUNK_BYTES, RECORD_LIMIT_BYTES, Record, read_framed, write_framed};
-use super::{Protocol, receive, send};
+use super::record::{CHUNK_BYTES, Record, write_framed};
+use super::{receive, send};
 use rustix::fs::{XattrFlags, lgetxattr, llistxattr, lremovexattr, lsetxattr};
 use serde_bytes::ByteBuf;
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ fn describe(top: &Path) -> BTreeMap<PathBuf, String> {
 
 fn pass(source: &Path, target: &Path, began: SystemTime, state: &Path) -> u64 {
     let mut stream = Vec::new();
-    send(source, began, &state.join("index"), Protocol::Current, &mut stream).expect("sent");
+    send(source, began, &state.join("index"), &mut stream).expect("sent");
     let bytes = receive(target, &mut stream.as_slice(), || Ok(())).expect("received");
     assert_eq!(describe(source), describe(target));
     bytes
@@ -225,25 +225,5 @@ fn a_damaged_or_hostile_stream_is_refused_and_writes_nothing_outside() {
         let error = receive(top.path(), &mut stream.as_slice(), || Ok(())).expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
         assert_eq!(fs::read(&outside).expect("a file"), b"kept");
-    }
-}
-
-#[test]
-fn a_receiver_of_the_first_protocol_gets_only_records_that_it_knows() {
-    let source = tempfile::tempdir().expect("a directory");
-    let sender = tempfile::tempdir().expect("a directory");
-    let at = |name: &str| source.path().join(name);
-    fs::write(at("file"), "data").expect("written");
-    symlink("file", at("link")).and_then(|()| fs::hard_link(at("link"), at("second link"))).expect("linked");
-    let mut stream = Vec::new();
-    for (from, to) in [("file", "renamed"), ("renamed", "file")] {
-        fs::rename(at(from), at(to)).expect("renamed");
-        send(source.path(), SystemTime::now(), &sender.path().join("index"), Protocol::First, &mut stream)
-            .expect("sent");
-    }
-    let mut unread = stream.as_slice();
-    while !unread.is_empty() {
-        let record = read_framed(&mut unread, RECORD_LIMIT_BYTES).expect("a record");
-        assert!(!matches!(record, Record::Flags(_) | Record::Release { .. } | Record::Share | Record::HardLink { .. }));
     }
 }

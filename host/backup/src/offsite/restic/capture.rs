@@ -5,12 +5,11 @@ use super::relay;
 use super::repository::Repository;
 use crate::offsite::survey::{LocalVolume, uses_claim};
 use crate::offsite::upload::Uploader;
-use anyhow::anyhow;
 use jiff::Timestamp;
-use kubus_host::restic::conversation::{Message, read, write};
+use kubus_host::restic::conversation::{read, write};
 use kubus_host::restic::group::{Captured, Report};
 use kubus_host::restic::host::BackupRequest;
-use kubus_host::{Host, Request, UNKNOWN_REQUEST};
+use kubus_host::{Host, Request};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -58,9 +57,7 @@ impl Group<'_> {
                 format!("it is read without the commands of the pod {pod}, whose container {container} has stopped");
             self.warn("BackupCommandSkipped", &message);
         }
-        result.map_err(|error| {
-            anyhow!(format!("{error:#}").replace(UNKNOWN_REQUEST, "its host's release has no incremental backups"))
-        })
+        result
     }
 
     pub fn warn(&self, reason: &str, message: &str) {
@@ -75,12 +72,8 @@ impl Group<'_> {
 
     fn read_between(&mut self, hooks: &[Hooks]) -> anyhow::Result<Timestamp> {
         let uploader = self.uploader;
-        let captures_groups = self.host.description.as_ref().is_ok_and(|description| description.captures_groups);
         uploader.admin.retrying(|| {
-            uploader.attempt.between_commands(hooks, |second_commands| match captures_groups {
-                true => self.read_together(second_commands),
-                false => self.read_in_turn(second_commands),
-            })
+            uploader.attempt.between_commands(hooks, |second_commands| self.read_together(second_commands))
         })
     }
 
@@ -116,22 +109,5 @@ impl Group<'_> {
             }
             result => result,
         }
-    }
-
-    /// For a host of release 0.4.0.
-    fn read_in_turn(&mut self, second_commands: SecondCommands<'_>) -> anyhow::Result<()> {
-        let count = self.members.len();
-        self.captured.is_simultaneous = count == 1;
-        for (index, member) in self.members.iter_mut().enumerate() {
-            let mut is_stable = false;
-            let notify = |message: &Message| {
-                is_stable |= matches!(message, Message::Captured);
-                if is_stable && index + 1 == count { second_commands() } else { Ok(()) }
-            };
-            let request = Request::BackUpVolume(member.request.clone());
-            relay::serve(self.uploader.admin, self.host, request, &mut member.repository, notify)?;
-            member.report = Ok(Report { is_stable, ..Report::default() });
-        }
-        Ok(())
     }
 }

@@ -9,7 +9,7 @@ use kubus_proto::sized_volumes::SIZED_SUFFIX;
 
 pub fn read(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) -> anyhow::Result<Facts> {
     let is_present = survey.presence(volume) == Presence::Present;
-    let listing = survey.listings.get(&volume.node).and_then(Option::as_ref);
+    let listing = survey.listings.get(&volume.node);
     let is_sized = volume.directory().ends_with(SIZED_SUFFIX);
     Ok(Facts {
         claim: volume.claim(),
@@ -29,7 +29,7 @@ pub fn read(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) 
 /// Whether a pod can, or may, reach the volume's data where it is.
 pub fn has_data(survey: &Survey, volume: &LocalVolume) -> bool {
     match survey.presence(volume) {
-        Presence::Present | Presence::Unknown => true,
+        Presence::Present => true,
         Presence::Lost => false,
         Presence::Unreachable => survey.nodes.get(&volume.node).is_some_and(|node| node.is_ready),
     }
@@ -40,7 +40,7 @@ pub fn refresh(admin: &Admin, earlier: &Survey, node: &str) -> anyhow::Result<Su
     let mut survey = Survey::of_objects(admin)?;
     survey.hosts.clone_from(&earlier.hosts);
     survey.listings.clone_from(&earlier.listings);
-    if let (Some(host), Some(Some(listing))) = (earlier.host_of(node), survey.listings.get_mut(node)) {
+    if let (Some(host), Some(listing)) = (earlier.host_of(node), survey.listings.get_mut(node)) {
         *listing = admin.call(host, Request::ListVolumes { node: node.to_owned() }, &mut std::io::empty())?;
     }
     Ok(survey)

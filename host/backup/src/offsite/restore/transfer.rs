@@ -176,7 +176,7 @@ pub fn set_earlier_aside(admin: &Admin, survey: &Survey, volume: &LocalVolume, t
 pub fn departure_notes(survey: &Survey, volume: &LocalVolume, target: &str) -> Vec<String> {
     let node = &volume.node;
     let mut notes = Vec::new();
-    if node != target && matches!(survey.presence(volume), Presence::Unreachable | Presence::Unknown) {
+    if node != target && survey.presence(volume) == Presence::Unreachable {
         let path = volume.path.display();
         notes.push(format!("If {node} still has the earlier contents of {}, they stay in {path}", volume.claim()));
     }
@@ -192,7 +192,7 @@ pub fn departure_notes(survey: &Survey, volume: &LocalVolume, target: &str) -> V
 pub fn correct_paths(admin: &Admin, survey: &Survey, volumes: &[&LocalVolume]) -> anyhow::Result<()> {
     let controller = admin.as_controller()?;
     for volume in volumes.iter().filter(|volume| survey.presence(volume) == Presence::Present) {
-        if let (Some(Some(listing)), Some(node)) = (survey.listings.get(&volume.node), survey.nodes.get(&volume.node))
+        if let (Some(listing), Some(node)) = (survey.listings.get(&volume.node), survey.nodes.get(&volume.node))
             && volume.path != listing.directory.join(volume.directory())
         {
             repoint(&controller, volume, &node.hostname, &listing.directory)?;

@@ -126,7 +126,7 @@ impl<'a> ClaimPlanner<'a> {
         // A claim that was restored or created again since the backup has another UID after this prefix.
         let prefix = format!("{}_", volume.claim().replace('/', "_"));
         for (node, listing) in &self.target.survey.listings {
-            let mut directories = listing.iter().flat_map(|listing| listing.names.iter().chain(&listing.deleted));
+            let mut directories = listing.names.iter().chain(&listing.deleted);
             if let Some(kept) = directories.find(|kept| *kept == volume.directory() || kept.starts_with(&prefix)) {
                 let age = if kept == volume.directory() { "is newer" } else { "may be newer" };
                 let undone = match self.target.namespace {

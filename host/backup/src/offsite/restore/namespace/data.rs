@@ -113,7 +113,7 @@ impl Restorer<'_> {
             if !has_data || matches!(step.action, ClaimAction::Replace) {
                 self.download(admin, original, holder, &volume, has_data)?;
             }
-            unpack::run(admin, self.controller, &survey, &volume)
+            unpack::run(admin, self.controller, &volume)
         })?;
         let annotations =
             json!({RESTORING: null, RESTORED_FROM: step.mapped["metadata"]["annotations"][RESTORED_FROM]});

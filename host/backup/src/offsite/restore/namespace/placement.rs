@@ -97,7 +97,7 @@ impl<'a> Placement<'a> {
     }
 
     fn responds(&self, node: &str) -> bool {
-        matches!(self.target.survey.listings.get(node), Some(Some(_)))
+        self.target.survey.listings.contains_key(node)
     }
 
     fn capacity(&self, node: &str) -> Capacity {

@@ -1,7 +1,7 @@
 //! Waits until a node has put a sized volume's files into its image. They arrive beside the image, and only the copy
 //! shows whether they fit: a plain claim can hold more than its size, and each file system has its own overhead.
 
-use crate::offsite::survey::{LocalVolume, Survey, VOLUMES_PATH};
+use crate::offsite::survey::{LocalVolume, VOLUMES_PATH};
 use anyhow::{bail, ensure};
 use kubus_host::{Admin, step};
 use kubus_proto::json::text;
@@ -14,19 +14,12 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// It can be repeated, as after the claim was expanded.
-pub fn run(admin: &Admin, controller: &Admin, survey: &Survey, volume: &LocalVolume) -> anyhow::Result<()> {
+pub fn run(admin: &Admin, controller: &Admin, volume: &LocalVolume) -> anyhow::Result<()> {
     if !volume.directory().ends_with(SIZED_SUFFIX) || volume.object["spec"]["volumeMode"] == "Block" {
         return Ok(());
     }
     let node = &volume.node;
     let claim = volume.claim();
-    // Release 0.4.0 lacks both, and would never respond.
-    if survey.host_of(node).and_then(|host| host.description.as_ref().ok()).is_some_and(|host| !host.imports_volumes) {
-        eprintln!(
-            "Warning: {node} needs an upgrade to check that the files fit into {claim}; its first pod will show that"
-        );
-        return Ok(());
-    }
     let progress = step(format!("Putting the files of {claim} into its volume"));
     volume.annotate(controller, UNPACK, Some(UNPACK_PENDING))?;
     let get = |path: String| admin.api(Method::Get, &path, &Value::Null);
