@@ -11,7 +11,6 @@ use crate::object::{
     Key, {self},
 };
 use crate::plan::{Action, EventDraft, Plan, Severity, Step, Target};
-use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kubus_api::hold;
 use kubus_proto::kinds::{namespace, network_policy, node, pod};
@@ -19,9 +18,6 @@ use kubus_proto::network_policy::snapshot;
 use kubus_proto::network_policy::{ANNOTATION, Member, Namespaces, Rules, concerns};
 use serde_json::json;
 use std::sync::Arc;
-
-/// The ends of the versions of node agents that read rules only from the policy's own annotation.
-const VERSIONS_WITHOUT_SNAPSHOTS: [&str; 2] = ["+kubus.0.1.0", "+kubus.0.2.0"];
 
 /// Row of the controllers table. Its keys are policies and snapshots.
 pub static CONTROLLER: Controller = Controller {
@@ -86,18 +82,13 @@ fn snapshot_key(policy: &NetworkPolicy) -> Key {
     Key::new(snapshot::NAMESPACE, snapshot::name(policy))
 }
 
-/// All policies, if a node begins or ceases to need their annotations, or to be a source of Ingress traffic.
+/// All policies, if a node begins or ceases to be a source of Ingress traffic.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     let seen = |object: &Option<Object>| match object {
-        Some(Object::Node(node)) => (needs_annotation(node), has_controller(node), Location::of(node)),
-        _ => (false, false, None),
+        Some(Object::Node(node)) => (has_controller(node), Location::of(node)),
+        _ => (false, None),
     };
     if seen(&change.before) == seen(&change.after) { Vec::new() } else { all_keys(caches) }
-}
-
-fn needs_annotation(node: &Node) -> bool {
-    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
-    info.is_some_and(|info| VERSIONS_WITHOUT_SNAPSHOTS.iter().any(|end| info.kubelet_version.ends_with(end)))
 }
 
 /// The policies that select the pod before or after the change. Most pod changes affect none.
@@ -149,11 +140,9 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         let failure = EventDraft::new("networkpolicy-controller", about, Severity::Warning, "FailedSnapshot", message);
         plan.steps.push(Step { action, then: None, otherwise: Some(failure) });
     }
-    // After the snapshot, which nodes turn to when the annotation goes.
-    let has_old_node = o.caches.nodes.all().iter().any(|node| needs_annotation(node));
-    let is_right = if has_old_node { snapshot::has_rules(&policy, &rules) } else { snapshot::rules(&policy).is_none() };
-    if !is_right {
-        let patch = json!({"metadata": {"annotations": {ANNOTATION: has_old_node.then(|| rules.to_annotation())}}});
+    // Release 0.2.0 stored the rules on the policy itself. A node of 0.5.0 would prefer those to the snapshot.
+    if snapshot::rules(&policy).is_some() {
+        let patch = json!({"metadata": {"annotations": {ANNOTATION: null}}});
         // The precondition guards against a concurrent change of the rules.
         let target = Target::exact(&network_policy::ROW, &policy.metadata);
         plan.act(Action::Patch { target, subresource: "", patch });
@@ -258,18 +247,14 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_has_the_annotation_only_while_a_node_of_an_earlier_release_exists() {
+    fn rules_on_the_policy_itself_are_removed() {
         let mut simulation = Simulation::new(&["networkpolicy"]);
-        let status = |version: &str| json!({"nodeInfo": {"kubeletVersion": version}});
-        simulation.create(&node::ROW, json!({"metadata": {"name": "n"}, "status": status("v1.36.0+kubus.0.1.0")}));
+        let metadata = json!({"namespace": "ns", "name": "p", "annotations": {ANNOTATION: "{}"}});
         let spec = json!({"podSelector": {}, "ingress": [{"from": [{"podSelector": {}}]}]});
-        simulation.create(&network_policy::ROW, json!({"metadata": {"namespace": "ns", "name": "p"}, "spec": spec}));
+        simulation.create(&network_policy::ROW, json!({"metadata": metadata, "spec": spec}));
         add_pod(&simulation, "ns", "a", "10.0.0.1");
-        for (version, is_annotated) in [("v1.36.0+kubus.0.1.0", true), (kubus_proto::VERSION, false)] {
-            simulation.patch(&node::ROW, "", "n", json!({"status": status(version)}));
-            simulation.settle();
-            let policy = stored(&simulation, "ns", "p").expect("a policy");
-            assert_eq!((snapshot::rules(&policy).is_some(), &*meant(&simulation)), (is_annotated, "10.0.0.1/32"));
-        }
+        simulation.settle();
+        assert_eq!(snapshot::rules(&stored(&simulation, "ns", "p").expect("a policy")), None);
+        assert_eq!(meant(&simulation), "10.0.0.1/32");
     }
 }

@@ -97,13 +97,11 @@ fn assert_replacing_drops_nothing(story: &Story) {
     assert_eq!(resent().trim().parse::<u64>().expect("a counter"), before.trim().parse::<u64>().expect("a counter"));
 
     // An exported manifest may have old addresses.
-    let version = stored();
     story.cluster.run("kubus annotate networkpolicy -n here some network.kubus.io/rules={}");
-    assert_eq!(stored(), version);
-    assert_eq!(
-        story.cluster.run("kubus get networkpolicy -n here some -o jsonpath={.metadata.annotations}").trim(),
-        ""
-    );
+    let annotations = "kubus get networkpolicy -n here some -o jsonpath={.metadata.annotations}";
+    story
+        .cluster
+        .wait_for(annotations, std::time::Duration::from_secs(30), |text| !text.contains("network.kubus.io/rules"));
 }
 
 #[test]

@@ -7,10 +7,9 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer};
 
-/// Larger JSON is packed. Release 0.1.0 cannot read packed rules, so this is as large as a rolling upgrade can expect
-/// to find, less some space for other annotations.
+/// Larger JSON is packed. It leaves some space for other annotations.
 const JSON_BYTES: usize = 240 << 10;
-/// The start of packed rules. It is not JSON, so a node of release 0.1.0 lets no selected pod through.
+/// The start of packed rules.
 const PACKED: &str = "packed:";
 /// Added to the prefix length of an IPv6 CIDR.
 const IPV6: u8 = 33;

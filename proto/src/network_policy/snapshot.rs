@@ -4,7 +4,7 @@
 //! that version's addresses, so a node never combines a new selector with old peers. It is of this kind because the
 //! credentials of every release already let a node watch it, in order with the policies.
 
-use super::{ANNOTATION, Rules};
+use super::ANNOTATION;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement, ObjectMeta};
 use std::borrow::Cow;
@@ -29,7 +29,7 @@ pub fn source(object: &NetworkPolicy) -> Option<(&str, &str)> {
     annotation(object, SOURCE).filter(|_| is_named)?.split_once('/')
 }
 
-/// The snapshot of `policy`, with the text of its [`Rules`].
+/// The snapshot of `policy`, with the text of its [`super::Rules`].
 pub fn of(policy: &NetworkPolicy, rules: String) -> NetworkPolicy {
     let mut spec = policy.spec.clone().unwrap_or_default();
     let selector = spec.pod_selector.replace(no_pod()).unwrap_or_default();
@@ -48,9 +48,9 @@ pub fn of(policy: &NetworkPolicy, rules: String) -> NetworkPolicy {
     NetworkPolicy { metadata, spec: Some(spec) }
 }
 
-/// The version of `policy` that a node enforces, in the form that [`Rules::of`] reads.
+/// The version of `policy` that a node enforces, in the form that [`super::Rules::of`] reads.
 ///
-/// A policy's own annotation wins over its snapshot: during an upgrade, an older controller manager updates only that.
+/// Rules on the policy itself do not count, since an exported manifest may have old addresses.
 pub fn enforced<'a>(policy: &'a NetworkPolicy, snapshot: Option<&NetworkPolicy>) -> Cow<'a, NetworkPolicy> {
     let restore = |snapshot: &NetworkPolicy| {
         let pod_selector = Some(serde_json::from_str(annotation(snapshot, SELECTOR)?).ok()?);
@@ -64,17 +64,19 @@ pub fn enforced<'a>(policy: &'a NetworkPolicy, snapshot: Option<&NetworkPolicy>)
         };
         Some(NetworkPolicy { metadata, spec: Some(NetworkPolicySpec { pod_selector, ..snapshot.spec.clone()? }) })
     };
-    snapshot.filter(|_| rules(policy).is_none()).and_then(restore).map_or(Cow::Borrowed(policy), Cow::Owned)
+    match snapshot.and_then(restore) {
+        Some(restored) => Cow::Owned(restored),
+        None if rules(policy).is_none() => Cow::Borrowed(policy),
+        None => {
+            let metadata = ObjectMeta { annotations: None, ..policy.metadata.clone() };
+            Cow::Owned(NetworkPolicy { metadata, spec: policy.spec.clone() })
+        }
+    }
 }
 
-/// The text of the [`Rules`] that are stored on `object`.
+/// The text of the [`super::Rules`] that are stored on `object`.
 pub fn rules(object: &NetworkPolicy) -> Option<&str> {
     annotation(object, ANNOTATION)
-}
-
-/// Whether `object` stores exactly these rules.
-pub fn has_rules(object: &NetworkPolicy, wanted: &Rules) -> bool {
-    rules(object).and_then(Rules::from_annotation).is_some_and(|stored| stored == *wanted)
 }
 
 fn annotation<'a>(object: &'a NetworkPolicy, key: &str) -> Option<&'a str> {
@@ -91,7 +93,7 @@ fn no_pod() -> LabelSelector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network_policy::{Member, Namespaces};
+    use crate::network_policy::{Member, Namespaces, Rules};
     use serde_json::json;
 
     fn policy(app: &str) -> NetworkPolicy {
@@ -101,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_enforces_the_snapshot_unless_the_policy_has_its_own_rules() {
+    fn node_enforces_the_snapshot_and_ignores_rules_on_the_policy() {
         let (old, mut new) = (policy("old"), policy("new"));
         let peer = Member { namespace: "x".into(), address: "10.0.0.1".parse().ok(), ..Member::default() };
         let rules = Rules::new(&old, &[peer], &Namespaces::new());
@@ -112,6 +114,7 @@ mod tests {
         assert_eq!((&version.spec, Rules::of(&version)), (&old.spec, rules));
         assert_eq!(*enforced(&new, None), new);
         new.metadata.annotations = Some([(ANNOTATION.to_owned(), "{}".to_owned())].into());
-        assert_eq!(*enforced(&new, Some(&snapshot)), new);
+        assert_eq!(enforced(&new, Some(&snapshot)).spec, old.spec);
+        assert_eq!(*enforced(&new, None), policy("new"));
     }
 }

@@ -9,7 +9,6 @@ mod default_toleration_seconds;
 mod ingress_annotations;
 mod limit_ranger;
 mod namespace_lifecycle;
-mod network_policy_rules;
 pub(crate) mod node_restriction;
 pub(crate) mod own_kinds;
 mod pod_resize;
@@ -33,7 +32,6 @@ pub static PLUGINS: &[&Plugin] = &[
     &classes::RUNTIME_CLASS,
     &classes::DEFAULT_STORAGE_CLASS,
     &classes::DEFAULT_INGRESS_CLASS,
-    &network_policy_rules::NETWORK_POLICY_RULES,
     &limit_ranger::LIMIT_RANGER,
     &claim_resize::PERSISTENT_VOLUME_CLAIM_RESIZE,
     &pod_resize::POD_RESIZE_VALIDATOR,
