@@ -116,14 +116,11 @@ impl Candidate {
     /// Handles another node's claim to the address.
     pub fn receive_claim(&mut self, local: Rank, sender: Rank, sends_heartbeats: bool, now: Instant) {
         if self.is_holder() {
-            let mut stays = local > sender;
-            // The sender is of release 0.3.0, or the network drops heartbeats. It would claim again after each silence.
+            // The network drops heartbeats, so the sender would claim again after each silence.
             if !sends_heartbeats && sender.standing >= Standing::Isolated {
-                // An agent of 0.3.0 never falls silent, so the address rests with it. A second claim shows that it did.
-                stays &= sender.standing < local.standing || self.has_fallback(now);
                 self.fallback = Some((sender.mac, now + FALLBACK_DURATION));
             }
-            if stays {
+            if local > sender {
                 // Clients have just been sent to the other node.
                 self.announce_again(now);
                 return;

@@ -12,7 +12,7 @@ pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 pub const ETHERTYPE_HEARTBEAT: u16 = 0x88b5;
 /// So that a heartbeat fits IPv6's minimum MTU.
 const HEARTBEAT_ADDRESSES_LIMIT: usize = 64;
-/// A verdict is a heartbeat whose tag starts with one of these. Release 0.4.0 ignores it.
+/// A verdict is a heartbeat whose tag starts with one of these.
 const REACHABLE: u8 = 1;
 const UNREACHABLE: u8 = 2;
 const TAG_AT: usize = 14;

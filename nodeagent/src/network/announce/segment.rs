@@ -219,7 +219,7 @@ impl Segment {
 
     fn receive_all(&mut self, standing: Standing) {
         let mut frame = [0; FRAME_BYTES];
-        // Heartbeats first: an announcement without one is taken for that of an older release.
+        // Heartbeats first: an announcement without one suggests that the network drops them.
         for socket in [&self.sockets.heartbeats, &self.sockets.arp, &self.sockets.ndp, &self.sockets.ipv4_checks] {
             for _ in 0..BATCH_LIMIT {
                 let receive = || Ok(recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame)?);

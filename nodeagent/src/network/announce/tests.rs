@@ -1,7 +1,7 @@
 //! Runs elections on a simulated link, frame by frame.
 
 use super::check_frames::{ETHERTYPE_IPV4, MARKER};
-use super::election::{Election, HEARTBEAT_INTERVAL, Rank, Standing, TICK, TIMEOUT};
+use super::election::{Election, Standing, TICK};
 use super::frames::{
     ETHERTYPE_HEARTBEAT, Frame, Message, {self},
 };
@@ -25,20 +25,11 @@ struct Node {
     broadcasts: usize,
 }
 
-/// An agent of release 0.3.0 with one address, which it announces for as long as it holds it.
-struct Released {
-    rank: Rank,
-    is_holder: bool,
-    due: Instant,
-    timeout: Duration,
-}
-
 struct Link {
     rng: StdRng,
     now: Instant,
     addresses: Vec<IpAddr>,
     nodes: Vec<Node>,
-    released: Option<Released>,
     /// The addresses of the machine that is no node.
     foreign: Vec<IpAddr>,
     drops_heartbeats: bool,
@@ -64,7 +55,6 @@ impl Link {
             now: Instant::now(),
             addresses: (1..=addresses).map(address).collect(),
             nodes: Vec::new(),
-            released: None,
             foreign: Vec::new(),
             drops_heartbeats: false,
             blocked: Vec::new(),
@@ -86,12 +76,6 @@ impl Link {
         let targets = self.addresses.iter().filter(|address| address.is_ipv4());
         election.check_targets = targets.map(|address| (*address, ([192, 0, 2, 254].into(), 80))).collect();
         Node { mac, election, standing: Some(Standing::Connected), is_partitioned: false, broadcasts: 0 }
-    }
-
-    fn start_released(&mut self, standing: Standing) {
-        let timeout = TIMEOUT + Duration::from_millis(self.rng.random_range(0..400));
-        let rank = Rank { standing, mac: self.rng.random() };
-        self.released = Some(Released { rank, is_holder: false, due: self.now + timeout, timeout });
     }
 
     /// Delivers frames, and then the responses to them.
@@ -134,7 +118,7 @@ impl Link {
         self.blocked.extend(self.nodes.iter().map(|sender| (sender.mac, self.nodes[holder].mac)));
     }
 
-    /// The client, the stranger and the released agent receive a message.
+    /// The client and the stranger receive a message.
     fn receive_outside(&mut self, message: &Message) -> Option<Frame> {
         match *message {
             Message::Query { client, address } if self.foreign.contains(&address) => {
@@ -142,9 +126,6 @@ impl Link {
             }
             Message::Announcement { sender, address } => {
                 self.moves += usize::from(self.cache.insert(address, sender.mac).is_some_and(|old| old != sender.mac));
-                let agent = self.released.as_mut().filter(|agent| agent.rank != sender)?;
-                agent.is_holder &= agent.rank > sender;
-                agent.due = if agent.is_holder { self.now } else { self.now + agent.timeout };
             }
             _ => {}
         }
@@ -164,11 +145,6 @@ impl Link {
                 let sent = node.election.tick(standing, self.now);
                 node.broadcasts += sent.iter().filter_map(|frame| Packet::from_frame(frame)).count();
                 frames.extend(sent.into_iter().filter(|_| !node.is_partitioned));
-            }
-            if let Some(agent) = self.released.as_mut().filter(|agent| agent.due <= self.now) {
-                agent.is_holder = true;
-                agent.due = self.now + HEARTBEAT_INTERVAL;
-                frames.push(frames::announcement(agent.rank, self.addresses[0]));
             }
             self.deliver(frames);
         }
@@ -313,30 +289,6 @@ fn held_address_is_defended_once_against_stray_frames() {
         assert_eq!(defenses, 1, "seed {seed}");
         assert!(link.conflicts(holder).ends_with("02:00:00:00:00:ab and is still announced"), "seed {seed}");
         assert_eq!((link.run(60_000), link.conflicts(holder)), (vec![holder], String::new()), "seed {seed}");
-    }
-}
-
-#[test]
-fn address_comes_to_rest_beside_an_agent_of_release_0_3() {
-    for seed in 0..50 {
-        for standing in [Standing::Connected, Standing::Isolated] {
-            let mut link = Link::new(seed, 2, 1);
-            link.run(7_000);
-            link.start_released(standing);
-            link.run(10_000);
-            let holders = link.run(60_000);
-            let is_with_released = link.released.as_ref().is_some_and(|agent| agent.is_holder);
-            assert_eq!((holders.len() + usize::from(is_with_released), link.moves), (1, 0), "seed {seed}");
-            assert!(standing == Standing::Connected || !is_with_released, "seed {seed}");
-            // Its upgrade ends the periodic announcements.
-            let upgraded = link.started(link.released.as_ref().expect("an agent").rank.mac, false);
-            link.released = None;
-            link.nodes.push(upgraded);
-            let [holder] = link.run(2_500)[..] else { panic!("seed {seed}") };
-            link.run(5_000);
-            assert_eq!(link.run(10_000), [holder], "seed {seed}");
-            assert!(link.leads_to(holder) && link.nodes[holder].broadcasts <= 1, "seed {seed}");
-        }
     }
 }
 
