@@ -257,9 +257,9 @@ is_up() {
     return 1
 }
 
-# A supervisor switches to a new binary without exiting. Releases that cannot describe themselves may not.
+# A supervisor switches to a new binary without exiting.
 has_same_supervisor() {
-    [ -f "$fallback/.supervisor" ] && query "$fallback/kubus" --describe-release >/dev/null 2>&1 || return 0
+    [ -f "$fallback/.supervisor" ] || return 0
     [ "$(identity "$(cat "$KUBUS_HOME/supervisor")")" != "$(cat "$fallback/.supervisor")" ] || return 0
     echo "the supervisor exited with the new binary"
     return 1
@@ -361,13 +361,6 @@ take_back() {
     fi
 }
 
-# Prints the routes that a release directory or the installed package stops serving, once for each cluster.
-# It prints nothing on a worker or without the API, since an upgrade may be what repairs the cluster.
-unseen_routes() {
-    [ -f "$1/kubus" ] || set -- "$programs"
-    query "$1/kubus" upgrade --check --unseen 2>/dev/null | sed -n '/^Affected routes/,$p'
-}
-
 # Runs the command that installs a release directory and restarts the host, and takes that back if it fails.
 guard() {
     release=$1
@@ -386,10 +379,8 @@ guard() {
         report "No process was restarted, and this host has $(version)" >&2
         exit 1
     fi
-    is_same_file "$release" "$state/release" || is_same_file "$release" "$state/previous" || unseen_routes "$release"
     begin_switch "$release"
-    # The script of release 0.3.0 would give any host a unit.
-    if is_service; then guard_service; else export KUBUS_SYSTEMD=no; fi
+    if is_service; then guard_service; fi
     setsid sh "$state/guard.sh" watch >>"$state/log" 2>&1 </dev/null 9>&- &
     trap 'fail "interrupted; this host goes back to the previous binaries by itself; see $state/log"' HUP INT TERM
     echo "Switching the binaries and restarting this host's processes"
@@ -405,7 +396,7 @@ guard() {
     fi
     [ $code != 137 ] || echo "the restart was killed, or took more than $limit s" >>"$state/output"
     grep -q '^[^ *]' "$state/output" || echo "the installation failed with exit status $code" >>"$state/output"
-    # The error, and the end of the log that it quotes. Release 0.3.0 shows only five lines.
+    # The error, and the end of the log that it quotes.
     { grep '^[^ *]' "$state/output" | tail -n 2; grep '^ ' "$state/output" | tail -n 2; } >"$fallback/.cause"
     take_back >&2 || :
     exit 1
@@ -470,14 +461,7 @@ run)
     exec kubus up --supervise
     ;;
 upgrade)
-    if [ "${2:-}" = --guarded ]; then
-        # The `kubus upgrade` of release 0.4.0 lacks this check, and shows only the last lines of a host that fails.
-        if is_same_file "$here" "$state/release"; then
-            routes=$(unseen_routes "$here" | tr -s '\n ' ' ')
-            [ -z "$routes" ] || fail "${routes}Nothing was installed. The next attempt does not stop for them"
-        fi
-        switch "$here" "$0"
-    fi
+    if [ "${2:-}" = --guarded ]; then switch "$here" "$0"; fi
     guard "$here" sh "$0" upgrade --guarded
     ;;
 rollback)

@@ -19,8 +19,6 @@ use std::process::{Command, Stdio};
 pub const DIRECTORY: &str = "upgrade";
 const ARCHIVE_LIMIT_BYTES: u64 = 1 << 30;
 const LOG_TAIL_LINES: usize = 10;
-/// Part of the error of a host that is busy with another request. Release 0.3.0 has the same text.
-pub const BUSY: &str = "another upgrade is running on this host";
 /// The script of the running release, which is known to work. Its comments describe the files below.
 const SCRIPT: &str = include_str!("../../../deploy/vm/host.sh");
 const GUARD: &str = "guard.sh";
@@ -104,7 +102,7 @@ fn lock(spec: &ClusterSpec, home: &Home) -> anyhow::Result<std::fs::File> {
     create_directory(spec, home)?;
     // Unlike `Flock`, this lock lasts until the last process has closed the file.
     let file = std::fs::File::create(path(home, "lock"))?;
-    file.try_lock().ok().context(BUSY)?;
+    file.try_lock().ok().context("another upgrade is running on this host")?;
     home::write_private(&path(home, GUARD), SCRIPT.as_bytes())?;
     Ok(file)
 }
@@ -132,9 +130,8 @@ fn unpack(home: &Home, sha256: &str, mut archive: std::fs::File) -> anyhow::Resu
     pipe::feed(tar, &mut archive)?;
     let is_release = ["release/kubus", "release/host.sh"].iter().all(|name| path(home, name).is_file());
     ensure!(is_release, "this is not a release archive: it lacks kubus or host.sh");
-    let release = Release::of(&path(home, "release/kubus")).context(
-        "the archive is damaged, is for another architecture or a newer glibc, or is of release 0.2.0 or earlier",
-    )?;
+    let release = Release::of(&path(home, "release/kubus"))
+        .context("the archive is damaged, or is for another architecture or a newer glibc")?;
     let mut trial = shell(home)?;
     trial.args([GUARD, "try", "release"]);
     pipe::drain(trial, &mut io::sink(), &[0]).context("the archive is damaged")?;

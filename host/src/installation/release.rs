@@ -13,6 +13,8 @@ use std::process::Command;
 /// The flag with which a binary prints its [`Release`].
 pub const FLAG: &str = "--describe-release";
 const CHECKSUMS_FILE: &str = "SHA256SUMS";
+/// The minor version of the oldest release whose processes can run beside those of this one.
+const OLDEST_PEER_MINOR: u32 = 5;
 
 /// A build of Kubus.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +44,24 @@ impl Release {
     pub(crate) fn can_follow(&self, other: &Self) -> bool {
         other.formats.iter().all(|(kind, format)| self.formats.get(kind) >= Some(format))
     }
+}
+
+/// Whether a text with a version, such as `v1.36.0+kubus.0.5.0`, names a release before 0.`minor`.
+pub fn is_before(version: &str, minor: u32) -> bool {
+    let found = version.split_once("+kubus.0.").and_then(|(_, rest)| rest.split('.').next()?.parse::<u32>().ok());
+    found.is_some_and(|found| found < minor)
+}
+
+/// Refuses a release whose processes cannot run beside those of this one. The error is one line, because an old
+/// `kubus upgrade` shows only the end of a host's output.
+pub fn check_rolling_upgrade(version: &str) -> anyhow::Result<()> {
+    ensure!(
+        !is_before(version, OLDEST_PEER_MINOR),
+        "{} cannot run beside this release; pass through 0.{OLDEST_PEER_MINOR}.0, or stop all hosts before you replace \
+         their binaries; see docs/reference/earlier-releases.md",
+        version.trim()
+    );
+    Ok(())
 }
 
 pub fn sha256(input: &mut dyn Read) -> std::io::Result<String> {
@@ -99,6 +119,16 @@ mod tests {
         {
             std::fs::write(&list, line).expect("a file");
             assert_eq!(verify(&archive, None).expect("listed"), sum);
+        }
+    }
+
+    #[test]
+    fn rolling_upgrade_from_before_0_5_is_refused_with_the_step_to_take() {
+        let error =
+            check_rolling_upgrade("kubus v1.36.0+kubus.0.4.0 (commit 1ec5c038)\n").expect_err("refused").to_string();
+        assert!(error.contains("pass through 0.5.0, or stop all hosts") && !error.contains('\n'), "{error}");
+        for version in ["v1.36.0+kubus.0.5.0", "v1.36.0+kubus.0.10.0", "v1.36.0+kubus.1.0.0", kubus_proto::VERSION] {
+            check_rolling_upgrade(version).expect(version);
         }
     }
 

@@ -200,20 +200,3 @@ fn release_that_has_changed_the_storage_format_stays() {
     assert!(error.contains("going back needs a backup"), "{error}");
     host.assert_runs("new");
 }
-
-#[test]
-fn unseen_affected_routes_stop_a_remote_upgrade_once() {
-    let host = Host::new();
-    let release = host.release("new", ":", 3);
-    let check = r"upgrade) mkdir seen && printf 'Affected routes:\n  first.\n  second.\n  third.\n' ;; status)";
-    write(&release.join("kubus"), &host.read("new/kubus").replace("status)", check));
-    let staged = host.path("home/upgrade/release");
-    std::fs::create_dir(host.path("home/upgrade")).expect("a directory");
-    std::fs::rename(release, &staged).expect("staged");
-    let install = || host.run("bin", &["guard", &staged.to_string_lossy()]);
-    let error = install().expect_err("stopped");
-    assert!(error.contains("first. second. third."), "{error}");
-    host.assert_runs("old");
-    install().expect("the second attempt");
-    host.assert_runs("new");
-}

@@ -1,24 +1,26 @@
-//! Lists what this release's changed defaults do to a cluster that still runs 0.5.0 or earlier.
+//! Lists what this release's changed defaults do to a cluster that still runs 0.5.0.
 
-use super::routes::{
-    get, {self},
-};
 use crate::config::spec::ClusterSpec;
 use crate::config::{HostConfig, backend, effective};
+use crate::installation::release;
 use crate::remote::Admin;
 use anyhow::Context;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
-use k8s_openapi::api::networking::v1::Ingress;
+use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use k8s_openapi::api::rbac::v1::RoleBinding;
 use kubus_api::hold;
-use kubus_proto::ingress::foreign_https_only;
+use kubus_client::BusError;
+use kubus_proto::Reason;
+use kubus_proto::ingress::{foreign_https_only, is_served};
 use kubus_proto::json::{items, text};
+use kubus_proto::request::Method;
 use kubus_proto::typed::from_value;
 use serde_json::Value;
 
 const HEADING: &str = "Changed defaults (see \"After upgrading from 0.5.0\" in docs/operate/upgrades.md):";
 /// The minor version of the first release with these defaults.
 const FIRST_MINOR: u32 = 6;
+const NETWORKING: &str = "/apis/networking.k8s.io/v1";
 const PLACEMENT_POLICIES: &str = "/apis/federation.kubus.io/v1alpha1/placementpolicies";
 const ROLE_BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/rolebindings";
 const BACKUP_ANNOTATION: &str = "kubus.io/backup";
@@ -48,7 +50,10 @@ struct Objects {
 
 /// The list as text, unless the cluster has these defaults already.
 pub fn notice(admin: &Admin) -> anyhow::Result<Option<String>> {
-    if !is_earlier(text(&get(admin, "/version")?["gitVersion"])) {
+    let version = get(admin, "/version")?;
+    let version = text(&version["gitVersion"]);
+    release::check_rolling_upgrade(version)?;
+    if !is_earlier(version) {
         return Ok(None);
     }
     let spec = ClusterSpec::existing(&admin.home)?;
@@ -59,8 +64,23 @@ pub fn notice(admin: &Admin) -> anyhow::Result<Option<String>> {
 }
 
 fn is_earlier(version: &str) -> bool {
-    let minor = version.split_once("+kubus.0.").and_then(|(_, rest)| rest.split('.').next()?.parse::<u32>().ok());
-    minor.is_some_and(|minor| minor < FIRST_MINOR)
+    release::is_before(version, FIRST_MINOR)
+}
+
+/// Null if it does not exist, as a kind of federation may not.
+fn get(admin: &Admin, path: &str) -> anyhow::Result<Value> {
+    admin.api(Method::Get, path, &Value::Null).or_else(|error| match error.downcast_ref::<BusError>() {
+        Some(BusError::Api(refusal)) if refusal.reason == Reason::NotFound => Ok(Value::Null),
+        _ => Err(error),
+    })
+}
+
+fn served_ingresses(admin: &Admin) -> anyhow::Result<Vec<Ingress>> {
+    let classes = get(admin, &format!("{NETWORKING}/ingressclasses"))?;
+    let classes = Vec::from_iter(items(&classes["items"]).filter_map(|class| from_value::<IngressClass>(class).ok()));
+    let all = get(admin, &format!("{NETWORKING}/ingresses"))?;
+    let ingresses = items(&all["items"]).filter_map(|object| from_value::<Ingress>(object).ok());
+    Ok(ingresses.filter(|ingress| is_served(ingress, &classes)).collect())
 }
 
 fn read_objects(admin: &Admin) -> anyhow::Result<Objects> {
@@ -68,7 +88,7 @@ fn read_objects(admin: &Admin) -> anyhow::Result<Objects> {
     let claims = get(admin, "/api/v1/persistentvolumeclaims")?;
     let bindings = get(admin, ROLE_BINDINGS)?;
     Ok(Objects {
-        ingresses: routes::served_ingresses(admin)?.into_iter().map(|(_, ingress)| ingress).collect(),
+        ingresses: served_ingresses(admin)?,
         claims: items(&claims["items"]).map(from_value).collect::<Result<_, _>>()?,
         namespaces: items(&namespaces["items"]).map(from_value).collect::<Result<_, _>>()?,
         bindings: items(&bindings["items"]).map(from_value).collect::<Result<_, _>>()?,

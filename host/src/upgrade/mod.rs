@@ -4,11 +4,9 @@
 mod archives;
 mod defaults;
 mod lock;
-mod routes;
 
 use crate::backup::local;
-use crate::installation::host;
-use crate::installation::release::Release;
+use crate::installation::release::{Release, check_rolling_upgrade};
 use crate::membership::members;
 use crate::progress::step;
 use crate::remote::{Admin, Host, Request};
@@ -28,8 +26,6 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(3_600);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(240);
 /// Interval between the reports of such a wait.
 const REPORT_INTERVAL: Duration = Duration::from_secs(20);
-/// How long a host of release 0.3.0 may stay busy with a transfer that broke.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKUP_ATTEMPTS: usize = 3;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(500);
@@ -49,27 +45,18 @@ pub struct UpgradeArgs {
     /// Only list what this binary's release changes for the cluster: its defaults, and the routes that it blocks or redirects
     #[arg(long, conflicts_with_all = ["archives", "sha256", "skip"])]
     check: bool,
-    /// For host.sh: list nothing if the list was printed before
-    #[arg(long, hide = true, requires = "check")]
-    unseen: bool,
 }
 
 pub async fn run(args: UpgradeArgs, home: &Home) -> anyhow::Result<()> {
     if args.check {
-        let notices = Admin::run(home, move |admin| notices(admin, args.unseen)).await?;
-        println!("{}", if notices.is_empty() { "Nothing is affected".to_owned() } else { notices.join("\n") });
+        let notice = Admin::run(home, defaults::notice).await?;
+        println!("{}", notice.as_deref().unwrap_or("Nothing is affected"));
         return Ok(());
     }
     let progress = step("Verifying the checksum");
     let archives = Archives::verify(&args.archives, &args.sha256)?;
     progress.done("The checksum matches");
     Admin::run(home, move |admin| Upgrade { admin, args, archives }.run()).await
-}
-
-/// What the release affects. With `only_unseen`, just the routes that must stop an upgrade once.
-fn notices(admin: &Admin, only_unseen: bool) -> anyhow::Result<Vec<String>> {
-    let defaults = if only_unseen { None } else { defaults::notice(admin)? };
-    Ok(defaults.into_iter().chain(routes::notice(admin, only_unseen)?).collect())
 }
 
 struct Upgrade<'a> {
@@ -102,11 +89,15 @@ impl Upgrade<'_> {
         }
         let installed = all.iter().filter_map(|host| Some(&host.description.as_ref().ok()?.upgrade.installed));
         if let Some(first) = pending.first() {
+            for release in installed.clone() {
+                check_rolling_upgrade(&release.version).context("nothing was changed")?;
+            }
             // The host that failed last time need not be healthy, or it could never be repaired.
             self.check_health(&hosts, has_failed(first).then_some(first)).context("nothing was changed")?;
-            let notices = retry(HEALTH_TIMEOUT, || notices(self.admin, false)).context("nothing was changed")?;
-            notices.iter().for_each(|text| eprintln!("{text}"));
+            let notice = retry(HEALTH_TIMEOUT, || defaults::notice(self.admin)).context("nothing was changed")?;
+            notice.iter().for_each(|text| eprintln!("{text}"));
             let release = self.stage(first).context("nothing was changed")?;
+            check_rolling_upgrade(&release.version).context("nothing was changed")?;
             if let Some(newer) = installed.clone().find(|installed| !release.can_follow(installed)) {
                 bail!("{} cannot open the files of {}; restore a backup to go back", release.version, newer.version);
             }
@@ -208,7 +199,7 @@ impl Upgrade<'_> {
             let request = Request::Stage { sha256: archive.sha256.clone() };
             self.admin.call(host, request, &mut File::open(&archive.path)?)
         };
-        let release = self.admin.retrying(|| until_idle(send)).with_context(|| host.name.clone())?;
+        let release = self.admin.retrying(send).with_context(|| host.name.clone())?;
         progress.done(format!("Sent the archive to {}", host.name));
         Ok(release)
     }
@@ -279,14 +270,6 @@ fn way_back(installed: &[&Release], release: &Release, backup: &Path) -> String 
         let directory = backup.with_file_name("");
         format!("The storage format changes, so going back needs the first attempt's backup in {}", directory.display())
     }
-}
-
-/// Repeats a request while the host is busy with an earlier one.
-fn until_idle<T>(request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    retry(BUSY_TIMEOUT, || match request() {
-        Err(error) if format!("{error:#}").contains(host::BUSY) => Err(error),
-        result => Ok(result),
-    })?
 }
 
 /// Whether an earlier upgrade left the host unfinished or broken.

@@ -37,9 +37,6 @@ fn site_keeps_its_host_and_certificate_behind_a_trusted_proxy() {
     );
     site.wait_for_why("ingress/old -n guest", "www.shop.test is reserved", true);
     site.wait_for_why("ingress/shop", "guest/old was refused", true);
-    let affected = cluster.run("kubus upgrade --check");
-    assert!(affected.contains("default/admin is blocked") && affected.contains("guest/old does not get"), "{affected}");
-    assert_eq!(affected.lines().count(), 3, "{affected}");
 
     let patch = r#"{"spec": {"tls": [{"hosts": ["www.shop.test"], "secretName": "new"}]}}"#;
     site.kubectl(&["patch", "ingress", "shop", "--type=merge", "-p", patch]);
