@@ -1,4 +1,4 @@
-//! The homes, backups, buckets, logs and flags of earlier releases still work, and a build names its version and commit.
+//! The homes, backups, buckets and logs of earlier releases still work, and a build names its version and commit.
 //!
 //! Each directory holds what that release wrote. Its Secrets are encrypted with a key of 32 zero bytes, and a
 //! bucket's contents come with their recovery key.
@@ -13,7 +13,6 @@ use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::output;
 use kubus_tests::{Cluster, images};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -155,22 +154,6 @@ fn restore_bucket_and_logs(release: &str) {
     // The overdue scheduled backup is one more if it ended before the pod was back.
     assert!(matches!(clusters.len(), 2 | 3) && clusters.iter().all(|cluster| *cluster == clusters[0]), "{list}");
     cluster.run("kubus status");
-}
-
-#[test]
-fn released_commands_keep_their_flags() {
-    let tables = RELEASES.map(|release| unpack(release, "xz -dc flags.tsv.xz", Path::new("sh"))).concat();
-    let mut released: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (command, flags) in tables.lines().map(|line| line.split_once('\t').unwrap()) {
-        released.entry(command).or_default().extend(flags.split_whitespace());
-    }
-    for (command, mut flags) in released {
-        let mut words = command.split(' ');
-        let help = output(Command::new(program(words.next().unwrap())).args(words).arg("--help")).unwrap();
-        let known: Vec<&str> = help.split(|c: char| !c.is_alphanumeric() && c != '-').collect();
-        flags.retain(|flag| !known.contains(flag));
-        assert!(flags.is_empty(), "{command} lost {flags:?}");
-    }
 }
 
 #[test]

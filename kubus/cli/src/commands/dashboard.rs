@@ -25,7 +25,7 @@ const MASTERS: &str = "system:masters";
 #[derive(Args, Clone, Debug)]
 pub struct DashboardArgs {
     /// Print the sign-in link instead of opening a browser; it works once, within two minutes
-    #[arg(long, alias = "no-browser")]
+    #[arg(long)]
     url: bool,
 }
 

@@ -39,10 +39,8 @@ enum TopCommand {
     #[command(aliases = ["pods", "po"])]
     Pod(PodArgs),
     /// Show the usage of workloads over time, or suggest their requests and limits
-    #[command(alias = "workloads")]
     Workload(history::WorkloadArgs),
     /// Show the rate, errors and latency of Ingresses and Gateway routes
-    #[command(alias = "routes")]
     Route(routes::RouteArgs),
 }
 

@@ -38,6 +38,8 @@ fn render(examples: &str) -> String {
 }
 
 #[cfg(test)]
+mod manual_tests;
+#[cfg(test)]
 mod reference;
 #[cfg(test)]
 mod tests;
