@@ -81,7 +81,6 @@ impl Story {
 
 /// Replaces the policy `some` while the one allowed peer keeps connecting. A dropped SYN is resent after a second.
 fn assert_replacing_drops_nothing(story: &Story) {
-    let stored = || story.cluster.run("kubus get networkpolicy -n here some -o jsonpath={.metadata.resourceVersion}");
     let resent = || story.shell(3, "busybox awk '/^Tcp: [0-9]/ {print $13}' /proc/net/snmp");
     let before = resent();
     let connect = format!("until [ -f /tmp/stop ]; do nc {} 81 </dev/null; echo; done", story.addresses[0]);

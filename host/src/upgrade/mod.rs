@@ -42,7 +42,7 @@ pub struct UpgradeArgs {
     /// Leave out this host, such as one that is down, by a node name or a control plane's address; may be repeated
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     skip: Vec<String>,
-    /// Only list what this binary's release changes for the cluster: its defaults, and the routes that it blocks or redirects
+    /// Only list what this binary's release changes for the cluster: its defaults, and the routes that it redirects
     #[arg(long, conflicts_with_all = ["archives", "sha256", "skip"])]
     check: bool,
 }

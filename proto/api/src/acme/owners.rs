@@ -80,11 +80,6 @@ impl DomainOwners {
     pub fn refuses(&self, name: &str, namespace: &str) -> bool {
         self.reservation(name).is_some_and(|reservation| !reservation.admits(namespace))
     }
-
-    /// The listed domains that `namespace` may not use.
-    pub fn refused_domains<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.keys().map(String::as_str).filter(move |domain| self.refuses(domain, namespace))
-    }
 }
 
 #[cfg(test)]
