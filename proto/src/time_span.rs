@@ -119,7 +119,7 @@ impl From<Duration> for TimeSpan {
     }
 }
 
-/// Prints `1d12h`. The alternate form has no days, so that every release reads it: `36h`.
+/// Prints `1d12h`.
 impl fmt::Display for TimeSpan {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SECOND: u128 = 1_000_000_000;
@@ -137,7 +137,7 @@ impl fmt::Display for TimeSpan {
         } else if self.is_negative {
             out.write_str("-")?;
         }
-        for (symbol, nanoseconds) in units.into_iter().skip(out.alternate().into()) {
+        for (symbol, nanoseconds) in units {
             if rest >= nanoseconds {
                 write!(out, "{}{symbol}", rest / nanoseconds)?;
                 rest %= nanoseconds;
@@ -157,16 +157,6 @@ pub fn signed(text: &str) -> Result<SignedDuration, TimeSpanError> {
     let span: TimeSpan = text.parse()?;
     let length = SignedDuration::try_from(span.length).map_err(|_| TimeSpanError::TooLong)?;
     Ok(if span.is_negative { -length } else { length })
-}
-
-/// A spelling of `text` that the node agent of release 0.4.0 reads after a rollback. Only its retentions have days.
-pub fn released_spelling(text: &str, is_retention: bool) -> Result<String, TimeSpanError> {
-    let is_released = |text: &String| match is_retention {
-        true => text == "0" || with_days(text).is_some(),
-        false => text.parse::<SignedDuration>().is_ok(),
-    };
-    let span: TimeSpan = text.parse()?;
-    [text.to_owned(), format!("{span:#}")].into_iter().find(is_released).ok_or(TimeSpanError::TooLong)
 }
 
 /// Reads jiff's spellings. Months and years have no fixed length, and are refused.
@@ -237,15 +227,5 @@ mod tests {
         }
         assert_eq!(["90", "1.5h"].map(Unit::MINUTES.parser()), [Ok(90), Ok(90)]);
         assert_eq!(Unit::DAYS.count::<u32>("36h"), Err(TimeSpanError::Fraction("days")));
-    }
-
-    #[test]
-    fn only_new_spellings_are_rewritten_for_a_rollback() {
-        for (text, period, retention) in
-            [("90s", "90s", "90s"), ("0", "0s", "0"), ("2w", "336h", "2w"), ("1.5d.5s", "36h500ms", "36h500ms")]
-        {
-            assert_eq!(released_spelling(text, false).as_deref(), Ok(period));
-            assert_eq!(released_spelling(text, true).as_deref(), Ok(retention));
-        }
     }
 }

@@ -30,7 +30,7 @@ pub fn convert_released(fields: &mut BTreeMap<String, Value>) {
     for (name, value) in fields {
         if name == "node-arguments" {
             let words: Vec<String> = value.as_str().unwrap_or_default().split_whitespace().map(str::to_owned).collect();
-            *value = node_arguments::with_released_durations(&words).join(" ").into();
+            *value = node_arguments::with_units(&words).join(" ").into();
         } else if Field::find(name).is_some_and(|field| field.require_unit(&field.word(value)).is_err()) {
             *value = format!("{}s", value.to_string().trim_matches('"')).into();
         }

@@ -3,7 +3,6 @@
 use super::HostConfig;
 use super::field::Field;
 use anyhow::Context;
-use kubus_proto::time_span::Unit;
 
 /// A flag as `--name=value` or `--name value`.
 struct Flag<'a> {
@@ -20,10 +19,7 @@ impl Flag<'_> {
         field.set(config, &[self.value.to_owned()]).is_ok().then_some(field)
     }
 
-    fn released_duration(&self) -> Option<String> {
-        if self.name.ends_with("-ms") {
-            return Unit::MILLISECONDS.count(self.value).ok().map(|count: u64| count.to_string());
-        }
+    fn printed_duration(&self) -> Option<String> {
         let mut config = HostConfig::default();
         let field = self.store(&mut config).filter(|field| field.definition.value_name.contains("DURATION"))?;
         Some(field.word(&field.value(&config)?))
@@ -59,11 +55,11 @@ pub fn require_units(words: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `words`, with durations that the node agent also reads after a rollback.
-pub fn with_released_durations(words: &[String]) -> Vec<String> {
+/// `words`, with each duration as its setting prints it. That adds the unit which an earlier release did not save.
+pub fn with_units(words: &[String]) -> Vec<String> {
     let mut rewritten = words.to_vec();
     for flag in flags(words) {
-        if let Some(duration) = flag.released_duration() {
+        if let Some(duration) = flag.printed_duration() {
             let start = words[flag.index].len() - flag.value.len();
             rewritten[flag.index].replace_range(start.., &duration);
         }

@@ -168,13 +168,13 @@ fn durations_that_releases_stored_without_a_unit_get_one() {
 }
 
 #[test]
-fn durations_are_saved_as_the_previous_node_agent_reads_them() {
+fn durations_reach_the_node_agent_with_their_units() {
     let file = "{eviction-max-pod-grace-period: 1m, eviction-soft-grace-period: [a=1d], log-retention: 2w,
         shutdown-grace-period: 0, node-arguments: --minimum-image-ttl-duration 1d --usage-retention=1.5d}";
     assert_eq!(
         spec_of(file).expect("valid").settings.node_arguments().join(" "),
-        "--eviction-max-pod-grace-period=60s --eviction-soft-grace-period=a=24h --log-retention=2w \
-         --shutdown-grace-period=0s --minimum-image-ttl-duration 24h --usage-retention=36h"
+        "--eviction-max-pod-grace-period=60s --eviction-soft-grace-period=a=1d --log-retention=2w \
+         --shutdown-grace-period=0 --minimum-image-ttl-duration 1d --usage-retention=1.5d"
     );
 }
 

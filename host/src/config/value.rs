@@ -138,11 +138,10 @@ impl Scalar for Milliseconds {
     }
 }
 
-/// A duration of the node agent, in a spelling that it also reads after a rollback. Empty returns it to its default.
+/// A duration of the node agent, as it was written. Empty returns it to its default.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AgentDuration<const IS_RETENTION: bool>(String);
-pub type Period = AgentDuration<false>;
-pub type Retention = AgentDuration<true>;
+pub struct Period(String);
+pub type Retention = Period;
 
 impl Period {
     pub fn duration(&self) -> Option<Duration> {
@@ -150,11 +149,14 @@ impl Period {
     }
 }
 
-impl<const IS_RETENTION: bool> Scalar for AgentDuration<IS_RETENTION> {
+impl Scalar for Period {
     const SYNTAX: Syntax = Syntax::Literal;
 
     fn parse(text: &str) -> anyhow::Result<Self> {
-        Ok(Self(if text.is_empty() { String::new() } else { time_span::released_spelling(text, IS_RETENTION)? }))
+        if !text.is_empty() {
+            text.parse::<time_span::TimeSpan>()?;
+        }
+        Ok(Self(text.to_owned()))
     }
 
     fn print(&self) -> Value {

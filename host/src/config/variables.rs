@@ -2,7 +2,7 @@
 //! become.
 
 use super::HostConfig;
-use super::node_arguments::with_released_durations;
+use super::node_arguments::with_units;
 use super::value::Clearable;
 use kubus_proto::address_range::AddressRange;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ impl Variables {
     /// Applies the settings that were given.
     pub fn change(&mut self, config: &HostConfig) {
         if let Some(arguments) = &config.node_arguments {
-            self.node_arguments = (!arguments.is_empty()).then(|| with_released_durations(arguments).join(" "));
+            self.node_arguments = (!arguments.is_empty()).then(|| with_units(arguments).join(" "));
         }
         if let Some(pool) = &config.load_balancer_pool {
             let ranges: Vec<String> = pool.iter().map(ToString::to_string).collect();
@@ -58,7 +58,7 @@ impl Variables {
         // Releases have saved durations without their units.
         let arguments: Vec<String> = self.free_arguments().collect();
         HostConfig {
-            node_arguments: self.node_arguments.is_some().then(|| with_released_durations(&arguments)),
+            node_arguments: self.node_arguments.is_some().then(|| with_units(&arguments)),
             eviction_hard: self.eviction_hard.as_ref().map(items),
             kubelet_dir: Clearable::from_saved(&self.kubelet_dir),
             pod_logs_dir: Clearable::from_saved(&self.pod_logs_dir),
