@@ -24,6 +24,7 @@ mod health;
 pub mod home;
 mod installation;
 mod membership;
+pub mod migrate;
 pub mod pipe;
 mod processes;
 mod progress;

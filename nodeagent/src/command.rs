@@ -283,7 +283,7 @@ async fn start(
         reserved: arguments.system_reserved + arguments.kube_reserved,
         node: node.clone(),
         node_ip,
-        labels: crate::node::labels::permitted(arguments.label_map()),
+        labels: crate::migrate::permitted_labels(arguments.label_map()),
         max_pods: arguments.max_pods,
         data_dir: if arguments.sim_credentials_dir.is_some() { data_dir.join(&node) } else { data_dir.to_owned() },
         cpus: arguments.cpus,

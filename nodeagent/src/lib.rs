@@ -20,6 +20,7 @@ pub mod image;
 mod kubelet_api;
 mod maintenance;
 mod managers;
+mod migrate;
 mod mounts;
 mod network;
 mod node;

@@ -4,10 +4,8 @@ use super::field::Field;
 use super::network::{PodBackend, all_addresses};
 use super::spec::ClusterSpec;
 use super::value::{Bytes, Clearable, Milliseconds, Quota, Seconds};
-use super::{FIELDS, HostConfig, node_arguments};
+use super::{FIELDS, HostConfig};
 use crate::Home;
-use serde_json::Value;
-use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 use std::num::NonZeroU16;
 
@@ -21,20 +19,6 @@ pub fn file(spec: &ClusterSpec, home: &Home) -> String {
         (None, None) => format!("# {}:\n", field.name),
     };
     FIELDS.iter().map(line).collect()
-}
-
-/// Converts the fields of a [`file`] that release 0.5.0 or an earlier one has printed.
-pub fn convert_released(fields: &mut BTreeMap<String, Value>) {
-    // `false` was printed as a default, and `true` is the default now.
-    fields.remove("backup-volumes");
-    for (name, value) in fields {
-        if name == "node-arguments" {
-            let words: Vec<String> = value.as_str().unwrap_or_default().split_whitespace().map(str::to_owned).collect();
-            *value = node_arguments::with_units(&words).join(" ").into();
-        } else if Field::find(name).is_some_and(|field| field.require_unit(&field.word(value)).is_err()) {
-            *value = format!("{}s", value.to_string().trim_matches('"')).into();
-        }
-    }
 }
 
 /// The settings that would change nothing about `spec`. A worker has only those that it uses.

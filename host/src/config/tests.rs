@@ -163,7 +163,7 @@ fn durations_that_releases_stored_without_a_unit_get_one() {
 
     let backed_up = serde_json::json!({name: 5, "node-arguments": format!("--{name}=6"), "backup-volumes": false});
     let mut fields = serde_json::from_value(backed_up).expect("fields");
-    effective::convert_released(&mut fields);
+    crate::migrate::printed_settings(&mut fields);
     assert_eq!(serde_json::json!(fields), serde_json::json!({name: "5s", "node-arguments": format!("--{name}=6s")}));
 }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Stands for the login of a pull without a pod's credentials.
 const EVERY_POD: &str = "every-pod";
-/// The prefix of a grant that the registry confirmed. Releases up to 0.3.0 wrote none, and also granted without asking.
+/// The prefix of a grant that the registry confirmed.
 const CONFIRMED: &str = "confirmed-";
 /// The directory of the intents.
 const PULLING: &str = "pulling";
@@ -104,11 +104,8 @@ impl Access {
         if holders.any(|login| directory.join(grant_name(image, login)).exists()) {
             return true;
         }
-        // Of the unconfirmed grants only the first is certain: its pull brought the image.
-        let names = fs::read_dir(&directory).into_iter().flatten().flatten();
-        let names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
-        let unconfirmed: Vec<String> = names.filter(|name| !name.starts_with(CONFIRMED)).collect();
-        matches!(&unconfirmed[..], [only] if logins.iter().any(|login| fingerprint(image, login) == *only))
+        crate::migrate::unconfirmed_grant(&directory, CONFIRMED)
+            .is_some_and(|grant| logins.iter().any(|login| fingerprint(image, login) == grant))
     }
 
     /// Announces a pull with a pod's credentials.

@@ -71,7 +71,7 @@ impl Original {
         let fields = lines.map(|(name, value)| Ok((name.to_owned(), serde_json::from_str(value)?)));
         let mut fields: Fields = fields.collect::<anyhow::Result<_>>().context("the backup's settings are damaged")?;
         if !config.starts_with(CONFIG_HEADER) {
-            kubus_host::effective::convert_released(&mut fields);
+            kubus_host::migrate::printed_settings(&mut fields);
         }
         Ok(Self { fields, hosts })
     }
