@@ -94,8 +94,8 @@ pub(crate) enum StorageChange {
     Pool(ObjectChange<Pool>),
     /// Of a Node's annotation. A node without it counts as gone.
     LocalCapacity(ObjectChange<Capacity>),
-    /// Whether the CSI kinds can be listed. An API server of an earlier release forbids it.
-    Readable(bool),
+    /// The watches of the CSI kinds have started, so scheduling waits for their first lists.
+    CsiAwaited,
 }
 
 /// One store per kind.
@@ -121,9 +121,8 @@ impl StorageCache {
             StorageChange::Attachment(change) => self.attachments.observe(change),
             StorageChange::Pool(change) => self.pools.observe(change),
             StorageChange::LocalCapacity(change) => self.local_capacities.observe(change),
-            StorageChange::Readable(is_readable) => {
-                // What an upgraded server has listed stays: it is more accurate than nothing.
-                self.is_awaited = is_readable;
+            StorageChange::CsiAwaited => {
+                self.is_awaited = true;
                 false
             }
         }

@@ -212,12 +212,10 @@ fn tracked_driver_needs_a_pool_that_reaches_the_node_and_has_room() {
 }
 
 #[test]
-fn scheduling_waits_for_the_csi_lists_unless_they_are_forbidden() {
+fn scheduling_waits_for_the_csi_lists() {
     let mut bed = Bed::new(&csi_cluster(&[using("p", &["x"]).json]));
-    bed.scheduler.observe_storage(StorageChange::Readable(true), 0);
+    bed.scheduler.observe_storage(StorageChange::CsiAwaited, 0);
     assert_eq!(bed.decide(), [""; 0]);
-    bed.scheduler.observe_storage(StorageChange::Readable(false), bed.now_ms);
-    assert_eq!(bed.decide(), [FITS]);
 }
 
 #[test]

@@ -14,9 +14,8 @@ use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVo
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use kube::Resource;
-use kubus_client::watch::{Event, Progress, WatchError, objects_without_managed_fields};
-use kubus_client::{Bus, BusError};
-use kubus_proto::Reason;
+use kubus_client::Bus;
+use kubus_client::watch::{Event, Progress, objects_without_managed_fields};
 use kubus_proto::sized_volumes::Capacity;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ use tokio::task::JoinSet;
 /// that a new leader waits for.
 pub(crate) fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Update>) -> Vec<Progress> {
     // First, so that no pod is scheduled before the limits are known.
-    let _ = inputs.try_send(Update::Storage(StorageChange::Readable(true)));
+    let _ = inputs.try_send(Update::Storage(StorageChange::CsiAwaited));
     tasks.spawn(csi_objects(bus.clone(), inputs.clone()));
     let all: [Progress; 7] = std::array::from_fn(|_| Progress::default());
     let [of_nodes, of_pods, beside @ ..] = all.clone();
@@ -40,7 +39,7 @@ pub(crate) fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sende
 /// Watches pods until `inputs` is closed.
 async fn pods(bus: Bus, inputs: mpsc::Sender<Update>, progress: Progress) {
     let key = |pod: &Pod| pod.metadata.uid.as_deref().map(Arc::from);
-    follow(&bus, progress, inputs, |event| change(event, ObservedPod::read, key).map(Update::Pod), report).await;
+    follow(&bus, progress, inputs, |event| change(event, ObservedPod::read, key).map(Update::Pod)).await;
 }
 
 /// Watches nodes until `inputs` is closed.
@@ -50,7 +49,7 @@ async fn nodes(bus: Bus, inputs: mpsc::Sender<Update>, progress: Progress) {
         let capacity = local_capacity(&event).map(|change| Update::Storage(StorageChange::LocalCapacity(change)));
         capacity.into_iter().chain(change(event, NodeSpec::read, key).map(Update::Node))
     };
-    follow(&bus, progress, inputs, updates, report).await;
+    follow(&bus, progress, inputs, updates).await;
 }
 
 fn local_capacity(event: &Event<Node>) -> Option<ObjectChange<Capacity>> {
@@ -68,18 +67,17 @@ fn local_capacity(event: &Event<Node>) -> Option<ObjectChange<Capacity>> {
     })
 }
 
-/// Watches the CSI kinds until `inputs` is closed. A new leader does not wait for their progress, which a forbidden watch
-/// never makes.
+/// Watches the CSI kinds until `inputs` is closed.
 async fn csi_objects(bus: Bus, inputs: mpsc::Sender<Update>) {
     tokio::join!(
-        keep_if_allowed::<CSIDriver, _>(&bus, &inputs, Driver::read, StorageChange::Driver),
-        keep_if_allowed::<CSINode, _>(&bus, &inputs, VolumeLimits::read, StorageChange::Limits),
-        keep_if_allowed::<VolumeAttachment, _>(&bus, &inputs, Attachment::read, StorageChange::Attachment),
-        keep_if_allowed::<CSIStorageCapacity, _>(&bus, &inputs, Pool::read, StorageChange::Pool),
+        keep_csi::<CSIDriver, _>(&bus, &inputs, Driver::read, StorageChange::Driver),
+        keep_csi::<CSINode, _>(&bus, &inputs, VolumeLimits::read, StorageChange::Limits),
+        keep_csi::<VolumeAttachment, _>(&bus, &inputs, Attachment::read, StorageChange::Attachment),
+        keep_csi::<CSIStorageCapacity, _>(&bus, &inputs, Pool::read, StorageChange::Pool),
     );
 }
 
-async fn keep_if_allowed<O, T>(
+async fn keep_csi<O, T>(
     bus: &Bus,
     inputs: &mpsc::Sender<Update>,
     read: impl Fn(&O) -> Option<(Arc<str>, T)>,
@@ -89,22 +87,7 @@ async fn keep_if_allowed<O, T>(
 {
     let key = |object: &O| read(object).map(|(key, _)| key);
     let update = |event| change(event, &read, key).map(|change| Update::Storage(wrap(change)));
-    let mut was_forbidden = false;
-    let on_error = |kind: &str, error: &WatchError| {
-        if !matches!(error, WatchError::Bus(BusError::Api(error)) if error.reason == Reason::Forbidden) {
-            return report(kind, error);
-        }
-        if !std::mem::replace(&mut was_forbidden, true) {
-            tracing::warn!(%error, kind, "scheduling without this kind until the API servers are upgraded");
-        }
-        Some(Update::Storage(StorageChange::Readable(false)))
-    };
-    follow(bus, Progress::default(), inputs.clone(), update, on_error).await;
-}
-
-fn report(kind: &str, error: &WatchError) -> Option<Update> {
-    tracing::warn!(%error, kind, "watch failed; retrying");
-    None
+    follow(bus, Progress::default(), inputs.clone(), update).await;
 }
 
 /// Watches the kinds of the object cache until `inputs` is closed.
@@ -130,7 +113,7 @@ async fn keep<O, T>(
 {
     let key = |object: &O| read(object).map(|(key, _)| key);
     let input = |event| change(event, &read, key).map(|change| Update::Object(wrap(change)));
-    follow(bus, progress, inputs.clone(), input, report).await;
+    follow(bus, progress, inputs.clone(), input).await;
 }
 
 fn change<O, K, T>(
@@ -146,13 +129,8 @@ fn change<O, K, T>(
     }
 }
 
-async fn follow<O, U>(
-    bus: &Bus,
-    progress: Progress,
-    inputs: mpsc::Sender<Update>,
-    read: impl Fn(Event<O>) -> U,
-    mut on_error: impl FnMut(&str, &WatchError) -> Option<Update>,
-) where
+async fn follow<O, U>(bus: &Bus, progress: Progress, inputs: mpsc::Sender<Update>, read: impl Fn(Event<O>) -> U)
+where
     O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
     U: IntoIterator<Item = Update>,
 {
@@ -161,7 +139,10 @@ async fn follow<O, U>(
     while let Some(event) = events.next().await {
         let updates: Vec<Update> = match event {
             Ok(event) => read(event).into_iter().collect(),
-            Err(error) => on_error(&O::kind(&()), &error).into_iter().collect(),
+            Err(error) => {
+                tracing::warn!(%error, kind = &*O::kind(&()), "watch failed; retrying");
+                continue;
+            }
         };
         for update in updates {
             if inputs.send(update).await.is_err() {

@@ -108,7 +108,7 @@ pub async fn handle(gateway: &Gateway, mut request: ApiRequest) -> Result<Respon
     "seats".clone_into(&mut request.query);
     let verdict = bus.request_ok(request).await.map_err(bus_error)?;
     let text = if identity.is_empty() || identity == bus.identity() {
-        // Clients of kube-apiserver look for the seats of flow control here. An API server of 0.4.0 sends only "ok".
+        // Clients of kube-apiserver look for the seats of flow control here.
         let seats = kubus_proto::codec::decode::<String>(&verdict).ok().filter(|lines| lines.starts_with('#'));
         seats.unwrap_or_default() + &metrics::text(&gateway.metrics().registry)
     } else if identity == HEALTH {

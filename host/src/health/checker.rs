@@ -4,7 +4,7 @@ use kubus_api::problems::checker::{ELECTION_POLL_INTERVAL, ELECTION_TIMEOUT};
 use kubus_api::problems::{PROBLEMS_PATH, ProblemList};
 use kubus_client::{Bus, BusError};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use kubus_proto::{ApiRequest, codec};
 use std::time::Instant;
 
 pub async fn problems(bus: &Bus) -> Vec<String> {
@@ -13,8 +13,6 @@ pub async fn problems(bus: &Bus) -> Vec<String> {
         match list(bus).await {
             Ok(list) if list.lacks_leader() && started.elapsed() < ELECTION_TIMEOUT => {}
             Ok(list) => return list.warnings(),
-            // An API server of release 0.3.0.
-            Err(BusError::Api(error)) if error.reason == Reason::NotFound => return Vec::new(),
             Err(error) => return vec![format!("the cluster's problems are unknown: {error}")],
         }
         tokio::time::sleep(ELECTION_POLL_INTERVAL).await;

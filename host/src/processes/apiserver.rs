@@ -150,7 +150,6 @@ pub async fn wait_for(home: &Home, bus: &Bus, id: u64) -> anyhow::Result<()> {
 /// Whether there is a leader and member `id` is close behind it, so that the next member can be stopped.
 async fn is_caught_up(bus: &Bus, id: u64) -> bool {
     let Ok(members) = crate::membership::members::list(bus).await else { return false };
-    // A leader of an older release does not mark itself in the member list.
     let has_leader = connection::status(bus).await.is_ok_and(|status| status.leader.is_some());
     has_leader && members.iter().all(|member| member.id != id || member.lag.is_none_or(|lag| lag <= LAG_LIMIT))
 }

@@ -4,4 +4,3 @@
 mod client_patches;
 mod hostile_clients;
 mod kubectl;
-mod scheduling;

@@ -1,7 +1,6 @@
-//! Members ask each other how full their disks are. A member that responds also applies the leader's limit of the change
-//! log, which release 0.2.0 does not.
+//! Members ask each other how full their disks are.
 
-use super::network::{CallError, Peers};
+use super::network::Peers;
 use super::state_machine::SharedState;
 use super::types::Raft;
 use super::wire::rpc;
@@ -10,7 +9,6 @@ use crate::store::Pressure;
 use futures::future::join_all;
 use kubus_os::starvation::stretch;
 use openraft::async_runtime::WatchReceiver;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -47,8 +45,6 @@ pub(super) async fn run(
     budget: Arc<Budget>,
     leadership: watch::Receiver<bool>,
 ) {
-    // A member that is down keeps its place, so that the change log stays limited meanwhile.
-    let mut upgraded = BTreeSet::from([own]);
     let mut position = shared.position.subscribe();
     let mut round = Round { ended: Instant::now(), members: Vec::new(), quorum: Pressure::None };
     loop {
@@ -62,18 +58,13 @@ pub(super) async fn run(
             };
             let mut voters = Vec::new();
             for (id, response) in members.iter().zip(join_all(members.iter().map(ask)).await) {
-                match response {
-                    Ok(_) => _ = upgraded.insert(*id),
-                    Err(CallError::Refused(..)) => _ = upgraded.remove(id),
-                    Err(_) => {}
-                }
                 if membership.voter_ids().any(|voter| voter == *id) {
                     voters.push(response.ok());
                 }
             }
             round = Round { ended: Instant::now(), members, quorum: of_quorum(&voters) };
         }
-        let can_shorten = !round.members.is_empty() && round.members.iter().all(|id| upgraded.contains(id));
+        let can_shorten = !round.members.is_empty();
         budget.report(round.quorum, can_shorten, *leadership.borrow(), &shared.state.load());
         let due = Instant::now() + stretch(INTERVAL);
         if round.members == [own] && round.quorum == Pressure::None {

@@ -27,7 +27,7 @@ impl State {
 
     /// Applies `command` and records its changes in the history. A log entry of release 0.1.0 has no `origin`.
     pub(crate) fn apply_from(&mut self, command: Command, origin: Option<&Origin>) -> Applied {
-        // A log entry of release 0.2.0 has its leader's wall clock, which may be behind. The store's time must not go backwards.
+        // A log entry of release 0.2.0 has a wall clock, which may be behind. The store's time must not go backwards.
         self.now_ms = self.now_ms.max(command.now_ms);
         if let Some(origin) = origin.filter(|origin| !origin.must_wait || self.history.has_started()) {
             self.history.retain(origin.retention, Horizon { revision: self.revision, at_ms: self.now_ms });

@@ -7,8 +7,7 @@
 use super::complaints::Verdict;
 use std::time::Duration;
 
-/// How long the holder has for a requested renewal. Short, because clients are cut off until it ends. A standby of
-/// release 0.3.0 takes any Lease of this age, which moves the address once.
+/// How long the holder has for a requested renewal. Short, because clients are cut off until it ends.
 pub const DURATION: Duration = Duration::from_millis(800);
 /// After this long without the requested renewal, one failed probe is enough. A starved holder passes some.
 const OVERDUE: Duration = Duration::from_secs(2);
@@ -49,7 +48,7 @@ pub enum Action {
     Wait,
 }
 
-/// Whether `holder` is this host, or its earlier supervisor. Release 0.3.0 appends a random suffix.
+/// Whether `holder` is this host, or its earlier supervisor. A Lease that release 0.3.0 stored has a random suffix.
 pub fn is_own(holder: &str, identity: &str) -> bool {
     holder.split('_').next() == Some(identity)
 }

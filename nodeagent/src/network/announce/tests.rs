@@ -10,7 +10,6 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
 use tokio::time::Instant;
 
 const STRANGER: Mac = [2, 0, 0, 0, 0, 0xab];
