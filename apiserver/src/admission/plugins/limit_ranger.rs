@@ -25,8 +25,7 @@ pub static LIMIT_RANGER: Plugin = Plugin::new(
 );
 
 fn mutate(request: &Request<'_>, object: &mut Value, _: &mut Output) -> Result<(), Stop> {
-    limit_range::fill(request.row(), object, &ranges(request));
-    Ok(())
+    Ok(limit_range::fill(request.row(), object, &ranges(request))?)
 }
 
 fn validate(request: &Request<'_>, object: &Value, _: &mut Output) -> Result<(), Stop> {

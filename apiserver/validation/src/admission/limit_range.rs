@@ -7,8 +7,9 @@ use kubus_proto::json::items;
 use kubus_proto::pod::{containers, quantities};
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::request::OBJECT_LIMIT_BYTES;
 use kubus_proto::status::CAUSES_LIMIT;
-use kubus_proto::{ApiError, KindRow};
+use kubus_proto::{ApiError, KindRow, Reason};
 use serde_json::{Map, Value, json};
 
 /// The pod annotation that records which values were defaulted.
@@ -24,17 +25,25 @@ struct Subject {
 }
 
 /// Defaults a pod's requests and limits from its namespace's LimitRanges.
-pub fn fill(row: &KindRow, object: &mut Value, ranges: &[Value]) {
+///
+/// Every container gets every default, so this stops with 413 as soon as the pod has become too large to store.
+pub fn fill(row: &KindRow, object: &mut Value, ranges: &[Value]) -> Result<(), ApiError> {
     if (row.group, row.plural) != ("", "pods") {
-        return;
+        return Ok(());
     }
+    let mut added_bytes = 0;
     for range in ranges {
         let mut notes = Vec::new();
         for limit in items(&range["spec"]["limits"]).filter(|limit| limit["type"] == "Container") {
             for (list, label) in [("containers", "container"), ("initContainers", "init container")] {
                 let Some(containers) = object["spec"][list].as_array_mut() else { continue };
                 for container in containers {
-                    notes.extend(fill_container(container, label, limit));
+                    notes.extend(fill_container(container, label, limit, &mut added_bytes));
+                    if added_bytes > OBJECT_LIMIT_BYTES {
+                        let message = "Request entity too large: the pod cannot be stored with the defaults of its \
+                                       namespace's LimitRanges";
+                        return Err(ApiError::new(Reason::RequestEntityTooLarge, message.to_owned()));
+                    }
                 }
             }
         }
@@ -45,9 +54,10 @@ pub fn fill(row: &KindRow, object: &mut Value, ranges: &[Value]) {
             object["metadata"]["annotations"][ANNOTATION] = json!(text);
         }
     }
+    Ok(())
 }
 
-fn fill_container(container: &mut Value, label: &str, limit: &Value) -> Vec<String> {
+fn fill_container(container: &mut Value, label: &str, limit: &Value, added_bytes: &mut usize) -> Vec<String> {
     let name = container["name"].as_str().unwrap_or_default().to_owned();
     let mut notes = Vec::new();
     // A missing request defaults to the container's own limit first, and only then to `defaultRequest`.
@@ -61,7 +71,9 @@ fn fill_container(container: &mut Value, label: &str, limit: &Value) -> Vec<Stri
                 continue;
             }
             let limited = own_limits.get(&resource).filter(|_| field == "requests");
-            own.insert(resource.clone(), limited.unwrap_or(&amount).clone());
+            let value = limited.unwrap_or(&amount);
+            *added_bytes += resource.len() + value.to_string().len();
+            own.insert(resource.clone(), value.clone());
             added.push(resource);
         }
         if !added.is_empty() {
@@ -199,11 +211,11 @@ mod tests {
             ),
         ] {
             let mut object = a_pod(given);
-            fill(&pod::ROW, &mut object, &ranges);
+            fill(&pod::ROW, &mut object, &ranges).expect("a small pod");
             assert_eq!(object["spec"]["containers"][0]["resources"], expected);
         }
         let mut object = a_pod(json!({}));
-        fill(&pod::ROW, &mut object, &ranges);
+        fill(&pod::ROW, &mut object, &ranges).expect("a small pod");
         assert_eq!(
             object["metadata"]["annotations"][ANNOTATION],
             "LimitRanger plugin set: cpu request for container c; cpu, memory limit for container c"
@@ -240,5 +252,15 @@ mod tests {
                 if message.is_empty() { String::new() } else { format!("pods \"p\" is forbidden: {message}") };
             assert_eq!(said, expected, "{given}");
         }
+    }
+
+    #[test]
+    fn defaults_that_make_a_pod_too_large_stop_early() {
+        let defaults: Map<String, Value> = (0..1_000).map(|n| (format!("example.com/r{n}"), json!("1"))).collect();
+        let ranges = range(json!({"type": "Container", "default": defaults}));
+        let mut object = json!({"spec": {"containers": vec![json!({"name": "c"}); 1_000]}});
+        let error = fill(&pod::ROW, &mut object, &ranges).expect_err("too large");
+        assert_eq!(error.reason, Reason::RequestEntityTooLarge);
+        assert!(object["spec"]["containers"][200]["resources"].is_null());
     }
 }
