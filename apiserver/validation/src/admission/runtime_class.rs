@@ -6,6 +6,7 @@ use kubus_proto::json::{items, text};
 use kubus_proto::pod_resources::amounts;
 use serde_json::{Value, json};
 use std::cmp::Ordering;
+use std::collections::HashMap;
 
 /// Name of the class that a pod has, if any.
 pub fn named(pod: &Value) -> Option<&str> {
@@ -74,11 +75,48 @@ fn set_scheduling(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The values of a taint that a toleration accepts.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Values<'a> {
+    All,
+    One(&'a str),
+    /// The whole toleration, for an operator that compares.
+    Compared(String),
+}
+
+impl<'a> Values<'a> {
+    fn from_toleration(toleration: &'a Value) -> Self {
+        match text(&toleration["operator"]) {
+            "Exists" => Self::All,
+            "" | "Equal" => Self::One(text(&toleration["value"])),
+            _ => Self::Compared(toleration.to_string()),
+        }
+    }
+}
+
 /// Drops tolerations that another one covers, keeping the first of any duplicates.
 fn merged(all: &[&Value]) -> Vec<Value> {
-    let is_covered = |at: usize, one: &Value| {
-        let mut others = all.iter().enumerate();
-        others.any(|(other, wide)| covers(wide, one) && (other < at || !covers(one, wide)))
+    // Of the tolerations that differ only in their duration, the first of the longest covers all that the others do.
+    let mut longest = HashMap::new();
+    for (at, toleration) in all.iter().copied().enumerate() {
+        let group = (text(&toleration["key"]), text(&toleration["effect"]), Values::from_toleration(toleration));
+        let best = longest.entry(group).or_insert(at);
+        if !covers(all[*best], toleration) {
+            *best = at;
+        }
+    }
+    let is_covered = |at: usize, narrow: &Value| {
+        for key in [text(&narrow["key"]), ""] {
+            for effect in [text(&narrow["effect"]), ""] {
+                for values in [Values::from_toleration(narrow), Values::All] {
+                    let Some(&other) = longest.get(&(key, effect, values)) else { continue };
+                    if covers(all[other], narrow) && (other < at || !covers(narrow, all[other])) {
+                        return true;
+                    }
+                }
+            }
+        }
+        false
     };
     all.iter().enumerate().filter(|(at, one)| !is_covered(*at, one)).map(|(_, one)| (*one).clone()).collect()
 }
@@ -170,5 +208,11 @@ mod tests {
         ] {
             assert_eq!(merged(&all.iter().collect::<Vec<_>>()), expected);
         }
+    }
+
+    #[test]
+    fn long_lists_of_tolerations_are_merged_in_linear_time() {
+        let all: Vec<Value> = (0..60_000).map(|n| json!({"key": "a", "value": (n % 50_000).to_string()})).collect();
+        assert_eq!(merged(&all.iter().collect::<Vec<_>>()).len(), 50_000);
     }
 }
