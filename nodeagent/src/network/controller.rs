@@ -12,13 +12,13 @@ use super::draining::Drains;
 use super::exposure::EXCLUDED_LABEL;
 use super::handshakes::Sweeper;
 use super::host::{
-    CHECK, DOCKER_BRIDGE, enable_hairpin, {self},
+    DOCKER_BRIDGE, enable_hairpin, {self},
 };
 use super::listeners::Listeners;
 use super::local_ports::LocalPorts;
 use super::own_address::OwnAddress;
 use super::policy::hold::Hold;
-use super::ruleset::{Ruleset, has_legacy_tables};
+use super::ruleset::{Checks, Ruleset, has_legacy_tables};
 use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
 use super::subnet::{Layout, pod_cidrs};
@@ -129,8 +129,7 @@ pub(super) async fn run(
     controller.table.set(Part::Dns, &rules::dns(options.cluster_dns, dns_port));
     let mut synced = Synced::default();
     let (mut due, mut sync_deadline) = (None, std::pin::pin!(tokio::time::sleep(SYNC_TIMEOUT)));
-    let (mut check, mut ruleset) = (tokio::time::interval(CHECK), Ruleset::default());
-    check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut check, mut ruleset) = (Checks::start(), Ruleset::default());
     loop {
         let is_synced =
             synced.services && synced.slices && synced.policies && synced.dns_namespace && synced.pods && synced.own;

@@ -10,12 +10,12 @@ use super::access::{Access, LOCAL_LINKS};
 use super::cache::{Joined, Key, follow};
 use super::controller::delete_stale_flows;
 use super::handshakes::{StreamBackends, Sweeper};
-use super::host::{CHECK, HostError, allow_ipv6, has_table, local_links, table};
+use super::host::{HostError, allow_ipv6, has_table, local_links, table};
 use super::policy::hold::Hold;
 use super::policy::{
     PolicyChains, {self},
 };
-use super::ruleset::Ruleset;
+use super::ruleset::{Checks, Ruleset};
 use super::services::is_proxied;
 use super::status::Fault;
 use super::subnet::Layout;
@@ -215,7 +215,7 @@ async fn run(
     let mut datagrams = UdpBackends::default();
     let mut streams = StreamBackends::default();
     let sweeper = Sweeper::start();
-    let (mut check, mut ruleset) = (tokio::time::interval(CHECK), Ruleset::default());
+    let (mut check, mut ruleset) = (Checks::start(), Ruleset::default());
     let mut waiting: Vec<(String, oneshot::Sender<Hold>)> = Vec::new();
     loop {
         tokio::select! {
