@@ -5,13 +5,26 @@ use serde::de::DeserializeOwned;
 use std::io::{
     ErrorKind, Write, {self},
 };
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Opens a file for writing, and keeps its content. Only the owner can read a new one.
+pub(crate) fn open_private(path: &Path) -> io::Result<std::fs::File> {
+    std::fs::File::options().write(true).create(true).truncate(false).mode(0o600).open(path)
+}
+
+/// Creates a directory if it is missing, and closes it to other users, with the files that it already has.
+pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+    std::fs::create_dir_all(path)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
+}
 
 /// Replaces a file. A power loss leaves the old or the new content.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let next = path.with_extension("next");
-    let mut file = std::fs::File::create(&next)?;
+    let mut file = open_private(&next)?;
+    file.set_len(0)?;
     file.write_all(bytes)?;
     file.sync_data()?;
     std::fs::rename(next, path)

@@ -17,7 +17,7 @@ pub use cursor::{Cursor, Resume, Verdict};
 pub use lines::{Line, Lines};
 pub use source::{Source, SourceInfo};
 
-use crate::archive::files::{lock, read_record, write_record};
+use crate::archive::files::{create_private_directory, lock, read_record, write_record};
 use crate::{displayed, resembles_trace};
 use source::{DISK_LIMIT, EMPTY_BYTES, Summary};
 use std::collections::BTreeMap;
@@ -86,7 +86,7 @@ pub struct LogStore {
 impl LogStore {
     /// Opens or creates the store in `directory`.
     pub fn open(directory: &Path, limits: LogLimits) -> io::Result<Self> {
-        std::fs::create_dir_all(directory)?;
+        create_private_directory(directory)?;
         let mut sources = BTreeMap::new();
         let watermark = Arc::new(AtomicI64::new(i64::MIN));
         for entry in std::fs::read_dir(directory)? {

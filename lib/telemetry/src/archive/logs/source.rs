@@ -8,7 +8,7 @@ use super::cursor::Cursor;
 use super::late::LateLines;
 use super::lines::Lines;
 use crate::PodInfo;
-use crate::archive::files::{if_exists, lock, numbered, numbers, read_record, write_record};
+use crate::archive::files::{if_exists, lock, numbered, numbers, open_private, read_record, write_record};
 use serde::{Deserialize, Serialize};
 use std::fs::{
     File, {self},
@@ -303,7 +303,7 @@ impl Source {
     ) -> io::Result<(Extent, File)> {
         let (span, offset) = extent.map_or((span, 0), |extent| (extent.span.join(span), extent.bytes));
         let path = numbered(&self.directory, span.first, extension);
-        let file = File::options().write(true).create(true).truncate(false).open(path)?;
+        let file = open_private(&path)?;
         file.write_all_at(&block, offset)?;
         Ok((Extent { span, bytes: offset + block.len() as u64 }, file))
     }

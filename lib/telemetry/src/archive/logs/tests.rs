@@ -365,3 +365,15 @@ fn silent_pod_is_the_last_of_its_name_after_a_restart() {
     let store = LogStore::open(directory.path(), LIMITS).expect("a store");
     assert_eq!(page(&store, "namespace=shop&pod=task").last_pod.expect("a pod").uid, "later");
 }
+
+#[test]
+fn only_the_owner_can_read_stored_logs() {
+    use std::os::unix::fs::PermissionsExt;
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = LogStore::open(&directory.path().join("logs"), LIMITS).expect("a store");
+    append(&store, "a", &numbered(0..2));
+    for (name, expected) in [("logs", 0o700), ("logs/a/source.json", 0o600), ("logs/a/0.head", 0o600)] {
+        let mode = std::fs::metadata(directory.path().join(name)).expect(name).permissions().mode();
+        assert_eq!(mode & 0o777, expected, "{name}");
+    }
+}
