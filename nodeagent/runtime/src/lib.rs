@@ -618,6 +618,8 @@ pub trait Runtime: Send + Sync + 'static {
         reference: &'a str,
         login: Option<&'a Login>,
     ) -> BoxFuture<'a, Result<(), PullError>>;
+    /// Whether a container's log has as many files as are kept, so that a rotation may have deleted its start.
+    fn is_log_full<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool>;
     /// Loads an archive in the format of `docker save`.
     fn load_image(&self, archive: BoxStream<'static, io::Result<Bytes>>) -> BoxFuture<'_, Result<(), RuntimeError>>;
     /// Every named image on this host. Empty for a runtime that stores none.

@@ -43,6 +43,10 @@ struct ToStore {
     horizon_ns: i64,
     lines: Lines,
     gap: Option<(i64, i64)>,
+    /// Whether the store has no line of this log, and none was read yet.
+    is_at_start: bool,
+    /// The time since which lines before the next one may have been rotated away.
+    lost_since_ns: Option<i64>,
 }
 
 /// The records on their way to the collectors' file.
@@ -76,6 +80,9 @@ impl Sinks {
             let verdict = to.resume.judge(&line);
             if let Verdict::StoreAfterGap(from_ns) = verdict {
                 to.gap = (from_ns > to.horizon_ns).then_some((from_ns, line.time_ns));
+            }
+            if let Some(from_ns) = to.lost_since_ns.take().filter(|from_ns| *from_ns < line.time_ns) {
+                to.gap = Some((from_ns, line.time_ns));
             }
             if verdict != Verdict::Skip && line.time_ns >= to.horizon_ns {
                 to.lines.push(line);
@@ -163,6 +170,7 @@ impl LogCopy {
                 biased;
                 entry = entries.next() => match entry {
                     Some(Ok(entry)) => {
+                        self.check_start(&mut sinks).await;
                         splitter.push(&entry, &mut |line| sinks.push(line));
                         sinks.pending_bytes() >= BATCH_LIMIT_BYTES
                     }
@@ -203,6 +211,15 @@ impl LogCopy {
             (Some((error, _)), _) => Err(error.into()),
             (None, Some(to)) if is_complete => Ok(blocking(move || finish(&to.source, is_cut_short)).await?),
             (None, _) => Ok(()),
+        }
+    }
+
+    /// Notes whether the log's start may be gone. Runs after an entry was read, so that it misses no earlier rotation.
+    async fn check_start(&self, sinks: &mut Sinks) {
+        let Some(to) = &mut sinks.store else { return };
+        if std::mem::take(&mut to.is_at_start) && self.runtime.is_log_full(&self.id).await {
+            let created_ns = self.pod.borrow().created_ms.saturating_mul(1_000_000);
+            to.lost_since_ns = Some(created_ns.max(to.horizon_ns));
         }
     }
 
@@ -255,6 +272,8 @@ impl LogCopy {
                 horizon_ns,
                 lines: Lines::default(),
                 gap: None,
+                is_at_start: cursor.since_ns().is_none(),
+                lost_since_ns: None,
             };
             Ok(Some((to, cursor.since_ns().unwrap_or(horizon_ns))))
         })

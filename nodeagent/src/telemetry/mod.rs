@@ -61,6 +61,11 @@ impl LazyLogStore {
                 let store = LogStore::open(&directory, limits)?;
                 // Followers may have read this far from the agent's last run.
                 store.raise_watermark(nanoseconds(Timestamp::now()));
+                let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+                // A full disk must not keep the store closed, since only an open store frees space.
+                if let Err(error) = store.note_boot(&boot_id, nanoseconds(Timestamp::now())) {
+                    tracing::warn!(%error, "cannot record which stored logs the last shutdown interrupted");
+                }
                 Ok(Arc::new(store))
             })
         };

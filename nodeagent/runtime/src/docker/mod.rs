@@ -309,6 +309,10 @@ impl Runtime for DockerRuntime {
         logs::read(self, id, query)
     }
 
+    fn is_log_full<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool> {
+        log_files::is_full(self, id).boxed()
+    }
+
     fn exec<'a>(&'a self, id: &'a str, spec: &'a ExecSpec) -> BoxFuture<'a, Result<Session, RuntimeError>> {
         session::exec(self, id, spec).boxed()
     }

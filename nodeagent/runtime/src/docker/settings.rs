@@ -45,7 +45,7 @@ pub struct Settings {
     /// `None` if the agent may not create cgroups.
     pub(super) cgroups: Option<Hierarchy>,
     /// The size and number of a container's log files; `None` if the daemon sends logs elsewhere.
-    log_rotation: Option<(u64, u32)>,
+    pub(super) log_rotation: Option<(u64, u32)>,
     pub(super) pull_progress_deadline: Duration,
 }
 

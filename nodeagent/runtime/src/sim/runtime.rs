@@ -28,6 +28,10 @@ const DISK_BYTES: u64 = 100 << 30;
 const DISK_INODES: u64 = 1 << 20;
 
 impl Runtime for SimRuntime {
+    fn is_log_full<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
     fn facts(&self) -> BoxFuture<'_, Result<HostFacts, RuntimeError>> {
         let facts = HostFacts {
             runtime_version: "sim://0.1.0".to_owned(),

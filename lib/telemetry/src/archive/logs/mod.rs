@@ -3,6 +3,7 @@
 mod block;
 mod context;
 mod cursor;
+mod gap;
 mod index;
 mod late;
 mod lines;
@@ -27,6 +28,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+/// The file with the ID of the boot in which the store was last opened.
+const BOOT: &str = "boot.json";
+const HOST_STOPPED: &str = "possibly lost when the host stopped";
 /// The size at which a head is compressed.
 const BLOCK_BYTES: u64 = 1 << 20;
 /// How much larger it may get while a stack trace goes on.
@@ -109,6 +113,25 @@ impl LogStore {
             upkeep: Mutex::new(()),
             watermark,
         })
+    }
+
+    /// After a reboot, records a gap at the end of each unfinished log: its last lines may never have reached the disk.
+    pub fn note_boot(&self, boot_id: &str, now_ns: i64) -> io::Result<()> {
+        let path = self.directory.join(BOOT);
+        match read_record::<String>(&path)? {
+            Some(earlier) if earlier == boot_id => return Ok(()),
+            Some(_) => {}
+            None => return write_record(&path, &boot_id),
+        }
+        for source in self.sources() {
+            let Some(cursor) = source.cursor() else { continue };
+            // A container does not outlive a boot. A longer gap would keep its log from expiring.
+            if source.gaps().iter().all(|gap| gap.reason != HOST_STOPPED) {
+                let created_ns = source.info().pod.created_ms.saturating_mul(1_000_000);
+                source.add_gap(cursor.latest_ns.max(created_ns).min(now_ns), now_ns, HOST_STOPPED)?;
+            }
+        }
+        write_record(&path, &boot_id)
     }
 
     /// The time before which lines are not kept.

@@ -3,10 +3,11 @@
 use super::block::{
     Block, Header, Span, {self},
 };
+use super::gap::Gap;
 use super::index::Probe;
 use super::late::LateLines;
 use super::lines::{Line, Lines};
-use super::source::{DAMAGED, Gap, Source, SourceInfo, Summary, is_lost};
+use super::source::{DAMAGED, Source, SourceInfo, Summary, is_lost};
 use super::{CLOCK_SLACK_NS, LogStore, context};
 use crate::archive::files::lock;
 use crate::{

@@ -5,6 +5,7 @@ use super::block::{
     Block, Header, Span, {self},
 };
 use super::cursor::Cursor;
+use super::gap::Gap;
 use super::late::LateLines;
 use super::lines::Lines;
 use crate::PodInfo;
@@ -45,23 +46,6 @@ pub struct SourceInfo {
     pub container: String,
     /// Its restart count.
     pub attempt: u32,
-}
-
-/// A time range whose lines are missing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Gap {
-    pub from_ns: i64,
-    pub until_ns: i64,
-    pub reason: String,
-    /// Followers up to this time are told of it, although they have passed its range.
-    #[serde(default)]
-    pub noticed_ns: i64,
-}
-
-impl Gap {
-    pub fn new(from_ns: i64, until_ns: i64, reason: &str) -> Self {
-        Self { from_ns, until_ns, reason: reason.to_owned(), noticed_ns: 0 }
-    }
 }
 
 /// The content of `source.json`.
@@ -246,6 +230,11 @@ impl Source {
     /// Records that no line will follow.
     pub fn finish(&self) -> io::Result<()> {
         let mut state = lock(&self.state);
+        // A finished log gets no gap after a power loss, so its lines must be on the disk.
+        if let Some(head) = state.head {
+            let file = if_exists(File::open(numbered(&self.directory, head.span.first, HEAD)))?;
+            file.as_ref().map_or(Ok(()), File::sync_data)?;
+        }
         state.record.is_finished = true;
         // Without a record of a silent pod, the log of an earlier pod with its name would pass for its own.
         let SourceInfo { pod, attempt, .. } = &state.record.info;

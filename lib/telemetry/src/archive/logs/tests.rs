@@ -377,3 +377,21 @@ fn only_the_owner_can_read_stored_logs() {
         assert_eq!(mode & 0o777, expected, "{name}");
     }
 }
+
+#[test]
+fn reboot_is_reported_for_unfinished_logs_only() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let open = |boot_id: &str| {
+        let store = LogStore::open(directory.path(), LIMITS).expect("a store");
+        store.note_boot(boot_id, 100 * SECOND).expect("recorded");
+        store
+    };
+    let store = open("first");
+    append(&store, "running", &numbered(0..3));
+    append(&store, "exited", &numbered(0..2));
+    source(&store, "exited").finish().expect("finished");
+    assert!(page(&open("first"), "").dropped.is_empty());
+    let dropped = page(&open("second"), "").dropped;
+    assert_eq!(dropped.len(), 1);
+    assert_eq!((dropped[0].reason.as_str(), dropped[0].from.as_second()), (HOST_STOPPED, 2));
+}

@@ -22,15 +22,26 @@ use std::time::Duration;
 /// The pause after new lines, in which a busy log collects more.
 const READ_PAUSE: Duration = Duration::from_millis(25);
 
+async fn open(runtime: &DockerRuntime, id: &str, query: &LogQuery) -> Option<Reader> {
+    let container = runtime.directories.get(&runtime.docker).await.ok()?.pop()?.join("containers").join(id);
+    let (own_id, own_query) = (id.to_owned(), query.clone());
+    tokio::task::spawn_blocking(move || Reader::open(&container, &own_id, &own_query)).await.ok()?
+}
+
+/// Whether the log has as many files as Docker keeps.
+pub(super) async fn is_full(runtime: &DockerRuntime, id: &str) -> bool {
+    let Some((_, kept)) = runtime.settings.log_rotation else { return false };
+    let files = open(runtime, id, &LogQuery::default()).await.map_or(0, |reader| reader.files_left());
+    files > 1 && files >= kept as usize
+}
+
 /// `None` if the agent cannot read the files.
 pub(super) async fn read(
     runtime: &DockerRuntime,
     id: &str,
     query: &LogQuery,
 ) -> Option<BoxStream<'static, Result<Output, RuntimeError>>> {
-    let container = runtime.directories.get(&runtime.docker).await.ok()?.pop()?.join("containers").join(id);
-    let (own_id, own_query) = (id.to_owned(), query.clone());
-    let reader = tokio::task::spawn_blocking(move || Reader::open(&container, &own_id, &own_query)).await.ok()??;
+    let reader = open(runtime, id, query).await?;
     let exit = query.follow.then(|| exit(runtime.clone(), id.to_owned()).boxed());
     let follower = Follower { changes: runtime.log_changes.clone(), exit, next: Next::Read };
     let batches = stream::try_unfold((follower, reader), |(follower, reader)| follower.step(reader));

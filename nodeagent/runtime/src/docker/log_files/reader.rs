@@ -98,6 +98,11 @@ impl Reader {
         self.path.parent().unwrap_or(&self.path)
     }
 
+    /// The file that is being read, and those known to follow it.
+    pub fn files_left(&self) -> usize {
+        self.parts.len()
+    }
+
     fn seek_tail(&mut self, wanted: u64) -> io::Result<()> {
         let mut lines = 0;
         for index in (0..self.parts.len()).rev() {
@@ -242,5 +247,11 @@ mod tests {
         for (lines, expected) in [(0, ""), (1, "e"), (2, "de"), (4, "bcde"), (9, "abcde")] {
             assert_eq!(drain(&mut Log::open("ab|cd|e", Some(lines)).1), expected);
         }
+    }
+
+    #[test]
+    fn log_that_lost_its_start_has_all_kept_files() {
+        assert_eq!(Log::open("a|b", None).1.files_left(), 2);
+        assert_eq!(Log::open("a|b|c|d", None).1.files_left(), FILES as usize);
     }
 }
