@@ -324,3 +324,67 @@ async fn a_pod_that_gets_a_deadline_is_charged_to_its_new_scope() {
         assert_eq!(updated.code, code, "{}", updated.body);
     }
 }
+
+const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+
+async fn confine_default(cluster: &Cluster) {
+    let labels = json!({"kubus.io/confined": "true", "pod-security.kubernetes.io/enforce": "baseline"});
+    cluster.merge("/api/v1/namespaces/default", json!({"metadata": {"labels": labels}})).await.ok(200);
+}
+
+fn role_with_all_verbs(name: &str, resource: &str) -> Value {
+    json!({"metadata": {"name": name}, "rules": [{"apiGroups": [""], "resources": [resource], "verbs": ["*"]}]})
+}
+
+fn cluster_role_binding(role: &str, subject: Value) -> Value {
+    let reference = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role});
+    json!({"metadata": {"name": role}, "roleRef": reference, "subjects": [subject]})
+}
+
+#[tokio::test]
+async fn confined_namespace_refuses_external_ips_except_from_an_administrator() {
+    const SERVICES: &str = "/api/v1/namespaces/default/services";
+    let cluster = Cluster::new().await;
+    cluster.post(&format!("{RBAC}/clusterroles"), role_with_all_verbs("services", "services")).await.ok(201);
+    let binding = cluster_role_binding("services", json!({"kind": "User", "name": "jane"}));
+    cluster.post(&format!("{RBAC}/clusterrolebindings"), binding).await.ok(201);
+    let service = |name: &str| json!({"metadata": {"name": name}, "spec": {"externalIPs": ["192.0.2.1"], "ports": [{"port": 80}]}});
+    cluster.ask(Method::Post, SERVICES).user("jane", &[]).body(&service("before")).send().await.ok(201);
+    confine_default(&cluster).await;
+    let refused = cluster.ask(Method::Post, SERVICES).user("jane", &[]).body(&service("after")).send().await;
+    assert!(refused.fails(403).contains("spec.externalIPs"));
+    cluster.post(SERVICES, service("after")).await.ok(201);
+}
+
+#[tokio::test]
+async fn confined_namespace_gets_only_host_volumes_that_are_reserved_for_it() {
+    let cluster = Cluster::new().await;
+    confine_default(&cluster).await;
+    let claim = json!({"namespace": "default", "name": "data"});
+    for (name, reserved_for, code) in [("free", Value::Null, 403), ("reserved", claim, 200)] {
+        let volume = json!({"metadata": {"name": name}, "spec": {"capacity": {"storage": "1Gi"},
+            "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/srv"}, "claimRef": reserved_for}});
+        cluster.post("/api/v1/persistentvolumes", volume).await.ok(201);
+        let patch = json!({"spec": {"claimRef": {"namespace": "default", "name": "data", "uid": "1"}}});
+        let bind = cluster.ask(Method::Patch, &format!("/api/v1/persistentvolumes/{name}")).identity("controllers-1");
+        let response = bind.content_type("application/merge-patch+json").body(&patch).send().await;
+        assert_eq!(response.code, code, "{name}: {}", response.body);
+    }
+}
+
+#[tokio::test]
+async fn confined_namespace_keeps_its_level_and_its_accounts_stay_inside() {
+    let cluster = Cluster::new().await;
+    confine_default(&cluster).await;
+    let lower = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "privileged"}}});
+    assert!(cluster.merge("/api/v1/namespaces/default", lower).await.fails(403).contains("is confined"));
+
+    let roles = format!("{RBAC}/clusterroles");
+    let bindings = format!("{RBAC}/clusterrolebindings");
+    let account = json!({"kind": "ServiceAccount", "namespace": "default", "name": "operator"});
+    cluster.post(&roles, role_with_all_verbs("early", "secrets")).await.ok(201);
+    cluster.post(&bindings, cluster_role_binding("early", account.clone())).await.fails(403);
+    cluster.post(&bindings, cluster_role_binding("late", account)).await.ok(201);
+    cluster.post(&roles, role_with_all_verbs("late", "secrets")).await.fails(403);
+    cluster.post(&roles, role_with_all_verbs("late", "events")).await.ok(201);
+}

@@ -61,6 +61,7 @@ fn the_issued_kubeconfig_has_its_role_and_lifetime(laptop: &Laptop) {
 fn the_holder_is_kept_off_the_hosts(cluster: &Cluster, laptop: &Laptop) {
     laptop.both("KUBECONFIG=jane $K run root --image=nginx --privileged", Err("violates PodSecurity"));
     laptop.both("KUBECONFIG=jane $K label namespace dev pod-security.kubernetes.io/enforce-", Err("Forbidden"));
+    assert!(cluster.fails("label namespace dev pod-security.kubernetes.io/enforce-").contains("is confined"));
     cluster.run("create namespace tools");
     cluster.run("create serviceaccount operator -n tools");
     cluster.run("create clusterrolebinding operator --clusterrole=edit --serviceaccount=tools:operator");

@@ -5,6 +5,7 @@ mod backup_commands;
 mod certificates;
 mod claim_resize;
 mod classes;
+mod confinement;
 mod default_toleration_seconds;
 mod ingress_annotations;
 mod limit_ranger;
@@ -44,6 +45,7 @@ pub static PLUGINS: &[&Plugin] = &[
     &rbac_escalation::RBAC_ESCALATION,
     &own_kinds::OWN_KINDS,
     &backup_commands::BACKUP_COMMANDS,
+    &confinement::CONFINEMENT,
     &release_guards::RELEASE_GUARDS,
     &webhooks_and_policies::MUTATING_ADMISSION_POLICY,
     &webhooks_and_policies::MUTATING_ADMISSION_WEBHOOK,

@@ -7,6 +7,7 @@ use kubus_proto::json::text;
 use kubus_proto::kinds::{namespace, role_binding};
 use kubus_proto::{ApiError, KindRow, Reason, typed};
 use kubus_storage::state::State;
+use kubus_validation::admission::confinement::CONFINED_LABEL;
 use serde_json::Value;
 
 const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
@@ -21,7 +22,7 @@ pub(super) fn check(
     query: &Query,
 ) -> Result<(), ApiError> {
     let is_namespace = row.resource_key() == namespace::ROW.resource_key();
-    if !is_namespace || !is_confined(current) || is_confined(wanted) || query.flag("force") {
+    if !is_namespace || !ends_confinement(current, wanted) || query.flag("force") {
         return Ok(());
     }
     let namespace = text(&current["metadata"]["name"]);
@@ -29,14 +30,19 @@ pub(super) fn check(
     let mut bindings = state.list(&resource, Some(namespace), None);
     let Some((binding, _)) = bindings.find(|(_, stored)| is_of_kubeconfig(&stored.bytes)) else { return Ok(()) };
     let message = format!(
-        "nothing was undone because namespace {namespace} would lose its Pod Security level, and the kubeconfig of \
-         rolebinding/{} could then reach the hosts; delete that binding first, or add --force",
+        "nothing was undone because namespace {namespace} would lose its Pod Security level or confinement, and the \
+         kubeconfig of rolebinding/{} could then reach the hosts; delete that binding first, or add --force",
         binding.name
     );
     Err(ApiError::new(Reason::Conflict, message))
 }
 
-fn is_confined(namespace: &Value) -> bool {
+fn ends_confinement(current: &Value, wanted: &Value) -> bool {
+    let has_label = |namespace: &Value| namespace["metadata"]["labels"][CONFINED_LABEL] == "true";
+    (has_level(current) && !has_level(wanted)) || (has_label(current) && !has_label(wanted))
+}
+
+fn has_level(namespace: &Value) -> bool {
     matches!(text(&namespace["metadata"]["labels"][ENFORCE_LABEL]), "baseline" | "restricted")
 }
 

@@ -1,6 +1,7 @@
 //! The logic of the built-in admission plugins, one module per plugin. The caller supplies the objects that they read.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>
 
+pub mod confinement;
 mod default_class;
 pub mod default_tolerations;
 pub mod ingress_class;

@@ -6,13 +6,14 @@
 use crate::context::{Context, PatchKind, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use k8s_openapi::api::rbac::v1::{PolicyRule, RoleBinding, Subject};
+use k8s_openapi::api::rbac::v1::{PolicyRule, RoleBinding};
 use kubus_proto::KindRow;
 use kubus_proto::json::{items, text};
 use kubus_proto::kinds::{
     cluster_role, cluster_role_binding, cron_job, daemon_set, deployment, job, namespace, pod, replica_set,
     replication_controller, role, role_binding, stateful_set,
 };
+use kubus_validation::admission::confinement::{CONFINED_LABEL, can_lift, is_account_of, is_harmless, leads_out};
 use kubus_validation::admission::pod_security;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -33,11 +34,6 @@ static WORKLOADS: [&KindRow; 8] = [
     &replication_controller::ROW,
     &pod::ROW,
 ];
-/// Reading these gives credentials, or runs commands.
-const SENSITIVE: [&str; 9] =
-    ["*", "secrets", "pods/exec", "*/exec", "pods/attach", "*/attach", "nodes/proxy", "*/proxy", "pods/portforward"];
-/// Writing these gives no access to anything else.
-const HARMLESS: [&str; 4] = ["events", "leases", "tokenreviews", "subjectaccessreviews"];
 
 /// Enforces `baseline` in the namespace `name` if `role` needs that, and fails if it would not confine the holder.
 pub(super) async fn confine(name: &str, role: &Value, context: &Context) -> Result<()> {
@@ -69,10 +65,16 @@ pub(super) async fn confine(name: &str, role: &Value, context: &Context) -> Resu
             named.join("\n  ")
         );
     }
+    let mut patch = json!({"metadata": {"labels": {CONFINED_LABEL: "true"}}});
     if labels[ENFORCE].is_null() {
+        patch["metadata"]["labels"][ENFORCE] = json!(LEVEL);
         // Without `warn`, a Deployment would be accepted without a word, and get no pods.
-        let patch = json!({"metadata": {"labels": {ENFORCE: LEVEL, WARN: labels[WARN].as_str().unwrap_or(LEVEL)}}});
+        patch["metadata"]["labels"][WARN] = json!(labels[WARN].as_str().unwrap_or(LEVEL));
+    }
+    if labels[ENFORCE].is_null() || labels[CONFINED_LABEL] != "true" {
         context.patch(&Target::of(&namespace::ROW, "", name), PatchKind::Merge, &patch, Query::new()).await?;
+    }
+    if labels[ENFORCE].is_null() {
         context.console.error_line(&format!(
             "The namespace {name} now enforces the Pod Security level {LEVEL}, which its present workloads meet."
         ));
@@ -90,29 +92,6 @@ fn decode<'a, T: Deserialize<'a>>(value: &'a Value) -> Result<T> {
 
 fn rules_of(role: &Value) -> Result<Vec<PolicyRule>> {
     items(&role["rules"]).map(decode).collect()
-}
-
-fn has_any(list: Option<&Vec<String>>, wanted: &[&str]) -> bool {
-    list.into_iter().flatten().any(|item| wanted.contains(&item.as_str()))
-}
-
-/// Whether a rule leads to no workload and no credentials.
-fn is_harmless(rule: &PolicyRule) -> bool {
-    let only_reads = rule.verbs.iter().all(|verb| ["get", "list", "watch"].contains(&verb.as_str()));
-    let is_inert = rule.resources.iter().flatten().all(|resource| HARMLESS.contains(&resource.as_str()));
-    is_inert || (only_reads && !has_any(rule.resources.as_ref(), &SENSITIVE))
-}
-
-/// Whether a rule that is bound in a namespace can change that namespace's labels, or grant a role that can.
-fn can_lift(rule: &PolicyRule) -> bool {
-    let allows = |group: &str, resources: &[&str], verbs: &[&str]| {
-        has_any(rule.api_groups.as_ref(), &["*", group])
-            && has_any(rule.resources.as_ref(), resources)
-            && has_any(Some(&rule.verbs), verbs)
-    };
-    let namespaces = ["*", "namespaces", "namespaces/status", "namespaces/finalize", "*/status", "*/finalize"];
-    allows("", &namespaces, &["*", "update", "patch"])
-        || allows(role::ROW.group, &["*", "roles", "clusterroles"], &["*", "bind", "escalate"])
 }
 
 /// The holder could enter their pods, and the level would refuse their next ones.
@@ -159,7 +138,7 @@ async fn powerful_accounts(namespace: &str, context: &Context) -> Result<Vec<Str
                 Err(CliError::Api(error)) if error.reason == kubus_proto::Reason::NotFound => continue,
                 Err(error) => return Err(error),
             };
-            if rules.iter().any(|rule| if scope == namespace { can_lift(rule) } else { !is_harmless(rule) }) {
+            if rules.iter().any(|rule| leads_out(rule, namespace, scope)) {
                 let place = if scope.is_empty() { String::new() } else { format!(" in {scope}") };
                 found.push(format!(
                     "{}/{}{place} gives its service account {} the role {}",
@@ -172,37 +151,4 @@ async fn powerful_accounts(namespace: &str, context: &Context) -> Result<Vec<Str
         }
     }
     Ok(found)
-}
-
-/// Whether a subject of a binding in `scope` names service accounts of `namespace`.
-fn is_account_of(namespace: &str, subject: &Subject, scope: &str) -> bool {
-    match subject.kind.as_str() {
-        "ServiceAccount" => subject.namespace.as_deref().filter(|own| !own.is_empty()).unwrap_or(scope) == namespace,
-        "User" => subject.name.starts_with(&format!("system:serviceaccount:{namespace}:")),
-        _ => subject.name == "system:serviceaccounts" || subject.name == format!("system:serviceaccounts:{namespace}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rules_are_classified_by_what_they_lead_to() {
-        for (group, resource, verb, expected) in [
-            ("", "pods", "list", (true, false)),
-            ("coordination.k8s.io", "leases", "update", (true, false)),
-            ("", "secrets", "get", (false, false)),
-            ("", "pods/exec", "get", (false, false)),
-            ("apps", "deployments", "create", (false, false)),
-            ("rbac.authorization.k8s.io", "roles", "create", (false, false)),
-            ("rbac.authorization.k8s.io", "clusterroles", "bind", (false, true)),
-            ("", "namespaces", "patch", (false, true)),
-            ("*", "*", "*", (false, true)),
-        ] {
-            let rule = json!({"apiGroups": [group], "resources": [resource], "verbs": [verb]});
-            let rule: PolicyRule = decode(&rule).expect("a rule");
-            assert_eq!((is_harmless(&rule), can_lift(&rule)), expected, "{verb} {resource}");
-        }
-    }
 }
