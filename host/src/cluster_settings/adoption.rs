@@ -5,7 +5,7 @@ use super::memory::{
     Memory, {self},
 };
 use super::values::{
-    BUCKET, {self},
+    BUCKET, ISSUER, {self},
 };
 use crate::Home;
 use crate::config::spec::ClusterSpec;
@@ -56,10 +56,13 @@ impl Adoption {
         for (name, value) in group {
             // This host's own CA file may be one that cannot be shared.
             let is_current = saved.get(name).map_or(value == "", |own| own == value);
-            // A bucket that is off keeps its other settings, so any host can turn it on again.
-            if !is_current && !values::switch_of(name).is_some_and(|switch| switch != BUCKET && is_off(switch)) {
+            if !is_current {
                 set(&mut config, name, value, home)?;
             }
+        }
+        // What is turned off keeps its other settings, so any host can turn it on again.
+        if is_off(ISSUER) && crate::config::oidc::is_given(&config) {
+            config.oidc_issuer_url = Some(String::new());
         }
         if is_off(BUCKET) && crate::config::offsite::is_given(&config) {
             config.backup_bucket = Some(Clearable(None));

@@ -120,3 +120,12 @@ fn host_adopts_the_settings_of_a_paused_bucket() {
         Adoption::new(spec_of("").expect("valid"), Memory::default(), &wanted, None, &Home::at("/home".into()));
     assert_eq!(adoption.spec.paused_offsite.map(|paused| paused.days_kept()), Some(30), "{:?}", adoption.failures);
 }
+
+#[test]
+fn host_adopts_the_restrictions_of_paused_oidc() {
+    let home = Home::at("/home".into());
+    let wanted = map(json!({"oidc-issuer-url": "", "oidc-client-id": "c", "oidc-required-claim": ["team=ops"]}));
+    let adoption = Adoption::new(spec_of("").expect("valid"), Memory::default(), &wanted, None, &home);
+    assert!(adoption.spec.settings.oidc.is_none() && adoption.failures.is_empty(), "{:?}", adoption.failures);
+    assert_eq!(values::saved(&adoption.spec, &home)["oidc-required-claim"], json!(["team=ops"]));
+}

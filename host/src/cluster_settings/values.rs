@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 pub const BUCKET: &str = "backup-bucket";
 pub const CREDENTIALS: &str = "backup-credentials";
-const ISSUER: &str = "oidc-issuer-url";
+pub const ISSUER: &str = "oidc-issuer-url";
 /// They cannot be changed, so there is nothing to distribute.
 const FIXED: [&str; 4] = ["runtime", "dual-stack", "pod-cidr", "service-cidr"];
 /// The cluster settings that a worker uses.
@@ -36,7 +36,7 @@ pub fn field_of(name: &str) -> Option<&'static Field> {
     shared().find(|field| name_of(field) == name && name != CREDENTIALS)
 }
 
-/// The setting without which a host does not keep this one.
+/// The setting without which this one has no effect.
 pub fn switch_of(name: &str) -> Option<&'static str> {
     match name {
         BUCKET | ISSUER | "backup-interval" | "backup-retention" => None,
@@ -56,7 +56,7 @@ pub fn saved(spec: &ClusterSpec, home: &Home) -> Values {
         let value = match (name_of(field), (field.load)(&config)) {
             (CREDENTIALS, _) => None,
             (_, None) => Some(if field.is_list { json!([]) } else { json!("") }),
-            ("oidc-ca", _) => spec.settings.oidc.as_ref().map(|oidc| json!(oidc.ca)),
+            ("oidc-ca", _) => spec.settings.oidc_settings().map(|oidc| json!(oidc.ca)),
             ("acme-ca", _) => Some(json!(spec.settings.acme.ca)),
             ("backup-ca", Some(path)) => oidc::read_ca(&field.name, field.word(&path).as_ref()).ok().map(Value::from),
             (_, value) => value,

@@ -5,7 +5,7 @@ use crate::backup::takeover;
 use crate::config::field::{Field, OnWorker};
 use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
-use crate::config::{HostConfig, node_arguments, offsite, retention};
+use crate::config::{HostConfig, node_arguments, offsite, oidc, retention};
 use crate::health::exposure;
 use crate::membership::api_address;
 use crate::processes::process::{
@@ -116,6 +116,9 @@ pub(crate) fn warnings(planned: &ClusterSpec, config: &HostConfig) -> Vec<String
     if planned.paused_offsite.is_some() && offsite::is_given(config) && !offsite::turns_off(config) {
         warnings
             .push("the bucket is turned off, so its settings have no effect until --backup-bucket is set".to_owned());
+    }
+    if planned.settings.paused_oidc.is_some() && oidc::is_given(config) && !oidc::turns_off(config) {
+        warnings.push("OIDC is turned off, so its settings have no effect until --oidc-issuer-url is set".to_owned());
     }
     // A host that has joined does not know whether its cluster is dual-stack.
     let has_ipv6_range = config.load_balancer_pool.iter().flatten().any(|range| range.first().is_ipv6());

@@ -52,7 +52,7 @@ pub fn config(spec: &ClusterSpec, home: &Home) -> HostConfig {
     };
     if spec.is_control_plane() {
         config = config.or(&of_control_plane(spec));
-        config = config.or(&settings.oidc.as_ref().map(|oidc| oidc.config(home)).unwrap_or_default());
+        config = config.or(&settings.oidc_settings().map(|oidc| oidc.config(home)).unwrap_or_default());
         config = config.or(&settings.acme.config(home));
         config = config.or(&spec.bucket_settings().map(|offsite| offsite.config()).unwrap_or_default());
     }

@@ -2,6 +2,7 @@
 
 use super::HostConfig;
 use super::field::Field;
+use super::settings::Settings;
 use super::value::Clearable;
 use crate::Home;
 use anyhow::{Context, ensure};
@@ -62,16 +63,53 @@ pub(crate) fn read_ca(name: &str, file: &Path) -> anyhow::Result<String> {
     Ok(pem)
 }
 
+/// Whether one of these settings is given.
+pub(crate) fn is_given(config: &HostConfig) -> bool {
+    config.given().any(|field| field.name.starts_with(PREFIX))
+}
+
+pub(crate) fn turns_off(config: &HostConfig) -> bool {
+    config.oidc_issuer_url.as_deref() == Some("")
+}
+
+impl Settings {
+    /// The OIDC settings, also while it is turned off.
+    pub(crate) fn oidc_settings(&self) -> Option<&OidcSettings> {
+        self.oidc.as_ref().or(self.paused_oidc.as_ref())
+    }
+
+    /// Applies the OIDC settings. Turning it off keeps the others, so that its return admits no more users than before.
+    pub(super) fn change_oidc(&mut self, config: &HostConfig) -> anyhow::Result<()> {
+        if !is_given(config) {
+            return Ok(());
+        }
+        let changed = OidcSettings::changed(self.oidc_settings().cloned(), config)?;
+        if turns_off(config) || (!changed.has(ISSUER) && self.paused_oidc.is_some()) {
+            self.oidc = None;
+            self.paused_oidc = Some(changed).filter(|paused| !paused.is_empty());
+            return Ok(());
+        }
+        ensure!(
+            changed.has(ISSUER) && changed.has(CLIENT_ID),
+            "OIDC needs both --oidc-issuer-url and --oidc-client-id"
+        );
+        self.oidc = Some(changed);
+        self.paused_oidc = None;
+        Ok(())
+    }
+}
+
 impl OidcSettings {
+    fn has(&self, name: &str) -> bool {
+        self.flags.get(name).is_some_and(|values| !values.is_empty())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.ca.is_none() && self.flags.values().all(Vec::is_empty)
+    }
+
     /// The `saved` settings with those that were given.
-    pub fn changed(saved: Option<Self>, config: &HostConfig) -> anyhow::Result<Option<Self>> {
-        if config.given().all(|field| !field.name.starts_with(PREFIX)) {
-            return Ok(saved);
-        }
-        let has_client = config.oidc_client_id.as_ref().is_some_and(|id| !id.is_empty());
-        if config.oidc_issuer_url.as_deref() == Some("") && !has_client {
-            return Ok(None);
-        }
+    fn changed(saved: Option<Self>, config: &HostConfig) -> anyhow::Result<Self> {
         let mut settings = saved.unwrap_or_default();
         let single = |value: &Option<String>| value.clone().map(|value| vec![value]);
         for (name, values) in [
@@ -92,9 +130,7 @@ impl OidcSettings {
         if let Some(Clearable(file)) = &config.oidc_ca_file {
             settings.ca = file.as_deref().map(|file| read_ca("oidc-ca-file", file)).transpose()?;
         }
-        let has = |name| settings.flags.get(name).is_some_and(|values| !values.is_empty());
-        ensure!(has(ISSUER) && has(CLIENT_ID), "OIDC needs both --oidc-issuer-url and --oidc-client-id");
-        Ok(Some(settings))
+        Ok(settings)
     }
 
     /// The saved settings, with the home's copy of the CA file.
@@ -107,6 +143,8 @@ impl OidcSettings {
                 _ = field.set(&mut config, values);
             }
         }
+        // Without it, a new host would take the settings of a paused provider for incomplete ones.
+        config.oidc_issuer_url.get_or_insert_default();
         config
     }
 
@@ -122,18 +160,38 @@ impl OidcSettings {
 mod tests {
     use super::*;
 
-    fn apply(saved: Option<OidcSettings>, flags: &str) -> anyhow::Result<Option<OidcSettings>> {
-        OidcSettings::changed(saved, &crate::config::tests::from_flags(flags)?)
+    fn apply(mut saved: Settings, flags: &str) -> anyhow::Result<Settings> {
+        saved.change_oidc(&crate::config::tests::from_flags(flags)?)?;
+        Ok(saved)
+    }
+
+    fn arguments(settings: &Settings) -> Vec<String> {
+        settings.oidc.iter().flat_map(|oidc| oidc.arguments(&Home::at("/home".into()))).collect()
     }
 
     #[test]
     fn omitted_flags_are_kept_and_an_empty_issuer_turns_oidc_off() {
         let first = "--oidc-issuer-url=https://id.example --oidc-client-id=a --oidc-groups-claim=groups";
-        let saved = apply(apply(None, first).expect(first), "").expect("no flags");
+        let saved = apply(apply(Settings::default(), first).expect(first), "").expect("no flags");
         let saved = apply(saved, "--oidc-client-id=b --oidc-groups-claim=").expect("a change");
-        let arguments = saved.as_ref().expect("settings").arguments(&Home::at("/home".into()));
-        assert_eq!(arguments, ["--oidc-client-id=b", "--oidc-issuer-url=https://id.example"]);
-        assert_eq!(apply(saved, "--oidc-issuer-url=").expect("off"), None);
+        assert_eq!(arguments(&saved), ["--oidc-client-id=b", "--oidc-issuer-url=https://id.example"]);
+        assert_eq!(apply(saved, "--oidc-issuer-url=").expect("off").oidc, None);
+        assert_eq!(apply(Settings::default(), "--oidc-issuer-url=").expect("off").paused_oidc, None);
+    }
+
+    #[test]
+    fn restrictions_outlast_a_pause_and_its_printed_configuration() {
+        let issuer = "--oidc-issuer-url=https://id.example";
+        let on = apply(Settings::default(), &format!("{issuer} --oidc-client-id=a --oidc-required-claim=team=ops"));
+        let on = on.expect("valid");
+        let paused = apply(on.clone(), "--oidc-issuer-url=").expect("off");
+        let printed = paused.oidc_settings().expect("they are kept").config(&Home::at("/home".into()));
+        let mut restored = Settings::default();
+        restored.change_oidc(&printed).expect("valid");
+        for settings in [paused, restored] {
+            assert!(arguments(&settings).is_empty());
+            assert_eq!(arguments(&apply(settings, issuer).expect("on")), arguments(&on));
+        }
     }
 
     #[test]
@@ -148,7 +206,7 @@ mod tests {
             (format!("{valid} --oidc-signing-algs=RS256,HS256"), "HS256"),
             (format!("{valid} --oidc-ca-file=/dev/null"), "not a PEM file"),
         ] {
-            let error = apply(None, &flags).expect_err(&flags).to_string();
+            let error = apply(Settings::default(), &flags).expect_err(&flags).to_string();
             assert!(error.contains(expected), "{flags}: {error}");
         }
     }

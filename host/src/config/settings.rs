@@ -58,6 +58,9 @@ pub struct Settings {
     pub seccomp_default: bool,
     pub remote_upgrade: bool,
     pub oidc: Option<OidcSettings>,
+    /// What `oidc` had when it was turned off, without the issuer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_oidc: Option<OidcSettings>,
     #[serde(skip_serializing_if = "AcmeSettings::is_default")]
     pub acme: AcmeSettings,
     pub variables: Variables,
@@ -81,6 +84,7 @@ impl Default for Settings {
             seccomp_default: true,
             remote_upgrade: true,
             oidc: None,
+            paused_oidc: None,
             acme: AcmeSettings::default(),
             variables: Variables::default(),
             node_agent: BTreeMap::new(),
@@ -103,7 +107,7 @@ impl Settings {
         }
         self.seccomp_default = config.seccomp_default.unwrap_or(self.seccomp_default);
         self.remote_upgrade = config.remote_upgrade.unwrap_or(self.remote_upgrade);
-        self.oidc = OidcSettings::changed(self.oidc.clone(), config)?;
+        self.change_oidc(config)?;
         self.acme.change(config)?;
         ensure!(
             !self.acme.is_on() || !self.disabled.contains(&BuiltIn::Ingress),

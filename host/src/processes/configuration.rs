@@ -19,7 +19,7 @@ pub fn write_configuration(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
     pki::ensure(spec, home)?;
     kubeconfig::write(spec, home)?;
     apiserver::ensure_files(home)?;
-    if let Some(ca) = spec.settings.oidc.as_ref().and_then(|oidc| oidc.ca.as_ref()) {
+    if let Some(ca) = spec.settings.oidc_settings().and_then(|oidc| oidc.ca.as_ref()) {
         write_if_changed(&home.pki(crate::config::oidc::CA_FILE), ca)?;
     }
     if let Some(ca) = &spec.settings.acme.ca {
