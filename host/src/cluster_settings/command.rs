@@ -73,7 +73,11 @@ pub fn note(request: &Request, before: Option<&ClusterSpec>, home: &Home) -> any
     let repeated = repeated(request, &memory);
     for field in values::shared().filter(|field| field.is_set(&request.config) || request.reset.contains(&field.name)) {
         if repeated.iter().all(|other| other.id != field.id) {
-            memory.given.insert(values::name_of(field).to_owned());
+            let name = values::name_of(field);
+            memory.given.insert(name.to_owned());
+            if request.may_delete_data {
+                memory.consented.insert(name.to_owned());
+            }
             memory.given_at = Some(Timestamp::now());
         }
     }
@@ -140,6 +144,7 @@ pub async fn publish(spec: &ClusterSpec, home: &Home, is_locked: bool) {
 async fn try_publish(spec: &ClusterSpec, home: &Home, is_locked: bool) -> anyhow::Result<()> {
     let session = Session::open(spec, home).await?;
     let lock = if is_locked { None } else { Some(home::lock_async(home).await?) };
+    let given = Memory::load(spec, home).given;
     let mut delays = BACKOFF.within(CONFLICT_TIMEOUT);
     let mut exchange = loop {
         match (session.exchange().await, delays.next()) {
@@ -147,6 +152,13 @@ async fn try_publish(spec: &ClusterSpec, home: &Home, is_locked: bool) -> anyhow
             (result, _) => break result?,
         }
     };
+    for (name, stored) in exchange.settings.spec.values.iter().filter(|(name, _)| given.contains(*name)) {
+        if exchange.memory.exchanged.get(name).is_some_and(|own| own != stored) {
+            eprintln!(
+                "Warning: {name} stays {stored}, a change that this host had missed; to replace it, repeat the command"
+            );
+        }
+    }
     hosts::report(&session.bus, &mut exchange.host, &exchange.spec, home, None).await?;
     drop(lock);
     // Otherwise the next command could restart this API server while another one is down.

@@ -141,5 +141,5 @@ impl Session {
 
 /// The memory of a host that has nothing left to send.
 fn settled(memory: Memory, saved: Values) -> Memory {
-    Memory { exchanged: saved, given: Default::default(), given_at: None, ..memory }
+    Memory { exchanged: saved, given: Default::default(), given_at: None, consented: Default::default(), ..memory }
 }

@@ -28,6 +28,8 @@ pub struct Memory {
     /// The settings that commands have given since the last exchange, and the time of the last such command.
     pub given: BTreeSet<String>,
     pub given_at: Option<Timestamp>,
+    /// Those of the given settings whose command had `--delete-data`.
+    pub consented: BTreeSet<String>,
     /// The [`fingerprints`] of what configuration files, variables and a service's flags last said.
     pub standing: BTreeMap<String, String>,
     /// The digest of the Secret that this host has last accepted.

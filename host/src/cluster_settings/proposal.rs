@@ -4,8 +4,10 @@ use super::memory::Memory;
 use super::values::{
     BUCKET, {self},
 };
+use crate::config::retention;
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::settings::Values;
+use kubus_proto::json::items;
 use serde_json::Value;
 
 /// For this long, a command's value replaces any other. If it reaches the API later, it yields to a change from elsewhere.
@@ -54,8 +56,20 @@ impl Situation<'_> {
         let stored = self.stored.get(name);
         let is_changed = memory.given.contains(name) || memory.exchanged.get(name).is_some_and(|old| old != own);
         let is_recent = memory.given_at.is_some_and(|time| self.now.duration_since(time).abs() < COMMAND_LIFETIME);
-        (self.is_restored && stored.is_some())
-            || (is_changed && (is_recent || stored.is_none() || stored == memory.accepted.get(name)))
+        let is_known = stored.is_none() || stored == memory.accepted.get(name);
+        (self.is_restored && stored.is_some()) || (is_changed && (is_known || (is_recent && !self.loses(name, own))))
+    }
+
+    /// Whether `own` would delete data or release a domain that a change which this host has missed protects. The command
+    /// could compare it only with this host's earlier value.
+    fn loses(&self, name: &str, own: &Value) -> bool {
+        let Some(stored) = self.stored.get(name) else { return false };
+        if name == "acme-domain-owners" {
+            let has = |list: &Value, entry: &Value| items(list).any(|other| other == entry);
+            let was_known = |entry: &Value| self.memory.accepted.get(name).is_some_and(|list| has(list, entry));
+            return items(stored).any(|entry| !has(own, entry) && !was_known(entry));
+        }
+        retention::is_lower(name, own, stored) && !self.memory.consented.contains(name)
     }
 
     /// Whether no other host would lose a value. A host without a bucket loses nothing by getting one.

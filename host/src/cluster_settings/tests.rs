@@ -29,6 +29,7 @@ fn outdated_host_writes_only_after_a_recent_command_a_deletion_or_a_restore() {
     let given_at = |second| Memory {
         given: ["history-retention".to_owned()].into(),
         given_at: Some(Timestamp::constant(second, 0)),
+        consented: ["history-retention".to_owned()].into(),
         ..rebooted.clone()
     };
     assert_eq!(changes(&given_at(990), &old, &new, &[]), old);
@@ -128,4 +129,27 @@ fn host_adopts_the_restrictions_of_paused_oidc() {
     let adoption = Adoption::new(spec_of("").expect("valid"), Memory::default(), &wanted, None, &home);
     assert!(adoption.spec.settings.oidc.is_none() && adoption.failures.is_empty(), "{:?}", adoption.failures);
     assert_eq!(values::saved(&adoption.spec, &home)["oidc-required-claim"], json!(["team=ops"]));
+}
+
+#[test]
+fn command_on_an_outdated_host_loses_nothing_that_a_missed_change_protects() {
+    for (name, known, missed, given, is_written) in [
+        ("backup-retention", json!(24), json!(100), json!(24), false),
+        ("backup-retention", json!(24), json!(100), json!(50), false),
+        ("backup-retention", json!(24), json!(100), json!(200), true),
+        ("history-retention", json!("7d"), json!("30d"), json!("8d"), false),
+        ("acme-domain-owners", json!([]), json!(["a.test=a"]), json!(["b.test=b"]), false),
+        ("acme-domain-owners", json!([]), json!(["a.test=a"]), json!(["a.test=a", "b.test=b"]), true),
+    ] {
+        let [known, missed, given] = [known, missed, given].map(|value| map(json!({name: value})));
+        let memory = Memory {
+            epoch: Some(0),
+            exchanged: known.clone(),
+            accepted: known,
+            given: [name.to_owned()].into(),
+            given_at: Some(Timestamp::constant(990, 0)),
+            ..Memory::default()
+        };
+        assert_eq!(changes(&memory, &given, &missed, &[]) == given, is_written, "{given:?}");
+    }
 }

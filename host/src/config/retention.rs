@@ -10,6 +10,7 @@ use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_client::backup_hold::Hold;
 use kubus_proto::time_span::TimeSpan;
+use serde_json::Value;
 use std::time::Duration;
 
 /// The pace at which backups expire that were made while the schedule was off.
@@ -150,7 +151,18 @@ fn limits(spec: &ClusterSpec, home: &Home) -> HostConfig {
 
 /// A duration, a size or a count, as a number to compare and as text.
 fn amount(field: &Field, config: &HostConfig) -> Option<(u128, String)> {
-    let word = field.word(&field.value(config)?);
+    parse_amount(field, &field.value(config)?)
+}
+
+/// Whether the setting `name` limits stored data, and its value `new` keeps less than `old`.
+pub fn is_lower(name: &str, new: &Value, old: &Value) -> bool {
+    let is_limit = LIMITS.iter().any(|(limit, _)| *limit == name);
+    let number = |value: &Value| Some(parse_amount(Field::find(name)?, value)?.0);
+    is_limit && number(new).zip(number(old)).is_some_and(|(new, old)| new < old)
+}
+
+fn parse_amount(field: &Field, value: &Value) -> Option<(u128, String)> {
+    let word = field.word(value);
     if field.definition.value_name == "DURATION" {
         return word.parse().ok().map(|span: TimeSpan| (span.length.as_nanos(), span.to_string()));
     }
