@@ -1,6 +1,6 @@
 //! Remembers which configuration file has set each setting, so that removing it there returns it to its default.
 
-use super::memory;
+use super::memory::{self, fingerprints};
 use crate::Home;
 use crate::config::field::Field;
 use crate::config::options::Request;
@@ -14,6 +14,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 const FILE: &str = "origins.json";
+const DOMAIN_OWNERS: &str = "acme-domain-owners";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Origin {
@@ -62,6 +63,27 @@ pub fn reset_removed(request: &mut Request, spec: &ClusterSpec, home: &Home) -> 
     Ok(())
 }
 
+/// Fails if the request's list of domain owners ends a reservation in passing. A file may end those that it has made, and
+/// an empty flag ends all.
+pub fn check_reservations(request: &Request, spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    let Some(given) = &request.config.acme_domain_owners else { return Ok(()) };
+    if request.typed.contains(&"acme_domain_owners") {
+        return if given.is_empty() { Ok(()) } else { spec.settings.acme.check_reservations(given, &[]) };
+    }
+    let is_own = |origin: &Origin| request.file.as_ref().is_some_and(|file| reset::is_same_file(&origin.file, file));
+    let of_file = load(home)?.remove(DOMAIN_OWNERS).filter(is_own).and_then(|origin| origin.value);
+    let of_file: Vec<String> = of_file.and_then(|list| serde_json::from_value(list).ok()).unwrap_or_default();
+    spec.settings.acme.check_reservations(given, &of_file)
+}
+
+/// The same for a start that must not fail: it keeps the saved list.
+pub fn keep_reservations(request: &mut Request, spec: &ClusterSpec, home: &Home) {
+    if let Err(error) = check_reservations(request, spec, home) {
+        eprintln!("Warning: not applied: {error:#}");
+        request.config.acme_domain_owners = None;
+    }
+}
+
 /// Notes the origins of the settings after `request` has made `spec`.
 pub fn note(request: &Request, spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     // A start without settings must not depend on this file.
@@ -78,6 +100,8 @@ pub fn note(request: &Request, spec: &ClusterSpec, home: &Home) -> anyhow::Resul
 }
 
 fn update(origins: &mut Origins, request: &Request, saved: &HostConfig) {
+    let file_digests = fingerprints(&request.of_file);
+    let saved_digests = fingerprints(saved);
     for field in FIELDS.iter() {
         let given = field.value(&request.config);
         let in_file = field.value(&request.of_file);
@@ -87,8 +111,14 @@ fn update(origins: &mut Origins, request: &Request, saved: &HostConfig) {
             origins.remove(&field.name);
         } else if let Some(file) = request.file.clone().filter(|_| in_file.is_some()) {
             let origin = Origin { file, value: field.value(saved) };
-            // An unchanged cluster setting is not applied again, and so does not claim a newer value.
-            if given.is_some() || origins.get(&field.name).is_none_or(|earlier| earlier.value == origin.value) {
+            // The host has a copy of a CA file, so only the digests are equal.
+            let has_same_digest =
+                file_digests.get(&field.name).is_some_and(|digest| saved_digests.get(&field.name) == Some(digest));
+            let is_from_file = origins
+                .get(&field.name)
+                .map_or(in_file == origin.value || has_same_digest, |earlier| earlier.value == origin.value);
+            // A setting that was not applied, as a repeated one or in a join, does not claim a value from elsewhere.
+            if given.is_some() || is_from_file {
                 origins.insert(field.name.clone(), origin);
             }
         }
@@ -108,6 +138,7 @@ mod tests {
         let config = flags.or(&of_file);
         let mut request = Request { config, of_file, typed, file: Some(file.into()), ..Request::default() };
         reset_removed(&mut request, spec, home)?;
+        check_reservations(&request, spec, home)?;
         spec.unset(&request.reset);
         spec.change(&request.config, |port| port)?;
         note(&request, spec, home)
@@ -133,5 +164,33 @@ mod tests {
         assert!(error.contains("--address=10.0.0.1"), "{error}");
         up(&mut spec, &home, "/a", "", "--address=10.0.0.1").expect("valid");
         up(&mut spec, &home, "/a", "", "").expect("valid");
+    }
+
+    #[test]
+    fn file_ends_only_the_reservations_that_it_has_made() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = Home::at(directory.path().to_owned());
+        let mut spec = spec_of("").expect("valid");
+        let [a, b, c] = ["a", "b", "c"].map(|name| format!("--acme-domain-owners={name}.test={name}"));
+        up(&mut spec, &home, "/a", &a, "").expect("valid");
+        up(&mut spec, &home, "/a", &b, "").expect("the file has reserved a.test");
+        up(&mut spec, &home, "/b", &c, "").expect_err("another file has reserved b.test");
+        // As a change of the ClusterSettings does.
+        spec.change(&from_flags(&format!("{b} {c}")).expect("valid"), |port| port).expect("valid");
+        let error = up(&mut spec, &home, "/a", &a, "").expect_err("c.test was reserved elsewhere").to_string();
+        assert!(error.contains("add c.test=c to it"), "{error}");
+        up(&mut spec, &home, "/a", "", "--acme-domain-owners=").expect("an empty flag releases all");
+        assert!(spec.settings.acme.owners().is_empty());
+    }
+
+    #[test]
+    fn file_that_was_not_applied_claims_no_value() {
+        let of_file = Box::new(from_flags("--acme-domain-owners=a.test=a").expect("valid"));
+        let request = Request { of_file, file: Some("/a".into()), ..Request::default() };
+        for (saved, is_claimed) in [("b.test=b", false), ("a.test=a", true)] {
+            let mut origins = Origins::new();
+            update(&mut origins, &request, &from_flags(&format!("--acme-domain-owners={saved}")).expect("valid"));
+            assert_eq!(origins.contains_key(DOMAIN_OWNERS), is_claimed, "{saved}");
+        }
     }
 }

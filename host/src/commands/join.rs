@@ -1,6 +1,6 @@
 //! `kubus join` and `kubus leave`.
 
-use crate::cluster_settings::command;
+use crate::cluster_settings::{command, origins};
 use crate::commands::{down, node_data, recover, rejoin, up, validate};
 use crate::config::field::{Field, Scope};
 use crate::config::network::PodBackend;
@@ -135,7 +135,7 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
     }
     // A wrong setting must not be found only after the cluster has added this host.
     if let Some(old) = &existing {
-        crate::cluster_settings::origins::reset_removed(&mut start, old, home)?;
+        origins::reset_removed(&mut start, old, home)?;
     }
     let mut planned = spec.clone();
     planned.control_planes.push(ControlPlane::on_host(0, Ipv4Addr::UNSPECIFIED.into()));
@@ -155,6 +155,9 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
         // The cluster's current settings override those of the file.
         let applies = |field: &Field| field.definition.scope != Scope::Cluster || start.typed.contains(&field.id);
         validate::require_consent(&spec, &planned, &start, home, |field| has_data(field) && applies(field))?;
+        if is_control_plane && start.typed.contains(&"acme_domain_owners") {
+            origins::check_reservations(&start, &spec, home)?;
+        }
     }
     if is_control_plane || existing.is_some() {
         validate::announce_deletions(&spec, &planned, home);
@@ -249,6 +252,7 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
     }
     command::drop_repeated(&mut start, &spec, home);
     validate::keep_limits(&mut start, &spec, home, has_data);
+    origins::keep_reservations(&mut start, &spec, home);
     let inherited = spec.clone();
     spec.change(&start.config, ports::chooser())?;
     if inherited.settings != of_token {

@@ -64,10 +64,6 @@ impl Plan {
     pub async fn check(&self, request: &Request, home: &Home) -> anyhow::Result<()> {
         let Self { old, spec, .. } = self;
         validate::run(old, spec, &request.config, home)?;
-        // A file shows its whole list, but a flag is easily taken for an addition.
-        if request.typed.contains(&"acme_domain_owners") {
-            spec.settings.acme.check_reservations(&old.settings.acme)?;
-        }
         if spec.api_address().is_some() && spec.api_address() != old.api_address() {
             let mut with_peers = spec.clone();
             // Without a running cluster, no other control plane holds the address.

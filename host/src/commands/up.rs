@@ -57,6 +57,9 @@ pub async fn reconfigure(mut request: Request, home: Home) -> anyhow::Result<()>
         command::drop_repeated(&mut request, &saved, &home);
         if request.supervise {
             super::validate::keep_limits(&mut request, &saved, &home, |_| true);
+            origins::keep_reservations(&mut request, &saved, &home);
+        } else {
+            origins::check_reservations(&request, &saved, &home)?;
         }
     }
     loop {

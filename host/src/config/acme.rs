@@ -73,17 +73,19 @@ impl AcmeSettings {
         DomainOwners::new(self.flags.owners())
     }
 
-    /// Fails if this list of owners leaves out a domain that was reserved `before`. An empty list releases all on purpose.
-    pub fn check_reservations(&self, before: &Self) -> anyhow::Result<()> {
-        let owners = before.owners();
-        let is_listed = |domain: &str| self.flags.owners().any(|(other, _)| other == domain);
+    /// Fails if the list `given` leaves out a reserved domain, unless the entry is among the `releasable` ones.
+    pub fn check_reservations(&self, given: &[String], releasable: &[String]) -> anyhow::Result<()> {
+        let owners = self.owners();
+        let is_listed =
+            |domain: &str| given.iter().filter_map(|entry| entry.split_once('=')).any(|(other, _)| other == domain);
         let dropped =
-            before.flags.owners().filter(|(domain, _)| !is_listed(domain) && owners.reservation(domain).is_some());
-        let flags = Vec::from_iter(dropped.map(|(domain, owner)| format!("--acme-domain-owners {domain}={owner}")));
+            self.flags.owners().filter(|(domain, _)| !is_listed(domain) && owners.reservation(domain).is_some());
+        let entries = dropped.map(|(domain, owner)| format!("{domain}={owner}"));
+        let entries: Vec<String> = entries.filter(|entry| !releasable.contains(entry)).collect();
         ensure!(
-            flags.is_empty() || self.flags.domain_owners.is_empty(),
-            "--acme-domain-owners replaces the whole list, and would end a reservation; add `{}`, or release a domain with DOMAIN=*",
-            flags.join(" ")
+            entries.is_empty(),
+            "acme-domain-owners replaces the whole list, and would end a reservation; add {} to it, or release a domain with DOMAIN=*",
+            entries.join(", ")
         );
         Ok(())
     }
@@ -105,15 +107,13 @@ mod tests {
 
     #[test]
     fn new_list_of_owners_ends_no_reservation_in_passing() {
-        let settings = |entries: &str| {
-            let domain_owners = entries.split_whitespace().map(str::to_owned).collect();
-            AcmeSettings { flags: Settings { domain_owners, ..Settings::default() }, ca: None }
-        };
-        let before = settings("a.test=shop open.test=*");
+        let list = |entries: &str| Vec::from_iter(entries.split_whitespace().map(str::to_owned));
+        let flags = Settings { domain_owners: list("a.test=shop open.test=*"), ..Settings::default() };
+        let before = AcmeSettings { flags, ca: None };
         for (entries, expected) in
-            [("b.test=blog", false), ("a.test=shop b.test=blog", true), ("a.test=*", true), ("", true)]
+            [("b.test=blog", false), ("a.test=shop b.test=blog", true), ("a.test=*", true), ("", false)]
         {
-            assert_eq!(settings(entries).check_reservations(&before).is_ok(), expected, "{entries}");
+            assert_eq!(before.check_reservations(&list(entries), &[]).is_ok(), expected, "{entries}");
         }
     }
 }
