@@ -42,6 +42,16 @@ pub struct JoiningNode {
     pub name: String,
     /// The public nkey of its agent. The seed stays on the host.
     pub public_key: String,
+    /// Its earlier key's signature of [`Self::signed_text`], if the host joins again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signature: Vec<u8>,
+}
+
+impl JoiningNode {
+    /// What a host signs to show that it is this node already.
+    pub fn signed_text(&self) -> String {
+        format!("kubus join {} {}", self.name, self.public_key)
+    }
 }
 
 /// What the host needs for those roles.

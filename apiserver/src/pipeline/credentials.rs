@@ -3,19 +3,17 @@
 use super::call::{
     PathCall, {self},
 };
-use super::members::{ATTEMPTS, read};
 use super::{Api, internal, response, store_error};
 use crate::bootstrap::records;
 use kubus_client::bus_token;
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{Owner, REGISTRY, RENEWER, Registration, Registry, Renewed};
 use kubus_proto::kinds::{config_map, node};
-use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiRequest, ApiResponse, INGRESS_ROLE, Reason, codec, subject};
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, INGRESS_ROLE, Reason, subject};
 use kubus_storage::Timeline;
 use kubus_storage::state::{Key, State};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::time::Duration;
 
 /// How often the leader checks for removed nodes and members.
@@ -163,24 +161,10 @@ impl Api {
     }
 
     async fn change_registry(&self, change: &(dyn Fn(&mut Registry, &State) + Sync)) -> Result<(), ApiError> {
-        for _ in 0..ATTEMPTS {
-            let state = self.current();
-            let (before, revision) = stored(&state)?;
-            let mut registry = before.clone();
-            change(&mut registry, &state);
-            if registry == before {
-                return Ok(());
-            }
-            let metadata = json!({"name": REGISTRY, "resourceVersion": revision.map(|revision| revision.to_string())});
-            let body = codec::encode(&json!({"metadata": metadata, "data": {"keys": json!(registry).to_string()}}));
-            let body = body.map_err(|error| internal("the registry cannot be encoded", &error))?.into();
-            let (method, name) = if revision.is_some() { (Method::Put, REGISTRY) } else { (Method::Post, "") };
-            let path = ResourcePath::of(&config_map::ROW, "kube-system", name, "");
-            let response = self.self_request(ApiRequest { body, ..ApiRequest::new(method, path) }).await;
-            if response.code != 409 {
-                return read(&response).map(drop);
-            }
-        }
-        Err(ApiError::new(Reason::ServiceUnavailable, "many hosts are registering keys at once; try again"))
+        self.change_config_map(REGISTRY, "keys", stored, |registry: &mut Registry, state: &State| {
+            change(registry, state);
+            Ok(())
+        })
+        .await
     }
 }

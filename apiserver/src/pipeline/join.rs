@@ -102,9 +102,7 @@ impl Api {
         }
         match (request.control_plane, &request.node) {
             (Some(address), _) => self.use_token(identity, &address.to_string()).await?,
-            // After a restore or a new CA, all workers join again with one token.
-            (None, Some(node)) if !may_control && self.has_node(&node.name) => {}
-            (None, Some(node)) => self.use_token(identity, &node.name).await?,
+            (None, Some(node)) => self.use_worker_token(identity, node).await?,
             (None, None) => {}
         }
         if let Some(node) = &request.node {
@@ -126,10 +124,6 @@ impl Api {
         joined.control_planes = self.control_planes().await?;
         tracing::info!(identity, id = joined.id, node = request.node.map(|node| node.name), "host joined");
         response::value(200, &joined)
-    }
-
-    fn has_node(&self, name: &str) -> bool {
-        self.store.state().get(&kubus_storage::state::Key::new(node::ROW.resource_key(), "", name)).is_some()
     }
 
     /// Rejects an invalid name, and that of a node that is Ready.

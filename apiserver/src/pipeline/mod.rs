@@ -43,6 +43,7 @@ mod reviews;
 mod scale;
 mod selectable_fields;
 pub(crate) mod strategy;
+mod system_config_map;
 mod table;
 mod telemetry;
 mod token;

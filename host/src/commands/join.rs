@@ -173,7 +173,7 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
     let pair = nkeys::KeyPair::new_user();
     let request = JoinRequest {
         control_plane: is_control_plane.then_some(advertised),
-        node: node.clone().map(|name| JoiningNode { name, public_key: pair.public_key() }),
+        node: node.clone().map(|name| joining_node(name, pair.public_key(), home)),
     };
     let bus = Bus::connect(&token.credentials).await.context(
         "the token may have expired, or was deleted; or its address is wrong, or a firewall blocks that port. \
@@ -277,6 +277,15 @@ pub async fn join(options: JoinOptions, home: &Home) -> anyhow::Result<()> {
         Some(held) => up::launch(start, home.clone(), held).await,
         None => up::start(start, home.clone()).await,
     }
+}
+
+/// A host that has been this node signs with its key, and so does not use up the token.
+fn joining_node(name: String, public_key: String, home: &Home) -> JoiningNode {
+    let earlier = Credentials::load(&home.credentials(&subject::node_identity(&name))).ok();
+    let pair = earlier.and_then(|credentials| nkeys::KeyPair::from_seed(&credentials.seed).ok());
+    let mut node = JoiningNode { name, public_key, signature: Vec::new() };
+    node.signature = pair.and_then(|pair| pair.sign(node.signed_text().as_bytes()).ok()).unwrap_or_default();
+    node
 }
 
 /// Whether no recovery, rotation or removal has dropped this control plane from the token's cluster.
