@@ -37,6 +37,7 @@ mod volumes;
 
 pub use backup::local;
 pub use backup::progress::{Progress, Purpose};
+pub use backup::rbac::Grants;
 pub use backup::record::{
     Record, {self},
 };

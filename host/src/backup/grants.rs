@@ -1,5 +1,6 @@
 //! Takes back the access that a restored backup has, and that a later state of its cluster no longer had.
 
+use super::rbac::Grants;
 use crate::config::revocation::{Remedy, Revocation};
 use crate::refusal::unless;
 use crate::remote::Admin;
@@ -17,8 +18,7 @@ pub struct Grantor {
     pub namespace: String,
     pub name: String,
     pub uid: String,
-    /// Each of its rules or subjects, as the JSON of a pair with its `roleRef`.
-    grants: BTreeSet<String>,
+    grants: Grants,
 }
 
 impl Grantor {
@@ -26,17 +26,10 @@ impl Grantor {
         (&self.resource, &self.namespace, &self.name)
     }
 
-    fn binds_outsider(&self) -> bool {
-        let is_own = |subject: &Value| {
-            subject["kind"] == "ServiceAccount" && subject["namespace"].as_str().is_none_or(|own| own == self.namespace)
-        };
-        !pairs(&self.grants).all(|(subject, _)| is_own(&subject))
-    }
-
     /// `later` is what it had become. Of a namespace that `is_deleted` as a whole, nothing shows what had been revoked before.
     fn remedy(&self, later: Option<&Self>, is_deleted: bool) -> Option<Remedy> {
         let is_same = later.is_some_and(|later| later.uid == self.uid);
-        let role = |grantor: &Self| pairs(&grantor.grants).next().map(|(_, role)| role);
+        let role = |grantor: &Self| grantor.grants.pairs().next().map(|(_, role)| role);
         match (self.resource.as_str(), later) {
             ("nodes" | "namespaces", _) => None,
             // Tokens are bound to a uid; roles and bindings work by name.
@@ -44,18 +37,14 @@ impl Grantor {
             ("serviceaccounts", _) => Some(Remedy::Renew),
             ("secrets", _) => Some(Remedy::Delete),
             ("roles", None) if is_deleted => None,
-            ("rolebindings", None) if is_deleted && !self.binds_outsider() => None,
+            ("rolebindings", None) if is_deleted && !self.grants.binds_outsider(&self.namespace) => None,
             (_, None) => Some(Remedy::Delete),
-            (_, Some(later)) if self.grants.is_subset(&later.grants) => None,
+            (_, Some(later)) if !self.grants.exceeds(&later.grants) => None,
             // A binding's role cannot be changed.
             (_, Some(later)) if role(later).is_some_and(|later| Some(later) != role(self)) => Some(Remedy::Delete),
-            (_, Some(later)) => Some(Remedy::Narrow(later.grants.clone())),
+            (_, Some(later)) => Some(Remedy::Narrow(later.grants.0.clone())),
         }
     }
-}
-
-fn pairs(grants: &BTreeSet<String>) -> impl Iterator<Item = (Value, Value)> {
-    grants.iter().filter_map(|grant| serde_json::from_str(grant).ok())
 }
 
 impl std::fmt::Display for Revocation {
@@ -95,7 +84,7 @@ impl Revocation {
         let send = |method, body: &Value| unless(Reason::NotFound, admin.api(method, &path, body));
         if let Remedy::Narrow(grants) = &self.remedy {
             let field = if self.resource.ends_with("bindings") { "subjects" } else { "rules" };
-            let entries: Vec<Value> = pairs(grants).map(|(entry, _)| entry).collect();
+            let entries: Vec<Value> = Grants(grants.clone()).pairs().map(|(entry, _)| entry).collect();
             return send(Method::Patch, &json!({field: entries})).map(drop);
         }
         // An object that waits for a finalizer still grants access.
@@ -125,7 +114,7 @@ mod tests {
             let kind = |name: &str| if name == "sa" { "ServiceAccount" } else { "User" };
             let grants = words[4..].iter().map(|name| json!([{"kind": kind(name), "name": name}, "edit"]).to_string());
             let [resource, namespace, name, uid] = [0, 1, 2, 3].map(|index| words[index].to_owned());
-            Grantor { resource, namespace, name, uid, grants: grants.collect() }
+            Grantor { resource, namespace, name, uid, grants: Grants(grants.collect()) }
         };
         rows.iter().map(object).collect()
     }

@@ -3,6 +3,7 @@
 pub mod grants;
 pub mod local;
 pub mod progress;
+pub mod rbac;
 pub mod record;
 pub mod revocations;
 pub mod takeover;

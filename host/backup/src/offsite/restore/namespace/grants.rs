@@ -6,9 +6,9 @@ use super::{NamespaceArgs, marks};
 use crate::mapping::{builtin_kind, name};
 use jiff::Timestamp;
 use kubus_api::recreate::is_terminating;
-use kubus_host::{Admin, unless};
+use kubus_host::{Admin, Grants, unless};
 use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
-use kubus_proto::json::{items, text};
+use kubus_proto::json::text;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec};
@@ -32,6 +32,8 @@ pub struct Later {
     versions: BTreeMap<Id, Value>,
     /// Whether every deletion since the backup is known.
     is_complete: bool,
+    /// Whether the target has another name than the original, whose later revocations do not reach it.
+    is_renamed: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -48,18 +50,7 @@ pub fn is_grant(object: &Value) -> bool {
 
 /// Whether the role or binding `first` has a rule, a subject or a role that `second` lacks.
 pub fn exceeds(first: &Value, second: &Value) -> bool {
-    let lacks = |field: &str| items(&first[field]).any(|entry| items(&second[field]).all(|other| other != entry));
-    lacks("rules") || lacks("subjects") || first["roleRef"] != second["roleRef"]
-}
-
-/// The namespace's own ServiceAccounts get new tokens, so a binding of only those lets no earlier holder back in.
-fn binds_outsider(object: &Value) -> bool {
-    let is_own = |subject: &Value| {
-        let namespace = &subject["namespace"];
-        subject["kind"] == "ServiceAccount"
-            && (text(namespace).is_empty() || *namespace == object["metadata"]["namespace"])
-    };
-    !items(&object["subjects"]).all(is_own)
+    Grants::from_object(first).exceeds(&Grants::from_object(second))
 }
 
 fn id(item: &Item) -> Id {
@@ -72,14 +63,20 @@ impl Later {
         if self.deleted.contains(&id(item)) {
             return Verdict::Skip("it was deleted after the backup, which revoked its access");
         }
-        if !self.is_complete && binds_outsider(&item.object) {
+        let later = self.versions.get(&id(item)).filter(|later| exceeds(&item.object, later));
+        let restored = Grants::from_object(later.unwrap_or(&item.object));
+        let binds_outsider = restored.binds_outsider(text(&item.object["metadata"]["namespace"]));
+        if self.is_renamed && binds_outsider {
+            return Verdict::Skip(
+                "it admits others than the copy's own ServiceAccounts, and would outlast its revocation in the original",
+            );
+        }
+        if !self.is_complete && binds_outsider {
             return Verdict::Skip(
                 "it may have been revoked after the backup; this cluster has no history of that time",
             );
         }
-        let Some(later) = self.versions.get(&id(item)).filter(|later| exceeds(&item.object, later)) else {
-            return Verdict::Restore;
-        };
+        let Some(later) = later else { return Verdict::Restore };
         let mut narrowed = item.object.clone();
         if let Value::Object(fields) = &mut narrowed {
             fields.retain(|field, _| !GRANTING_FIELDS.contains(&field.as_str()));
@@ -92,7 +89,7 @@ impl Later {
 
     /// Reads the original namespace if it still exists, and otherwise its history. `target` must have its collections.
     pub fn read(admin: &Admin, contents: &Contents, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Self> {
-        let mut later = Self::default();
+        let mut later = Self { is_renamed: args.target() != args.source, ..Self::default() };
         let grants: Vec<&Item> = contents.items.iter().filter(|item| is_grant(&item.object)).collect();
         if grants.is_empty() {
             return Ok(later);
@@ -118,7 +115,7 @@ impl Later {
             }
         }
         // A copy has revocations of its own.
-        if (args.target() != args.source || !is_own)
+        if (later.is_renamed || !is_own)
             && let Some(changes) = last_changes(admin, args.target())?
         {
             let deleted = changes.last.into_iter().filter(|(_, (operation, _))| *operation == Operation::Delete);
@@ -220,5 +217,14 @@ mod tests {
         assert!(matches!(judge(&["sa"], Some(None), true), Verdict::Skip(_)));
         assert!(matches!(judge(&["sa", "jane"], None, false), Verdict::Skip(_)));
         assert_eq!(judge(&["sa"], None, false), Verdict::Restore);
+    }
+
+    #[test]
+    fn copy_gets_only_the_bindings_of_its_own_service_accounts() {
+        let later = Later { is_complete: true, is_renamed: true, ..Later::default() };
+        let judge = |plural: &str, object| later.judge(&Item { plural: plural.to_owned(), object });
+        assert!(matches!(judge("rolebindings", binding(&["sa", "jane"])), Verdict::Skip(_)));
+        assert_eq!(judge("rolebindings", binding(&["sa"])), Verdict::Restore);
+        assert_eq!(judge("roles", json!({"metadata": {"name": "r"}, "rules": [{"verbs": ["get"]}]})), Verdict::Restore);
     }
 }
