@@ -80,20 +80,32 @@ impl Record {
 
     /// Forgets the uploads, which were to another bucket or by another cluster.
     pub fn forget_uploads(admin: &Admin) -> anyhow::Result<()> {
-        Self::update(admin, |record| {
-            let LedgerStatus { signer, restored_from, drill_of, holds, authoritative, conditions, .. } =
-                std::mem::take(record);
-            *record = LedgerStatus {
-                signer,
-                restored_from,
-                drill_of,
-                holds,
-                authoritative,
-                conditions,
-                ..LedgerStatus::default()
-            };
-        })
+        Self::update(admin, forget)
     }
+
+    /// The same for a bucket that is turned off, of which `kubus status` still needs the name and the last backup.
+    pub fn pause_uploads(admin: &Admin) -> anyhow::Result<()> {
+        Self::update(admin, pause)
+    }
+}
+
+fn forget(record: &mut LedgerStatus) {
+    let LedgerStatus { signer, restored_from, drill_of, holds, authoritative, conditions, .. } = std::mem::take(record);
+    *record =
+        LedgerStatus { signer, restored_from, drill_of, holds, authoritative, conditions, ..LedgerStatus::default() };
+}
+
+/// Every control plane repeats it.
+fn pause(record: &mut LedgerStatus) {
+    let listed = record.listing.take().map(|listing| listing.bucket);
+    let bucket = listed.or_else(|| record.paused_bucket.clone());
+    let mut last_complete = record.last_complete;
+    if bucket == record.paused_bucket {
+        last_complete = last_complete.or(record.paused_last_complete);
+    }
+    forget(record);
+    record.paused_bucket = bucket;
+    record.paused_last_complete = last_complete;
 }
 
 /// Repeats a read and a write while another writer comes between them.
@@ -127,4 +139,32 @@ pub fn write_ledger(admin: &Admin, mut ledger: BackupLedger, status: LedgerStatu
     }
     ledger.status = status;
     admin.api(Method::Put, &ledger.status_path(), &json!(ledger)).map(drop)
+}
+
+
+
+
+
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kubus_api::backups::Listing;
+
+    #[test]
+    fn repeated_pause_keeps_the_bucket_and_its_last_backup() {
+        let time = Timestamp::constant(1_000, 0);
+        let listing = Listing { bucket: "s3://a".to_owned(), time, backups: Vec::new(), omitted: 0 };
+        let mut record =
+            LedgerStatus { since: Some(time), last_complete: Some(time), listing: Some(listing), ..Default::default() };
+        let expected = LedgerStatus {
+            paused_bucket: Some("s3://a".to_owned()),
+            paused_last_complete: Some(time),
+            ..Default::default()
+        };
+        for _ in 0..2 {
+            pause(&mut record);
+            assert_eq!(record, expected);
+        }
+    }
 }

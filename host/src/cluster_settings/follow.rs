@@ -191,7 +191,7 @@ async fn adopt(session: &Session, exchange: &mut Exchange) -> anyhow::Result<Vec
         tokio::task::spawn_blocking(move || Adoption::new(spec, memory, &wanted, secret.as_deref(), &home)).await?
     };
     if before.offsite.is_some() && spec.offsite.is_none() {
-        Admin::run(home, |admin| Record::forget_uploads(&admin.as_controller()?)).await?;
+        Admin::run(home, |admin| Record::pause_uploads(&admin.as_controller()?)).await?;
     }
     let lock = home::lock_async(home).await?;
     let is_current = ClusterSpec::existing(home)? == *before && Memory::load(before, home) == exchange.memory;

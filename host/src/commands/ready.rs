@@ -121,7 +121,7 @@ async fn run_steps(request: &Request, home: &Home, is_locked: bool, started: Ins
     }
     command::publish(&spec, home, is_locked).await;
     if offsite::turns_off(&request.config) {
-        Admin::run(home, |admin| Record::forget_uploads(&admin.as_controller()?)).await?;
+        Admin::run(home, |admin| Record::pause_uploads(&admin.as_controller()?)).await?;
     }
     api_address::wait(&spec, home).await;
     manifests::apply_at_start(&spec, home).await;

@@ -61,6 +61,13 @@ spec:
                   type: string
                   description: The time of the newest complete backup.
                   format: date-time
+                pausedBucket:
+                  type: string
+                  description: The bucket that was last turned off.
+                pausedLastComplete:
+                  type: string
+                  description: The time of that bucket's newest complete backup.
+                  format: date-time
                 error:
                   type: string
                   description: Why the last attempt did not finish.

@@ -4,7 +4,7 @@ use super::restore::namespace::Unfinished;
 use super::survey::{LocalVolume, Presence, Survey};
 use super::{attempt, copies, run_file};
 use jiff::{SignedDuration, Timestamp};
-use kubus_api::backups::ClusterBackup;
+use kubus_api::backups::{ClusterBackup, LedgerStatus};
 use kubus_api::settings::{
     ClusterSettings, {self},
 };
@@ -51,12 +51,9 @@ pub async fn status(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>) -> Vec<S
         print_line!("This cluster is a drill: a copy from {original}");
     }
     let age_s = |time: Timestamp| Timestamp::now().duration_since(time).as_secs();
-    match (record.last_complete, &record.signer) {
-        (Some(time), Some(signer)) => {
-            print_line!("Last complete off-site backup: {} ago, signed by {signer}", human(age_s(time)));
-        }
-        _ if has_bucket => print_line!("Last complete off-site backup: none yet"),
-        _ => {}
+    let bucket = spec.offsite.as_ref().map(|offsite| offsite.url.as_str());
+    if let Some(line) = last_backup_line(&record, bucket, Timestamp::now()) {
+        print_line!("{line}");
     }
     if let Some(skipped) = record.skipped.as_ref().filter(|_| has_bucket) {
         print_line!("Claims that the off-site backups skip: {skipped}");
@@ -67,6 +64,29 @@ pub async fn status(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>) -> Vec<S
         failures.push(format!("the off-site backup is overdue; see {}", home.log(operations::PROCESS).display()));
     }
     [problems, failures].concat()
+}
+
+/// `bucket` is the one that this host uploads to.
+fn last_backup_line(record: &LedgerStatus, bucket: Option<&str>, now: Timestamp) -> Option<String> {
+    let age = |time: Timestamp| format!("{} ago", human(now.duration_since(time).as_secs()));
+    let paused = record.paused_bucket.as_deref();
+    let mut last = record.last_complete;
+    if bucket.is_none() || bucket == paused {
+        last = last.or(record.paused_last_complete);
+    }
+    let text = match (last, &record.signer) {
+        (Some(time), Some(signer)) => format!("{}, signed by {signer}", age(time)),
+        (Some(time), None) => age(time),
+        (None, _) if bucket.is_some() || paused.is_some() => "none yet".to_owned(),
+        (None, _) => return None,
+    };
+    let line = format!("Last complete off-site backup: {text}");
+    match paused {
+        Some(url) if bucket.is_none() => {
+            Some(format!("{line}\nThe off-site backups are paused; to resume them: kubus up --backup-bucket {url}"))
+        }
+        _ => Some(line),
+    }
 }
 
 fn unknown(since: Timestamp, cause: &str) -> String {
@@ -145,4 +165,24 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Vec<String>> {
         `kubus volume start-empty`, or delete the claim";
     let lost = (!lost.is_empty()).then(|| format!("the data of these claims is missing: {}; {advice}", summary(&lost)));
     Ok(lost.into_iter().chain(released).chain(unfinished.problems).chain(copies::problem(admin, &survey)?).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_names_a_paused_bucket_and_keeps_its_last_backup() {
+        let record = LedgerStatus {
+            paused_bucket: Some("s3://a".to_owned()),
+            paused_last_complete: Some(Timestamp::constant(0, 0)),
+            ..LedgerStatus::default()
+        };
+        let now = Timestamp::constant(30, 0);
+        let line = |bucket| last_backup_line(&record, bucket, now).expect("a line");
+        assert!(line(None).ends_with("paused; to resume them: kubus up --backup-bucket s3://a"));
+        assert!(line(Some("s3://a")).ends_with(" ago"));
+        assert!(line(Some("s3://b")).ends_with("none yet"));
+        assert_eq!(last_backup_line(&LedgerStatus::default(), None, now), None);
+    }
 }

@@ -42,6 +42,11 @@ pub struct LedgerStatus {
     pub skipped: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_complete: Option<Timestamp>,
+    /// The bucket that was last turned off, and the time of its newest complete backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_bucket: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_last_complete: Option<Timestamp>,
     /// Why the last attempt did not finish.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
