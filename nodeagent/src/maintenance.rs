@@ -1,5 +1,5 @@
 //! Subcommands that act on a node's containers while no agent runs: `purge` for `kubus down`, `halt` for
-//! `kubus node stop`.
+//! `kubus node stop`, and `terminate` before either.
 
 use crate::options::NodeOptions;
 use crate::pod_logs::PodLogs;
@@ -8,6 +8,8 @@ use crate::runtime::host::can_mount;
 use crate::{mounts, network};
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
+use jiff::SignedDuration;
+use kubus_proto::time_span;
 use std::path::PathBuf;
 
 /// The whole command line: agent flags or a maintenance subcommand.
@@ -30,6 +32,15 @@ pub enum Maintenance {
     Purge(Target),
     /// Kill every container of a cluster or node without removing it, like a power failure
     Halt(Target),
+    /// Send the stop signal to the containers of a cluster or node, and wait for their grace periods
+    Terminate {
+        /// The containers.
+        #[command(flatten)]
+        target: Target,
+        /// Limit of the wait [default: each pod's own grace period]
+        #[arg(long, value_name = "DURATION", value_parser = time_span::signed)]
+        limit: Option<SignedDuration>,
+    },
 }
 
 /// Selects containers.
@@ -48,7 +59,7 @@ pub struct Target {
 
 /// Runs the subcommand and returns the number of affected containers.
 pub async fn run(action: &Maintenance) -> anyhow::Result<usize> {
-    let (Maintenance::Purge(target) | Maintenance::Halt(target)) = action;
+    let (Maintenance::Purge(target) | Maintenance::Halt(target) | Maintenance::Terminate { target, .. }) = action;
     let (cluster, node) = (&target.cluster, target.node.as_deref());
     if matches!(action, Maintenance::Purge(_)) {
         // First, since it works without the Docker daemon.
@@ -58,6 +69,9 @@ pub async fn run(action: &Maintenance) -> anyhow::Result<usize> {
     Ok(match action {
         Maintenance::Purge(_) => docker::purge(&daemon, cluster, node).await?,
         Maintenance::Halt(_) => docker::halt(&daemon, cluster, node).await?,
+        Maintenance::Terminate { limit, .. } => {
+            docker::terminate(&daemon, cluster, node, limit.map(SignedDuration::unsigned_abs)).await?
+        }
     })
 }
 

@@ -2,8 +2,9 @@
 
 use crate::commands::{in_docker, purge};
 use crate::config::container::ContainerSpec;
-use crate::config::disk;
+use crate::config::field::Field;
 use crate::config::spec::ClusterSpec;
+use crate::config::{disk, effective, node_arguments};
 use crate::processes::control::{stop_pods, stop_processes};
 use crate::processes::{nat, process, supervise};
 use crate::progress::step;
@@ -42,6 +43,12 @@ pub fn stop(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
     }
     supervise::stop(home)?;
     stop_processes(home)?;
+    if !purge && spec.runs_containers() {
+        // Without the Docker daemon, the removal below fails too, and says so.
+        if let Err(error) = terminate_remaining(&spec, home, &[]) {
+            eprintln!("Warning: {error:#}");
+        }
+    }
     nat::remove_alias(&spec);
     // A host without nodes needs no Docker daemon.
     if spec.runtime == Runtime::Docker && !spec.nodes.is_empty() {
@@ -58,6 +65,22 @@ pub fn stop(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
     if purge {
         purge::run(&spec, home).context("the purge is incomplete; fix the cause and run it again")?;
     }
+    Ok(())
+}
+
+/// Gives a grace period to the containers that a dead or stalled agent has left running. `selection` may name a node.
+pub(super) fn terminate_remaining(spec: &ClusterSpec, home: &Home, selection: &[&str]) -> anyhow::Result<()> {
+    let saved = effective::config(spec, home);
+    let config = node_arguments::overrides(saved.node_arguments.as_deref().unwrap_or_default()).or(&saved);
+    let limit = Field::find("shutdown-grace-period").and_then(|field| Some(field.word(&field.value(&config)?)));
+    let mut arguments = vec!["terminate", "--cluster", spec.id.as_str()];
+    arguments.extend(selection);
+    if let Some(limit) = limit.as_deref().filter(|limit| !limit.is_empty()) {
+        arguments.extend(["--limit", limit]);
+    }
+    let progress = step("Waiting for the remaining containers");
+    node_agent(spec, &arguments).context("cannot terminate the remaining containers")?;
+    progress.done("Terminated the containers");
     Ok(())
 }
 

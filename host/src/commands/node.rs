@@ -54,6 +54,9 @@ pub async fn run(args: NodeArgs, home: Home) -> anyhow::Result<()> {
                 shutdown::power_off(&home, &[agent(&name)], |waiting| progress.report(waiting))?;
             }
             process::stop(&home, &[agent(&name)], GRACE)?;
+            if graceful {
+                down::terminate_remaining(&spec, &home, &["--node", &name])?;
+            }
             down::containers(&spec, "halt", &["--node", &name])?;
             progress.done(format!("Stopped node {name}"));
             Ok(())

@@ -1,15 +1,18 @@
-//! Removes or kills all containers of a cluster or a node.
+//! Removes, terminates or kills all containers of a cluster or a node.
 
 use super::{lifecycle, listing, network, volumes};
-use crate::{Listed, RuntimeError, label};
+use crate::{Listed, RuntimeError, SANDBOX, label};
 use bollard::Docker;
 use futures::stream::{
     StreamExt, {self},
 };
 use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 /// Containers handled at the same time.
 const IN_FLIGHT: usize = 8;
+/// How often the containers that terminate are listed.
+const EXIT_POLL: Duration = Duration::from_millis(200);
 
 /// Kills and removes every container of `cluster`, or of one `node`. Returns their number.
 pub async fn purge(docker: &Docker, cluster: &str, node: Option<&str>) -> Result<usize, RuntimeError> {
@@ -25,6 +28,44 @@ pub async fn purge(docker: &Docker, cluster: &str, node: Option<&str>) -> Result
 pub async fn halt(docker: &Docker, cluster: &str, node: Option<&str>) -> Result<usize, RuntimeError> {
     let running: Vec<Listed> = listed(docker, cluster, node).await?.into_iter().filter(|l| l.running).collect();
     each(running, |container| async move { lifecycle::signal(docker, &container.id, "KILL").await }).await
+}
+
+/// Sends the stop signal to the pods' containers, and waits until each has exited or used up its grace period, at most
+/// for `limit`. Returns their number.
+pub async fn terminate(
+    docker: &Docker,
+    cluster: &str,
+    node: Option<&str>,
+    limit: Option<Duration>,
+) -> Result<usize, RuntimeError> {
+    let mut running = listed(docker, cluster, node).await?;
+    running.retain(is_running_workload);
+    let count = each(running, |container| async move {
+        // The container may be gone by now.
+        let observed = listing::inspect(docker, &container.id).await.ok();
+        let signal = observed.map(|observed| observed.image.stop_signal).filter(|signal| !signal.is_empty());
+        lifecycle::signal(docker, &container.id, signal.as_deref().unwrap_or("SIGTERM")).await
+    })
+    .await?;
+    let signaled_at = Instant::now();
+    while listed(docker, cluster, node)
+        .await?
+        .iter()
+        .any(|container| is_awaited(container, signaled_at.elapsed(), limit))
+    {
+        tokio::time::sleep(EXIT_POLL).await;
+    }
+    Ok(count)
+}
+
+/// A sandbox keeps the pod's network up until its containers have exited.
+fn is_running_workload(container: &Listed) -> bool {
+    container.running && container.name != SANDBOX && !container.owner.uid.is_empty()
+}
+
+fn is_awaited(container: &Listed, elapsed: Duration, limit: Option<Duration>) -> bool {
+    let grace = Duration::from_secs(container.owner.grace_seconds.try_into().unwrap_or(0));
+    is_running_workload(container) && elapsed < grace && limit.is_none_or(|limit| elapsed < limit)
 }
 
 async fn listed(docker: &Docker, cluster: &str, node: Option<&str>) -> Result<Vec<Listed>, RuntimeError> {
@@ -46,4 +87,26 @@ where
     let results: Vec<_> = stream::iter(containers.into_iter().map(action)).buffer_unordered(IN_FLIGHT).collect().await;
     results.into_iter().collect::<Result<Vec<()>, _>>()?;
     Ok(count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Owner;
+
+    #[test]
+    fn running_container_is_awaited_for_its_grace_period() {
+        for (name, running, elapsed_s, limit_s, expected) in [
+            ("db", true, 299, None, true),
+            ("db", true, 300, None, false),
+            ("db", true, 60, Some(60), false),
+            ("db", false, 0, None, false),
+            (SANDBOX, true, 0, None, false),
+        ] {
+            let owner = Owner { uid: "uid".to_owned(), grace_seconds: 300, ..Owner::default() };
+            let container = Listed { id: String::new(), owner, name: name.to_owned(), running };
+            let awaited = is_awaited(&container, Duration::from_secs(elapsed_s), limit_s.map(Duration::from_secs));
+            assert_eq!(awaited, expected, "{name} after {elapsed_s} s");
+        }
+    }
 }
