@@ -161,6 +161,11 @@ pub fn rival<'a>(all: &'a [Backup], cluster: &str, epoch: u64) -> Option<&'a Bac
     signed().rfind(|backup| backup.time > previous.time)
 }
 
+/// The higher of this host's count and that of the ClusterSettings, which may have none.
+pub fn higher_count(own: u16, shared: &serde_json::Value) -> u16 {
+    shared.as_u64().map_or(own, |count| own.max(count.try_into().unwrap_or(u16::MAX)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -307,5 +312,12 @@ mod tests {
         let expired_at = |hour| Vec::from_iter(expired(&all, &retention, at(hour)).iter().map(|backup| backup.time));
         assert_eq!(expired_at(7 * 24), [at(2)]);
         assert_eq!(expired_at(7 * 24 + 1), [at(2), at(1)]);
+    }
+
+    #[test]
+    fn higher_retention_of_the_cluster_applies_before_the_host_has_it() {
+        for (shared, expected) in [(Some(100), 100), (Some(3), 24), (None, 24)] {
+            assert_eq!(higher_count(24, &serde_json::json!(shared)), expected);
+        }
     }
 }

@@ -14,11 +14,15 @@ use super::skipped::Skipped;
 use super::survey::{LocalVolume, Survey};
 use super::{run_file, signing, volume_ledger};
 use jiff::Timestamp;
+use kubus_api::settings::{self, ClusterSettings};
 use kubus_host::bucket::{Bucket, Upload};
-use kubus_host::{Admin, ClusterSpec, OBJECTS_FILE, Offsite, Record, Request, effective, home, local, summary};
+use kubus_host::{Admin, ClusterSpec, OBJECTS_FILE, Offsite, Record, Request, effective, home, local, summary, unless};
+use kubus_proto::Reason;
+use kubus_proto::request::Method;
 use kubus_proto::sized_volumes::{FORMAT, Format};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::IpAddr;
@@ -410,9 +414,13 @@ impl<'a> Uploader<'a> {
 
     fn delete_expired(&self, survey: &Survey, needed: &BTreeSet<String>) -> anyhow::Result<()> {
         let all = catalog::backups(&self.bucket.list()?);
-        let count = self.spec.settings.backup_retention.into();
-        let daily = self.offsite.days_kept().into();
-        let weekly = self.offsite.weeks_kept().into();
+        // This host may not have applied a higher retention yet.
+        let shared = self.admin.api(Method::Get, &ClusterSettings::path_of("", settings::NAME), &Value::Null);
+        let shared = unless(Reason::NotFound, shared)?.unwrap_or_default();
+        let count =
+            catalog::higher_count(self.spec.settings.backup_retention, &shared["spec"]["backup-retention"]).into();
+        let daily = catalog::higher_count(self.offsite.days_kept(), &shared["spec"]["backup-keep-daily"]).into();
+        let weekly = catalog::higher_count(self.offsite.weeks_kept(), &shared["spec"]["backup-keep-weekly"]).into();
         let mut entries = volume_ledger::read(self.admin)?;
         entries.retain(|name, _| survey.volumes.iter().all(|volume| volume.name() != name));
         let of_deleted = &entries.into_values().filter_map(|entry| entry.newest_backup).collect();
