@@ -16,6 +16,7 @@ use crate::mounts::{
     KubeletDir, {self},
 };
 use crate::network::{Network, NetworkConfig, Options};
+use crate::node::duplicate;
 use crate::node::register::Registration;
 use crate::options::NodeOptions;
 use crate::pod::admission::Policy;
@@ -36,7 +37,7 @@ use clap::Parser;
 use futures::stream::{FuturesUnordered, StreamExt};
 use kubus_client::credentials::follow_servers;
 use kubus_client::secondary_connection::SecondaryConnection;
-use kubus_client::{Bus, Credentials, metrics};
+use kubus_client::{Bus, Credentials, bus_token, metrics};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -198,6 +199,8 @@ async fn start(
     };
     let node = arguments.node.clone().unwrap_or_else(|| own.to_owned());
     ensure!(node == own, "the credentials are for the node {own:?}, not for {node:?}");
+    let key = bus_token::public_key(&credentials.token).unwrap_or_default();
+    duplicate::check_earlier_refusal(&node, &key, data_dir)?;
     let seccomp =
         Seccomp { is_unconfined_by_default: !options.seccomp_default, kubelet_dir: Some(options.kubelet_dir.clone()) };
     let mut policy =
@@ -234,6 +237,10 @@ async fn start(
     });
     let node_ip =
         network.own_address.map(|own| own.to_string()).or(arguments.node_ip.clone()).unwrap_or_else(host_address);
+    // The nodes of one simulation start in turn, and would each wait for the API.
+    if arguments.sim_credentials_dir.is_none() {
+        duplicate::check(&bus, &node, &node_ip, &key, data_dir).await?;
+    }
     // Simulated nodes have no address of their own to listen on.
     let listeners = match &listening_runtime {
         Some(docker) => Listeners::open(docker, &node_ip, options.kubelet_port, &credentials.servers).await,

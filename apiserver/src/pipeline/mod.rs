@@ -40,6 +40,7 @@ mod preflight;
 mod problems;
 mod response;
 mod reviews;
+mod running_agent;
 mod scale;
 mod selectable_fields;
 pub(crate) mod strategy;

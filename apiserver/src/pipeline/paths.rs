@@ -20,6 +20,7 @@ use kubus_proto::request::Method;
 use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, CLOCKS_PATH, ClusterIdentity, IDENTITY_PATH, STATUS_PATH};
 use kubus_proto::{ApiError, ApiResponse, INGRESS_TOKEN_PATH, Reason};
 use kubus_storage::state::{Key, State};
+use kubus_telemetry::RUNNING_AGENT_PATH;
 use std::sync::Arc;
 
 impl Api {
@@ -60,6 +61,9 @@ impl Api {
         }
         if [RENEW_PATH, INGRESS_TOKEN_PATH].contains(&path.as_str()) && call.method == Method::Post {
             return self.renew(&call, path == INGRESS_TOKEN_PATH).await;
+        }
+        if path == RUNNING_AGENT_PATH && call.method == Method::Get {
+            return self.running_agent(&call).await;
         }
         if let Some(remote) = aggregation::find(&self.store.state(), &path) {
             return self.proxy_to_aggregated(&call, &remote).await;

@@ -37,6 +37,18 @@ pub trait NodeQuery: Serialize + DeserializeOwned {
     type Response: Serialize + DeserializeOwned;
 }
 
+/// A node agent that starts gets the address of its node's running agent here, or null.
+pub const RUNNING_AGENT_PATH: &str = "/kubus/running-agent";
+
+/// Asks a node's agent for its address.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AddressQuery {}
+
+impl NodeQuery for AddressQuery {
+    const NAME: &'static str = "address";
+    type Response = String;
+}
+
 /// Why there is no response from a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NodeError {

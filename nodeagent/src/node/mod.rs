@@ -1,6 +1,7 @@
 //! The agent's Node object: registration, status and heartbeats.
 
 pub mod allocatable;
+pub(crate) mod duplicate;
 pub mod heartbeat;
 pub mod images;
 pub(crate) mod labels;

@@ -21,8 +21,8 @@ use kubus_export::Destinations;
 use kubus_os::panics::fatal;
 use kubus_telemetry::archive::{LogLimits, LogStore, UsageStore};
 use kubus_telemetry::{
-    Envelope, ExitQuery, ImageQuery, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, RouteQuery, STORES_NO_LOGS,
-    SocketQuery, Sockets, SpaceQuery, ThrottlingQuery, UsageQuery, nanoseconds, serve_queries,
+    AddressQuery, Envelope, ExitQuery, ImageQuery, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, RouteQuery,
+    STORES_NO_LOGS, SocketQuery, Sockets, SpaceQuery, ThrottlingQuery, UsageQuery, nanoseconds, serve_queries,
 };
 use routes::Routes;
 use std::future::ready;
@@ -166,6 +166,7 @@ impl Telemetry {
             let stopped_runs = stopped_runs.clone();
             let journal = journal.clone();
             let image_context = context.clone();
+            let address = context.node.host_ip.clone();
             let served = async move {
                 if query.name == LogQuery::NAME {
                     let store = logs
@@ -195,6 +196,8 @@ impl Telemetry {
                     query.handle(|query: SpaceQuery| ready(Ok(journal.space(&query)))).await
                 } else if query.name == ExitQuery::NAME {
                     query.handle(|query: ExitQuery| ready(Ok(journal.exits(&query, &pods)))).await
+                } else if query.name == AddressQuery::NAME {
+                    query.handle(|_: AddressQuery| ready(Ok(address))).await
                 } else if query.name == ImageQuery::NAME {
                     query.handle(|query| crate::image::loaded::respond(image_context, query)).await
                 } else if query.name == RouteQuery::NAME {
