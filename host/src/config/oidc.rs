@@ -86,7 +86,7 @@ impl Settings {
         let changed = OidcSettings::changed(self.oidc_settings().cloned(), config)?;
         if turns_off(config) || (!changed.has(ISSUER) && self.paused_oidc.is_some()) {
             self.oidc = None;
-            self.paused_oidc = Some(changed).filter(|paused| !paused.is_empty());
+            self.paused_oidc = Some(changed).filter(|paused| !paused.is_default());
             return Ok(());
         }
         ensure!(
@@ -104,8 +104,14 @@ impl OidcSettings {
         self.flags.get(name).is_some_and(|values| !values.is_empty())
     }
 
-    fn is_empty(&self) -> bool {
-        self.ca.is_none() && self.flags.values().all(Vec::is_empty)
+    fn is_default(&self) -> bool {
+        let defaults = HostConfig::defaults();
+        let default_of = |name: &str| {
+            let field = Field::find(&format!("{PREFIX}{name}"))?;
+            Some(field.word(&field.value(&defaults)?))
+        };
+        self.ca.is_none()
+            && self.flags.iter().all(|(name, values)| values.is_empty() || default_of(name) == Some(values.join(",")))
     }
 
     /// The `saved` settings with those that were given.
