@@ -50,7 +50,8 @@ pub fn is_grant(object: &Value) -> bool {
 
 /// Whether the role or binding `first` has a rule, a subject or a role that `second` lacks.
 pub fn exceeds(first: &Value, second: &Value) -> bool {
-    Grants::from_object(first).exceeds(&Grants::from_object(second))
+    // A binding's role cannot be changed, even if it has no subjects.
+    Grants::from_object(first).exceeds(&Grants::from_object(second)) || first["roleRef"] != second["roleRef"]
 }
 
 fn id(item: &Item) -> Id {
