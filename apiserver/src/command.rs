@@ -6,32 +6,22 @@ use crate::audit::{Auditor, FileLimits};
 use crate::authenticate::jws::SigningKey;
 use crate::authenticate::oidc::{Oidc, OidcArguments};
 use crate::authenticate::tokens::Tokens;
-use crate::backup::access::{
-    Access, {self},
-};
-use crate::backup::export::{
-    Export, {self},
-};
-use crate::backup::offline::{
-    Offline, {self},
-};
+use crate::backup::access::{self, Access};
+use crate::backup::export::{self, Export};
+use crate::backup::offline::{self, Offline};
 use crate::backup::schedule::Schedule;
 use crate::denials::Denials;
 use crate::pipeline::{Api, JoinHandler};
 use crate::quota::{Quota, QuotaArguments};
 use crate::server::{BusStreams, Server};
 use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, node_leases, quota_status, unready_members};
-use crate::usage::{
-    UsageCache, {self},
-};
+use crate::usage::{self, UsageCache};
 use crate::{bootstrap, history, migrate, monitor, peers};
 use anyhow::Context;
 use clap::Parser;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use kubus_client::metrics::{
-    Registry, {self},
-};
+use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, ShortcutSlot, duration_flag};
 use kubus_os::{open_files, panics};
 use kubus_proto::credentials::LIFETIME_S;

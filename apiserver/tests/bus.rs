@@ -7,13 +7,9 @@ use kubus_apiserver::pipeline::Api;
 use kubus_apiserver::server::Server;
 use kubus_client::{Bus, request_ok_in_parts};
 use kubus_proto::chunk::Joiner;
-use kubus_proto::parts::{
-    Head, {self},
-};
+use kubus_proto::parts::{self, Head};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, CHUNK_BYTES, Method};
-use kubus_proto::subject::{
-    Route, {self},
-};
+use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiRequest, ApiResponse, codec};
 use kubus_storage::state::{Limits, State};
 use kubus_storage::store::Local;

@@ -2,9 +2,7 @@
 
 use crate::address_request::{conflict, requested};
 use crate::load_balancer::ingress_points;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kubus_proto::address_range::AddressRange;

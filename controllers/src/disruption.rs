@@ -4,9 +4,7 @@
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::deployment::sizing::scaled;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Now, Plan, Severity, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::Pod;

@@ -2,9 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/#flowschema>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::json::{items, text};

@@ -4,9 +4,7 @@
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
 use crate::load_balancer::{address, external_address, given};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::networking::v1::Ingress;

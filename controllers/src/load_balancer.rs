@@ -2,18 +2,14 @@
 //! <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
 
 use crate::address_pool::{Pool, assigned, node_addresses};
-use crate::address_request::{
-    ports, {self},
-};
+use crate::address_request::{self, ports};
 use crate::api::FIELD_MANAGER;
 use crate::control_planes;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
 use crate::ingress_status::first_served;
 use crate::node_lifecycle::is_serving;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use kubus_proto::POOL_CONDITION;

@@ -2,9 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/namespaces/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, FailedVerb, Failure, Found, Live, Lookup, Now, Plan, Target};
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use kubus_proto::KindRow;

@@ -3,13 +3,9 @@
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
-use crate::ingress_peers::{
-    Location, {self},
-};
+use crate::ingress_peers::{self, Location};
 use crate::ingress_status::has_controller;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Plan, Severity, Step, Target};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kubus_api::hold;

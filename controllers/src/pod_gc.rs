@@ -4,9 +4,7 @@
 use crate::controller::{Controller, Observation, Watch};
 use crate::informer::{Caches, Change, Index};
 use crate::node_lifecycle::taints::OUT_OF_SERVICE;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Now, Plan, Target};
 use crate::pods;
 use crate::settings::Settings;

@@ -3,9 +3,7 @@
 use crate::expectations::View;
 use crate::informer::watch::Listener;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_problems::{Agenda, Cluster, Subject, Urgency};

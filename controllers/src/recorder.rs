@@ -3,9 +3,7 @@
 use crate::api::ApiServer;
 use crate::object::timestamp;
 use crate::plan::{Action, EventDraft, Severity, Target};
-use kubus_client::events::{
-    Limits, OnFailure, RateLimit, SERIES_WINDOW_SECONDS, Series, Sink, WriteError, {self},
-};
+use kubus_client::events::{self, Limits, OnFailure, RateLimit, SERIES_WINDOW_SECONDS, Series, Sink, WriteError};
 use kubus_proto::kinds::event;
 use kubus_proto::{Reason, clock};
 use serde_json::json;

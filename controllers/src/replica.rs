@@ -4,9 +4,7 @@ use crate::api::BusApi;
 use crate::controller::Controller;
 use crate::executor::Executor;
 use crate::informer::{Caches, watch};
-use crate::problems::{
-    Observer, {self},
-};
+use crate::problems::{self, Observer};
 use crate::recorder::{Recorder, write_events};
 use crate::run::{READY_CHECK, Runtime};
 use crate::settings::Settings;

@@ -3,9 +3,7 @@
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Plan, Target};
 use k8s_openapi::api::core::v1::Namespace;
 use kubus_proto::kinds::{config_map, namespace};

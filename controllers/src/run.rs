@@ -19,9 +19,7 @@ use kubus_client::Bus;
 use kubus_client::heartbeat::{Closed, Report};
 use kubus_os::panics;
 use kubus_proto::clock;
-use kubus_proto::rng::{
-    HashMap, HashSet, {self},
-};
+use kubus_proto::rng::{self, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

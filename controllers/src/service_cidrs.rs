@@ -2,9 +2,7 @@
 //! <https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;

@@ -3,9 +3,7 @@
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Now, Plan, Severity, Target};
 use crate::pods;
 use jiff::{SignedDuration, Timestamp};

@@ -38,9 +38,7 @@ mod volumes;
 pub use backup::local;
 pub use backup::progress::{Progress, Purpose};
 pub use backup::rbac::Grants;
-pub use backup::record::{
-    Record, {self},
-};
+pub use backup::record::{self, Record};
 pub use backup::takeover::{NEWER_DIRECTORY, OBJECTS_FILE, hold_cluster};
 pub use commands::down;
 pub use commands::host_command::{HostCommand, Remaining};

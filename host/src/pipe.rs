@@ -1,9 +1,7 @@
 //! Streams data of any size into or out of a host command. These functions block.
 
 use anyhow::{Context, ensure};
-use std::io::{
-    Read, Seek, Write, {self},
-};
+use std::io::{self, Read, Seek, Write};
 use std::process::{Child, Command, Stdio};
 use tokio::sync::{RwLock, RwLockReadGuard};
 

@@ -3,15 +3,11 @@
 use crate::api::NodeApi;
 use crate::configs::Configs;
 use crate::event::Recorder;
-use crate::eviction::{
-    Evictor, {self},
-};
+use crate::eviction::{self, Evictor};
 use crate::image::ImageFetcher;
 use crate::image::collection::Policy;
 use crate::image::collector;
-use crate::image::loaded::{
-    LoadedImages, {self},
-};
+use crate::image::loaded::{self, LoadedImages};
 use crate::image::pulled::PulledImages;
 use crate::image::registries::RegistrySettings;
 use crate::managers::HostManagers;
@@ -23,20 +19,14 @@ use crate::node::{heartbeat, images, local_volumes, register};
 use crate::pod::admission;
 use crate::pod::context::{Context, NodeContext, STARTS_IN_FLIGHT};
 use crate::runtime::{Runtime, RuntimeError};
-use crate::shutdown::{
-    Periods, {self},
-};
+use crate::shutdown::{self, Periods};
 use crate::static_pods::source::Sources;
 use crate::stats::Stats;
-use crate::sync::{
-    Pods, {self},
-};
+use crate::sync::{self, Pods};
 use crate::telemetry::{LazyLogStore, StoppedRuns};
 use crate::{static_pods, usage};
 use futures::FutureExt;
-use futures::stream::{
-    StreamExt, {self},
-};
+use futures::stream::{self, StreamExt};
 use kubus_proto::storage::{LOCAL_DIRECTORY, LOCAL_SOURCE};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

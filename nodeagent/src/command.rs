@@ -5,16 +5,10 @@ use crate::api::KubeApi;
 use crate::config::{Arguments, RuntimeKind, host_address};
 use crate::csi::Csi;
 use crate::devices::Devices;
-use crate::kubelet_api::{
-    Listeners, {self},
-};
-use crate::maintenance::{
-    CommandLine, {self},
-};
+use crate::kubelet_api::{self, Listeners};
+use crate::maintenance::{self, CommandLine};
 use crate::managers::HostManagers;
-use crate::mounts::{
-    KubeletDir, {self},
-};
+use crate::mounts::{self, KubeletDir};
 use crate::network::{Network, NetworkConfig, Options};
 use crate::node::duplicate;
 use crate::node::register::Registration;
@@ -24,9 +18,7 @@ use crate::pod::seccomp::Seccomp;
 use crate::pod::volumes::helper;
 use crate::pod_logs::PodLogs;
 use crate::runtime::Runtime;
-use crate::runtime::docker::{
-    DockerRuntime, NodeConfig, {self},
-};
+use crate::runtime::docker::{self, DockerRuntime, NodeConfig};
 use crate::runtime::host::can_mount;
 use crate::runtime::sim::{SimConfig, SimRuntime};
 use crate::static_pods::source::Sources;

@@ -1,18 +1,14 @@
 //! The command line of `kubus-nodeagent`.
 
 use crate::eviction;
-use crate::eviction::threshold::{
-    ThresholdError, {self},
-};
+use crate::eviction::threshold::{self, ThresholdError};
 use crate::image::collection::Policy;
 use crate::node::allocatable::Amounts;
 use crate::shutdown::Periods;
 use clap::{Parser, ValueEnum};
 use jiff::SignedDuration;
 use kubus_client::duration_flag;
-use kubus_proto::time_span::{
-    Unit, {self},
-};
+use kubus_proto::time_span::{self, Unit};
 use std::collections::BTreeMap;
 use std::net::{SocketAddrV4, UdpSocket};
 use std::path::PathBuf;

@@ -1,9 +1,7 @@
 //! Lists and removes directories that may not exist.
 
 use std::fs;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// The paths in a directory; none if it cannot be read.

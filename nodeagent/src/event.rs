@@ -2,9 +2,7 @@
 
 use crate::api::{ApiFailure, NodeApi};
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
-use kubus_client::events::{
-    Limits, OnFailure, Series, Sink, WriteError, {self},
-};
+use kubus_client::events::{self, Limits, OnFailure, Series, Sink, WriteError};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

@@ -2,9 +2,7 @@
 //! agent restarts in place to change it. Containers keep running.
 
 use crate::config::host_address;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, UdpSocket};
 use std::os::unix::process::CommandExt;
 use std::time::Duration;

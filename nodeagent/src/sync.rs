@@ -6,17 +6,13 @@ use crate::pod::context::Context;
 use crate::pod::message::{Event, Record};
 use crate::pod::perform::blocking;
 use crate::pod::state::Verdict;
-use crate::pod::task::{
-    Notice, PodHandle, Reception, {self},
-};
+use crate::pod::task::{self, Notice, PodHandle, Reception};
 use crate::pod::volumes;
 use crate::runtime::{Listed, Observed, RuntimeError, RuntimeEvent, SANDBOX};
 use crate::shutdown;
 use crate::static_pods::mirror::Mirrors;
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::pod::is_finished;

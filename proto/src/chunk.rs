@@ -1,8 +1,6 @@
 //! Splits large payloads into [`Chunk`] messages and reassembles them.
 
-use crate::codec::{
-    CodecError, {self},
-};
+use crate::codec::{self, CodecError};
 use crate::request::{ApiResponse, CHUNK_BYTES, Chunk};
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;

@@ -1,8 +1,6 @@
 //! Published and replayed changes, and the bookmarks that let a watcher detect a gap.
 
-use crate::codec::{
-    CodecError, {self},
-};
+use crate::codec::{self, CodecError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,8 +1,6 @@
 //! The segments of a resource's path, which borrow from it. Every request's path is parsed several times.
 
-use crate::kinds::versions::{
-    ServedVersion, {self},
-};
+use crate::kinds::versions::{self, ServedVersion};
 use crate::kinds::{KindRow, by_plural};
 use crate::path::decode;
 use std::borrow::Cow;

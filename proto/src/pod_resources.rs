@@ -2,9 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/#resource-sharing-within-containers>
 
 use crate::json::{entries, items};
-use crate::pod::{
-    quantities, {self},
-};
+use crate::pod::{self, quantities};
 use crate::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, ResourceRequirements};
 use serde_json::Value;

@@ -1,8 +1,6 @@
 //! API requests and responses on the bus: Kubernetes REST semantics in MessagePack.
 
-use crate::codec::{
-    CodecError, {self},
-};
+use crate::codec::{self, CodecError};
 use crate::user::OnBehalf;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

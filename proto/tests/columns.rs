@@ -1,8 +1,6 @@
 //! The columns of every kind are those that a Kubernetes 1.36 apiserver has.
 
-use kubus_proto::kinds::{
-    versions, {self},
-};
+use kubus_proto::kinds::{self, versions};
 use std::collections::BTreeMap;
 
 type Columns<'a> = Vec<(&'a str, &'a str, &'a str, i32)>;

@@ -1,9 +1,7 @@
 //! Every field of Pod, PersistentVolume, PersistentVolumeClaim and StorageClass is implemented or listed as unsupported.
 
 use kubus_proto::go_types::{Form, Table};
-use kubus_proto::unsupported::{
-    Field, IN_TREE_VOLUMES, {self},
-};
+use kubus_proto::unsupported::{self, Field, IN_TREE_VOLUMES};
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -1,9 +1,7 @@
 //! `kubus-scheduler`: one replica of the scheduler.
 
 use crate::configuration;
-use crate::replica::{
-    LEASE, {self},
-};
+use crate::replica::{self, LEASE};
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::election::{ElectionConfig, Role};

@@ -5,9 +5,7 @@ mod eviction;
 
 use crate::change::Listing;
 use crate::cluster_event::ClusterEvent;
-use crate::cycle::{
-    Placement, {self},
-};
+use crate::cycle::{self, Placement};
 use crate::decision::{SCHEDULER_ERROR, UNSCHEDULABLE};
 use crate::fit_error::{FitError, PreemptionFailure};
 use crate::node::NodeSpec;

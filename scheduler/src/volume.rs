@@ -10,9 +10,7 @@ use kubus_proto::local_snapshots::SOURCE_NODE;
 use kubus_proto::node_affinity::Term;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::selector::Selector;
-use kubus_proto::sized_volumes::{
-    Format, {self},
-};
+use kubus_proto::sized_volumes::{self, Format};
 use kubus_proto::storage::{HOSTNAME, LOCAL_PROVISIONER, class_of_claim, class_of_volume, cloned_claim};
 use std::sync::Arc;
 

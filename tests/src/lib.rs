@@ -16,9 +16,7 @@ pub mod transcript;
 pub mod tutorial;
 
 pub use cluster::Cluster;
-pub use kubus_testbed::{
-    images, require, {self as testbed},
-};
+pub use kubus_testbed::{self as testbed, images, require};
 
 /// The seed of a test: `$KUBUS_SEED`, or a new one, which is printed so that the test can be replayed.
 pub fn seed() -> u64 {

@@ -3,9 +3,7 @@
 
 use kubus_tests::chaos::faults::{Fault, Step, mix, schedule};
 use kubus_tests::chaos::workload::{CLIENTS, PAUSE, Workload};
-use kubus_tests::chaos::{
-    changes, pods, runner, {self},
-};
+use kubus_tests::chaos::{self, changes, pods, runner};
 use kubus_tests::cluster::program;
 use kubus_tests::history;
 use kubus_tests::testbed::{Host, Link, Size, Testbed};

@@ -2,9 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use kubus_tests::chaos::workload::{CLIENTS, PAUSE, Workload};
-use kubus_tests::chaos::{
-    pods, {self},
-};
+use kubus_tests::chaos::{self, pods};
 use kubus_tests::cluster::program;
 use kubus_tests::history;
 use kubus_tests::testbed::{Host, Size, Testbed};

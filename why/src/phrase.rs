@@ -5,9 +5,7 @@
 
 use crate::report::ObjectRef;
 use jiff::Timestamp;
-use std::fmt::{
-    Display, {self},
-};
+use std::fmt::{self, Display};
 use std::ops::Deref;
 
 /// Like `format!` with only `{}`, for arguments that are a [`Part`].

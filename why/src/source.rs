@@ -2,9 +2,7 @@
 
 use futures::future::BoxFuture;
 use kubus_client::Bus;
-use kubus_client::stream::{
-    Received, {self},
-};
+use kubus_client::stream::{self, Received};
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::{ApiRequest, ApiResponse};
 

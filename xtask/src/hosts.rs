@@ -1,8 +1,6 @@
 //! `cargo xtask hosts`: the packages on a current Docker, and in QEMU guests.
 
-use crate::dist::{
-    Build, Target, {self},
-};
+use crate::dist::{self, Build, Target};
 use crate::{build, compat, tools};
 use anyhow::ensure;
 use std::path::PathBuf;

@@ -1,12 +1,8 @@
 //! Reads request bodies within size and time limits, and converts JSON, YAML or protobuf to MessagePack.
 
 use crate::body_budget::BodyBudget;
-use crate::document::{
-    Document, {self},
-};
-use crate::protobuf::{
-    ProtobufError, {self},
-};
+use crate::document::{self, Document};
+use crate::protobuf::{self, ProtobufError};
 use bytes::{Bytes, BytesMut};
 use http_body::Body;
 use http_body_util::BodyExt;

@@ -2,9 +2,7 @@
 //! client, which is far more than encoding an event. The events of a quiet watch are never delayed.
 
 use bytes::Bytes;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use futures::{FutureExt, Stream, StreamExt};
 use std::time::Duration;
 

@@ -5,9 +5,7 @@
 //! connections need not, so this is only for HTTP/2.
 
 use bytes::{Buf, BytesMut};
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

@@ -1,21 +1,11 @@
 //! The request handler: routes an HTTP request and forwards it to an API server.
 
-use crate::credentials::{
-    Peer, {self},
-};
-use crate::dashboard::{
-    Isolation, Sessions, {self},
-};
+use crate::credentials::{self, Peer};
+use crate::dashboard::{self, Isolation, Sessions};
 use crate::list_cache::ListCache;
-use crate::metrics::{
-    Metrics, {self},
-};
-use crate::response::{
-    Encoding, Format, {self},
-};
-use crate::route::{
-    Route, {self},
-};
+use crate::metrics::{self, Metrics};
+use crate::response::{self, Encoding, Format};
+use crate::route::{self, Route};
 use crate::tls::serving::ServingCertificate;
 use crate::unsent::Unsent;
 use crate::{body, health, preflight, upgrade, watch};

@@ -2,9 +2,7 @@
 
 use crate::credentials::Peer;
 use crate::frame_batches::FrameBatches;
-use crate::revocation::{
-    LongRequest, Revocable, {self},
-};
+use crate::revocation::{self, LongRequest, Revocable};
 use crate::tls::Tls;
 use crate::tls::clients::ClientCertificate;
 use crate::{Gateway, leader_path, response};

@@ -3,9 +3,7 @@
 use crate::gateway::bus_error;
 use crate::{Gateway, response};
 use http::Response;
-use kubus_client::metrics::{
-    Registry, RequestMetrics, {self},
-};
+use kubus_client::metrics::{self, Registry, RequestMetrics};
 use kubus_http::Body;
 use kubus_proto::{ApiError, ApiRequest, Reason};
 use prometheus_client::encoding::EncodeLabelSet;

@@ -1,9 +1,7 @@
 //! Streams a large response to an HTTP client. The next part is pulled only when the connection accepts more data.
 
 use crate::gateway::bus_error;
-use crate::response::{
-    Format, YAML, encoding_error, run_encoder, {self},
-};
+use crate::response::{self, Format, YAML, encoding_error, run_encoder};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -15,9 +13,7 @@ use kubus_client::Parts;
 use kubus_client::transcode::append_json;
 use kubus_formats::yaml::to_yaml;
 use kubus_http::{Body, BoxError};
-use kubus_proto::codec::{
-    JSON, {self},
-};
+use kubus_proto::codec::{self, JSON};
 use kubus_proto::msgpack::Reader;
 use kubus_proto::parts::Split;
 use kubus_proto::{ApiError, ApiResponse};

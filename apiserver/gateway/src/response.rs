@@ -8,9 +8,7 @@ use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use kubus_client::{etag, transcode};
 use kubus_http::{Body, full};
-use kubus_proto::codec::{
-    JSON, {self},
-};
+use kubus_proto::codec::{self, JSON};
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use std::io::Write;
 

@@ -8,9 +8,7 @@ use crate::protobuf::response as protobuf;
 use crate::representation::Representation;
 use crate::response::{Encoding, Format};
 use crate::upgrade::events;
-use crate::upgrade::handshake::{
-    UpgradeRequest, {self},
-};
+use crate::upgrade::handshake::{self, UpgradeRequest};
 use crate::{Gateway, event_batches, leader_path, response};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -18,13 +16,9 @@ use http::{Request, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use kubus_client::BusError;
-use kubus_client::watch::{
-    Opened, Raw, Requester, WatchError, aggregated, {self},
-};
+use kubus_client::watch::{self, Opened, Raw, Requester, WatchError, aggregated};
 use kubus_http::{Body, BoxError};
-use kubus_proto::codec::{
-    JSON, {self},
-};
+use kubus_proto::codec::{self, JSON};
 use kubus_proto::path::query_pairs;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, ApiRequest, KindRow, Reason};

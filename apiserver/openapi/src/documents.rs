@@ -1,9 +1,7 @@
 //! Collects kinds into one document.
 
 use crate::definitions::{Definitions, KindName};
-use crate::operations::{
-    PathItem, {self},
-};
+use crate::operations::{self, PathItem};
 use crate::{v2, v3};
 use kubus_proto::KindRow;
 use serde_json::Value;

@@ -3,9 +3,7 @@
 use super::Request;
 use super::dynamic::Operation;
 use crate::authenticate::Caller;
-use crate::authorize::{
-    Attributes, Context, {self},
-};
+use crate::authorize::{self, Attributes, Context};
 use crate::objects::name_of;
 use kubus_proto::ApiError;
 use serde_json::Value;

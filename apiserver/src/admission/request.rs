@@ -2,9 +2,7 @@
 
 use super::dynamic::{Operation, Write};
 use crate::authenticate::Caller;
-use crate::authorize::{
-    Access, Attributes, {self},
-};
+use crate::authorize::{self, Access, Attributes};
 use crate::objects::name_of;
 use crate::own_kinds::bookkeeping::is_bookkeeping;
 use crate::webhook::cache::{ResponseCache, Stop};

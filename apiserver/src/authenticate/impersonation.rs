@@ -3,9 +3,7 @@
 
 use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, service_accounts};
 use crate::authorize::rbac::index::SERVICE_ACCOUNT_PREFIX;
-use crate::authorize::{
-    Attributes, Context, {self},
-};
+use crate::authorize::{self, Attributes, Context};
 use kubus_proto::user::UserInfo;
 use kubus_proto::{ApiError, Reason};
 

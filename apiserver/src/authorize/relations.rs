@@ -6,9 +6,7 @@ use kubus_api::pod_references::refers;
 use kubus_proto::gateway_api;
 use kubus_proto::ingress::names_secret;
 use kubus_proto::json::items;
-use kubus_proto::kinds::{
-    ingress, persistent_volume, pod, volume_attachment, {self},
-};
+use kubus_proto::kinds::{self, ingress, persistent_volume, pod, volume_attachment};
 use kubus_storage::state::{Key, State, Term};
 use serde_json::Value;
 

@@ -4,9 +4,7 @@ use super::snapshot_api;
 use jiff::Timestamp;
 use kubus_proto::kinds::custom_resource_definition::ROW;
 use kubus_storage::state::{Key, Object, State};
-use kubus_validation::custom::definition::{
-    is_established, {self},
-};
+use kubus_validation::custom::definition::{self, is_established};
 use kubus_validation::custom::{Custom, CustomKind};
 use serde_json::Value;
 use std::collections::HashMap;

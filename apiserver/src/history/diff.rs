@@ -2,9 +2,7 @@
 
 use kubus_api::schedule::SCHEDULED_SINCE;
 use kubus_proto::history::FieldChange;
-use kubus_proto::merge_keys::{
-    MergeType, PLAIN, Rule, {self},
-};
+use kubus_proto::merge_keys::{self, MergeType, PLAIN, Rule};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,9 +6,7 @@ use crate::authenticate::service_accounts::SECRET_TYPE;
 use crate::crd::registry;
 use crate::objects::namespace_of;
 use kubus_proto::json::{items, text};
-use kubus_proto::kinds::{
-    service_account, {self},
-};
+use kubus_proto::kinds::{self, service_account};
 use kubus_storage::state::{Key, State};
 use serde_json::Value;
 use std::collections::BTreeSet;

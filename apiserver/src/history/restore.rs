@@ -4,9 +4,7 @@ use super::diff::remove;
 use super::volumes;
 use crate::objects::{key_of, namespace_of};
 use bytes::Bytes;
-use kubus_api::recreate::{
-    SERVER_METADATA, assigned, release_addresses, {self},
-};
+use kubus_api::recreate::{self, SERVER_METADATA, assigned, release_addresses};
 use kubus_proto::json::items;
 use kubus_proto::{KindRow, kinds};
 use kubus_storage::state::{State, claims};

@@ -3,9 +3,7 @@
 //! The volume is written in the claim's commit, with the server's authority. What entitles the claim to it is the uid that
 //! the deleted claim had, which only the server sets and history records. Nothing that a user can write decides it.
 
-use super::snapshots::{
-    Content, {self},
-};
+use super::snapshots::{self, Content};
 use super::{UNREADABLE, data_loss, decode};
 use crate::error::internal;
 use crate::objects::{encode_for_store, name_of, namespace_of};

@@ -4,9 +4,7 @@
 mod tests;
 
 use crate::crd::registry;
-use crate::discovery::{
-    Group, Version, served, version_path, {self},
-};
+use crate::discovery::{self, Group, Version, served, version_path};
 use bytes::Bytes;
 use kubus_openapi::{Builder, KindName, V2_PROTOBUF, encode_v2_protobuf};
 use kubus_proto::{KindRow, VERSION, kinds};

@@ -1,8 +1,6 @@
 //! Brings the stored CRDs in line with this release. They bypass admission, so no webhook can hold them up.
 
-use super::definitions::{
-    FILES, File, {self},
-};
+use super::definitions::{self, FILES, File};
 use super::{Purpose, operations};
 use crate::error::internal;
 use crate::objects::{decode_stored, encode_for_store};

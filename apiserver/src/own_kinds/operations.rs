@@ -1,9 +1,7 @@
 //! The rules that make an operation run once, as its author requested it.
 
 use super::Purpose;
-use super::definitions::{
-    FILES, {self},
-};
+use super::definitions::{self, FILES};
 use crate::authorize::Attributes;
 use crate::crd::registry;
 use crate::objects::{encode_for_store, key_of, namespace_of};

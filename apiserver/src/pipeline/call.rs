@@ -9,9 +9,7 @@ use crate::aggregation;
 use crate::audit::policy::Target;
 use crate::authenticate::Caller;
 use crate::authorize::components::Role;
-use crate::authorize::{
-    Access, Attributes, verb_of, {self},
-};
+use crate::authorize::{self, Access, Attributes, verb_of};
 use crate::crd::registry;
 use crate::webhook::cache::ResponseCache;
 use bytes::Bytes;
@@ -23,9 +21,7 @@ use kubus_proto::{ApiError, ApiRequest, KindRow, Reason, Verb, codec};
 use kubus_storage::state::{Key, RequestId, State};
 use kubus_validation::ResourceStrategy;
 use kubus_validation::custom::Custom;
-use kubus_validation::strategy::{
-    FieldValidation, {self},
-};
+use kubus_validation::strategy::{self, FieldValidation};
 use serde_json::Value;
 use std::sync::Arc;
 

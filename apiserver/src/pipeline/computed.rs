@@ -2,9 +2,7 @@
 
 use super::call::Call;
 use super::options::{Freshness, ListOptions};
-use super::response::{
-    Accept, {self},
-};
+use super::response::{self, Accept};
 use super::{Api, component_status, metrics, table};
 use bytes::Bytes;
 use kubus_proto::kinds::{component_status as components, node_metrics, pod_metrics};

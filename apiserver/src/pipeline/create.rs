@@ -6,9 +6,7 @@ use super::field_manager::{New, Ownership};
 use super::strategy::{Part, StorageStrategy};
 use super::{Api, metadata, response};
 use crate::admission::dynamic::Operation;
-use crate::admission::{
-    Request, {self},
-};
+use crate::admission::{self, Request};
 use crate::objects::{encode_for_response, encode_for_store, key_of, name_of};
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiResponse, KindRow, clock, names, rng};

@@ -1,8 +1,6 @@
 //! Keeps the registry of keys in a ConfigMap and renews nodes' tokens. Each control plane's supervisor applies the revocations.
 
-use super::call::{
-    PathCall, {self},
-};
+use super::call::{self, PathCall};
 use super::{Api, internal, response, store_error};
 use crate::bootstrap::records;
 use kubus_client::bus_token;

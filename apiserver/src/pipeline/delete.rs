@@ -2,9 +2,7 @@
 
 use super::call::Call;
 use super::commit::{Decision, Written};
-use super::graceful_deletion::{
-    Removal, {self},
-};
+use super::graceful_deletion::{self, Removal};
 use super::options::DeleteOptions;
 use super::strategy::StorageStrategy;
 use super::{Api, metadata, response};

@@ -5,7 +5,7 @@ use super::strategy::Part;
 use kubus_proto::time::timestamp;
 use kubus_proto::{ApiError, Reason, Verb, clock};
 use kubus_schema::managed_fields::{
-    Applied, ApplyError, Managed, Scope, Types, Writer, manager_of, wrong_manager, {self},
+    self, Applied, ApplyError, Managed, Scope, Types, Writer, manager_of, wrong_manager,
 };
 use kubus_schema::{causes, recreated, reverted};
 use serde_json::Value;

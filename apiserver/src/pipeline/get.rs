@@ -2,9 +2,7 @@
 
 use super::call::Call;
 use super::options::Freshness;
-use super::response::{
-    Accept, {self},
-};
+use super::response::{self, Accept};
 use super::{Api, RETRY_AFTER_SECONDS, store_error, table};
 use crate::tasks::node_leases;
 use kubus_proto::status::Cause;

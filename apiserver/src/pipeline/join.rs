@@ -1,8 +1,6 @@
 //! Serves join requests from new hosts, which authenticate with a NATS token that allows nothing else.
 
-use super::call::{
-    PathCall, {self},
-};
+use super::call::{self, PathCall};
 use super::{Api, internal, response};
 use crate::webhook::tls::ClientCertificate;
 use kubus_client::bus_token::OperatorKeys;

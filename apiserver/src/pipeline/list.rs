@@ -6,9 +6,7 @@ use super::call::Call;
 use super::continuation::Continuation;
 use super::options::{Freshness, ListOptions};
 use super::parts::{Items, WHOLE_BYTES};
-use super::response::{
-    Accept, ItemTypes, {self},
-};
+use super::response::{self, Accept, ItemTypes};
 use super::{Api, table};
 use crate::tasks::node_leases;
 use bytes::Bytes;

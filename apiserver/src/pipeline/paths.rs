@@ -5,9 +5,7 @@ use super::call::{PathCall, not_allowed, unknown_path};
 use super::{Api, response, store_error};
 use crate::authenticate::service_accounts;
 use crate::authorize::Attributes;
-use crate::discovery::{
-    Document, {self},
-};
+use crate::discovery::{self, Document};
 use crate::flow_control::{Flow, Request, Seat, SeatMetrics};
 use crate::{aggregation, bootstrap, openapi};
 use kubus_client::etag;

@@ -4,12 +4,8 @@
 use super::call::{Call, decode};
 use super::field_manager::{New, Owners};
 use super::options::Freshness;
-use super::patch::{
-    PatchType, {self},
-};
-use super::response::{
-    Accept, {self},
-};
+use super::patch::{self, PatchType};
+use super::response::{self, Accept};
 use super::strategy::Part;
 use super::table::partial;
 use super::update::UpdateOptions;

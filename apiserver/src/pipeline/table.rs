@@ -1,9 +1,7 @@
 //! The Table and PartialObjectMetadata response formats.
 
 use super::call::decode;
-use super::response::{
-    Include, {self},
-};
+use super::response::{self, Include};
 use bytes::Bytes;
 use jiff::Timestamp;
 use kubus_proto::{ApiError, ApiResponse, KindRow, table};

@@ -7,16 +7,10 @@ use super::history::Reach;
 use super::options::Freshness;
 use super::{Api, response};
 use crate::audit::Trail;
-use crate::authorize::{
-    Attributes, {self},
-};
+use crate::authorize::{self, Attributes};
 use crate::denials::Denials;
-use crate::flow_control::{
-    Seat, {self},
-};
-use futures::stream::{
-    StreamExt, {self},
-};
+use crate::flow_control::{self, Seat};
+use futures::stream::{self, StreamExt};
 use kubus_proto::kinds::{ingress, node, node_metrics, persistent_volume_claim, pod, pod_metrics};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;

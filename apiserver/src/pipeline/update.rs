@@ -12,13 +12,9 @@ use crate::admission::dynamic::Operation;
 use crate::objects::{decode_except, encode_for_response, encode_for_store, encode_with};
 use crate::webhook::cache::Stop;
 use bytes::Bytes;
-use kubus_proto::decoded_size::{
-    DECODED_LIMIT_BYTES, TooLarge, {self},
-};
+use kubus_proto::decoded_size::{self, DECODED_LIMIT_BYTES, TooLarge};
 use kubus_proto::{ApiError, ApiResponse, Reason, Verb, clock};
-use kubus_schema::causes::{
-    Causes, {self},
-};
+use kubus_schema::causes::{self, Causes};
 use kubus_schema::managed_fields;
 use kubus_storage::Verbatim;
 use kubus_storage::state::{Action, Key, Object, Op, Require, State};

@@ -17,9 +17,7 @@ use futures::future::{BoxFuture, FutureExt};
 use kubus_client::metrics::Registry;
 use kubus_client::{Bus, next_local_server, pieces};
 use kubus_proto::stream::OpenStream;
-use kubus_proto::subject::{
-    APISERVER_QUEUE, Route, {self},
-};
+use kubus_proto::subject::{self, APISERVER_QUEUE, Route};
 use kubus_proto::{ApiError, Reason, chunk, codec, parts};
 use std::time::Duration;
 use tokio::sync::watch;

@@ -3,9 +3,7 @@
 use super::dispatcher::{Delivery, Dispatcher, Subscription};
 use bytes::Bytes;
 use futures::FutureExt;
-use kubus_proto::subject::{
-    Route, {self},
-};
+use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiResponse, parts};
 
 /// The subject of the requests on `route`, or without one, that of this server's pulls.

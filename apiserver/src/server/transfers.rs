@@ -2,9 +2,7 @@
 
 use super::dispatcher::refuse;
 use bytes::Bytes;
-use kubus_client::pieces::{
-    Held, Step, Store, {self},
-};
+use kubus_client::pieces::{self, Held, Step, Store};
 use kubus_proto::{ApiResponse, Reason, codec};
 
 /// Maximum size of a request in pieces, in bytes. It is that of a NATS message.

@@ -5,9 +5,7 @@ use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::kinds::event;
-use kubus_proto::rng::{
-    HashMap, {self},
-};
+use kubus_proto::rng::{self, HashMap};
 use kubus_storage::Timeline;
 use kubus_storage::state::{Action, Key, Name, Object, Op, RequestId, Require, State, Transaction};
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! Keeps connections to webhooks open between calls, so that a write does not wait for a TLS handshake.
 
-use super::exchange::{
-    ExchangeError, Location, Server, addressed, failure, {self},
-};
+use super::exchange::{self, ExchangeError, Location, Server, addressed, failure};
 use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};

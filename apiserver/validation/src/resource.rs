@@ -3,9 +3,7 @@
 use crate::convert;
 use crate::custom::Custom;
 use crate::strategy::{FieldValidation, Strategy};
-use kubus_proto::go_types::{
-    Table, {self},
-};
+use kubus_proto::go_types::{self, Table};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, Verb};

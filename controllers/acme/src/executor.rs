@@ -3,9 +3,7 @@
 use crate::plan::{Memory, Observed, Statuses};
 use crate::requests::Source;
 use crate::stall::Stall;
-use crate::store::{
-    Store, {self},
-};
+use crate::store::{self, Store};
 use crate::tasks::Context;
 use crate::{observe, publish};
 use futures::future::BoxFuture;

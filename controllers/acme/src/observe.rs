@@ -11,9 +11,7 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kube::Resource;
 use kubus_client::Bus;
 use kubus_client::watch::{Event, Progress, objects_without_managed_fields};
-use kubus_gateway_api::{
-    Resources, key_of, {self as gateway_api},
-};
+use kubus_gateway_api::{self as gateway_api, Resources, key_of};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -8,9 +8,7 @@ use crate::watched::Watched;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kube::api::{Api, ApiResource};
-use kube::runtime::watcher::{
-    Event, {self},
-};
+use kube::runtime::watcher::{self, Event};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

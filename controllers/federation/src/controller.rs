@@ -1,33 +1,21 @@
 //! The executor: while this host leads, it keeps a task for each member, plans after every change, and starts the plan's
 //! writes and reviews. It never waits for one of them.
 
-use crate::api::{
-    HUB, MemberSpec, {self},
-};
-use crate::cache::{
-    Cache, {self},
-};
+use crate::api::{self, HUB, MemberSpec};
+use crate::cache::{self, Cache};
 use crate::client::Client;
-use crate::credentials::{
-    Access, {self},
-};
+use crate::credentials::{self, Access};
 use crate::health::{Health, State};
 use crate::kinds::Kind;
 use crate::member::Task;
 use crate::objects::{Objects, of_kind};
-use crate::plan::{
-    Cluster, Handovers, Outcome, Shortfalls, View, Write, {self},
-};
+use crate::plan::{self, Cluster, Handovers, Outcome, Shortfalls, View, Write};
 use crate::queue::{Queue, Reason};
-use crate::reviews::{
-    Review, Reviews, Verdict, {self},
-};
+use crate::reviews::{self, Review, Reviews, Verdict};
 use crate::{install, measure, writer};
 use jiff::Timestamp;
 use kubus_client::Bus;
-use kubus_client::election::{
-    ElectionConfig, {self},
-};
+use kubus_client::election::{self, ElectionConfig};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

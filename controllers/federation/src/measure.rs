@@ -9,9 +9,7 @@ use crate::objects::{Object, Objects, of_kind};
 use crate::views::{Container, Node, Pod};
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::json::items;
-use kubus_proto::pod_resources::{
-    Amounts, PodResources, amounts, {self},
-};
+use kubus_proto::pod_resources::{self, Amounts, PodResources, amounts};
 use kubus_proto::quantity::Quantity;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

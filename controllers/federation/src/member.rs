@@ -3,9 +3,7 @@
 use crate::api::HUB_LABEL;
 use crate::cache::Cache;
 use crate::client::Client;
-use crate::credentials::{
-    Access, {self},
-};
+use crate::credentials::{self, Access};
 use crate::kinds::Kind;
 use crate::measure::measure;
 use anyhow::Context;

@@ -1,13 +1,9 @@
 //! Records what was failing before a release. It comes from history, so a guard that starts late finds the same.
 
-use crate::api::{
-    Result, {self},
-};
+use crate::api::{self, Result};
 use crate::compare::percent;
 use crate::poll::Followed;
-use crate::routes::{
-    Traffic, {self},
-};
+use crate::routes::{self, Traffic};
 use crate::status::Status;
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::release_guard::{ObjectResult, ReleaseGuard, RouteResult};

@@ -1,12 +1,8 @@
 //! Advances one guard: reads what the judge needs, and executes the undo that it decides on.
 
-use crate::api::{
-    READS_IN_FLIGHT, Result, {self},
-};
+use crate::api::{self, READS_IN_FLIGHT, Result};
 use crate::judge::{Judge, Observation, RECOVERY_WATCH, is_awaited, overtime};
-use crate::poll::{
-    Followed, WithoutRequests, {self},
-};
+use crate::poll::{self, Followed, WithoutRequests};
 use crate::routes::Traffic;
 use crate::status::Status;
 use crate::{baseline, helm, take_back};

@@ -1,9 +1,7 @@
 //! Notices that Helm is waiting for a release. After an undo it would find the workload ready, report success, and keep
 //! the release's other objects instead of rolling them back.
 
-use crate::api::{
-    Result, {self},
-};
+use crate::api::{self, Result};
 use kubus_proto::json::items;
 use kubus_proto::path::encode;
 use kubus_why::Source;

@@ -1,8 +1,6 @@
 //! Reads how far the objects of a release have come.
 
-use crate::api::{
-    READS_IN_FLIGHT, Result, {self},
-};
+use crate::api::{self, READS_IN_FLIGHT, Result};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use kubus_api::release_guard::Member;

@@ -1,8 +1,6 @@
 //! Reads the requests of the routes that lead to a release.
 
-use crate::api::{
-    Result, {self},
-};
+use crate::api::{self, Result};
 use jiff::Timestamp;
 use kubus_api::release_guard::RouteResult;
 use kubus_telemetry::{ROUTES_PATH, RouteCounts, RouteHistory, RouteKey, RoutePoint};

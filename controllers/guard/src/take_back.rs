@@ -1,8 +1,6 @@
 //! Takes a failed release back, and finds what keeps the earlier one from serving again.
 
-use crate::api::{
-    Result, {self},
-};
+use crate::api::{self, Result};
 use crate::status::Status;
 use jiff::Timestamp;
 use kubus_api::release_guard::{Member, Outcome, ReleaseGuard, Step};

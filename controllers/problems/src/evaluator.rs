@@ -4,9 +4,7 @@ use crate::agenda::{Agenda, Urgency};
 use crate::lock;
 use crate::metrics::Metrics;
 use crate::source::{Cluster, Scoped, SecretResponses, remove_output};
-use crate::symptom::{
-    Circumstances, LINES_LIMIT, Symptom, Verdict, {self},
-};
+use crate::symptom::{self, Circumstances, LINES_LIMIT, Symptom, Verdict};
 use crate::text::line;
 use crate::tracker::Tracker;
 use crate::withdrawal::Withdrawal;

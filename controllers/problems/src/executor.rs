@@ -5,9 +5,7 @@ use crate::evaluator::Evaluator;
 use crate::metrics::Metrics;
 use crate::notifier::Notifier;
 use crate::source::Cluster;
-use crate::store::{
-    EVENTS_LIMIT, EventSink, Saved, Transition, {self},
-};
+use crate::store::{self, EVENTS_LIMIT, EventSink, Saved, Transition};
 use crate::symptom::Symptom;
 use crate::tracker::Tracker;
 use crate::{lock, retention, text, transport};

@@ -4,9 +4,7 @@
 //! <https://docs.slack.dev/messaging/formatting-message-text/>, <https://docs.ntfy.sh/publish/>
 
 use crate::batch::Batch;
-use crate::chat::{
-    affected, {self},
-};
+use crate::chat::{self, affected};
 use crate::notice::{Notice, Occasion};
 use crate::symptom::Symptom;
 use base64::Engine;

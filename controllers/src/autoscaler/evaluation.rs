@@ -1,8 +1,6 @@
 //! Evaluates all metrics of an autoscaler. The highest proposed replica count wins.
 
-use super::proposal::{
-    Goal, Proposal, SharedGoal, Tolerance, {self},
-};
+use super::proposal::{self, Goal, Proposal, SharedGoal, Tolerance};
 use super::{World, members, samples, sources};
 use crate::plan::{Found, Plan};
 use crate::{object, pods};

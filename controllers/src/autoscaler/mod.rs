@@ -10,9 +10,7 @@ mod sources;
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::Index;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Now, Plan, Severity, Step, Target};
 use behavior::{Recommendation, Recommendations};
 use evaluation::Evaluation;

@@ -2,9 +2,7 @@
 
 use super::behavior::{limit, stabilize};
 use super::proposal::{Goal, SharedGoal, Tolerance, per_pod, shared};
-use super::samples::{
-    Sample, {self},
-};
+use super::samples::{self, Sample};
 use super::*;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscalerBehavior;

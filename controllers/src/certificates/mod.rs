@@ -4,9 +4,7 @@
 pub mod signer;
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Now, Plan, Target};
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;

@@ -9,9 +9,7 @@ use crate::controller::{Controller, Observation, Watch, controller_key, no_first
 use crate::expectations::InFlight;
 use crate::informer::Index;
 use crate::job::status::{end, is_finished};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Now, Plan, Propagation, Severity, Step, Target};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};

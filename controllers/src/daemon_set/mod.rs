@@ -9,16 +9,12 @@ pub mod status;
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::ownership::claim;
 use crate::plan::{Action, EventDraft, Failure, Live, Now, Plan, Severity, Target};
 use crate::pod_steps::{Burst, PodOwner};
 use crate::pods;
-use crate::revisions::{
-    HASH_LABEL, RevisionOwner, {self},
-};
+use crate::revisions::{self, HASH_LABEL, RevisionOwner};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
 use kubus_proto::kinds::{controller_revision, daemon_set, node, pod};

@@ -6,9 +6,7 @@ use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodTemplateSpec, Toleration,
 };
 use kubus_proto::node_affinity::NodeAffinity;
-use kubus_proto::toleration::{
-    Effect, Taint, tolerated, {self},
-};
+use kubus_proto::toleration::{self, Effect, Taint, tolerated};
 use std::collections::BTreeMap;
 
 /// Taints that the system sets and a daemon's pod tolerates; the last only where it uses the node's own network.

@@ -11,9 +11,7 @@ mod steps;
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::ownership::claim;
 use crate::plan::{Action, FailedVerb, Failure, Found, Live, Lookup, Now, Plan, Severity, Target};
 use crate::pods;

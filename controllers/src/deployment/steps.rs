@@ -1,11 +1,7 @@
 //! The writes of a rollout: creating, scaling and deleting ReplicaSets, and updating the status.
 
-use super::history::{
-    History, {self},
-};
-use super::rolling::{
-    Sizes, {self},
-};
+use super::history::{self, History};
+use super::rolling::{self, Sizes};
 use super::sizing::Sizing;
 use crate::object;
 use crate::plan::{Action, EventDraft, Plan, Severity, Step, Target};

@@ -1,16 +1,12 @@
 //! Mirrors manually managed Endpoints into EndpointSlices, because nodes read only those.
 //! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/#endpointslice-mirroring>
 
-use super::packing::{
-    Group, Owner, {self},
-};
+use super::packing::{self, Group, Owner};
 use super::{MANAGED_BY, selector};
 use crate::control_planes;
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::informer::Index;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Plan, Step, Target};
 use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};

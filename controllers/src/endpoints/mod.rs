@@ -8,9 +8,7 @@ mod packing;
 pub mod slices;
 
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use backends::PodView;
 use k8s_openapi::api::core::v1::Service;
 use std::collections::BTreeMap;

@@ -1,15 +1,11 @@
 //! EndpointSlices of services that select their pods.
 //! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>
 
-use super::packing::{
-    Group, Owner, {self},
-};
+use super::packing::{self, Group, Owner};
 use super::{HEADLESS, MANAGED_BY, backends, is_headless, keys_of_pod, selector};
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::Plan;
 use crate::pods;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};

@@ -1,9 +1,7 @@
 //! The ownership graph of all kinds, built from the informers' metadata.
 
 use crate::informer::Change;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kubus_proto::KindRow;
 use kubus_proto::rng::{HashMap, HashSet};

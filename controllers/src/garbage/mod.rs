@@ -5,9 +5,7 @@ pub mod graph;
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, custom};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Propagation, Severity, Target};
 use graph::Item;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;

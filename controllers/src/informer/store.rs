@@ -2,9 +2,7 @@
 
 use super::packed::{PackedPod, Packer};
 use crate::expectations::Seen;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::pods;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Resource;

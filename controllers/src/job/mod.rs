@@ -17,9 +17,7 @@ mod tracking;
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Failure, Live, Now, Plan, Severity, Step, Target};
 use crate::{ownership, pods};
 use k8s_openapi::api::batch::v1::Job;

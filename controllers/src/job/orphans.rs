@@ -3,9 +3,7 @@
 use super::tracking;
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Found, Lookup, Plan};
 use kubus_proto::kinds::{job, pod};
 

@@ -1,12 +1,8 @@
 //! Decides whether a Job has finished, and why.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#job-termination-and-cleanup>
 
-use super::failure_policy::{
-    Verdict, {self},
-};
-use super::indexes::{
-    Indexes, {self},
-};
+use super::failure_policy::{self, Verdict};
+use super::indexes::{self, Indexes};
 use super::status;
 use super::summary::PodSummary;
 use crate::plan::{EventDraft, Severity};

@@ -1,8 +1,6 @@
 //! Creates and deletes a Job's pods according to its parallelism.
 
-use super::failure_policy::{
-    Verdict, {self},
-};
+use super::failure_policy::{self, Verdict};
 use super::summary::{FAILURES, IGNORED_FAILURES, PodSummary, count_of, replaces_failed_only};
 use super::{COMPONENT, Observed, back_off, indexes, tracking};
 use crate::plan::{Action, Step};

@@ -1,11 +1,7 @@
 //! Counts a Job's pods and computes what its status must record about them.
 
-use super::failure_policy::{
-    Verdict, {self},
-};
-use super::indexes::{
-    Indexes, {self},
-};
+use super::failure_policy::{self, Verdict};
+use super::indexes::{self, Indexes};
 use super::outcome::JobOutcome;
 use super::tracking;
 use crate::expectations::InFlight;

@@ -13,9 +13,7 @@ pub mod zones;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Now, Plan, Severity, Target};
 use crate::pods;
 use crate::settings::Settings;

@@ -9,9 +9,7 @@ pub mod status;
 use crate::controller::Observation;
 use crate::expectations::InFlight;
 use crate::informer::Index;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Failure, Found, Live, Lookup, Now, Plan, Target};
 use crate::pod_steps::{Burst, PodOwner};
 use crate::{ownership, pods};

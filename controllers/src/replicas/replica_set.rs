@@ -4,9 +4,7 @@ use super::status::{Condition, Status};
 use super::{Desired, Observed};
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::Plan;
 use crate::pods;
 use k8s_openapi::api::apps::v1::ReplicaSet;

@@ -2,7 +2,7 @@
 //! content with the snapshot.
 
 use super::api::{
-    Api, CLASS_KIND, CONTENT_KIND, Class, Content, DEFAULT_CLASS, SNAPSHOT_KIND, Snapshot, StatusError, {self},
+    self, Api, CLASS_KIND, CONTENT_KIND, Class, Content, DEFAULT_CLASS, SNAPSHOT_KIND, Snapshot, StatusError,
 };
 use super::{
     BEING_DELETED, CONTENT_FINALIZER, ERROR_PREFIX, LIST_RECHECK, RECHECK, add_finalizers, event, has_finalizer,
@@ -10,9 +10,7 @@ use super::{
 };
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Lookup, Plan, Severity, Step, Target};
 use crate::volumes::matching::reaches;
 use crate::volumes::room::quantity;

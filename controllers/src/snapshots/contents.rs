@@ -1,12 +1,8 @@
 //! Content controller: has a node take and delete the data of each VolumeSnapshotContent of the local provisioner, and
 //! reports whether the node still has it.
 
-use super::api::{
-    Api, CLASS_KIND, CONTENT_KIND, Content, Handle, SNAPSHOT_KIND, Snapshot, StatusError, {self},
-};
-use super::inventory::{
-    Inventory, {self},
-};
+use super::api::{self, Api, CLASS_KIND, CONTENT_KIND, Content, Handle, SNAPSHOT_KIND, Snapshot, StatusError};
+use super::inventory::{self, Inventory};
 use super::{
     BEING_DELETED, CONTENT_FINALIZER, DELETION_REQUESTED, ERROR_PREFIX, LIST_RECHECK, RECHECK, add_finalizers, event,
     has_finalizer, look_up, patch, patch_status, remove_finalizers, restores, sources,
@@ -14,17 +10,13 @@ use super::{
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
 use crate::node_lifecycle::is_ready;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Found, Lookup, Plan, Severity, Target};
 use crate::volumes::matching::reaches;
 use crate::volumes::{annotation, is_local_path};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
-use kubus_api::kept_data::{
-    UNDELETE_SNAPSHOT, {self},
-};
+use kubus_api::kept_data::{self, UNDELETE_SNAPSHOT};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::local_data::DELETED_VOLUMES;
 use kubus_proto::local_snapshots::{Request, SNAPSHOT_LIMIT, State};

@@ -3,9 +3,7 @@
 use super::api::{DEFAULT_CLASS, GROUP};
 use crate::informer::custom::tests::{definition, row_of};
 use crate::simulation::Simulation;
-use crate::volumes::fixture::{
-    add_claim, start_pod, {self},
-};
+use crate::volumes::fixture::{self, add_claim, start_pod};
 use k8s_openapi::api::core::v1::Node;
 use kubus_api::node_snapshots::{NodeSnapshotSet, NodeSnapshots};
 use kubus_client::watch::Event;

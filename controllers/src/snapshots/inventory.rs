@@ -2,9 +2,7 @@
 
 use crate::controller::Observation;
 use crate::informer::Caches;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use k8s_openapi::api::core::v1::Node;
 use kubus_api::node_snapshots::{NodeSnapshotSet, NodeSnapshotSetSpec, NodeSnapshots};

@@ -1,17 +1,11 @@
 //! Claims whose data source is a snapshot: what they are restored from, and how long they need it.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#volume-snapshot-and-restore-volume-from-snapshot-support>
 
-use super::api::{
-    Api, CONTENT_KIND, Content, Handle, SNAPSHOT_KIND, {self},
-};
-use super::inventory::{
-    Inventory, {self},
-};
+use super::api::{self, Api, CONTENT_KIND, Content, Handle, SNAPSHOT_KIND};
+use super::inventory::{self, Inventory};
 use super::{DELETION_REQUESTED, ERROR_PREFIX};
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::volumes::provisioning::DataSource;
 use crate::volumes::{annotation, claim_phase};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

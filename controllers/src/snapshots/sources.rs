@@ -1,14 +1,10 @@
 //! The claims that snapshots are taken of. A deleted one stays until its snapshots are taken.
 
-use super::api::{
-    Api, SNAPSHOT_KIND, Snapshot, {self},
-};
+use super::api::{self, Api, SNAPSHOT_KIND, Snapshot};
 use super::{LIST_RECHECK, RECHECK, add_finalizers, contents, event, has_finalizer, remove_finalizers};
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Plan, Severity};
 use crate::volumes::{claim_phase, is_kept_for, is_local_path, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

@@ -2,9 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#persistentvolumeclaim-retention>
 
 use super::identity::claim_name;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Plan, Severity, Step, Target};
 use crate::pod_steps::PodOwner;
 use k8s_openapi::api::apps::v1::StatefulSetSpec;

@@ -9,16 +9,12 @@ pub mod status;
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::ownership::claim;
 use crate::plan::{Action, Failure, Live, Now, Plan, Severity, Step, Target};
 use crate::pod_steps::{Burst, PodOwner};
 use crate::pods;
-use crate::revisions::{
-    RevisionOwner, {self},
-};
+use crate::revisions::{self, RevisionOwner};
 use claims::{Claims, Find};
 use identity::{NAME_LABEL, revision};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetStatus};

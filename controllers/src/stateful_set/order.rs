@@ -1,9 +1,7 @@
 //! Which pods of a StatefulSet to create and delete next, in ordinal order.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#deployment-and-scaling-guarantees>
 
-use super::identity::{
-    revision, {self},
-};
+use super::identity::{self, revision};
 use crate::deployment::sizing::scaled;
 use crate::{object, pods};
 use jiff::Timestamp;

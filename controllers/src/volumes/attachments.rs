@@ -6,9 +6,7 @@ use super::local_data::{keys_of_claim, keys_of_pod};
 use super::protection::claims_of;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolume, Pod};

@@ -9,9 +9,7 @@ use super::{
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Live, Plan, Severity, Target};
 use crate::snapshots::restores;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatus};

@@ -3,9 +3,7 @@
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Plan, Severity, Step};
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use kubus_proto::kinds::{persistent_volume_claim, pod};

@@ -8,9 +8,7 @@ use super::room::{capacity_for, quantity, shortage};
 use super::{claim_event, claim_phase, is_kept_for, is_local_path, referenced_claims, volume_name};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::Caches;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Plan, Severity, Target};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{

@@ -9,9 +9,7 @@ use super::{COMPONENT, annotation, changes_labels, is_kept_for, volume_name};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
 use crate::node_lifecycle::is_ready;
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Severity, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};

@@ -24,9 +24,7 @@ mod tests;
 pub(crate) use kubus_proto::local_data::annotation;
 
 use crate::informer::{Change, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{EventDraft, Severity};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kubus_proto::kinds::persistent_volume_claim;

@@ -6,9 +6,7 @@ use super::{BOUND_BY_CONTROLLER, annotation, changes_labels, is_kept_for, is_loc
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Now, Plan, Target};
 use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};

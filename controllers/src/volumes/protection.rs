@@ -4,9 +4,7 @@
 use super::ephemeral::claim_name;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
-use crate::object::{
-    Key, {self},
-};
+use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Plan, Target};
 use crate::pods;
 use k8s_openapi::api::core::v1::Pod;

@@ -2,9 +2,7 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use crate::home::{
-    OFFSITE_DIRECTORY, {self},
-};
+use crate::home::{self, OFFSITE_DIRECTORY};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

@@ -141,11 +141,6 @@ pub fn write_ledger(admin: &Admin, mut ledger: BackupLedger, status: LedgerStatu
     admin.api(Method::Put, &ledger.status_path(), &json!(ledger)).map(drop)
 }
 
-
-
-
-
-
 #[cfg(test)]
 mod tests {
     use super::*;

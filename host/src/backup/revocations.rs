@@ -1,18 +1,14 @@
 //! What a restore does to revocations: it repeats those that this home or the bucket knows, and names the rest.
 
 use crate::Home;
-use crate::backup::grants::{
-    Grantor, {self},
-};
+use crate::backup::grants::{self, Grantor};
 use crate::backup::{local, takeover};
 use crate::config::revocation::Revocation;
 use crate::config::spec::ClusterSpec;
 use crate::processes::process;
 use crate::progress::step;
 use crate::remote::Admin;
-use crate::security::pki::{
-    REVOKED_KEYS_FILE, {self},
-};
+use crate::security::pki::{self, REVOKED_KEYS_FILE};
 use jiff::Timestamp;
 use kubus_client::certificate::REVOKED_FILE;
 use kubus_proto::credentials::{Owner, Registry};

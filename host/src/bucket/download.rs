@@ -4,9 +4,7 @@ use super::retry::{Failure, TRANSFER_TIMEOUT, retry};
 use super::{Bucket, SIGNATURE_LIFETIME};
 use http::{Method, StatusCode};
 use rusty_s3::S3Action;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 
 pub struct Download<'a> {
     bucket: &'a Bucket,

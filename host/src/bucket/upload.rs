@@ -10,9 +10,7 @@ use http::Method;
 use md5::{Digest, Md5};
 use rusty_s3::S3Action;
 use rusty_s3::actions::CreateMultipartUpload;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::time::Duration;
 
 const PARTS_LIMIT: u16 = 10_000;

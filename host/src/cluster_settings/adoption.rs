@@ -1,12 +1,8 @@
 //! Parses and tries the values of the `ClusterSettings`, and returns the spec with those that work on this host.
 
 use super::credentials;
-use super::memory::{
-    Memory, {self},
-};
-use super::values::{
-    BUCKET, ISSUER, {self},
-};
+use super::memory::{self, Memory};
+use super::values::{self, BUCKET, ISSUER};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::config::value::Clearable;

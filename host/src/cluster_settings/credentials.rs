@@ -2,12 +2,8 @@
 //! the Secret changes, and a change of the file changes the Secret.
 
 use super::api;
-use super::memory::{
-    Memory, {self},
-};
-use super::values::{
-    BUCKET, CREDENTIALS, {self},
-};
+use super::memory::{self, Memory};
+use super::values::{self, BUCKET, CREDENTIALS};
 use crate::config::spec::ClusterSpec;
 use crate::{Home, bucket};
 use base64::Engine;

@@ -2,9 +2,7 @@
 
 use super::memory::Memory;
 use super::proposal::Situation;
-use super::values::{
-    BUCKET, {self},
-};
+use super::values::{self, BUCKET};
 use super::{api, credentials, hosts};
 use crate::config::spec::ClusterSpec;
 use crate::membership::members;

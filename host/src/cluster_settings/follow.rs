@@ -2,12 +2,8 @@
 
 use super::adoption::Adoption;
 use super::exchange::{Exchange, Session};
-use super::memory::{
-    Memory, {self},
-};
-use super::restart::{
-    Restarter, Restarts, {self},
-};
+use super::memory::{self, Memory};
+use super::restart::{self, Restarter, Restarts};
 use super::{api, credentials, hosts};
 use crate::backup::record::Record;
 use crate::config::retention;

@@ -1,9 +1,7 @@
 //! Decides which of a host's values go into the `ClusterSettings`. Pure.
 
 use super::memory::Memory;
-use super::values::{
-    BUCKET, {self},
-};
+use super::values::{self, BUCKET};
 use crate::config::retention;
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::settings::Values;

@@ -6,9 +6,7 @@ use super::memory::Memory;
 use crate::config::spec::ClusterSpec;
 use crate::membership::members;
 use crate::processes::control::RESTART_GRACE;
-use crate::processes::process::{
-    Process, {self},
-};
+use crate::processes::process::{self, Process};
 use crate::processes::{apiserver, components};
 use crate::refusal::unless;
 use crate::{Home, home};

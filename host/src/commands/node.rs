@@ -2,9 +2,7 @@
 
 use crate::commands::{down, node_data};
 use crate::config::spec::ClusterSpec;
-use crate::processes::process::{
-    start, {self},
-};
+use crate::processes::process::{self, start};
 use crate::processes::{components, configuration, shutdown};
 use crate::progress::{print_line, step};
 use crate::security::pki;

@@ -7,9 +7,7 @@ use crate::commands::validate;
 use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
 use crate::membership::hosts;
-use crate::processes::process::{
-    Process, {self},
-};
+use crate::processes::process::{self, Process};
 use crate::processes::{apiserver, components, configuration, control, supervise};
 use crate::progress::step;
 use crate::security::identity;

@@ -5,9 +5,7 @@ use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
 use crate::membership::tokens;
 use crate::processes::{components, configuration, control, supervise};
-use crate::security::encryption::{
-    Step, {self},
-};
+use crate::security::encryption::{self, Step};
 use crate::security::{pki, stored_keys};
 use crate::{Home, home};
 use anyhow::{Context, ensure};

@@ -11,12 +11,8 @@ use crate::config::spec::ClusterSpec;
 use crate::config::{container, effective, kubeconfig};
 use crate::health::stalls;
 use crate::processes::configuration::write_configuration;
-use crate::processes::control::{
-    RESTART_GRACE, start_all, stop_outdated, {self},
-};
-use crate::processes::process::{
-    Process, {self},
-};
+use crate::processes::control::{self, RESTART_GRACE, start_all, stop_outdated};
+use crate::processes::process::{self, Process};
 use crate::processes::{components, nat, nats, proxies, startup, supervise};
 use crate::progress::print_line;
 use crate::security::pki;

@@ -8,9 +8,7 @@ use crate::config::spec::ClusterSpec;
 use crate::config::{HostConfig, node_arguments, offsite, oidc, retention};
 use crate::health::exposure;
 use crate::membership::api_address;
-use crate::processes::process::{
-    Process, {self},
-};
+use crate::processes::process::{self, Process};
 use crate::processes::{components, manifests};
 use crate::volumes::restic;
 use anyhow::{Context, anyhow};

@@ -1,8 +1,6 @@
 //! Several clusters on one machine: their homes, their contexts, and the ports and ranges that keep them apart.
 
-use super::container::{
-    ContainerSpec, {self},
-};
+use super::container::{self, ContainerSpec};
 use super::ports::Ports;
 use super::spec::ClusterSpec;
 use super::value::Clearable;

@@ -2,9 +2,7 @@
 //! home is in a Docker volume.
 
 use super::field::Field;
-use super::ingress::{
-    IngressPorts, ON_WORKERS, {self},
-};
+use super::ingress::{self, IngressPorts, ON_WORKERS};
 use super::options::Request;
 use super::spec::GATEWAY_PORT;
 use super::{HostConfig, clusters, kubeconfig, reset};

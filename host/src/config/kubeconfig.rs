@@ -2,9 +2,7 @@
 //! by which any kubeconfig can name the cluster.
 
 use crate::config::spec::ClusterSpec;
-use crate::config::sudo::{
-    FileOwner, {self},
-};
+use crate::config::sudo::{self, FileOwner};
 use crate::{Home, file_lock};
 use anyhow::{Context, bail};
 use base64::Engine;

@@ -9,9 +9,7 @@ use ipnet::{IpNet, Ipv4Net};
 use kubus_api::settings::SMALLEST_QUOTA_BYTES;
 use kubus_proto::address_range::AddressRange;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::time_span::{
-    Unit, {self},
-};
+use kubus_proto::time_span::{self, Unit};
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU16;

@@ -2,9 +2,7 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use crate::membership::link::{
-    Outcome, {self},
-};
+use crate::membership::link::{self, Outcome};
 use crate::processes::{process, supervise};
 use futures::future::join_all;
 use std::path::{Path, PathBuf};

@@ -3,9 +3,7 @@
 use crate::config::spec::ClusterSpec;
 use crate::health::{agreement, network, quota, stalls, tunnels};
 use crate::membership::members;
-use crate::membership::survey::{
-    Ports, {self},
-};
+use crate::membership::survey::{self, Ports};
 use crate::processes::{components, process, supervise};
 use crate::progress::print_line;
 use crate::security::identity;

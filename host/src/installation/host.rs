@@ -1,16 +1,12 @@
 //! One host's part of an upgrade: unpacks a release, and starts its `host.sh upgrade` under the guard of this
 //! release's script, which takes a failed upgrade back.
 
-use super::release::{
-    Release, {self},
-};
+use super::release::{self, Release};
 use crate::config::spec::ClusterSpec;
 use crate::{Home, file_lock, home, pipe};
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
-use std::io::{
-    Read, Seek, {self},
-};
+use std::io::{self, Read, Seek};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

@@ -2,9 +2,7 @@
 
 use super::{api_address, hosts, members};
 use crate::config::spec::{ClusterSpec, ControlPlane, GATEWAY_PORT};
-use crate::membership::link::{
-    Outcome, PROBE_TIMEOUT, {self},
-};
+use crate::membership::link::{self, Outcome, PROBE_TIMEOUT};
 use crate::{Home, connection};
 use futures::future::join_all;
 use kubus_client::{Bus, BusError, Credentials};

@@ -4,9 +4,7 @@ use crate::config::settings::BuiltIn;
 use crate::config::spec::ClusterSpec;
 use crate::home::{Home, write_private};
 use crate::processes::gateway;
-use crate::processes::process::{
-    Process, binary_path, {self},
-};
+use crate::processes::process::{self, Process, binary_path};
 use crate::security::{encryption, pki};
 use crate::{connection, progress};
 use anyhow::bail;

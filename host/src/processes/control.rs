@@ -1,9 +1,7 @@
 //! Starts and stops a host's processes as a group.
 
 use crate::Home;
-use crate::processes::process::{
-    Process, {self},
-};
+use crate::processes::process::{self, Process};
 use crate::processes::{federation, operations};
 use crate::progress::step;
 use std::time::Duration;

@@ -2,9 +2,7 @@
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use crate::processes::process::{
-    Process, {self},
-};
+use crate::processes::process::{self, Process};
 
 pub const PROCESS: &str = "federation";
 

@@ -1,9 +1,7 @@
 //! Rotates the components' logs by copy and truncate, since the processes keep their files open.
 
 use std::fs::File;
-use std::io::{
-    Seek, SeekFrom, {self},
-};
+use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 

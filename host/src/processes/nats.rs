@@ -5,9 +5,7 @@ use crate::config::spec::{ClusterSpec, ControlPlane};
 use crate::progress::step;
 use anyhow::{Context, bail, ensure};
 use kubus_client::bus_token::Trust;
-use kubus_os::subprocess::{
-    QUERY_TIMEOUT, {self},
-};
+use kubus_os::subprocess::{self, QUERY_TIMEOUT};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

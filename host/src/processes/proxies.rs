@@ -1,8 +1,6 @@
 //! Tells the user when running processes have other proxy variables than the command, since they read them only once.
 
-use super::process::{
-    Process, {self},
-};
+use super::process::{self, Process};
 use super::supervise;
 use crate::Home;
 use std::collections::BTreeSet;

@@ -2,9 +2,7 @@
 //! with `kubus up --supervise`; a plain `kubus up` leaves one in the background.
 
 use crate::config::spec::ClusterSpec;
-use crate::processes::process::{
-    Process, {self},
-};
+use crate::processes::process::{self, Process};
 use crate::processes::{components, control, exits};
 use crate::{Home, file_lock, home};
 use anyhow::{Context, bail};

@@ -5,9 +5,7 @@ use super::transfer::{Dialer, Transfer};
 use super::{Admin, Host, Request, execute};
 use serde_json::Value;
 use std::cell::RefCell;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 
 /// The administrator's turns. It reads what the host writes, and must flush what it writes itself.

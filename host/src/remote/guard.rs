@@ -4,9 +4,7 @@ use super::Admin;
 use super::transfer::Failure;
 use kubus_client::Bus;
 use kubus_proto::request::FencingToken;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 /// Fails once the work has to stop.

@@ -16,9 +16,7 @@ use kubus_proto::stream::{OpenStream, Operation, StreamTicket};
 use kubus_proto::subject;
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::io::{
-    BufRead, BufReader, Read, Write, {self},
-};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;

@@ -5,9 +5,7 @@ use bytes::{Buf, Bytes};
 use kubus_client::stream::Received;
 use kubus_proto::stream::FRAME_BYTES;
 use std::cell::RefCell;
-use std::io::{
-    BufWriter, Read, Write, {self},
-};
+use std::io::{self, BufWriter, Read, Write};
 use tokio::runtime::Handle;
 
 pub struct Reader<'a> {

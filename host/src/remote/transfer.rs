@@ -7,9 +7,7 @@ use super::replay::Replay;
 use super::{ADMIN, CONNECT_TIMEOUT, LISTENER};
 use bytes::Bytes;
 use kubus_client::Bus;
-use kubus_client::stream::{
-    Received, StreamError, StreamReceiver, StreamSender, {self},
-};
+use kubus_client::stream::{self, Received, StreamError, StreamReceiver, StreamSender};
 use kubus_proto::stream::{StreamTicket, channel};
 use kubus_proto::subject;
 use std::time::Duration;

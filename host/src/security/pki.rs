@@ -7,9 +7,7 @@ use crate::home::write_private;
 use crate::security::identity::identities;
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_client::bus_token::{
-    OperatorKeys, {self},
-};
+use kubus_client::bus_token::{self, OperatorKeys};
 use kubus_client::{Credentials, certificate};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

@@ -1,20 +1,14 @@
 //! Makes another cluster's directory a local volume. The source runs the two scripts, which need only GNU's or BusyBox's tools.
 
-use super::archive::{
-    Guarded, {self},
-};
+use super::archive::{self, Guarded};
 use super::unpacked::arrange;
 use crate::config::spec::ClusterSpec;
 use crate::{Home, pipe};
 use anyhow::ensure;
 use kubus_volumes::{ReserveGuard, Staging, rename_durably, set_aside};
 use serde::{Deserialize, Serialize};
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    Read, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

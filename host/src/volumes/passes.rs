@@ -7,9 +7,7 @@ use anyhow::Context;
 use kubus_proto::sized_volumes::Format;
 use kubus_volumes::{Move, Pass, Size, Users, Volume, rename_durably, set_aside, set_aside_until_purged};
 use serde::{Deserialize, Serialize};
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

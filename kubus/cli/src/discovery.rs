@@ -3,9 +3,7 @@
 use crate::context::{Context, Query};
 use crate::error::Result;
 use kubus_proto::json::{items, text, texts};
-use kubus_proto::kinds::custom::{
-    Definition, ScalePaths, TooManyKinds, {self},
-};
+use kubus_proto::kinds::custom::{self, Definition, ScalePaths, TooManyKinds};
 use kubus_proto::{KindRow, kinds};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

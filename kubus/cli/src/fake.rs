@@ -3,17 +3,13 @@
 use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::merge::{
-    NewItems, {self},
-};
+use crate::merge::{self, NewItems};
 use crate::server::{Duplex, Server, StreamReader, StreamWriter, Watched, WatchedChange};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use kubus_client::stream::Received;
-use kubus_proto::kinds::custom::{
-    DEFINITIONS_PATH, {self},
-};
+use kubus_proto::kinds::custom::{self, DEFINITIONS_PATH};
 use kubus_proto::path::{ResourcePath, query_pairs};
 use kubus_proto::request::Method;
 use kubus_proto::selector::{FieldSelector, Selector};

@@ -97,9 +97,7 @@ impl GlobalArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grammar::{
-        Grammar, {self},
-    };
+    use crate::grammar::{self, Grammar};
     use clap::FromArgMatches;
 
     fn impersonated_user(line: &str) -> Result<Option<UserInfo>> {

@@ -2,9 +2,7 @@
 //! briefly, and fetched again when a name is not found.
 
 use crate::context::Context;
-use crate::discovery::{
-    Resource, {self},
-};
+use crate::discovery::{self, Resource};
 use crate::error::{CliError, Result};
 use kubus_proto::{KIND_TABLE, KindRow, kinds};
 use serde::{Deserialize, Serialize};

@@ -147,8 +147,6 @@ async fn run_on_host(command: HostCommand, global: &GlobalArgs, context: &Contex
     process(commands::host::run(command, home, |line| context.console.line(line)).await)
 }
 
-
-
 fn fail_with(error: &CliError, console: &Console) -> i32 {
     // The error must be the last line of a supervisor's log.
     kubus_os::process::flush_log();

@@ -3,9 +3,7 @@
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::resource_args::ResourceArgs;
 use clap::Args;
 use kubus_proto::KindRow;

@@ -7,9 +7,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
-use kubus_client::watch::{
-    EventType, Requester, WatchError, {self},
-};
+use kubus_client::watch::{self, EventType, Requester, WatchError};
 use kubus_client::{Bus, BusError, Credentials};
 use kubus_proto::event::ChangeType;
 use kubus_proto::stream::StreamTicket;

@@ -3,9 +3,7 @@
 //! cluster's account imports disconnect events from the system account.
 //! <https://docs.nats.io/running-a-nats-service/configuration/securing_nats/jwt>
 
-use crate::identity::{
-    Role, {self},
-};
+use crate::identity::{self, Role};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kubus_proto::subject;

@@ -1,8 +1,6 @@
 //! Adapts the bus to the HTTP service that `kube::Client` expects, converting between JSON and MessagePack.
 
-use crate::stream::{
-    Received, StreamError, {self},
-};
+use crate::stream::{self, Received, StreamError};
 use crate::watch::WatchError;
 use crate::{Bus, BusError, transcode};
 use bytes::Bytes;

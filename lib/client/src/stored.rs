@@ -1,8 +1,6 @@
 //! Decodes objects that come from the API, whatever is stored in them.
 
-use kubus_proto::codec::{
-    CodecError, {self},
-};
+use kubus_proto::codec::{self, CodecError};
 use kubus_proto::typed;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

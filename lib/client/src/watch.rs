@@ -18,9 +18,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
-use kubus_proto::kinds::custom::{
-    DEFINITIONS_PATH, Definition, {self},
-};
+use kubus_proto::kinds::custom::{self, DEFINITIONS_PATH, Definition};
 use kubus_proto::kinds::versions::ServedVersion;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;

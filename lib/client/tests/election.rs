@@ -3,9 +3,7 @@
 
 use crate::support::apiserver::Apiserver;
 use crate::support::{Nats, eventually, soon};
-use kubus_client::election::{
-    ElectionConfig, Role, elected, {self},
-};
+use kubus_client::election::{self, ElectionConfig, Role, elected};
 use std::time::{Duration, Instant};
 
 fn config(holder: &str) -> ElectionConfig {

@@ -4,9 +4,7 @@ use super::resources::{Cache, Key, Resources, key_of};
 use super::types::Object;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_client::watch::{Event, Progress, WatchError, objects};
 use kubus_client::{Bus, BusError};

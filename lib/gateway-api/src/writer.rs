@@ -2,9 +2,7 @@
 //! only an elected one writes the status.
 
 use futures::future::BoxFuture;
-use kubus_client::election::{
-    ElectionConfig, {self},
-};
+use kubus_client::election::{self, ElectionConfig};
 use kubus_client::{Bus, BusError};
 use kubus_proto::gateway_api::STATUS_LEASE;
 use kubus_proto::request::Method;

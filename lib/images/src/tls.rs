@@ -1,9 +1,7 @@
 //! The TLS configuration for one registry.
 
 use crate::settings::Tls;
-use kubus_http::tls::{
-    ServerVerifier, certified_key, {self as shared},
-};
+use kubus_http::tls::{self as shared, ServerVerifier, certified_key};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};

@@ -1,9 +1,7 @@
 //! Errors and warnings, each with its line.
 
 use crate::limits::WARNING_LIMIT;
-use std::fmt::{
-    Write, {self},
-};
+use std::fmt::{self, Write};
 use std::mem::discriminant;
 
 /// Why a text cannot be read.

@@ -3,9 +3,7 @@
 use crate::report::Error;
 use encoding_rs::{DecoderResult, UTF_8};
 use std::fs::File;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::path::Path;
 
 /// The limit of a file of manifests.

@@ -6,9 +6,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use std::ffi::OsStr;
 use std::fs::OpenOptions;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,9 +1,7 @@
 //! Writes the log from a thread of its own, so that a stalled disk or pipe blocks no other thread.
 
 use prometheus_client::metrics::counter::Counter;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 

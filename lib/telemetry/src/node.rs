@@ -6,9 +6,7 @@
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_client::pieces::{
-    Step, Store, Window, {self},
-};
+use kubus_client::pieces::{self, Step, Store, Window};
 use kubus_proto::{codec, rng, subject, typed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,7 @@
 //! Runs the host's storage tools.
 
 use kubus_os::facts::find_tool;
-use kubus_os::subprocess::{
-    Group, {self},
-};
+use kubus_os::subprocess::{self, Group};
 use std::io;
 use std::process::{Command, Stdio};
 use std::time::Duration;

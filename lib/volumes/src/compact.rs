@@ -10,9 +10,7 @@ use crate::view::VIEWS;
 use crate::volume::Volume;
 use kubus_proto::sized_volumes::Format;
 use rustix::fs::{OFlags, SeekFrom, seek};
-use std::fs::{
-    File, Metadata, {self},
-};
+use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};

@@ -7,9 +7,7 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::unistd::{SysconfVar, sysconf};
 use rustix::fs::{IFlags, SeekFrom, ioctl_getflags, ioctl_setflags, seek};
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};

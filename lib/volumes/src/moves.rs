@@ -7,12 +7,8 @@ use crate::view::descriptor_path;
 use crate::volume::{Size, Volume};
 use kubus_proto::local_snapshots::is_id;
 use kubus_proto::sized_volumes::{Format, SIZED_SUFFIX};
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    Read, Write, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;

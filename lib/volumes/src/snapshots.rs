@@ -8,9 +8,7 @@ use crate::volume::Volume;
 use kubus_proto::local_snapshots::{DIRECTORY, SNAPSHOT_LIMIT, State};
 use kubus_proto::sized_volumes::Format;
 use std::collections::BTreeMap;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};

@@ -1,9 +1,7 @@
 //! Directories for unfinished work, so that a volume or a snapshot appears only when it is whole.
 
 use crate::image;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};

@@ -8,9 +8,7 @@ use crate::sync::copy_exactly;
 use crate::volume::Volume;
 use kubus_proto::sized_volumes::Format;
 use nix::mount::{MsFlags, mount};
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};

@@ -3,14 +3,10 @@
 use crate::image::{FILES, Image};
 use crate::space::Space;
 use crate::staging::{Staging, lock, rename_durably};
-use crate::view::{
-    View, descriptor_path, {self},
-};
+use crate::view::{self, View, descriptor_path};
 use kubus_proto::local_snapshots;
 use kubus_proto::sized_volumes::{Format, SIZED_SUFFIX};
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -3,9 +3,7 @@
 use crate::delivery::Delivery;
 use crate::destination::{Destination, Rejected};
 use crate::options::Origin;
-use crate::progress::{
-    Step, {self},
-};
+use crate::progress::{self, Step};
 use crate::{elasticsearch, otlp};
 use kubus_telemetry::archive::{Block, LogStore, SourceInfo};
 use kubus_telemetry::{LogEntry, Severity};

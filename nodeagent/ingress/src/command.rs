@@ -1,9 +1,7 @@
 //! The `kubus-ingress` command: flags, startup and shutdown.
 
 use crate::access_log::AccessLog;
-use crate::certificates::{
-    Certificates, {self},
-};
+use crate::certificates::{self, Certificates};
 use crate::controller::Controller;
 use crate::listener::Listener;
 use crate::metrics::Metrics;

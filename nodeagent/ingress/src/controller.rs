@@ -1,17 +1,11 @@
 //! Compiles the watched objects whenever they change, and puts the result into effect.
 
 use crate::certificates::Certificates;
-use crate::gateway::status::{
-    Context, {self},
-};
-use crate::gateway::{
-    Endpoint, {self},
-};
+use crate::gateway::status::{self, Context};
+use crate::gateway::{self, Endpoint};
 use crate::ports::Ports;
 use crate::rules::{Compiled, Compiler, Observed};
-use crate::secrets::{
-    Secrets, {self},
-};
+use crate::secrets::{self, Secrets};
 use crate::served::{Served, Store};
 use crate::table::{Key, Regexes, Table};
 use crate::{challenges, cluster, events};
@@ -19,9 +13,7 @@ use arc_swap::ArcSwap;
 use futures::future::OptionFuture;
 use kubus_api::acme::{Challenge, DomainOwners};
 use kubus_client::Bus;
-use kubus_gateway_api::{
-    Resources, Write, {self as gateway_api},
-};
+use kubus_gateway_api::{self as gateway_api, Resources, Write};
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::ingress::REPEAT_SECONDS;
 use kubus_proto::network::NODE_LOCAL_LABEL;

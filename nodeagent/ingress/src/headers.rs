@@ -2,9 +2,7 @@
 //! <https://www.rfc-editor.org/rfc/rfc9110#name-message-forwarding>
 
 use http::StatusCode;
-use http::header::{
-    HeaderMap, HeaderName, HeaderValue, {self},
-};
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use std::net::IpAddr;
 
 /// Hop-by-hop headers, in addition to those that `Connection` lists.

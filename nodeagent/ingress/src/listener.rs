@@ -5,9 +5,7 @@ use crate::client_stream::ClientStream;
 use crate::filters::client_certificate::Presented;
 use crate::passthrough::Pods;
 use crate::proxy::{Connection, HTTPS_PORT, Peer, Proxy};
-use crate::proxy_protocol::{
-    TrustedProxies, {self},
-};
+use crate::proxy_protocol::{self, TrustedProxies};
 use crate::{certificates, passthrough};
 use k8s_openapi::api::core::v1::Service;
 use kubus_http::{

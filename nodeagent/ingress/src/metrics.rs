@@ -2,9 +2,7 @@
 
 use crate::table::Route;
 use crate::traffic::{RecentCounters, Traffic};
-use kubus_client::metrics::{
-    Registry, {self},
-};
+use kubus_client::metrics::{self, Registry};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -2,9 +2,7 @@
 //! subscribes to change notifications that carry no data.
 
 use crate::authority::Authority;
-use crate::certificates::{
-    Certificates, {self},
-};
+use crate::certificates::{self, Certificates};
 use crate::filters::passwords::Users;
 use crate::table::Key;
 use futures::StreamExt;

@@ -1,9 +1,7 @@
 //! Ties a node to its cluster. The pod list of another cluster, or of an empty one, would remove every container.
 
 use super::Change;
-use futures::stream::{
-    BoxStream, StreamExt, {self},
-};
+use futures::stream::{self, BoxStream, StreamExt};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_client::{Bus, BusError};
 use kubus_os::files::write_private;

@@ -3,9 +3,7 @@
 use super::error::{CsiError, cannot};
 use super::messages::{CapacityRange, ExpandRequest, capability};
 use super::publish::text;
-use super::records::{
-    Mounted, {self},
-};
+use super::records::{self, Mounted};
 use super::{Csi, plan};
 use crate::event::{About, News, Recorder};
 use crate::grpc::OPERATION_TIMEOUT;

@@ -1,20 +1,14 @@
 //! Stages and publishes a volume for a pod, and undoes both.
 
-use super::block::{
-    Device, {self},
-};
+use super::block::{self, Device};
 use super::error::{CsiError, cannot};
 use super::messages::{PublishRequest, StageRequest, Strings, UnmountRequest, capability};
-use super::records::{
-    Mounted, PodIdentity, Publication, Record, {self},
-};
+use super::records::{self, Mounted, PodIdentity, Publication, Record};
 use super::{Csi, Driver, plan};
 use crate::directories::unless_missing;
 use crate::grpc::OPERATION_TIMEOUT;
 use crate::pod::tokens::TokenNeed;
-use crate::pod::volumes::{
-    Claimed, {self},
-};
+use crate::pod::volumes::{self, Claimed};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Pod, SecretReference, Volume};
 use k8s_openapi::api::storage::v1::CSIDriverSpec;

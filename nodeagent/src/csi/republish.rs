@@ -3,9 +3,7 @@
 use super::Csi;
 use super::error::CsiError;
 use super::publish::boot_id;
-use super::records::{
-    Mounted, Publication, {self},
-};
+use super::records::{self, Mounted, Publication};
 use crate::event::{About, News, Recorder};
 use futures::StreamExt;
 use k8s_openapi::api::storage::v1::CSIDriverSpec;

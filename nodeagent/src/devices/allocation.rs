@@ -5,9 +5,7 @@ use super::{Devices, Plugin};
 use crate::grpc::{OPERATION_TIMEOUT, QUERY_TIMEOUT};
 use crate::pod::state::{Role, containers};
 use crate::record_file;
-use crate::runtime::{
-    BindMount, ContainerSpec, DeviceNode, {self},
-};
+use crate::runtime::{self, BindMount, ContainerSpec, DeviceNode};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubus_proto::quantity::Quantity;
 use prost::Message;

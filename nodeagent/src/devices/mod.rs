@@ -9,9 +9,7 @@ mod pod_resources;
 pub use counts::Counts;
 
 use crate::grpc::{QUERY_TIMEOUT, Socket};
-use crate::grpc_server::{
-    Refusal, {self},
-};
+use crate::grpc_server::{self, Refusal};
 use crate::mounts::KubeletDir;
 use crate::record_file;
 use futures::TryStreamExt;

@@ -5,9 +5,7 @@
 use super::messages::Topology;
 use super::{Devices, Plugin, until_unused};
 use crate::directories::unless_missing;
-use crate::grpc_server::{
-    Refusal, {self},
-};
+use crate::grpc_server::{self, Refusal};
 use crate::pod::state::{Role, containers, uid};
 use crate::sync::Pods;
 use k8s_openapi::api::core::v1::Pod;

@@ -5,15 +5,11 @@
 //! image, and each file in it grants one repository's name to one login or to every pod.
 
 use super::login::Login;
-use super::reference::{
-    Reference, {self},
-};
+use super::reference::{self, Reference};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fs;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! Removes unused images that this node pulled, when their disk fills up or before pods are evicted.
 
-use super::collection::{
-    Policy, used_percent, wanted_bytes, {self},
-};
+use super::collection::{self, Policy, used_percent, wanted_bytes};
 use super::pulled::Pulled;
 use crate::pod::context::Context;
 use crate::runtime::RuntimeError;

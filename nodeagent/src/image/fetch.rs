@@ -10,16 +10,10 @@ use super::access::{Access, Intent, fingerprint};
 use super::host_logins;
 use super::loaded::LoadedImages;
 use super::login::{Login, Logins};
-use super::origin::{
-    Served, {self},
-};
+use super::origin::{self, Served};
 use super::pulled::PulledImages;
-use super::reference::{
-    Reference, {self},
-};
-use super::registries::{
-    RegistrySettings, {self},
-};
+use super::reference::{self, Reference};
+use super::registries::{self, RegistrySettings};
 use crate::pod::message::{Fetched, ImageFailure};
 use crate::runtime::{ImageInfo, PullError, Runtime, RuntimeError};
 use crate::weak_map::WeakMap;

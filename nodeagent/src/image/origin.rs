@@ -1,8 +1,6 @@
 //! Whether an image on the host may stand in for a pull under `imagePullPolicy: Always` while its registry is down.
 
-use super::reference::{
-    Reference, {self},
-};
+use super::reference::{self, Reference};
 use crate::runtime::ImageInfo;
 use kubus_api::image::canonical_name;
 use sha2::{Digest, Sha256};

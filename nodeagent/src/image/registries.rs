@@ -1,9 +1,7 @@
 //! Reads the cluster's registry settings, and tries an image's sources in their order.
 
 use super::login::Login;
-use super::reference::{
-    Reference, {self},
-};
+use super::reference::{self, Reference};
 use crate::api::{ApiFailure, NodeApi};
 use crate::runtime::{ImageInfo, PullError, Runtime};
 use kubus_images::{

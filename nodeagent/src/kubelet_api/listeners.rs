@@ -2,9 +2,7 @@
 
 use crate::runtime::docker::DockerRuntime;
 use socket2::{Domain, SockFilter, SockRef, Socket, Type};
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::TcpListener;

@@ -9,9 +9,7 @@ mod tls;
 pub use listeners::{Listeners, is_local};
 
 use crate::pod::context::Context;
-use crate::stats::{
-    Endpoint, Stats, {self},
-};
+use crate::stats::{self, Endpoint, Stats};
 use access::{Access, Credential, Refusal};
 use futures::future::join_all;
 use http::request::Parts;

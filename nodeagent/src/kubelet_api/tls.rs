@@ -2,9 +2,7 @@
 
 use kubus_client::certificate::key_id;
 use kubus_http::tls::{CertificateRequest, ClientCa};
-use rustls::pki_types::pem::{
-    PemObject, {self},
-};
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::{RootCertStore, ServerConfig};
 use std::sync::Arc;

@@ -4,9 +4,7 @@ use super::content::Content;
 use super::dns::records::Records;
 use super::frontend::{NodeLocation, Port, local_health, ports};
 use super::health::Health;
-use super::policy::{
-    PolicyChains, {self},
-};
+use super::policy::{self, PolicyChains};
 use super::slices::Slices;
 use super::subnet::Layout;
 use super::{NetworkConfig, Services, rules};

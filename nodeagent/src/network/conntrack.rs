@@ -5,9 +5,7 @@ use super::netfilter;
 use kubus_os::netlink::{attribute, attributes, next_message};
 use socket2::Socket;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// The valid backends of each UDP destination, all of one IP family. An unspecified address stands for any of the

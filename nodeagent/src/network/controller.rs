@@ -3,17 +3,13 @@
 
 use super::access::{Access, LOCAL_LINKS};
 use super::cache::{Cache, follow};
-use super::conntrack::{
-    Backends, {self},
-};
+use super::conntrack::{self, Backends};
 use super::content::Content;
 use super::dns::DnsState;
 use super::draining::Drains;
 use super::exposure::EXCLUDED_LABEL;
 use super::handshakes::Sweeper;
-use super::host::{
-    DOCKER_BRIDGE, enable_hairpin, {self},
-};
+use super::host::{self, DOCKER_BRIDGE, enable_hairpin};
 use super::listeners::Listeners;
 use super::local_ports::LocalPorts;
 use super::own_address::OwnAddress;

@@ -4,9 +4,7 @@
 use super::policy::dns::NAMESPACE;
 use crate::api::{ApiFailure, NodeApi};
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use k8s_openapi::api::core::v1::Namespace;
 use kubus_client::stored;
 use kubus_proto::request::Method;

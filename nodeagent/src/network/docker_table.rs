@@ -4,9 +4,7 @@
 //! <https://docs.docker.com/engine/network/firewall-nftables/>
 
 use super::firewall::Openings;
-use super::kernel::{
-    KernelError, {self},
-};
+use super::kernel::{self, KernelError};
 use super::marks::TO_POD;
 
 const TABLE: &str = "docker-bridges";

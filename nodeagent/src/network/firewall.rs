@@ -6,9 +6,7 @@
 //! A rule matches only a [mark](super::marks) of the cluster's connections, or the node's own bridge or pod CIDR.
 
 use super::host::DOCKER_BRIDGE;
-use super::kernel::{
-    KernelError, {self},
-};
+use super::kernel::{self, KernelError};
 use super::marks::{OWN, TO_POD};
 use super::{docker_table, tunnel};
 use ipnet::IpNet;

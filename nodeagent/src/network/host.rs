@@ -1,15 +1,9 @@
 //! Host setup that Services need. The agent applies it at startup; it is undone when the node is removed.
 
-use super::firewall::{
-    Openings, {self},
-};
-use super::kernel::{
-    KernelError, {self},
-};
+use super::firewall::{self, Openings};
+use super::kernel::{self, KernelError};
 use super::listing::Listing;
-use super::ruleset::{
-    Ruleset, {self},
-};
+use super::ruleset::{self, Ruleset};
 use super::status::{Fault, Status};
 use super::{rules, subnet};
 use kubus_os::facts::BRIDGE_NETFILTER;

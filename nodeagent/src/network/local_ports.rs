@@ -1,9 +1,7 @@
 //! Host ports for the host-network pods of a node with its own address. Their packets to that address or to loopback never
 //! reach the host's tables, so the node's network namespace gets a table of its own.
 
-use super::conntrack::{
-    Backends, {self},
-};
+use super::conntrack::{self, Backends};
 use super::host::ROUTE_LOCALNET;
 use super::kernel;
 use super::rules::{INPUT_HOOK, LOOPBACK_RULES};

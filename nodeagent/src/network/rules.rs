@@ -7,9 +7,7 @@ use super::content::Content;
 use super::firewall::PEER_MARK;
 use super::frontend::Port;
 use super::load_balancing::{INSIDE, INSIDE_EXTERNAL, INSIDE_NODE, MASQUERADE_MARK, NODE, OUTSIDE};
-use super::marks::{
-    OWN, SERVICE, {self},
-};
+use super::marks::{self, OWN, SERVICE};
 use super::policy::{PolicyChains, hold};
 use super::policy_hooks;
 use super::protocol::Protocol;

@@ -10,9 +10,7 @@ use super::handshakes::StreamBackends;
 use super::health::{Health, HealthPorts};
 use super::listeners::Listeners;
 use super::protocol::Protocol;
-use super::rules::{
-    HOST_LISTENERS, HostPorts, {self},
-};
+use super::rules::{self, HOST_LISTENERS, HostPorts};
 use super::table::{Part, Table};
 use super::udp::UdpBackends;
 use std::collections::{BTreeMap, BTreeSet};

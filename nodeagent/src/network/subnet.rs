@@ -1,13 +1,9 @@
 //! Creates the node's pod network from its podCIDR, and keeps the routes to other nodes' pods up to date.
 
 use super::firewall::Openings;
-use super::links::{
-    Links, {self},
-};
+use super::links::{self, Links};
 use super::options::{Backend, Options};
-use super::routes::{
-    ClusterRoutes, NextHop, Routes, {self},
-};
+use super::routes::{self, ClusterRoutes, NextHop, Routes};
 use super::status::{Fault, Status};
 use super::{NetworkConfig, Shared, host, kernel, mtu, tunnel, wireguard};
 use crate::api::Change;

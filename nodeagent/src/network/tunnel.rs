@@ -3,9 +3,7 @@
 //! <https://www.kernel.org/doc/html/latest/networking/vxlan.html>
 
 use super::host::has_device;
-use super::kernel::{
-    KernelError, {self},
-};
+use super::kernel::{self, KernelError};
 use std::net::Ipv4Addr;
 
 /// Its name.

@@ -3,9 +3,7 @@
 //! The node lifecycle controller has the last word on the Ready condition. The agent writes it when it starts and when its
 //! own health changes, and never to undo another write.
 
-use super::object::{
-    Health, NodeFacts, {self},
-};
+use super::object::{self, Health, NodeFacts};
 use crate::api::{ApiFailure, Change, NodeApi};
 use crate::devices::Counts;
 use crate::event::Recorder;

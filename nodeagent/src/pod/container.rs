@@ -7,9 +7,7 @@ use super::{definition, resources, runtime_class, user};
 use crate::network::CLUSTER_DOMAIN;
 use crate::runtime::{BindMount, ContainerSpec, HostPort, ImageInfo, MemoryMount, Owner, Processes, SandboxSpec};
 use k8s_openapi::api::core::v1::{Container, Pod};
-use kubus_proto::unsupported::{
-    Effect, {self},
-};
+use kubus_proto::unsupported::{self, Effect};
 
 /// Longest host name Linux takes.
 const HOSTNAME_LIMIT: usize = 63;

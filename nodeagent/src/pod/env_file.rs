@@ -2,16 +2,12 @@
 //! <https://kubernetes.io/docs/tasks/inject-data-application/define-environment-variable-via-file/>
 
 use super::perform::blocking;
-use super::volumes::{
-    Layout, {self},
-};
+use super::volumes::{self, Layout};
 use k8s_openapi::api::core::v1::{Container, EnvVar, FileKeySelector, Pod};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use std::borrow::Cow;
 use std::fs::File;
-use std::io::{
-    ErrorKind, Read, {self},
-};
+use std::io::{self, ErrorKind, Read};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -6,9 +6,7 @@ use super::env::Sources;
 use super::perform::{blocking, pod_directory};
 use super::state::spec;
 use super::tokens;
-use super::volumes::{
-    has_files, {self},
-};
+use super::volumes::{self, has_files};
 use crate::configs::{Config, Key, Known};
 use crate::runtime::SandboxInfo;
 use futures::FutureExt;

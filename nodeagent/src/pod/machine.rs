@@ -3,13 +3,9 @@
 //! Commands depend only on the state, which marks whatever is in flight. So duplicate, late and lost events (which the
 //! next relist finds) all converge to the same result.
 
-use super::hook::{
-    Hook, {self},
-};
+use super::hook::{self, Hook};
 use super::message::{Command, Event, Fetched, Found, ImageFailure, Record, StartFailure};
-use super::restart::{
-    Wants, {self},
-};
+use super::restart::{self, Wants};
 use super::state::{
     Cause, ContainerState, Ended, Image, Intent, PodState, Removal, Role, Run, Running, Sandbox, Verdict, Volumes,
     Waiting, spec,

@@ -8,19 +8,13 @@ pub(super) use removal::remove_container;
 pub(crate) use removal::{tear_down_pod, tear_down_sandbox};
 
 use super::accounts::Entry;
-use super::container::{
-    Start, {self},
-};
+use super::container::{self, Start};
 use super::context::Context;
-use super::env::{
-    Needs, Sources, {self},
-};
+use super::env::{self, Needs, Sources};
 use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
 use super::user::Identities;
-use super::volumes::{
-    Claimed, {self},
-};
+use super::volumes::{self, Claimed};
 use super::{env_file, etc_hosts, hold, runtime_class, service_links, simulation, termination, user};
 use crate::api::ApiFailure;
 use crate::configs::{Config, Key};

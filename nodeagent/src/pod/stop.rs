@@ -1,9 +1,7 @@
 //! Pod termination: SIGTERM, the grace period, SIGKILL, then removal from the runtime and the API.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>
 
-use super::hook::{
-    Hook, {self},
-};
+use super::hook::{self, Hook};
 use super::machine::{Out, after, named};
 use super::message::Command;
 use super::restart;

@@ -4,14 +4,10 @@ mod adoption;
 mod resizes;
 
 use super::context::Context;
-use super::handler::{
-    Target, {self},
-};
+use super::handler::{self, Target};
 use super::machine::step;
 use super::message::{Command, Event};
-use super::perform::{
-    ContainerStart, {self},
-};
+use super::perform::{self, ContainerStart};
 use super::planned_stop::PlannedStop;
 use super::resize_progress::{Attempt, ResizeProgress};
 use super::state::{Cause, Intent, PodState, Removal, Run, Verdict, Volumes};

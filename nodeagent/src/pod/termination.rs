@@ -8,9 +8,7 @@ use super::volumes;
 use crate::runtime::{LogQuery, Observed, Output, RunState};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
-use std::io::{
-    SeekFrom, {self},
-};
+use std::io::{self, SeekFrom};
 use std::path::Path;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 

@@ -1,9 +1,7 @@
 //! One container's log file, and the one before its last rotation.
 
 use jiff::Timestamp;
-use std::io::{
-    SeekFrom, {self},
-};
+use std::io::{self, SeekFrom};
 use std::path::{Path, PathBuf};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};

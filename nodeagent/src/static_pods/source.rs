@@ -1,8 +1,6 @@
 //! Polls the manifest directory and the manifest URL for static pods.
 
-use super::manifest::{
-    ManifestError, Origin, {self},
-};
+use super::manifest::{self, ManifestError, Origin};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kubus_http::download;

@@ -4,9 +4,7 @@
 use crate::pod::context::Context;
 use crate::pod::perform::pod_directory;
 use crate::pod::state::{spec, uid};
-use crate::pod::volumes::{
-    claim_name, volume_directory, {self},
-};
+use crate::pod::volumes::{self, claim_name, volume_directory};
 use crate::runtime::{Layer, Statistics};
 use crate::sync::Pods;
 use futures::future::{FutureExt, join_all};

@@ -17,16 +17,12 @@ use crate::pod::context::Context;
 use crate::runtime::statistics::{Details, machine};
 use crate::runtime::{Connection, HostCounters, RuntimeError, Statistics};
 use crate::sync::Pods;
-use crate::usage::{
-    Sample, {self},
-};
+use crate::usage::{self, Sample};
 use disks::{DiskReport, Disks, VolumeUsage};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
-use kubus_client::metrics::{
-    Registry, {self as exposition},
-};
+use kubus_client::metrics::{self as exposition, Registry};
 use kubus_http::Body;
 use kubus_proto::usage::NodeUsage;
 use serde_json::{Value, json};

@@ -7,9 +7,7 @@ use crate::sync::Pods;
 use futures::StreamExt;
 use kubus_client::Bus;
 use kubus_client::metrics::Registry;
-use kubus_client::stream::{
-    StreamReceiver, StreamSender, {self},
-};
+use kubus_client::stream::{self, StreamReceiver, StreamSender};
 use kubus_proto::proxy::KUBELET_PORT;
 use kubus_proto::request::REQUEST_TIMEOUT_MS;
 use kubus_proto::stream::{OpenStream, Operation};

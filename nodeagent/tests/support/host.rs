@@ -5,9 +5,7 @@ use bollard::Docker;
 use bollard::query_parameters::{CreateImageOptions, RemoveImageOptions};
 use futures::{StreamExt, TryStreamExt};
 use kubus_nodeagent::agent::{Agent, AgentConfig};
-use kubus_nodeagent::runtime::docker::{
-    DockerRuntime, {self},
-};
+use kubus_nodeagent::runtime::docker::{self, DockerRuntime};
 use kubus_nodeagent::runtime::{ExecSpec, LogQuery, Output, Runtime};
 use kubus_testbed::require;
 use serde_json::{Value, json};

@@ -5,9 +5,7 @@ use croner::Cron;
 use croner::parser::CronParser;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
-use kubus_proto::cron::{
-    Values, {self},
-};
+use kubus_proto::cron::{self, Values};
 
 /// The annotation of a CronJob with the time before which no run counts as missed. Only the API server writes it.
 pub const SCHEDULED_SINCE: &str = "kubus.io/scheduled-since";

@@ -7,9 +7,7 @@ use super::{
     horizontal_pod_autoscaler, ingress, ingress_class, lease, network_policy, pod_disruption_budget, priority_class,
     replica_set, role, role_binding, runtime_class, stateful_set, storage_class, volume_attachment,
 };
-use crate::convert::{
-    Conversion, {self},
-};
+use crate::convert::{self, Conversion};
 use serde_json::{Value, json};
 
 /// One more version of a kind.

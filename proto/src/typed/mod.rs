@@ -10,9 +10,7 @@ mod salvage;
 
 pub use salvage::{fill_condition_times, salvage};
 
-use crate::codec::{
-    CodecError, {self},
-};
+use crate::codec::{self, CodecError};
 use k8s_openapi::api::{
     apps, autoscaling, batch, certificates, coordination, core, discovery, networking, policy, rbac, storage,
 };

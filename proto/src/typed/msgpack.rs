@@ -95,9 +95,7 @@ impl<I: Input> Source for Reader<I> {
 #[cfg(test)]
 mod tests {
     use super::Reader;
-    use crate::codec::{
-        DEPTH_LIMIT, {self},
-    };
+    use crate::codec::{self, DEPTH_LIMIT};
     use crate::typed::{decode, from_value};
     use k8s_openapi::api::core::v1::Pod;
     use proptest::prelude::*;

@@ -1,8 +1,6 @@
 //! Gateway benchmarks: HTTPS compared with direct NATS requests, and memory per watch.
 
-use crate::api::{
-    CONFIG_MAPS, LIST_OBJECTS, config_map, create_one, megabytes, {self},
-};
+use crate::api::{self, CONFIG_MAPS, LIST_OBJECTS, config_map, create_one, megabytes};
 use crate::load;
 use crate::measurement::print_value;
 use anyhow::ensure;

@@ -1,8 +1,6 @@
 //! A large cluster: simulated nodes with live agents, and Deployments whose pods are all Running.
 
-use crate::api::{
-    CONFIG_MAPS, create_one, expect_ok, {self},
-};
+use crate::api::{self, CONFIG_MAPS, create_one, expect_ok};
 use crate::measurement::{Measurement, print_value};
 use crate::processes::{Processes, cpu_per_operation, memory_summary};
 use crate::recovery;
@@ -15,9 +13,7 @@ use kubus_tests::Cluster;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::mpsc::{
-    RecvTimeoutError, {self},
-};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 /// Pods are added in steps of this many, each step in its own namespace.

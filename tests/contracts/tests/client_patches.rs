@@ -5,9 +5,7 @@ use kubus_proto::kinds::deployment::ROW;
 use kubus_proto::merge_keys::{MergeType, Rule, of_kind};
 use kubus_schema::patch::PatchKind;
 use kubus_schema::{MergeRule, Schema, Shape, merge_rule};
-use kubus_validation::strategy::{
-    apply_patch, {self},
-};
+use kubus_validation::strategy::{self, apply_patch};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;

@@ -1,8 +1,6 @@
 //! Runs a target on seeded inputs. A failing input is minimized and saved to the corpus.
 
-use crate::trial::{
-    Fault, {self},
-};
+use crate::trial::{self, Fault};
 use crate::{Target, corpus, mutation};
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -3,9 +3,7 @@
 use super::cluster::Cluster;
 use super::disk::FaultyDisk;
 use super::network::FaultRates;
-use super::runtime::{
-    random, {self},
-};
+use super::runtime::{self, random};
 use kubus_storage::store::MemberChange;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,9 +4,7 @@
 use crate::cluster::{Cluster, INITIAL_MEMBERS};
 use crate::disk::FaultyDisk;
 use crate::history::History;
-use crate::network::{
-    Network, {self},
-};
+use crate::network::{self, Network};
 use crate::{RECOVERY_TIMEOUT, Report, bootstrapped, clients, explore, faults, log, number, runtime, simulate};
 use kubus_proto::kinds::config_map;
 use kubus_proto::server_status::Health;

@@ -5,20 +5,12 @@
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
-use kubus_tests::chaos::availability::{
-    Runner, SCENARIOS, Scenario, Verdict, {self},
-};
+use kubus_tests::chaos::availability::{self, Runner, SCENARIOS, Scenario, Verdict};
 use kubus_tests::chaos::changes::Changes;
 use kubus_tests::chaos::faults::{Fault, Step, mix, schedule};
-use kubus_tests::chaos::outages::{
-    Outages, {self},
-};
-use kubus_tests::chaos::runner::{
-    Outcome, {self},
-};
-use kubus_tests::chaos::{
-    logs, pods, {self},
-};
+use kubus_tests::chaos::outages::{self, Outages};
+use kubus_tests::chaos::runner::{self, Outcome};
+use kubus_tests::chaos::{self, logs, pods};
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::{Size, Testbed};
 use rand::SeedableRng;

@@ -3,9 +3,7 @@
 use super::duplicates::DuplicateMonitor;
 use super::injection::{Fault, Step};
 use super::outages::Outage;
-use super::report::{
-    Sample, {self},
-};
+use super::report::{self, Sample};
 use super::workload::{CLIENTS, Record, Workload};
 use super::{RECOVERY_TIMEOUT, credentials};
 use crate::history;

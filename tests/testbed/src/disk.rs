@@ -3,9 +3,7 @@
 use crate::command::{output, run};
 use anyhow::Context;
 use nix::sys::statvfs::statvfs;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -2,9 +2,7 @@
 //!
 //! Each kind's object is stored on both. Its mutations are dry runs against it, so every case starts from the same state.
 
-use super::cases::{
-    Mutation, {self},
-};
+use super::cases::{self, Mutation};
 use super::{definitions, known_differences, reference, requests, setting, stop_controllers};
 use kubus_proto::go_types::{Table, canonicalize};
 use kubus_proto::path::ResourcePath;

@@ -6,9 +6,7 @@ use super::inbox::Inbox;
 use super::plan::{Action, CONTROL_PLANES, FIRST_DATABASE_HOST, Step};
 use super::resources::Resources;
 use super::site::{Site, eventually};
-use super::verdict::{
-    Episode, {self},
-};
+use super::verdict::{self, Episode};
 use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_tests::testbed::command;

@@ -10,9 +10,7 @@ use crate::text::{enumerate, quoted};
 use crate::typed::{Ingress, OrEmpty};
 use crate::view::{Kind, View};
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::networking::v1::{
-    HTTPIngressPath, IngressClass, {self},
-};
+use k8s_openapi::api::networking::v1::{self, HTTPIngressPath, IngressClass};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_api::acme::DomainOwners;
 use kubus_proto::ingress::{CLASS_ANNOTATION, foreign_access_control, is_served};

@@ -1,9 +1,7 @@
 //! Diagnoses Services: their endpoints, their ports, the policies in front of them and their external address.
 
 use super::pod::probe_port;
-use super::sockets::{
-    Listening, {self},
-};
+use super::sockets::{self, Listening};
 use super::{CONTROLLER_TIMEOUT_S, follow, hosts, ingress, network_policy, node, pods, requests, success, unused};
 use crate::cache::{Connection, Filter};
 use crate::finding::Finding;
@@ -14,9 +12,7 @@ use crate::text::{counted, enumerate, labels_text, port_text};
 use crate::typed::{Event, OrEmpty, Pod, Service};
 use crate::view::*;
 use crate::workload::Workload;
-use k8s_openapi::api::core::v1::{
-    ContainerPort, ServicePort, {self},
-};
+use k8s_openapi::api::core::v1::{self, ContainerPort, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::endpoints::{SERVICE_LABEL, is_ready};

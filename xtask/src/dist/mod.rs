@@ -8,9 +8,7 @@ mod target;
 
 pub use target::Target;
 
-use crate::build::{
-    root, {self},
-};
+use crate::build::{self, root};
 use anyhow::{Context, ensure};
 use kubus_testbed::command::output;
 use std::fs;

@@ -7,9 +7,7 @@ use crate::{build, test, tools};
 use anyhow::{Context, ensure};
 use journal::{Journal, Outcome};
 use kubus_testbed::command::output;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -8,9 +8,7 @@ mod selection;
 mod suite;
 mod times;
 
-use crate::layers::{
-    Package, {self},
-};
+use crate::layers::{self, Package};
 use crate::{build, features, tidy, tools};
 use anyhow::ensure;
 use nextest::Runner;

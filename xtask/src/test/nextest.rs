@@ -2,15 +2,11 @@
 
 use super::privilege::Privilege;
 use super::selection::{Selection, Stage};
-use super::suite::{
-    LEFT_OUT, {self},
-};
+use super::suite::{self, LEFT_OUT};
 use super::times;
 use crate::build;
 use anyhow::ensure;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 

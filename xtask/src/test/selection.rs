@@ -3,9 +3,7 @@
 use super::suite::Suite;
 use crate::features;
 use crate::layers::Package;
-use crate::tools::{
-    Tool, {self},
-};
+use crate::tools::{self, Tool};
 use anyhow::{Context, ensure};
 
 /// The crate of the cluster tests.

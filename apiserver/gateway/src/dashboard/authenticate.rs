@@ -1,9 +1,7 @@
 //! Decides whose credentials a request carries: a dashboard session's, or its own.
 
 use super::{Sessions, browser, owns, session};
-use crate::credentials::{
-    Peer, {self},
-};
+use crate::credentials::{self, Peer};
 use crate::tls::clients::ClientCertificate;
 use http::{HeaderMap, Request};
 use kubus_proto::proxy::ProxyPath;

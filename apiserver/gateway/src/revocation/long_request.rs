@@ -1,11 +1,7 @@
 //! Authenticates and authorizes an open watch or stream again. Deleting its binding revokes an issued kubeconfig.
 
-use crate::credentials::{
-    Peer, {self},
-};
-use crate::route::{
-    Route, {self},
-};
+use crate::credentials::{self, Peer};
+use crate::route::{self, Route};
 use crate::{Gateway, dashboard};
 use http::{Method, Request, Response, StatusCode, Uri};
 use kubus_http::Body;

@@ -1,8 +1,6 @@
 //! A connection that can be closed from outside, also after an upgrade has moved it to another task.
 
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

@@ -4,9 +4,7 @@
 use super::StreamOpener;
 use super::channels::{Decoded, PROTOCOLS as CHANNELS, Protocol};
 use super::draining::unless_stalled;
-use super::web_socket::{
-    Incoming, Messages, {self},
-};
+use super::web_socket::{self, Incoming, Messages};
 use bytes::Bytes;
 use futures::future::join_all;
 use hyper::upgrade::Upgraded;

@@ -1,8 +1,6 @@
 //! Streams a container's log as plain text or as WebSocket messages.
 
-use super::handshake::{
-    UpgradeRequest, {self},
-};
+use super::handshake::{self, UpgradeRequest};
 use super::{StreamOpener, spawn, stream_error, web_socket};
 use crate::gateway::api_request;
 use crate::route::not_allowed;

@@ -21,9 +21,7 @@ use crate::gateway::bus_error;
 use crate::{Gateway, response};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use kubus_client::stream::{
-    StreamError, StreamReceiver, StreamSender, {self},
-};
+use kubus_client::stream::{self, StreamError, StreamReceiver, StreamSender};
 use kubus_client::{Bus, BusError};
 use kubus_http::Body;
 use kubus_proto::proxy::ProxyPath;

@@ -1,9 +1,7 @@
 //! Port-forward over SPDY, either direct or tunnelled through a WebSocket. Each forwarded connection uses a pair of
 //! streams: data and error.
 
-use super::handshake::{
-    UpgradeRequest, {self},
-};
+use super::handshake::{self, UpgradeRequest};
 use super::spdy::{Connection, Stream};
 use super::tunnel::Tunnel;
 use super::{CONNECT_FIRST, StreamOpener, channel_ports, failure, spawn, web_socket};

@@ -1,15 +1,9 @@
 //! Exec and attach: connects a client to the standard streams of a process on a node, over WebSocket or SPDY.
 
-use super::channels::{
-    Decoded, PROTOCOLS, Protocol, {self},
-};
+use super::channels::{self, Decoded, PROTOCOLS, Protocol};
 use super::draining::unless_stalled;
-use super::handshake::{
-    UpgradeRequest, {self},
-};
-use super::web_socket::{
-    Incoming, Messages, {self},
-};
+use super::handshake::{self, UpgradeRequest};
+use super::web_socket::{self, Incoming, Messages};
 use super::{StreamOpener, failure, spawn, spdy_process};
 use crate::Gateway;
 use crate::gateway::api_request;

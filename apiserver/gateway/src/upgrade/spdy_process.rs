@@ -5,9 +5,7 @@ use super::process::{Disconnected, FromClient, StreamOptions, ToClient, exit_mes
 use super::spdy::{Connection, Stream, StreamReader, StreamWriter};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use kubus_client::stream::{StreamReceiver, StreamSender};

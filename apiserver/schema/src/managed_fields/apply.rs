@@ -5,9 +5,7 @@
 use super::compare::compare;
 use super::conflict::{Conflict, Conflicts};
 use super::describe::{check, describe};
-use super::entry::{
-    Entry, Operation, {self},
-};
+use super::entry::{self, Entry, Operation};
 use super::merge::{merge, remove};
 use super::scope::Scope;
 use super::set::FieldSet;

@@ -2,9 +2,7 @@
 
 use super::scope::Scope;
 use super::set::{FieldSet, Mark};
-use super::step::{
-    Step, {self},
-};
+use super::step::{self, Step};
 use super::types::{Key, Node, Relation, Scalar, Type, View};
 use kubus_proto::status::{CAUSES_LIMIT, FIELD_LIMIT_BYTES, shortened};
 use serde_json::{Map, Value};

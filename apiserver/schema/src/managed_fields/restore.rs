@@ -1,9 +1,7 @@
 //! Updates field ownership for an undo: a field that gets its earlier value back also gets its earlier managers.
 
 use super::compare::compare;
-use super::entry::{
-    Entry, {self},
-};
+use super::entry::{self, Entry};
 use super::scope::Scope;
 use super::types::Types;
 use super::update::{add, finish, take_over};

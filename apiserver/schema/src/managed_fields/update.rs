@@ -2,9 +2,7 @@
 //! lose their managers.
 
 use super::compare::{compare, everything};
-use super::entry::{
-    Entry, Operation, {self},
-};
+use super::entry::{self, Entry, Operation};
 use super::scope::Scope;
 use super::set::FieldSet;
 use super::types::Types;

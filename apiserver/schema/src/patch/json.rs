@@ -3,9 +3,7 @@
 use super::unprocessable;
 use json_patch::PatchOperation;
 use kubus_proto::codec::OBJECT_DEPTH_LIMIT;
-use kubus_proto::decoded_size::{
-    Meter, {self},
-};
+use kubus_proto::decoded_size::{self, Meter};
 use kubus_proto::{ApiError, Reason};
 use serde_json::{Value, json};
 

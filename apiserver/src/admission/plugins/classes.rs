@@ -5,9 +5,7 @@ use crate::admission::plugin::{CREATE, DELETE, Hook, Output, Plugin, Step, UPDAT
 use crate::objects::{decode_stored, list, name_of};
 use crate::webhook::cache::Stop;
 use kubus_proto::ApiError;
-use kubus_proto::kinds::{
-    ingress, persistent_volume_claim, pod, {self},
-};
+use kubus_proto::kinds::{self, ingress, persistent_volume_claim, pod};
 use kubus_storage::state::Key;
 use kubus_validation::admission::{ingress_class, priority, runtime_class, storage_class};
 use kubus_validation::strategy::priority_class::SYSTEM_CLASSES;

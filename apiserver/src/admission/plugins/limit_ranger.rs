@@ -4,9 +4,7 @@ use crate::admission::Request;
 use crate::admission::plugin::{CREATE, Hook, Output, Plugin, Resource, Step, UPDATE};
 use crate::objects::list;
 use crate::webhook::cache::Stop;
-use kubus_proto::kinds::{
-    persistent_volume_claim, pod, {self},
-};
+use kubus_proto::kinds::{self, persistent_volume_claim, pod};
 use kubus_validation::admission::limit_range;
 use serde_json::Value;
 

@@ -4,9 +4,7 @@ use crate::admission::Request;
 use crate::admission::dynamic::Operation;
 use crate::admission::plugin::{ANY_OPERATION, ANY_RESOURCE, CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
 use crate::authorize::components::Role;
-use crate::authorize::{
-    Attributes, {self},
-};
+use crate::authorize::{self, Attributes};
 use crate::objects::name_of;
 use crate::own_kinds::{Purpose, is_own_definition, operations, settings};
 use crate::webhook::cache::Stop;

@@ -7,9 +7,7 @@ use crate::authorize::rbac::index::RoleRef;
 use crate::authorize::rbac::{GROUP, PolicyRule, cover};
 use crate::authorize::{Attributes, MASTERS};
 use kubus_proto::ApiError;
-use kubus_proto::kinds::{
-    cluster_role, cluster_role_binding, role_binding, {self},
-};
+use kubus_proto::kinds::{self, cluster_role, cluster_role_binding, role_binding};
 use serde_json::Value;
 
 /// Kubernetes makes these checks in the storage of the RBAC kinds, so the name is Kubus' own.

@@ -5,13 +5,9 @@ use crate::admission::plugin::{CREATE, Hook, Output, Plugin, Step};
 use crate::objects::{decode_stored, name_of, namespace_of};
 use crate::webhook::cache::Stop;
 use kubus_proto::ApiError;
-use kubus_proto::kinds::{
-    namespace, pod, {self},
-};
+use kubus_proto::kinds::{self, namespace, pod};
 use kubus_storage::state::{Key, State};
-use kubus_validation::admission::service_account::{
-    DEFAULT_ACCOUNT, account_of, {self},
-};
+use kubus_validation::admission::service_account::{self, DEFAULT_ACCOUNT, account_of};
 use serde_json::Value;
 
 pub static SERVICE_ACCOUNT: Plugin =

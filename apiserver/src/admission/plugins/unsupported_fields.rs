@@ -4,9 +4,7 @@ use crate::admission::Request;
 use crate::admission::plugin::{ANY_RESOURCE, CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
 use crate::webhook::cache::Stop;
 use kubus_proto::path::ResourcePath;
-use kubus_proto::unsupported::{
-    Found, {self},
-};
+use kubus_proto::unsupported::{self, Found};
 use serde_json::Value;
 
 /// Most warnings in one response; each is an HTTP header.

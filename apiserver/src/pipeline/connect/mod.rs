@@ -8,15 +8,9 @@ mod proxy;
 use super::Api;
 use super::call::{Call, decode};
 use super::options::{Freshness, Query};
-use super::response::{
-    Accept, {self},
-};
-use crate::admission::{
-    dynamic, {self},
-};
-use crate::authorize::{
-    Attributes, {self},
-};
+use super::response::{self, Accept};
+use crate::admission::{self, dynamic};
+use crate::authorize::{self, Attributes};
 use futures::future::BoxFuture;
 use kubus_proto::stream::{OpenStream, Operation, STREAM_ACCEPT, StreamTicket};
 use kubus_proto::{ApiError, ApiResponse, Reason, Verb, rng};

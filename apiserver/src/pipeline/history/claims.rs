@@ -2,9 +2,7 @@
 
 use super::UNREADABLE;
 use crate::history::snapshots::is_snapshot;
-use crate::history::volumes::{
-    Rebinding, {self},
-};
+use crate::history::volumes::{self, Rebinding};
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use kubus_proto::kinds::persistent_volume_claim;

@@ -3,12 +3,8 @@
 use super::UNREADABLE;
 use super::select::subject;
 use crate::authenticate::Caller;
-use crate::authorize::{
-    Access, Attributes, {self},
-};
-use crate::history::data_loss::{
-    Cause, Change, {self},
-};
+use crate::authorize::{self, Access, Attributes};
+use crate::history::data_loss::{self, Cause, Change};
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::options::Query;

@@ -6,9 +6,7 @@ use super::{UNREADABLE, unreadable};
 use crate::authenticate::Caller;
 use crate::authorize::rbac::index::{Binding, Holder, Role};
 use crate::authorize::rbac::rule;
-use crate::authorize::{
-    Access, Attributes, {self},
-};
+use crate::authorize::{self, Access, Attributes};
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::Call;

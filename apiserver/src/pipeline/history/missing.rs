@@ -4,9 +4,7 @@ use super::read_of;
 use crate::objects::namespace_of;
 use crate::pipeline::call::PathCall;
 use kubus_api::recreate::is_automatic;
-use kubus_api::references::{
-    Reference, {self},
-};
+use kubus_api::references::{self, Reference};
 use kubus_proto::json::text;
 use kubus_storage::state::{Key, State};
 use serde_json::Value;

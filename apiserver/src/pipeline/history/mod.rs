@@ -27,9 +27,7 @@ use crate::audit::Trail;
 use crate::authenticate::AUTHENTICATED;
 use crate::authorize::components::Role;
 use crate::crd::registry;
-use crate::flow_control::{
-    Seat, {self},
-};
+use crate::flow_control::{self, Seat};
 use crate::history::UNREADABLE;
 use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, UNDO_PATH};
 use kubus_proto::path::ResourcePath;

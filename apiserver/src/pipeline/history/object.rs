@@ -2,9 +2,7 @@
 
 use super::visible::Visible;
 use super::{UNREADABLE, bad, grant, unreadable};
-use crate::history::past::{
-    Evidence, Past, Point, {self},
-};
+use crate::history::past::{self, Evidence, Past, Point};
 use crate::history::time;
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::Call;

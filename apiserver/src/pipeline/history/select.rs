@@ -6,9 +6,7 @@ use crate::authenticate::Caller;
 use crate::authorize::Access;
 use crate::history::past::Point;
 use crate::history::restore::is_terminating;
-use crate::history::set::{
-    NAMESPACES, Step, Verdict, {self},
-};
+use crate::history::set::{self, NAMESPACES, Step, Verdict};
 use crate::history::{data_loss, decode, managers, references, time};
 use kubus_api::release_guard;
 use kubus_proto::atomic::{ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT};

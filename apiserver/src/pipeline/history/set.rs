@@ -9,9 +9,7 @@ use super::{UNREADABLE, bad, data_loss, read_of};
 use crate::history::data_loss::Change as ObjectChange;
 use crate::history::past::Point;
 use crate::history::restore::is_terminating;
-use crate::history::set::{
-    NAMESPACES, {self},
-};
+use crate::history::set::{self, NAMESPACES};
 use crate::history::{decode, diff};
 use crate::pipeline::blocking::run_blocking;
 use crate::pipeline::call::PathCall;

@@ -1,9 +1,7 @@
 //! Executes the steps of a change set on a staging store, each as an ordinary write of the caller.
 
 use super::select::{check_size, subject};
-use super::undo::{
-    Wanted, {self},
-};
+use super::undo::{self, Wanted};
 use super::{missing, read_of};
 use crate::history::data_loss::holds_data;
 use crate::history::decode;

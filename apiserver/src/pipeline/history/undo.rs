@@ -5,12 +5,8 @@ use super::{
     UNREADABLE, bad, call_of, confinement, data_loss, grant, is_by_controller, lost_fields, missing, object, unreadable,
 };
 use crate::history::data_loss::Change;
-use crate::history::finished::{
-    Work, {self},
-};
-use crate::history::managers::{
-    Tool, UNDO_MANAGER, {self},
-};
+use crate::history::finished::{self, Work};
+use crate::history::managers::{self, Tool, UNDO_MANAGER};
 use crate::history::past::Point;
 use crate::history::restore::{Source, is_terminating};
 use crate::history::set::{CRDS, NAMESPACES};

@@ -3,9 +3,7 @@
 
 use super::{grant, unreadable};
 use crate::authenticate::Caller;
-use crate::authorize::{
-    Access, Attributes, {self},
-};
+use crate::authorize::{self, Access, Attributes};
 use crate::history::past::created_ms;
 use crate::history::set::NAMESPACES;
 use kubus_proto::ApiError;

@@ -12,9 +12,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use kubus_proto::parts::{
-    Head, PART_BYTES, Whole, {self},
-};
+use kubus_proto::parts::{self, Head, PART_BYTES, Whole};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, Reason, codec};
 use kubus_storage::state::State;

@@ -2,9 +2,7 @@
 
 use super::Review;
 use crate::authorize::components::Role;
-use crate::authorize::{
-    Attributes, Decision, {self},
-};
+use crate::authorize::{self, Attributes, Decision};
 use kubus_proto::status::Cause;
 use kubus_proto::user::UserInfo;
 use kubus_proto::{ApiError, CERTIFICATE_KEY};

@@ -3,9 +3,7 @@
 
 use super::{DEFAULT, StorageStrategy};
 use crate::authenticate::service_accounts::{Reference, SECRET_TYPE, legacy_claims};
-use crate::authorize::{
-    Attributes, {self},
-};
+use crate::authorize::{self, Attributes};
 use crate::error::internal;
 use crate::objects::{encode_for_response, name_of, namespace_of};
 use crate::pipeline::Api;

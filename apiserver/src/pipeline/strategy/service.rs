@@ -10,9 +10,7 @@ use kubus_proto::{ApiError, KindRow, Reason, rng};
 use kubus_schema::causes;
 use kubus_storage::state::claims::{address, node_port};
 use kubus_storage::state::{Key, State};
-use kubus_validation::strategy::service::families::{
-    IPV4, IPV6, family, {self},
-};
+use kubus_validation::strategy::service::families::{self, IPV4, IPV6, family};
 use kubus_validation::strategy::service::{NO_ADDRESS, kind, needs_address, needs_health_port, needs_node_ports};
 use serde_json::{Value, json};
 use std::borrow::Cow;

@@ -4,9 +4,7 @@ use super::segment::{Body, HistoryError, Segment, Summary, damaged};
 use super::{Class, Head, History};
 use crate::encryption::Keyring;
 use crate::store::disk::{Batch, Disk, DiskError};
-use crate::store::layout::{
-    HISTORY_BODY, HISTORY_HEAD, HISTORY_SUMMARY, {self},
-};
+use crate::store::layout::{self, HISTORY_BODY, HISTORY_HEAD, HISTORY_SUMMARY};
 use kubus_proto::typed;
 use std::collections::VecDeque;
 use std::sync::Arc;

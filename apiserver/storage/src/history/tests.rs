@@ -1,8 +1,6 @@
 //! History in the state, on a disk and in an archive.
 
-use super::rows::{
-    Rows, {self},
-};
+use super::rows::{self, Rows};
 use super::segment::Body;
 use super::*;
 use crate::encryption::Keyring;

@@ -4,17 +4,11 @@
 use super::Transport;
 use super::hedge::Hedge;
 use super::network::{CallError, Peers, response_of};
-use super::quorum_first::{
-    Progress, {self},
-};
-use super::wire::{
-    Message, rpc, {self},
-};
+use super::quorum_first::{self, Progress};
+use super::wire::{self, Message, rpc};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_client::pieces::{
-    Piece, Store, Window, {self},
-};
+use kubus_client::pieces::{self, Piece, Store, Window};
 use kubus_proto::rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,9 +1,7 @@
 //! Members report their progress and state digests to each other. This needs no quorum.
 
 use super::network::{CallError, Peers};
-use super::readiness::{
-    Readiness, {self},
-};
+use super::readiness::{self, Readiness};
 use super::rollback::RollbackGuard;
 use super::state_machine::SharedState;
 use super::types::{LogId, Raft};

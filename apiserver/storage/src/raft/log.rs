@@ -6,9 +6,7 @@ use super::watermark::Watermark;
 use crate::encryption::Keyring;
 use crate::store::compression;
 use crate::store::disk::Disk;
-use crate::store::layout::{
-    LoadError, {self},
-};
+use crate::store::layout::{self, LoadError};
 use crate::store::writer::{Closed, Done, Write, Writer};
 use kubus_proto::typed;
 use openraft::entry::RaftEntry;

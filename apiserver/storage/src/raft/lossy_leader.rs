@@ -9,9 +9,7 @@ use super::readiness::Readiness;
 use super::types::Raft;
 use super::{leadership_transfer, wire};
 use futures::future::{FutureExt, join_all, select_ok, try_join};
-use kubus_os::starvation::{
-    stretch, {self},
-};
+use kubus_os::starvation::{self, stretch};
 use kubus_proto::rng;
 use std::collections::BTreeMap;
 use std::time::Duration;

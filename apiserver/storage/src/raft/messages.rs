@@ -1,9 +1,7 @@
 //! The Raft messages whose encoding in the releases differs from that of openraft's current types.
 
 use super::types::{LogId, TypeConfig, Vote};
-use super::wire::{
-    Message, WireError, {self},
-};
+use super::wire::{self, Message, WireError};
 use bytes::Bytes;
 use openraft::raft::{AppendError, AppendResult, VoteRequest};
 use serde::{Deserialize, Serialize};

@@ -1,22 +1,16 @@
 //! The client side of Raft RPCs: requests on a direct connection, or on the NATS subject `kubus.raft.<id>.<rpc>`.
 
-use super::bulk::{
-    Transfers, {self},
-};
+use super::bulk::{self, Transfers};
 use super::campaign::disown_early_vote;
 use super::config::HEARTBEAT_MS;
 use super::hedge::Hedge;
-use super::messages::{
-    AppendResponse, {self},
-};
+use super::messages::{self, AppendResponse};
 use super::notices::Notices;
 use super::router::Router;
 use super::state_machine::SnapshotData;
 use super::transport::Transport;
 use super::types::{LogId, Raft, TypeConfig, Vote};
-use super::wire::{
-    rpc, {self},
-};
+use super::wire::{self, rpc};
 use super::{rollback, transfer};
 use crate::encryption::Keyring;
 use crate::store::disk::Disk;

@@ -6,12 +6,8 @@ use super::{backup, rewrite, verify};
 use crate::encryption::UnsealError;
 use crate::state::Limits;
 use crate::store::disk::{Disk, DiskError};
-use crate::store::journal::{
-    JournaledDisk, {self},
-};
-use crate::store::layout::{
-    LoadError, {self},
-};
+use crate::store::journal::{self, JournaledDisk};
+use crate::store::layout::{self, LoadError};
 use crate::store::{CHECK_INTERVAL, CompactingDisk, OpenError, SLACK_BYTES, SledDisk, StoreDirs};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

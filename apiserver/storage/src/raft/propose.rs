@@ -5,9 +5,7 @@ use super::clock::StoreClock;
 use super::config::LEASE_MS;
 use super::leadership::quorum_age;
 use super::network::Peers;
-use super::notices::{
-    Notices, {self},
-};
+use super::notices::{self, Notices};
 use super::state_machine::SharedState;
 use super::types::{Proposal, Raft, TypeConfig};
 use crate::encryption::Keyring;

@@ -3,9 +3,7 @@
 
 use super::Replica;
 use super::barrier::Barrier;
-use super::campaign::{
-    SLOWEST_COMMIT, {self},
-};
+use super::campaign::{self, SLOWEST_COMMIT};
 use super::log::{Log, VoteWrite};
 use super::network::Peers;
 use super::state_machine::Position;

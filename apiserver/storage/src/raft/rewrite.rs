@@ -10,9 +10,7 @@ use super::types::{Entry, ProposalError};
 use crate::encryption::Keyring;
 use crate::state::State;
 use crate::store::disk::{Batch, Disk, DiskError};
-use crate::store::layout::{
-    Applied, LoadError, Sealing, {self},
-};
+use crate::store::layout::{self, Applied, LoadError, Sealing};
 use crate::store::staging::Staged;
 use crate::store::{SledDisk, StoreDirs, records};
 use openraft::EntryPayload;

@@ -4,9 +4,7 @@
 //! after a request has gone without a response.
 
 use super::hedge::Hedge;
-use super::wire::{
-    rpc, {self},
-};
+use super::wire::{self, rpc};
 use super::{CallError, Transport};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};

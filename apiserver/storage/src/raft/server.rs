@@ -2,17 +2,11 @@
 
 use super::bulk::Collector;
 use super::direct::{Direct, INTRODUCE};
-use super::early_election::{
-    EarlyElection, {self},
-};
+use super::early_election::{self, EarlyElection};
 use super::health::Reporter;
-use super::messages::{
-    AppendResponse, {self},
-};
+use super::messages::{self, AppendResponse};
 use super::network::Peers;
-use super::rollback::{
-    RollbackGuard, {self},
-};
+use super::rollback::{self, RollbackGuard};
 use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::{Raft, Vote};
 use super::wire::{Message, Reassembler, rpc};

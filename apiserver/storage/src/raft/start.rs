@@ -5,9 +5,7 @@ use super::direct::{Direct, DirectFirst};
 use super::epoch::InEpoch;
 use super::log::Log;
 use super::network::Peers;
-use super::open::{
-    Damage, Opened, {self},
-};
+use super::open::{self, Damage, Opened};
 use super::state_machine::{StateMachine, decode_applied};
 use super::types::Raft;
 use super::{BackupError, Replica, Transport, config, health, lossy_leader, server, spawn, starved_leader};

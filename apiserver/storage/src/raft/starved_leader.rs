@@ -2,16 +2,12 @@
 //! frequent enough to prevent an election, while every write waits for it.
 
 use super::campaign::wait_for_peers;
-use super::leadership_transfer::{
-    other_voters, {self},
-};
+use super::leadership_transfer::{self, other_voters};
 use super::network::Peers;
 use super::readiness::Readiness;
 use super::types::Raft;
 use futures::future::join_all;
-use kubus_os::starvation::{
-    stretch, {self},
-};
+use kubus_os::starvation::{self, stretch};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

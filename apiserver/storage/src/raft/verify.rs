@@ -7,9 +7,7 @@ use super::watermark::Mark;
 use crate::state::State;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::format::{FORMAT, ROUND_FORMAT};
-use crate::store::layout::{
-    Applied, LoadError, {self},
-};
+use crate::store::layout::{self, Applied, LoadError};
 use openraft::entry::RaftEntry;
 
 /// Returns an error message if a newer release wrote the store.

@@ -8,9 +8,7 @@ use super::types::{LogId, Vote};
 use kubus_proto::typed;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -6,9 +6,7 @@ use kubus_proto::typed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{HashMap, VecDeque};
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -2,14 +2,10 @@
 //!
 //! The API server encodes an object once. Log, state and events share those bytes.
 
-use super::claims::{
-    Claims, {self},
-};
+use super::claims::{self, Claims};
 use super::verbatim::Verbatim;
 use bytes::Bytes;
-use kubus_proto::codec::{
-    CodecError, {self},
-};
+use kubus_proto::codec::{self, CodecError};
 use kubus_proto::event::Selectable;
 use kubus_proto::kinds::KindRow;
 use kubus_proto::msgpack::Reader;

@@ -6,9 +6,7 @@
 
 use super::compression;
 use super::disk::{Batch, Disk, DiskError};
-use super::layout::{
-    DELTA, LoadError, {self},
-};
+use super::layout::{self, DELTA, LoadError};
 use crate::encryption::Keyring;
 use crate::state::{Entry, Key, Object, ResourceRevisions, Snapshot, Undo};
 use kubus_proto::typed;

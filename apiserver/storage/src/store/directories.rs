@@ -2,9 +2,7 @@
 //! atomically and removes the other.
 
 use std::fs::File;
-use std::io::{
-    ErrorKind, Write, {self},
-};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

@@ -3,13 +3,9 @@
 
 use super::compression;
 use super::disk::Disk;
-use super::layout::{
-    LoadError, {self},
-};
+use super::layout::{self, LoadError};
 use crate::encryption::Keyring;
-use crate::history::archive::{
-    Part, {self},
-};
+use crate::history::archive::{self, Part};
 use crate::state::{Key, Object, Snapshot, State, Undo};
 use bytes::Bytes;
 use kubus_proto::codec;

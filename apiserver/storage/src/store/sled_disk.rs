@@ -3,15 +3,9 @@
 use super::copy_pace::CopyPace;
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
 use super::eviction::Eviction;
-use super::headroom::{
-    Pressure, Room, {self},
-};
-use super::journal::{
-    JOURNAL_FILE, {self},
-};
-use super::parts::{
-    Head, PART_BYTES, Plan, part_key, {self},
-};
+use super::headroom::{self, Pressure, Room};
+use super::journal::{self, JOURNAL_FILE};
+use super::parts::{self, Head, PART_BYTES, Plan, part_key};
 use super::space::Space;
 use std::fs::File;
 use std::io::ErrorKind;

@@ -1,9 +1,7 @@
 //! Writes a snapshot record by record into a generation that is not current, and then switches to it with one batch.
 
 use super::disk::{Batch, Disk};
-use super::layout::{
-    Applied, LoadError, {self},
-};
+use super::layout::{self, Applied, LoadError};
 use super::records::Record;
 use crate::encryption::Keyring;
 use crate::history::History;

@@ -1,9 +1,7 @@
 //! Written data is read back after a reopen, a log purge and a snapshot installation.
 
 use super::disk::{Disk, MemoryDisk};
-use super::layout::{
-    Applied, {self},
-};
+use super::layout::{self, Applied};
 use super::writer::{Write, Writer};
 use super::*;
 use crate::encryption::Keyring;

@@ -3,9 +3,7 @@
 use kubus_proto::kinds::custom;
 use kubus_proto::{ApiError, KindRow};
 use kubus_schema::managed_fields::Types;
-use kubus_schema::patch::{
-    PatchKind, {self},
-};
+use kubus_schema::patch::{self, PatchKind};
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};

@@ -1,8 +1,6 @@
 //! Applies the outcome of a task, and backs off after a failure.
 
-use super::renewal::{
-    Advice, Window, {self},
-};
+use super::renewal::{self, Advice, Window};
 use super::{Memory, Step, Task, limits};
 use crate::hash;
 use jiff::{SignedDuration, Timestamp};

@@ -3,9 +3,7 @@
 use super::Attempt;
 use super::ca::{explain, problem_kind, request_failed};
 use super::order::{ATTEMPTS, RETRY_INTERVAL, failed};
-use crate::api::{
-    Mode, {self},
-};
+use crate::api::{self, Mode};
 use crate::hash;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use instant_acme::{Account, AccountBuilder, Error, ExternalAccountKey, Key, NewAccount};

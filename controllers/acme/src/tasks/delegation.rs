@@ -1,9 +1,7 @@
 //! Finds where the CA will look for a name's TXT record: at the end of its CNAMEs, and in the zone that DNS delegates it to.
 
 use super::Attempt;
-use super::dns::{
-    DnsError, {self},
-};
+use super::dns::{self, DnsError};
 use super::dns01::failed;
 use crate::plan::{Validation, challenge_name};
 use hickory_proto::rr::{Name, RData, RecordType};

@@ -2,9 +2,7 @@
 //! stay, since another ACME client may need them.
 
 use super::Attempt;
-use super::dns::{
-    DnsError, {self},
-};
+use super::dns::{self, DnsError};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::join_all;
 use hickory_proto::op::{Message, ResponseCode, update_message};

@@ -12,9 +12,7 @@ mod order;
 mod transport;
 
 use crate::Key;
-use crate::api::{
-    Mode, {self},
-};
+use crate::api::{self, Mode};
 use crate::certificate::{Certificate, to_secret};
 use crate::executor::Config;
 use crate::plan::{Outcome, Problems, Step, Task};

@@ -3,9 +3,7 @@
 use super::ca::explain;
 use super::delegation::Solver;
 use super::{Attempt, not_writable};
-use crate::api::{
-    Mode, {self},
-};
+use crate::api::{self, Mode};
 use crate::certificate::{Certificate, to_secret};
 use crate::plan::Outcome;
 use instant_acme::{

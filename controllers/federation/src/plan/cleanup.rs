@@ -1,8 +1,6 @@
 //! Deletes or releases the copies that are no longer wanted. Services and configuration go after the workloads.
 
-use super::policies::{
-    CHANGE, Policy, {self},
-};
+use super::policies::{self, CHANGE, Policy};
 use super::{
     Blocked, Cluster, Operation, Plan, Progress, batch, copies, dependencies, on_hub, stateful, status, workloads,
 };

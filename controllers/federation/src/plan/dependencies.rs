@@ -1,8 +1,6 @@
 //! Places the objects that are not workloads, and what an object depends on.
 
-use super::copies::{
-    Copy, {self},
-};
+use super::copies::{self, Copy};
 use super::policies::{CHANGE, Policy, READ};
 use super::{Blocked, Cluster, FOREIGN, Plan, Progress, autoscaling, budgets, prerequisites, restore};
 use crate::api::HUB;

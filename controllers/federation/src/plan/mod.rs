@@ -44,9 +44,7 @@ use crate::kinds::Kind;
 use crate::mirror::{Mirror, Needs};
 use crate::objects::{Key, Object};
 use crate::queue::{Queue, Reason};
-use crate::reviews::{
-    Reviews, {self},
-};
+use crate::reviews::{self, Reviews};
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::json::text;
 use policies::{Policies, Report};

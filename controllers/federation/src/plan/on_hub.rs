@@ -1,9 +1,7 @@
 //! The hub's side of a placed object: the annotation that stops its controllers, its status, and its earlier pods.
 
 use super::policies::Policy;
-use super::status::{
-    PLACED, Share, {self},
-};
+use super::status::{self, PLACED, Share};
 use super::summary::Summary;
 use super::{Blocked, Cluster, Operation, Plan, batch, copies, history, stateful};
 use crate::api::{HUB, POLICY, REMOVE_WITH_POLICY, Replicas};

@@ -1,8 +1,6 @@
 //! Makes one object in a Ready cluster equal to its copy.
 
-use super::copies::{
-    Copy, {self},
-};
+use super::copies::{self, Copy};
 use super::{Blocked, Cluster, Operation, Plan, Progress, fields, namespaces};
 use crate::api::{HUB, HUB_LABEL, REPLACED, SOURCE};
 use crate::body::{Drift, JOB_LABELS, REVISION};

@@ -1,8 +1,6 @@
 //! Gathers what the division of a workload's replicas depends on. `divide` has the arithmetic.
 
-use super::divide::{
-    Site, {self},
-};
+use super::divide::{self, Site};
 use super::policies::Policy;
 use super::{Cluster, Plan, shortfall, stateful};
 use crate::api::Replicas;

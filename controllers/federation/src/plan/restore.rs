@@ -3,9 +3,7 @@
 //! Each restore begins an epoch, and the hub changes only copies with the current one in their stamp. A copy gets that
 //! when it equals what the hub would write, or when the operator overwrites it. The others are listed as differences.
 
-use super::copies::{
-    Copy, {self},
-};
+use super::copies::{self, Copy};
 use super::{Blocked, Cluster, Operation, Plan, Progress, View, cleanup, fields, stateful};
 use crate::api::{BUDGET, Change, Difference, HASH, HUB, NAMESPACE, POLICY, RELEASED, REWOUND, Replicas, SOURCE};
 use crate::kinds::Kind;

@@ -1,12 +1,8 @@
 //! Places one workload, and takes it out of the clusters that its policy no longer selects.
 
 use super::policies::Policy;
-use super::replicas::{
-    Count, {self},
-};
-use super::status::{
-    Share, {self},
-};
+use super::replicas::{self, Count};
+use super::status::{self, Share};
 use super::{
     Blocked, Cluster, HELD, Operation, Plan, Progress, batch, copies, dependencies, history, on_hub, prerequisites,
     restore, shortfall, stateful,

@@ -1,8 +1,6 @@
 //! Finds a guard's release: the changes to its objects that were committed together with the guard.
 
-use crate::api::{
-    Result, {self},
-};
+use crate::api::{self, Result};
 use crate::status::Status;
 use kubus_api::release_guard::{ReleaseGuard, ReleaseGuardSpec};
 use kubus_api::{GROUP, Kind};

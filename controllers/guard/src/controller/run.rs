@@ -1,9 +1,7 @@
 //! One step of a stored guard: it runs with the author's rights, and its status and Events are written with the controller's.
 
 use super::{Client, NAME, commit};
-use crate::api::{
-    Result, {self},
-};
+use crate::api::{self, Result};
 use crate::guard::Guard;
 use crate::judge::overtime;
 use crate::status::Status;

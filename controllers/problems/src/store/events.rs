@@ -4,9 +4,7 @@
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use kubus_api::problems::{Problem, ProblemSpec, Severity};
 use kubus_api::{API_VERSION, Kind};
-use kubus_client::events::{
-    Limits, OnFailure, Series, Sink, WriteError, {self},
-};
+use kubus_client::events::{self, Limits, OnFailure, Series, Sink, WriteError};
 use kubus_client::{Bus, BusError};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};

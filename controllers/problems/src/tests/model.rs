@@ -5,9 +5,7 @@ use super::*;
 use crate::elapsed;
 use crate::executor::UNSAVED_TIMEOUT;
 use crate::progress::Progress;
-use kubus_api::problems::checker::{
-    PAUSE_LIMIT, {self},
-};
+use kubus_api::problems::checker::{self, PAUSE_LIMIT};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

@@ -1,18 +1,10 @@
 //! Executes one ClusterBackup. An interrupted upload starts again under a new name, because a backup's objects and volumes
 //! belong to one time. What it left in the bucket is unfinished, and so is never restored.
 
-use super::plan::{
-    ATTEMPT_LIMIT, Next, {self},
-};
-use super::schedule::{
-    Need, {self},
-};
-use crate::offsite::attempt::{
-    Attempt, {self},
-};
-use crate::offsite::restic::{
-    Depth, {self},
-};
+use super::plan::{self, ATTEMPT_LIMIT, Next};
+use super::schedule::{self, Need};
+use crate::offsite::attempt::{self, Attempt};
+use crate::offsite::restic::{self, Depth};
 use crate::offsite::upload::Uploader;
 use crate::offsite::{configured, index, run_file};
 use crate::runner::Job;

@@ -7,9 +7,7 @@ mod schedule;
 pub use crate::offsite::attempt::wait_for_claims;
 
 use crate::offsite::{attempt, configured, index};
-use crate::runner::{
-    Controller, Job, Plan, {self},
-};
+use crate::runner::{self, Controller, Job, Plan};
 use jiff::Timestamp;
 use kubus_api::backups::ClusterBackup;
 use kubus_host::{ClusterSpec, Home};

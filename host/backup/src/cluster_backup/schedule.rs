@@ -1,8 +1,6 @@
 //! Compares the bucket with the cluster, and creates the ClusterBackups that are due.
 
-use crate::offsite::catalog::{
-    Backup, {self},
-};
+use crate::offsite::catalog::{self, Backup};
 use crate::offsite::restic::DAMAGED;
 use crate::offsite::survey::Survey;
 use crate::offsite::{attempt, configured, is_same_url};

@@ -7,9 +7,7 @@ use super::selection::{Selection, local_class};
 use super::{ImportArgs, full_name, namespace, reader, sharing, stop, title};
 use crate::mapping::{Mapping, builtin_kind, name, pod_spec};
 use crate::offsite::restore::namespace::contents::{Item, is_bound};
-use crate::offsite::restore::namespace::marks::{
-    RESTORED_FROM, RESTORING, STARTED, {self},
-};
+use crate::offsite::restore::namespace::marks::{self, RESTORED_FROM, RESTORING, STARTED};
 use crate::offsite::restore::namespace::placement::{Place, Placement};
 use crate::offsite::restore::namespace::target::{CLASSES, NODES, Target, claims_path};
 use crate::offsite::survey::HOSTNAME_OF_VOLUME;

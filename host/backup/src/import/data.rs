@@ -18,9 +18,7 @@ use kubus_host::{Admin, Request, Step, step, unless};
 use kubus_proto::Reason;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::path::PathBuf;
 
 /// The annotation of a volume with the checksum of the data that it was given.

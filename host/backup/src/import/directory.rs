@@ -5,9 +5,7 @@ use anyhow::{Context, ensure};
 use kubus_host::import::shell;
 use kubus_host::pipe;
 use std::fs;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;

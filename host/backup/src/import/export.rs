@@ -9,12 +9,8 @@ use kubus_proto::json::{items, text};
 use kubus_proto::kinds;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    Read, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// For all files together, whose objects are in memory at once.

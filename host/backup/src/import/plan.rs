@@ -8,9 +8,7 @@ use super::{IMPORTER, ImportArgs, completeness, exposure, full_name, namespace, 
 use crate::mapping::selection::{Stage, stage};
 use crate::mapping::{CLAIM, Mapped, Mapping, builtin_kind, differs, helm, hold, name, pod_spec};
 use crate::offsite::restore::namespace::contents::Item;
-use crate::offsite::restore::namespace::marks::{
-    IMPORT, RESTORED_FROM, RESTORING, {self},
-};
+use crate::offsite::restore::namespace::marks::{self, IMPORT, RESTORED_FROM, RESTORING};
 use crate::offsite::restore::namespace::plan::{Action, Step, is_initial_account};
 use crate::offsite::restore::namespace::target::{CLASSES, NAMESPACES, Target, claims_path};
 use anyhow::ensure;

@@ -14,9 +14,7 @@ use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::time::{Duration, Instant};
 
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";

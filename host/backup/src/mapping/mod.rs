@@ -9,9 +9,7 @@ pub mod selection;
 #[cfg(test)]
 mod tests;
 
-use kubus_api::recreate::{
-    SERVER_METADATA, remove, {self},
-};
+use kubus_api::recreate::{self, SERVER_METADATA, remove};
 use kubus_proto::json::{items, text};
 use kubus_proto::kinds;
 use kubus_proto::storage::CLASS_ANNOTATION;

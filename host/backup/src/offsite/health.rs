@@ -5,9 +5,7 @@ use super::survey::{LocalVolume, Presence, Survey};
 use super::{attempt, copies, run_file};
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::backups::{ClusterBackup, LedgerStatus};
-use kubus_api::settings::{
-    ClusterSettings, {self},
-};
+use kubus_api::settings::{self, ClusterSettings};
 use kubus_client::Bus;
 use kubus_host::{Admin, ClusterSpec, Home, Progress, Record, is_overdue, operations, print_line, summary, unless};
 use kubus_proto::Reason;

@@ -1,8 +1,6 @@
 //! Publishes what the bucket has, for users without its credentials: the ledger's listing and each claim's ClaimBackup.
 
-use super::catalog::{
-    Backup, State, {self},
-};
+use super::catalog::{self, Backup, State};
 use super::manifest::{Manifest, fingerprint};
 use super::restore::{is_damaged, own_manifest};
 use super::survey::{LocalVolume, Survey};

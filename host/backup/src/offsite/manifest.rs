@@ -5,15 +5,11 @@ use super::catalog::Backup;
 use anyhow::{Context, anyhow, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::digest::{
-    SHA256, {self},
-};
+use ring::digest::{self, SHA256};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 
 pub const FORMAT: u32 = 1;
 /// Enough for 100,000 volumes.

@@ -2,12 +2,8 @@
 
 use super::application::{LIVE_DATABASE, NOT_ONE_TIME, runs_database};
 use super::attempt::Attempt;
-use super::catalog::{
-    Backup, Retention, State, {self},
-};
-use super::manifest::{
-    Hashed, Manifest, fingerprint, {self},
-};
+use super::catalog::{self, Backup, Retention, State};
+use super::manifest::{self, Hashed, Manifest, fingerprint};
 use super::restic::{Contents, Incremental, Saved};
 use super::restore::signed_manifest;
 use super::skipped::Skipped;

@@ -4,9 +4,7 @@ use super::{Run, Transient, legacy};
 use crate::offsite::survey::VOLUMES_PATH;
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::core::v1::Node;
-use kubus_api::kept_data::{
-    Entry, {self},
-};
+use kubus_api::kept_data::{self, Entry};
 use kubus_api::volume_operation::{PurgeSpec, PurgeStatus};
 use kubus_host::{Admin, Request, unless};
 use kubus_proto::Reason;

@@ -7,9 +7,7 @@ use anyhow::Context;
 use kubus_host::Request;
 use kubus_host::passes::PassRequest;
 use kubus_proto::sized_volumes::FORMAT;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 
 /// The most passes while the pods run.
 const LIVE_PASS_LIMIT: u32 = 4;

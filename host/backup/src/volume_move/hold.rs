@@ -13,9 +13,7 @@ use kubus_proto::request::Method;
 use kubus_proto::storage::CREATE_DIRECTORY;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::sync::mpsc::{
-    RecvTimeoutError, {self},
-};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use uuid::Uuid;
 
 /// Renewals in the time after which a hold expires.

@@ -6,9 +6,7 @@ mod docker;
 pub use docker::is_running;
 
 use super::{next_steps, purge};
-use crate::config::container::{
-    ContainerSpec, {self},
-};
+use crate::config::container::{self, ContainerSpec};
 use crate::config::options::{Request, UpOptions};
 use crate::config::ports::Ports;
 use crate::config::value::Syntax;

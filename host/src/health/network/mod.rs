@@ -9,9 +9,7 @@ pub use findings::Findings;
 
 use super::stalls;
 use crate::config::spec::{ClusterSpec, ControlPlane, GATEWAY_PORT};
-use crate::membership::link::{
-    Link, Outcome, PROBE_TIMEOUT, {self},
-};
+use crate::membership::link::{self, Link, Outcome, PROBE_TIMEOUT};
 use crate::membership::{hosts, members};
 use crate::progress::summary;
 use crate::security::identity;

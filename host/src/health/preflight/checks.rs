@@ -3,9 +3,7 @@
 use super::facts::Facts;
 use crate::config::network::{PodBackend, overlap};
 use crate::config::spec::ClusterSpec;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 
 /// Shorter prefixes are default routes, or a VPN's halves of one.
 const SHORTEST_PREFIX: u8 = 8;

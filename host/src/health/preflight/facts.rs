@@ -8,13 +8,9 @@ use crate::processes::nats;
 use ipnet::Ipv4Net;
 use kubus_os::docker::{ContextError, context_socket, default_socket};
 use kubus_os::facts::{BRIDGE_NETFILTER, can_manage_network, find_tool};
-use kubus_os::subprocess::{
-    QUERY_TIMEOUT, {self},
-};
+use kubus_os::subprocess::{self, QUERY_TIMEOUT};
 use std::fs::read_to_string;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};

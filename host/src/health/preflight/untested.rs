@@ -3,9 +3,7 @@
 use super::checks::{Check, Level};
 use super::facts::{DOCKER_TIMEOUT, Facts};
 use serde_json::Value;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 

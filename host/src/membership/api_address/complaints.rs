@@ -2,9 +2,7 @@
 //! records a failure on the Lease. When most have, the holder hands the Lease to one of them.
 
 use super::decision::ACCEPT_TIMEOUT;
-use crate::membership::link::{
-    LARGE_BYTES, Outcome, {self},
-};
+use crate::membership::link::{self, LARGE_BYTES, Outcome};
 use kubus_os::starvation::{is_starved, stretch};
 use serde_json::Value;
 use std::net::SocketAddr;

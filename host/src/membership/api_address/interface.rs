@@ -4,9 +4,7 @@
 
 use anyhow::Context;
 use kubus_os::arp::{Interface, Packet};
-use kubus_os::netlink::{
-    HEADER_BYTES, attribute, {self},
-};
+use kubus_os::netlink::{self, HEADER_BYTES, attribute};
 use nix::libc;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
 use std::io;

@@ -1,8 +1,6 @@
 //! The Lease of the API's address: reads it, and executes what `decision.rs` decides.
 
-use super::complaints::{
-    Verdict, {self},
-};
+use super::complaints::{self, Verdict};
 use super::decision::{ACCEPT_TIMEOUT, Action, DURATION, HOLD_LIMIT, Observed, QUIET_RENEWAL, decide, is_own};
 use crate::Home;
 use crate::config::spec::ClusterSpec;

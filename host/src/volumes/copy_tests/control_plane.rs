@@ -1,14 +1,10 @@
 //! The control plane's side of incremental backups, with a repository in memory.
 
-use crate::volumes::restic::conversation::{
-    Message, {self},
-};
+use crate::volumes::restic::conversation::{self, Message};
 use crate::volumes::restic::listener::{Request, Response};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 
 #[derive(Default)]
 pub struct Repository {

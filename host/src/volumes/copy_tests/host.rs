@@ -10,12 +10,8 @@ use kubus_proto::local_snapshots;
 use kubus_proto::sized_volumes::Format;
 use kubus_volumes::{Size, Snapshots, Volume};
 use serde_json::{from_value, json};
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    Read, Write, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

@@ -8,9 +8,7 @@ mod tree;
 use host::{Host, TARGET};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;

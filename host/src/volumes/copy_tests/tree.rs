@@ -6,9 +6,7 @@ use rand::seq::IndexedRandom;
 use rustix::fs::{CWD, FileType, IFlags, Mode, XattrFlags};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, PermissionsExt, lchown, symlink};

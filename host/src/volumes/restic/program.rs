@@ -1,14 +1,10 @@
 //! Runs the `restic` program on a repository that the caller serves.
 
-use super::listener::{
-    Request, Response, {self},
-};
+use super::listener::{self, Request, Response};
 use crate::{Home, pipe};
 use anyhow::{Context, anyhow};
 use kubus_os::facts::find_tool;
-use kubus_os::subprocess::{
-    Group, {self},
-};
+use kubus_os::subprocess::{self, Group};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};

@@ -12,9 +12,7 @@ use kubus_proto::sized_volumes::Format;
 use kubus_volumes::{Size, Space, Staging, Volume, rename_durably, set_aside};
 use serde_json::{Value, json};
 use std::fs::File;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::process::{Command, Output};
 

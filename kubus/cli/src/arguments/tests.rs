@@ -2,9 +2,7 @@
 
 use super::CommandLine;
 use crate::fake::FakeServer;
-use crate::grammar::{
-    Grammar, {self},
-};
+use crate::grammar::{self, Grammar};
 use clap::FromArgMatches;
 use serde_json::{Value, json};
 use std::ffi::OsString;

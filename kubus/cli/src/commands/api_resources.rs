@@ -1,9 +1,7 @@
 //! `kubus api-resources`: the resource types from API discovery.
 
 use crate::context::Context;
-use crate::discovery::{
-    Resource, {self},
-};
+use crate::discovery::{self, Resource};
 use crate::error::Result;
 use crate::fail;
 use crate::printer::Output;

@@ -14,17 +14,13 @@ pub use last_applied::{LAST_APPLIED, keep_last_applied, with_last_applied, witho
 
 use super::change::ChangeArgs;
 use super::dry_run::DryRun;
-use super::prune::{
-    Named, {self},
-};
+use super::prune::{self, Named};
 use super::record::RecordArgs;
 use super::removal::RemovalArgs;
 use crate::context::{APPLY_MANAGER, Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, Manifest, {self},
-};
+use crate::manifest::{self, FileArgs, Manifest};
 use clap::Args;
 use kubus_api::release_guard::ReleaseGuard;
 use kubus_proto::selector::Selector;

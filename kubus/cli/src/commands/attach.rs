@@ -1,9 +1,7 @@
 //! `kubus attach`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_attach/>.
 
 use super::detach::DetachArgs;
-use super::pod_of::{
-    PodTimeoutArgs, {self},
-};
+use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::Result;
 use crate::{fail, session};

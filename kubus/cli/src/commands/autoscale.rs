@@ -1,8 +1,6 @@
 //! `kubus autoscale`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_autoscale/>.
 
-use super::create::{
-    CommonArgs, {self},
-};
+use super::create::{self, CommonArgs};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;

@@ -1,12 +1,8 @@
 //! `kubus backup`. An upload or a check creates a ClusterBackup, and shows its progress.
 
 use super::operation;
-use super::restore_namespace::{
-    RestoreNamespaceArgs, {self},
-};
-use crate::connection::{
-    Client, {self},
-};
+use super::restore_namespace::{self, RestoreNamespaceArgs};
+use crate::connection::{self, Client};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;

@@ -4,9 +4,7 @@
 use crate::context::{Context, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::printer::{OutputArgs, full_name};
 use clap::{Args, Subcommand};
 use kubus_proto::Reason;

@@ -2,9 +2,7 @@
 
 mod dump;
 
-use crate::connection::{
-    Client, {self},
-};
+use crate::connection::{self, Client};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::grammar::GlobalArgs;

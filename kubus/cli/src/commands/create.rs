@@ -24,9 +24,7 @@ use super::record::RecordArgs;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, Manifest, {self},
-};
+use crate::manifest::{self, FileArgs, Manifest};
 use clap::{Args, Subcommand};
 use kubus_proto::request::Method;
 use kubus_proto::selector::Selector;

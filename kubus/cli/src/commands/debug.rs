@@ -6,16 +6,12 @@ mod ephemeral;
 mod node;
 mod profile;
 
-use super::attach::{
-    AttachArgs, {self},
-};
+use super::attach::{self, AttachArgs};
 use super::logs;
 use crate::context::{Context, Query, Target};
 use crate::error::Result;
 use crate::fail;
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::resource_args::ResourceArgs;
 use crate::watching::wait_until;
 use clap::Args;

@@ -6,9 +6,7 @@ use super::removal::{RemovalArgs, report_deletion, wait_until_gone};
 use crate::context::{Context, EMPTY_NAME, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::printer::full_name;
 use crate::resource_args::ResourceArgs;
 use crate::selection::{CHUNK_SIZE, SelectorArgs, list_all};

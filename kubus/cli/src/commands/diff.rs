@@ -6,14 +6,10 @@ mod mask;
 use super::apply::client_side::difference;
 use super::apply::server_side::Request;
 use super::apply::{manager, warn_if_deleting, without_last_applied};
-use super::prune::{
-    Named, {self},
-};
+use super::prune::{self, Named};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
-use crate::manifest::{
-    FileArgs, Manifest, {self},
-};
+use crate::manifest::{self, FileArgs, Manifest};
 use crate::{fail, merge};
 use clap::Args;
 use directories::Directories;

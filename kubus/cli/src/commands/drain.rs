@@ -2,9 +2,7 @@
 
 mod filter;
 
-use super::cordon::{
-    CordonArgs, {self},
-};
+use super::cordon::{self, CordonArgs};
 use super::dry_run::DryRunArgs;
 use super::volume::{Destination, move_claims_of};
 use crate::context::{Context, Query};

@@ -1,13 +1,9 @@
 //! `kubus exec`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_exec/>.
 
-use super::pod_of::{
-    PodTimeoutArgs, {self},
-};
+use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::printer::full_name;
 use crate::{fail, session};
 use clap::Args;

@@ -6,9 +6,7 @@ mod plaintext_v2;
 mod wrap;
 
 use crate::context::{Context, Query};
-use crate::discovery::{
-    Resource, {self},
-};
+use crate::discovery::{self, Resource};
 use crate::error::{CliError, Result};
 use crate::fail;
 use clap::Args;

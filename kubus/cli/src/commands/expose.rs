@@ -1,8 +1,6 @@
 //! `kubus expose`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_expose/>.
 
-use super::create::{
-    CommonArgs, match_labels, {self},
-};
+use super::create::{self, CommonArgs, match_labels};
 use super::overrides::OverrideArgs;
 use crate::context::Context;
 use crate::describe::selector_text;

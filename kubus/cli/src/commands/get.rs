@@ -6,9 +6,7 @@ use super::{history, raw};
 use crate::context::{Context, EMPTY_NAME, Query, TABLE_ACCEPT};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::printer::{Output, OutputArgs, TableOptions, TablePrinter, sort, table_of};
 use crate::resource_args::ResourceArgs;
 use crate::selection::{CHUNK_LIMIT, ChunkArgs, SelectorArgs, list_all};

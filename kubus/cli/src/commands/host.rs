@@ -1,8 +1,8 @@
 //! Joins the host's commands with the backups and release guards, which `kubus-host` does not know.
 
-use kubus_backup::runner;
 use crate::release;
 use anyhow::{Context, bail};
+use kubus_backup::runner;
 use kubus_client::Bus;
 use kubus_host::{Admin, ClusterSpec, Home, HostCommand, Remaining, operations};
 use std::path::PathBuf;

@@ -11,9 +11,7 @@ use bytes::{Buf, Bytes};
 use kubus_backup::{ImportArgs, SourceCluster, import, restart_source};
 use kubus_client::stream::Received;
 use kubus_proto::stream::channel;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::time::Duration;
 use tokio::runtime::Handle;
 

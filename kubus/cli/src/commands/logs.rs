@@ -3,9 +3,7 @@
 mod stored;
 
 use super::history::{duration_ago, time};
-use super::pod_of::{
-    PodTimeoutArgs, {self},
-};
+use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;

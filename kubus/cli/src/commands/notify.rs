@@ -1,8 +1,6 @@
 //! `kubus notify`: sets, tests and silences the receivers of problems.
 
-use super::problems::{
-    columns, local, {self},
-};
+use super::problems::{self, columns, local};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -13,9 +11,7 @@ use kubus_api::problems::*;
 use kubus_formats::parse_duration;
 use kubus_proto::json::text;
 use kubus_proto::kinds::secret;
-use kubus_proto::time_span::{
-    TimeSpan, {self},
-};
+use kubus_proto::time_span::{self, TimeSpan};
 use kubus_proto::{KindRow, Reason};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -2,9 +2,7 @@
 
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::merge::{
-    NewItems, {self},
-};
+use crate::merge::{self, NewItems};
 use clap::Args;
 use kubus_proto::merge_keys;
 use serde_json::Value;

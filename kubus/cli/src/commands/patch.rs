@@ -5,12 +5,8 @@ use super::dry_run::DryRun;
 use super::record::RecordArgs;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
-use crate::manifest::{
-    FileArgs, {self},
-};
-use crate::merge::{
-    NewItems, {self},
-};
+use crate::manifest::{self, FileArgs};
+use crate::merge::{self, NewItems};
 use crate::selection::{Selected, Selection, SelectorArgs, from_files, select};
 use crate::{documents, fail};
 use clap::Args;

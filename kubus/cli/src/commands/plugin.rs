@@ -5,9 +5,7 @@ use crate::connection::{ConnectionFlags, Environment, Selector};
 use crate::context::Context;
 use crate::error::{CliError, Result, go_error_text};
 use crate::fail;
-use crate::grammar::{
-    GlobalArgs, {self},
-};
+use crate::grammar::{self, GlobalArgs};
 use clap::{Args, Subcommand};
 use std::collections::HashMap;
 use std::ffi::OsString;

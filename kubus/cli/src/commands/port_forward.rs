@@ -2,9 +2,7 @@
 
 mod ports;
 
-use super::pod_of::{
-    PodTimeoutArgs, {self},
-};
+use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::server::Duplex;

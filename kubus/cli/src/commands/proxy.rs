@@ -4,15 +4,11 @@
 mod files;
 mod filter;
 
-use crate::connection::{
-    Client, {self},
-};
+use crate::connection::{self, Client};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::grammar::GlobalArgs;
-use crate::https::{
-    HttpsServer, {self},
-};
+use crate::https::{self, HttpsServer};
 use crate::server::Caller;
 use clap::Args;
 use files::{Files, FilesArgs};

@@ -4,9 +4,7 @@ mod streams;
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::{documents, fail};
 use futures::StreamExt;
 use kubus_proto::path::{ResourcePath, asks_to_watch};

@@ -7,9 +7,7 @@ use super::removal::{RemovalArgs, report_deletion, wait_until_gone};
 use crate::context::{Context, EMPTY_NAME, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, Manifest, {self},
-};
+use crate::manifest::{self, FileArgs, Manifest};
 use clap::Args;
 use kubus_proto::Reason;
 use kubus_proto::request::Method;

@@ -2,9 +2,7 @@
 
 mod attached;
 
-use super::create::{
-    CommonArgs, {self},
-};
+use super::create::{self, CommonArgs};
 use super::overrides::OverrideArgs;
 use crate::context::Context;
 use crate::error::Result;

@@ -11,9 +11,7 @@ use super::dry_run::DryRunArgs;
 use super::record::RecordArgs;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::printer::{OutputArgs, full_name};
 use crate::selection::{Selected, Selection, SelectorArgs, select};
 use crate::{fail, merge, selection};

@@ -1,8 +1,6 @@
 //! Description of a Pod.
 
-use super::container::{
-    Indent, {self},
-};
+use super::container::{self, Indent};
 use super::volume;
 use super::writer::{Description, controller, list, map, number, or_none, text};
 use kubus_proto::pod::json::is_finished;

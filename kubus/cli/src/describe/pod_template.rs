@@ -1,8 +1,6 @@
 //! Pod templates in the descriptions of workloads.
 
-use super::container::{
-    Indent, {self},
-};
+use super::container::{self, Indent};
 use super::volume;
 use super::writer::{Description, list, text};
 use serde_json::Value;

@@ -1,9 +1,7 @@
 //! The user's current credentials. Token files and credential plugins are read again when their result expires, so that
 //! long commands outlive short tokens.
 
-use super::connect::{
-    Client, {self},
-};
+use super::connect::{self, Client};
 use super::exec_plugin;
 use crate::connection::Endpoint;
 use crate::error::{Result, go_error_text};

@@ -10,9 +10,7 @@ use futures::StreamExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use kubus_proto::event::ChangeType;
-use kubus_proto::kinds::custom::{
-    DEFINITIONS_PATH, Definition, {self},
-};
+use kubus_proto::kinds::custom::{self, DEFINITIONS_PATH, Definition};
 use kubus_proto::path::{ResourcePath, encode, query_pairs};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, KindRow, typed};

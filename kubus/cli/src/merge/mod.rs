@@ -11,9 +11,7 @@ use crate::context::PatchKind;
 use diff::{States, diff_maps};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::custom;
-use kubus_proto::merge_keys::{
-    MergeType, {self},
-};
+use kubus_proto::merge_keys::{self, MergeType};
 use serde_json::Value;
 
 /// The patch type for a kind. Custom resources have no merge keys, so they get JSON merge patches.

@@ -11,9 +11,7 @@ pub use table::{TableOptions, TablePrinter, table_of};
 
 use crate::error::{CliError, Result, go_error_text};
 use crate::fail;
-use crate::jsonpath::{
-    Missing, {self},
-};
+use crate::jsonpath::{self, Missing};
 use custom_columns::CustomColumns;
 use kubus_formats::go_template;
 use kubus_formats::yaml::{to_kyaml, to_yaml};

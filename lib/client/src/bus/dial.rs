@@ -3,9 +3,7 @@
 use super::link::{Link, LinkEvents};
 use super::local_reads::LocalReads;
 use super::manager::policy::jittered;
-use super::manager::{
-    Manager, {self},
-};
+use super::manager::{self, Manager};
 use super::nats_dialer::NatsDialer;
 use super::recent::Recent;
 use super::replies::Replies;

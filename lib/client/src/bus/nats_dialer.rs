@@ -1,9 +1,7 @@
 //! The connection manager's access to real NATS servers.
 
 use super::manager::{Dialer, PROBE_NAME, Traffic};
-use super::selector::{
-    Selector, {self},
-};
+use super::selector::{self, Selector};
 use super::settings::{Kind, Settings, local_first};
 use super::transport::Transport;
 use crate::Credentials;

@@ -3,9 +3,7 @@
 use super::{Bus, BusError, api_error, request};
 use async_nats::Subject;
 use bytes::Bytes;
-use kubus_proto::parts::{
-    Head, Whole, {self},
-};
+use kubus_proto::parts::{self, Head, Whole};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, ApiResponse, codec, typed};
 

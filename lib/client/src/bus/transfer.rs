@@ -4,9 +4,7 @@ use super::api_error;
 use super::dial::Connection;
 use super::replies::Reply;
 use super::shortcut::Destination;
-use crate::pieces::{
-    Held, Piece, Step, Window, {self},
-};
+use crate::pieces::{self, Held, Piece, Step, Window};
 use async_nats::Subject;
 use bytes::Bytes;
 use futures::FutureExt;

@@ -10,9 +10,7 @@ pub use window::Window;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use kubus_proto::codec::{
-    CodecError, {self},
-};
+use kubus_proto::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use tokio::time::Instant;

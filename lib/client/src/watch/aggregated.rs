@@ -6,9 +6,7 @@
 use super::WatchError;
 use crate::{Bus, BusError};
 use bytes::Bytes;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason};
 

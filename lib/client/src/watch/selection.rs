@@ -2,9 +2,7 @@
 
 use super::EventType;
 use super::plan::{Departures, Plan};
-use kubus_proto::codec::{
-    CodecError, {self},
-};
+use kubus_proto::codec::{self, CodecError};
 use kubus_proto::event::{Change, ChangeType, Selectable};
 use kubus_proto::msgpack::Reader;
 use std::sync::OnceLock;

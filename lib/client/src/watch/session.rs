@@ -1,9 +1,7 @@
 //! The I/O of one watch: subscriptions, replay requests and the event queue. `tracker` and `selection` make the
 //! decisions.
 
-use super::hub::{
-    Notification, Shared, {self},
-};
+use super::hub::{self, Notification, Shared};
 use super::plan::{Plan, Start};
 use super::progress::Progress;
 use super::tracker::{Step, Tracker, last_change};

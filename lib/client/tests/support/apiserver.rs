@@ -6,9 +6,7 @@ use kubus_proto::event::{Bookmark, Change, ChangeType, Changes, ScopeBookmark};
 use kubus_proto::path::{ResourcePath, query_pairs};
 use kubus_proto::request::Method;
 use kubus_proto::selector::{FieldSelector, Selector};
-use kubus_proto::subject::{
-    Route, {self},
-};
+use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, chunk, codec};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

@@ -1,9 +1,7 @@
 //! The field specs of the built-in transformers: the defaults in `field_specs.txt`, extended by `configurations` and
 //! `crds`.
 
-use super::field_spec::{
-    FieldSpec, {self},
-};
+use super::field_spec::{self, FieldSpec};
 use super::resource::Gvk;
 use super::{Outcome, decode, order};
 use serde::Deserialize;

@@ -2,12 +2,8 @@
 //! restrictor is off. Other kustomizations may be anywhere, but those in a git repository cannot leave it.
 
 use super::file::Kustomization;
-use super::remote::{
-    Remotes, Repository, {self},
-};
-use super::resource::{
-    Resource, {self},
-};
+use super::remote::{self, Remotes, Repository};
+use super::resource::{self, Resource};
 use super::schema::Schema;
 use super::{KustomizeError, Outcome, Warnings, decode};
 use kubus_manifest::MANIFEST_LIMIT_BYTES;

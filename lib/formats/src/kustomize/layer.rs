@@ -3,18 +3,12 @@
 use super::configuration::{Configuration, DEFAULT};
 use super::directory::Directory;
 use super::file::Kustomization;
-use super::origin::{
-    Origin, {self},
-};
+use super::origin::{self, Origin};
 use super::remote::Repository;
 use super::resource::{Resource, check_unique};
 use super::schema::BUILT_IN_VERSION;
-use super::transform::{
-    plugins, {self},
-};
-use super::vars::{
-    Var, {self},
-};
+use super::transform::{self, plugins};
+use super::vars::{self, Var};
 use super::{KustomizeError, digest, generate, order, references};
 use std::cell::Cell;
 

@@ -1,8 +1,6 @@
 //! The field paths of replacements and vars, such as `spec.containers.[name=web].ports.0.containerPort`.
 
-use super::field_spec::{
-    Action, {self},
-};
+use super::field_spec::{self, Action};
 use super::node::{Node, embedded};
 use super::{Outcome, select};
 

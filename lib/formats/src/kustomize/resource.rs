@@ -1,9 +1,7 @@
 //! An object being built, with the IDs that it had before.
 
 use super::file::Strings;
-use super::node::{
-    Node, {self},
-};
+use super::node::{self, Node};
 use super::origin::Origin;
 use super::schema::Schema;
 use super::{KustomizeError, Outcome, Warnings};

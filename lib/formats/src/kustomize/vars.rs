@@ -1,8 +1,6 @@
 //! The deprecated `vars`: `$(NAME)` in certain fields is replaced with a field of another object when the build ends.
 
-use super::field_spec::{
-    Create, FieldSpec, {self},
-};
+use super::field_spec::{self, Create, FieldSpec};
 use super::node::{Node, Scalar, Style, Tag};
 use super::resource::{Gvk, Id, Resource, or};
 use super::{Outcome, Warnings, path};

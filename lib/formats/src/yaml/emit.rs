@@ -3,9 +3,7 @@
 //! Own code and no crate: users compare `get -o yaml` with what they know, and every crate differs somewhere (quotes,
 //! indents of lists, order of keys, folding).
 
-use super::style::{
-    Style, {self},
-};
+use super::style::{self, Style};
 use serde_json::{Map, Value};
 
 /// Column after which the next blank folds the line.

@@ -4,9 +4,7 @@ use super::manifest::{Blob, Manifest};
 use super::spool::Spool;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{
-    BufRead, BufReader, Read, {self},
-};
+use std::io::{self, BufRead, BufReader, Read};
 
 /// A larger file is not read as JSON.
 const DOCUMENT_LIMIT_BYTES: u64 = 4 << 20;

@@ -1,15 +1,11 @@
 //! Holds a workstation's chunks in a temporary file, until the cluster has said which of them it lacks.
 
-use super::chunk::{
-    CHUNK_LIMIT_BYTES, {self},
-};
+use super::chunk::{self, CHUNK_LIMIT_BYTES};
 use super::manifest::Blob;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fs::File;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 
 /// Each distinct chunk is written once.

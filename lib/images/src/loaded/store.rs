@@ -3,12 +3,8 @@
 use super::chunk::unpack;
 use super::manifest::Manifest;
 use std::collections::BTreeSet;
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    ErrorKind, Write, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 use std::time::SystemTime;
 

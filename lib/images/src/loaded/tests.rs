@@ -2,9 +2,7 @@
 
 use super::*;
 use serde_json::{Value, json};
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::time::{Duration, SystemTime};
 
 fn id(data: &[u8]) -> String {

@@ -3,9 +3,7 @@
 use super::cursor::{Cursor, Mark, ends_word, is_break};
 use super::resolve::{Resolved, resolve};
 use super::scanner::Scanner;
-use super::tree::{
-    Content, Node, {self},
-};
+use super::tree::{self, Content, Node};
 use super::{Dialect, value};
 use crate::limits::Budget;
 use crate::report::{Error, Warnings};

@@ -10,9 +10,7 @@ use crate::{COARSE_STEP_MS, MergedRoutes, NodeError, RouteCounts, RouteKey, Rout
 use kubus_proto::{codec, typed};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{
-    BufReader, Read, {self},
-};
+use std::io::{self, BufReader, Read};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

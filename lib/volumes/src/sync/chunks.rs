@@ -4,9 +4,7 @@ use super::record::{BLOCK_BYTES, CHUNK_BYTES};
 use rustix::fs::{Advice, FallocateFlags, SeekFrom, fadvise, fallocate, seek};
 use rustix::io::Errno;
 use std::fs::File;
-use std::io::{
-    Read, Seek, {self},
-};
+use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
 
 static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];

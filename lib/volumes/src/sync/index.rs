@@ -8,12 +8,8 @@ use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::ffi::OsStr;
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    BufRead, BufReader, BufWriter, Write, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 

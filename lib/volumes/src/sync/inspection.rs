@@ -6,9 +6,7 @@ use crate::view::View;
 use crate::volume::Volume;
 use rustix::fs::{IFlags, OFlags};
 use std::collections::BTreeMap;
-use std::fs::{
-    DirEntry, File, {self},
-};
+use std::fs::{self, DirEntry, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -11,12 +11,8 @@ use super::sharing::{Places, has_reflinks};
 use rustix::fs::{CWD, FileType, Mode};
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
-use std::fs::{
-    File, Metadata, {self},
-};
-use std::io::{
-    Read, {self},
-};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};

@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{
-    BufWriter, Read, Write, {self},
-};
+use std::io::{self, BufWriter, Read, Write};
 
 /// Files are compared and sent in pieces of this size.
 pub const CHUNK_BYTES: usize = 128 << 10;

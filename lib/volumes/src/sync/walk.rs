@@ -5,9 +5,7 @@ use crate::view::descriptor_path;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
-use std::fs::{
-    DirEntry, File, FileType, {self},
-};
+use std::fs::{self, DirEntry, File, FileType};
 use std::io;
 use std::path::Path;
 

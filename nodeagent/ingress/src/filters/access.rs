@@ -5,9 +5,7 @@ use super::url::expand;
 use super::{Exchange, Reply};
 use crate::path::VALUE_ESCAPES;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use kubus_proto::ingress_annotations::{
-    BasicAuth, ExternalAuth, {self as annotations},
-};
+use kubus_proto::ingress_annotations::{self as annotations, BasicAuth, ExternalAuth};
 use percent_encoding::utf8_percent_encode;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -1,9 +1,7 @@
 //! Compiles the filters and timeouts of a route's rule. The errors say what is unsupported. Pure.
 
 use super::Endpoint;
-use super::types::{
-    Filter, HeaderModifier, PathModifier, Timeouts, UrlModifier, ValueMatch, {self},
-};
+use super::types::{self, Filter, HeaderModifier, PathModifier, Timeouts, UrlModifier, ValueMatch};
 use crate::filters::header_edits::HeaderEdits;
 use crate::filters::url::{Location, PathEdit, Redirect, Rewrite};
 use crate::filters::{Filters, Retry};

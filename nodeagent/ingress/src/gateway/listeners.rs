@@ -1,9 +1,7 @@
 //! Decides which listeners are served, on which ports and with which certificates. Pure.
 
 use super::addresses::Addresses;
-use super::sets::{
-    SetOutcome, {self},
-};
+use super::sets::{self, SetOutcome};
 use super::tls::{Identity, Referrer};
 use super::types::{Gateway, GatewayClass, Listener, Object};
 use super::{Endpoint, Fault, Resources, RouteKind};

@@ -4,9 +4,7 @@
 use super::listeners::{GatewayOutcome, ListenerOutcome, add_user, claim_host};
 use super::policies::Policies;
 use super::rules::{CompiledRule, Source};
-use super::types::{
-    Object, ObjectReference, {self},
-};
+use super::types::{self, Object, ObjectReference};
 use super::{Endpoint, Fault, Resources, RouteKind, sets};
 use crate::filters::url::Location;
 use crate::rules::{Claim, Compiler, Subject, seniority};

@@ -4,9 +4,7 @@ use super::matches::Matcher;
 use super::policies::Policies;
 use super::routes::RouteOutcome;
 use super::tls::Identity;
-use super::types::{
-    Filter, Match, ObjectReference, {self},
-};
+use super::types::{self, Filter, Match, ObjectReference};
 use super::{Endpoint, Fault, Resources, RouteKind, filters};
 use crate::backend_tls::BackendTls;
 use crate::filters::{Filters, Mirror, Refusal, Split};

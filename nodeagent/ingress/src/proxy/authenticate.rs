@@ -2,12 +2,8 @@
 
 use super::Proxy;
 use crate::backend_tls::{BackendTls, TlsClients};
-use crate::filters::access::{
-    Access, {self},
-};
-use crate::filters::passwords::{
-    Users, {self},
-};
+use crate::filters::access::{self, Access};
+use crate::filters::passwords::{self, Users};
 use crate::filters::url::expand;
 use crate::filters::{Exchange, Reply};
 use crate::path::{has_dot_segment, normalize};

@@ -13,15 +13,11 @@ mod workers;
 
 use crate::backend_tls::TlsClients;
 use crate::balancer::Balancer;
-use crate::filters::client_certificate::{
-    Presented, {self},
-};
+use crate::filters::client_certificate::{self, Presented};
 use crate::filters::limits::Limiter;
 use crate::filters::url::origin;
 use crate::filters::{Exchange, Reply};
-use crate::headers::{
-    Forwarding, {self},
-};
+use crate::headers::{self, Forwarding};
 use crate::http2::Clients;
 use crate::metrics::RecentSeries;
 use crate::path::{ACME_PREFIX, is_acme_challenge, normalize};

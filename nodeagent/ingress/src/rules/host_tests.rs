@@ -2,9 +2,7 @@
 
 use super::*;
 use crate::gateway::tests::cache;
-use crate::gateway::{
-    Endpoint, {self},
-};
+use crate::gateway::{self, Endpoint};
 use crate::table::{Entrance, Query};
 use kubus_gateway_api::Resources;
 use kubus_proto::gateway_api::CONTROLLER;

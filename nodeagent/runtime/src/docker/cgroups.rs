@@ -7,9 +7,7 @@ use bollard::Docker;
 use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum};
 use kubus_proto::names::fnv32a;
 use std::fs;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -4,9 +4,7 @@ use super::{DockerRuntime, listing};
 use crate::{RuntimeEvent, label};
 use bollard::models::EventMessage;
 use bollard::query_parameters::EventsOptions;
-use futures::stream::{
-    BoxStream, Stream, StreamExt, {self},
-};
+use futures::stream::{self, BoxStream, Stream, StreamExt};
 use std::time::Duration;
 use tokio::time::Instant;
 

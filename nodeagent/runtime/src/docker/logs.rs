@@ -3,9 +3,7 @@
 use super::{DockerRuntime, log_files, session};
 use crate::{LogQuery, Output, RuntimeError};
 use bytes::Bytes;
-use futures::stream::{
-    BoxStream, StreamExt, TryStreamExt, {self},
-};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 /// The size at which the daemon splits a line.
 const PIECE_BYTES: usize = 16 * 1024;

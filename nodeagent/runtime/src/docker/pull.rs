@@ -9,9 +9,7 @@ use bollard::auth::DockerCredentials;
 use bollard::errors::Error;
 use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptions;
-use futures::stream::{
-    BoxStream, StreamExt, TryStreamExt, {self},
-};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;

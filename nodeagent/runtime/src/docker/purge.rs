@@ -3,9 +3,7 @@
 use super::{lifecycle, listing, network, volumes};
 use crate::{Listed, RuntimeError, SANDBOX, label};
 use bollard::Docker;
-use futures::stream::{
-    StreamExt, {self},
-};
+use futures::stream::{self, StreamExt};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 

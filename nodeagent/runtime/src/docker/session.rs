@@ -8,9 +8,7 @@ use bollard::Docker;
 use bollard::container::LogOutput;
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
 use bollard::query_parameters::{AttachContainerOptions, LogsOptions, ResizeContainerTTYOptions};
-use futures::stream::{
-    BoxStream, StreamExt, TryStreamExt, {self},
-};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::time::Duration;
 
 /// Initial interval in milliseconds for polling whether a process has exited; it doubles.

@@ -3,9 +3,7 @@
 use super::process;
 use bollard::Docker;
 use std::fs::File;
-use std::io::{
-    BufRead, BufReader, Read, {self},
-};
+use std::io::{self, BufRead, BufReader, Read};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The most sockets of one table that are returned.

@@ -1,15 +1,11 @@
 //! The detailed counters of a node's containers and pods, from their cgroups.
 
-use super::cgroup_files::{
-    Files, field, {self},
-};
+use super::cgroup_files::{self, Files, field};
 use super::{DockerRuntime, failure, listing, usage};
 use crate::{Interface, RuntimeError, SANDBOX, Statistics, label};
 use bollard::models::ContainerSummary;
 use bollard::query_parameters::ListContainersOptions;
-use futures::stream::{
-    StreamExt, {self},
-};
+use futures::stream::{self, StreamExt};
 use std::path::Path;
 
 /// Containers that are read at the same time.

@@ -6,9 +6,7 @@ use bollard::Docker;
 use bollard::models::ContainerCreateBody;
 use bollard::query_parameters::DownloadFromContainerOptions;
 use futures::TryStreamExt;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use tokio_util::io::{StreamReader, SyncIoBridge};
 

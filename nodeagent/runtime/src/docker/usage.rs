@@ -4,9 +4,7 @@ use super::{DockerRuntime, cgroup_files, failure, listing};
 use crate::{Counters, HostCounters, Layer, RuntimeError, disk_usage, label};
 use bollard::Docker;
 use bollard::query_parameters::{ListContainersOptions, StatsOptions};
-use futures::stream::{
-    StreamExt, {self},
-};
+use futures::stream::{self, StreamExt};
 use kubus_proto::usage::DiskUsage;
 use std::collections::HashMap;
 use std::path::Path;

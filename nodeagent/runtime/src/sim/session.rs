@@ -4,9 +4,7 @@ use super::Program;
 use crate::{Connection, ExecSpec, Output, RuntimeError, Session, SessionId};
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::io::ReaderStream;
 

@@ -7,9 +7,7 @@ use anyhow::{Context as _, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::{BoxFuture, FutureExt, Shared};
-use futures::stream::{
-    StreamExt, {self},
-};
+use futures::stream::{self, StreamExt};
 use kubus_telemetry::{ImageQuery, ImageResponse, NodeError};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};

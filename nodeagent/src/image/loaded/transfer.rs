@@ -7,9 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::stream::{
-    StreamExt, TryStreamExt, {self},
-};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use kubus_api::image::{ImageNode, Platform};
 use kubus_images::loaded::{ChunkStore, Manifest, Part};
 use kubus_proto::request::Method;

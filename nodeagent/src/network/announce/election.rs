@@ -4,9 +4,7 @@
 
 use super::candidate::{Candidate, Need};
 use super::check_frames;
-use super::frames::{
-    Frame, Message, {self},
-};
+use super::frames::{self, Frame, Message};
 use super::reachability::CHECK_INTERVAL;
 use kubus_os::arp::{Mac, format_mac};
 use std::cmp::Reverse;

@@ -1,9 +1,7 @@
 //! Sends and receives the frames for the addresses in the subnets that this host is on. Routers bring the others here.
 
 use super::election::{Election, Standing, TICK};
-use super::frames::{
-    Frame, {self},
-};
+use super::frames::{self, Frame};
 use super::handover::Handover;
 use super::{Served, check_frames};
 use crate::network::status::{Fault, Status};

@@ -2,9 +2,7 @@
 
 use super::check_frames::{ETHERTYPE_IPV4, MARKER};
 use super::election::{Election, Standing, TICK};
-use super::frames::{
-    ETHERTYPE_HEARTBEAT, Frame, Message, {self},
-};
+use super::frames::{self, ETHERTYPE_HEARTBEAT, Frame, Message};
 use kubus_os::arp::{Mac, Packet};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

@@ -2,9 +2,7 @@
 
 use super::cache::Cache;
 use super::settings::Settings;
-use super::upstream::{
-    Upstreams, {self},
-};
+use super::upstream::{self, Upstreams};
 use crate::api::NodeApi;
 use hickory_proto::rr::{Name, Record, RecordType};
 use std::net::SocketAddr;

@@ -1,8 +1,6 @@
 //! The cluster's DNS zone, stored by Service so that a change recomputes only that Service's records. Pure.
 
-use super::records::{
-    Lookup, QueryType, Records, {self},
-};
+use super::records::{self, Lookup, QueryType, Records};
 use super::service::{ServiceNames, pointers};
 use crate::network::cache::Key;
 use std::collections::{BTreeMap, HashMap};

@@ -12,9 +12,7 @@ use super::controller::delete_stale_flows;
 use super::handshakes::{StreamBackends, Sweeper};
 use super::host::{HostError, allow_ipv6, has_table, local_links, table};
 use super::policy::hold::Hold;
-use super::policy::{
-    PolicyChains, {self},
-};
+use super::policy::{self, PolicyChains};
 use super::ruleset::{Checks, Ruleset};
 use super::services::is_proxied;
 use super::status::Fault;

@@ -1,9 +1,7 @@
 //! Renders the IPv6 nftables table. Pure.
 
 use super::services::Port;
-use crate::network::marks::{
-    SERVICE, {self},
-};
+use crate::network::marks::{self, SERVICE};
 use crate::network::policy::{PolicyChains, hold};
 use crate::network::policy_hooks;
 use crate::network::subnet::pod_cidrs;

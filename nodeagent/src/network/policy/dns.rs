@@ -2,9 +2,7 @@
 //! other clusters. Pure.
 
 use super::{Direction, is_about, others, selects};
-use crate::network::content::{
-    Content, {self},
-};
+use crate::network::content::{self, Content};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};

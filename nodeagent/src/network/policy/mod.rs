@@ -12,9 +12,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::network_policy::snapshot;
-use kubus_proto::network_policy::{
-    Member, Rules, {self},
-};
+use kubus_proto::network_policy::{self, Member, Rules};
 use kubus_proto::selector::Selector;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

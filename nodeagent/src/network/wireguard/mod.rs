@@ -7,12 +7,8 @@ mod peers;
 pub use peers::Mesh;
 
 use super::host::has_device;
-use super::kernel::{
-    KernelError, {self},
-};
-use super::routes::{
-    ClusterRoutes, {self},
-};
+use super::kernel::{self, KernelError};
+use super::routes::{self, ClusterRoutes};
 use crate::api::{ApiFailure, NodeApi};
 use commands::PROTOCOL;
 use health::Silences;

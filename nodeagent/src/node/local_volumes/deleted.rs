@@ -14,14 +14,10 @@ use kubus_proto::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
 use kubus_proto::sized_volumes::{Format, is_sized, reserved_bytes};
 use kubus_volumes::Snapshots;
 use kubus_volumes::deleted::{DIRECTORY, PURGING, purge};
-use kubus_volumes::old_copies::{
-    OldCopy, {self},
-};
+use kubus_volumes::old_copies::{self, OldCopy};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

@@ -2,21 +2,15 @@
 //! affected directories mounted writable.
 
 use super::error::{Cause, blocking};
-use super::ownership::{
-    Ownership, {self},
-};
+use super::ownership::{self, Ownership};
 use super::{Backing, host_path, volume_directory, write};
 use crate::runtime::Runtime;
-use crate::runtime::docker::{
-    DockerRuntime, {self},
-};
+use crate::runtime::docker::{self, DockerRuntime};
 use clap::Parser;
 use kubus_volumes::{Space, copy_exactly};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// The first argument of `kubus-nodeagent` that selects these operations.

@@ -5,9 +5,7 @@ use super::write::Access;
 use super::{File, Layout, descending, helper};
 use crate::pod::state::{containers, spec};
 use k8s_openapi::api::core::v1::Pod;
-use std::fs::{
-    Metadata, Permissions, {self},
-};
+use std::fs::{self, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown};
 use std::path::{Path, PathBuf};

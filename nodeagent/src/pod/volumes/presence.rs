@@ -4,9 +4,7 @@
 use super::error::{Cause, blocking};
 use super::{Claimed, clone, host_path, volume_directory, write};
 use crate::api::ApiFailure;
-use crate::node::local_volumes::{
-    annotation, {self},
-};
+use crate::node::local_volumes::{self, annotation};
 use crate::pod::context::Context;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolume, PersistentVolumeClaim, Pod};
 use kubus_api::backups::{newest_backup, volumes_ledger_path};

@@ -8,17 +8,13 @@ use super::{
 use crate::api::ApiFailure;
 use crate::csi;
 use crate::managers::HostManagers;
-use crate::mounts::{
-    Kind, {self},
-};
+use crate::mounts::{self, Kind};
 use crate::node::local_volumes;
 use crate::pod::context::Context;
 use crate::pod::env::Sources;
 use crate::pod::hold;
 use crate::pod::message::Record;
-use crate::pod::perform::{
-    pod_directory, {self},
-};
+use crate::pod::perform::{self, pod_directory};
 use crate::pod::state::{containers, spec, uid};
 use crate::runtime::SandboxInfo;
 use k8s_openapi::api::core::v1::{
@@ -26,9 +22,7 @@ use k8s_openapi::api::core::v1::{
 };
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::unsupported::{
-    Effect, {self},
-};
+use kubus_proto::unsupported::{self, Effect};
 use std::io;
 use std::path::{Path, PathBuf};
 

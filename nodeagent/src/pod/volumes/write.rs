@@ -4,9 +4,7 @@
 use super::{File, helper};
 use crate::directories::{entries, unless_missing};
 use std::collections::BTreeMap;
-use std::fs::{
-    Permissions, {self},
-};
+use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};

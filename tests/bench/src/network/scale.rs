@@ -1,8 +1,6 @@
 //! The cost of thousands of Services on a node: rule programming latency, connection latency and memory.
 
-use super::tcp::{
-    TcpPath, {self},
-};
+use super::tcp::{self, TcpPath};
 use crate::api::{expect_ok, megabytes};
 use crate::measurement::{Measurement, print_value};
 use anyhow::Context;

@@ -1,8 +1,6 @@
 //! What a highly available control plane without nodes costs at rest.
 
-use super::kubernetes::{
-    ControlPlane, {self},
-};
+use super::kubernetes::{self, ControlPlane};
 use super::node::measure_rest;
 use crate::processes::Processes;
 use kubus_tests::cluster::program;

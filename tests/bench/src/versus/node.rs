@@ -1,8 +1,6 @@
 //! A whole cluster on one machine, with its container runtime: what it costs at rest, and how fast it starts pods.
 
-use super::kubernetes::{
-    ControlPlane, {self},
-};
+use super::kubernetes::{self, ControlPlane};
 use super::nomad::Nomad;
 use super::workload::{Figure, Unit};
 use crate::measurement::print_value;

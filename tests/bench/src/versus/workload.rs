@@ -1,14 +1,10 @@
 //! One run of all workloads against one system.
 
 use super::client::Client;
-use super::custom::{
-    CustomResource, Write, {self},
-};
+use super::custom::{self, CustomResource, Write};
 use super::objects;
 use crate::measurement::{Measurement, print_value};
-use crate::processes::{
-    Processes, cpu_per_operation, memory_summary, {self},
-};
+use crate::processes::{self, Processes, cpu_per_operation, memory_summary};
 use anyhow::Context;
 use kubus_tests::https::Lines;
 use serde_json::{Value, json};

@@ -10,9 +10,7 @@ use kubus_tests::testbed::command;
 use kubus_tests::{Cluster, images};
 use serde_json::json;
 use std::fs::File;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

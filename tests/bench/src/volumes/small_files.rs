@@ -7,9 +7,7 @@ use anyhow::ensure;
 use kubus_tests::Cluster;
 use kubus_tests::testbed::command;
 use std::collections::HashMap;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io::{BufReader, Read};
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -9,9 +9,7 @@ use kubus_proto::kinds::Verb;
 use kubus_proto::{KIND_TABLE, KindRow};
 use kubus_schema::patch::PatchKind;
 use kubus_schema::{Schema, Shape, merge_rule};
-use kubus_validation::strategy::{
-    apply_patch, {self},
-};
+use kubus_validation::strategy::{self, apply_patch};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};

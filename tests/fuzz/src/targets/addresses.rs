@@ -3,9 +3,7 @@
 use crate::{Form, PLAIN, Target};
 use http::{Method, Uri};
 use kubus_gateway::response::Format;
-use kubus_gateway::route::{
-    Route, {self},
-};
+use kubus_gateway::route::{self, Route};
 use kubus_proto::path::{ResourcePath, decode, encode, query_pairs};
 use kubus_proto::proxy::{ProxyPath, ProxyTarget};
 

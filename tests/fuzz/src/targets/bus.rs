@@ -4,13 +4,9 @@ use super::assert_msgpack_round_trip;
 use crate::{Form, PLAIN, Target};
 use bytes::Bytes;
 use kubus_client::transcode;
-use kubus_proto::chunk::{
-    Joiner, {self},
-};
+use kubus_proto::chunk::{self, Joiner};
 use kubus_proto::event::{Change, Changes};
-use kubus_proto::parts::{
-    Whole, {self},
-};
+use kubus_proto::parts::{self, Whole};
 use kubus_proto::stream::{Frame, OpenStream, StreamTicket};
 use kubus_proto::{ApiRequest, ApiResponse, codec, typed};
 use serde::Serialize;

@@ -4,12 +4,8 @@ use super::{part, text};
 use crate::{Form, PLAIN, Target};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::by_kind;
-use kubus_schema::managed_fields::{
-    ApplyError, Scope, Writer, {self},
-};
-use kubus_validation::strategy::{
-    FieldValidation, types_of, {self},
-};
+use kubus_schema::managed_fields::{self, ApplyError, Scope, Writer};
+use kubus_validation::strategy::{self, FieldValidation, types_of};
 use serde_json::Value;
 
 const WORDS: &[&str] = &[

@@ -3,9 +3,7 @@
 use crate::{Form, PLAIN, Target};
 use bytes::Bytes;
 use kubus_storage::raft::TypeConfig;
-use kubus_storage::raft::wire::{
-    Reassembler, {self},
-};
+use kubus_storage::raft::wire::{self, Reassembler};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

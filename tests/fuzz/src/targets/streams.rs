@@ -4,9 +4,7 @@ use crate::{Form, PLAIN, Target};
 use bytes::{Bytes, BytesMut};
 use http::Request;
 use kubus_gateway::upgrade::channels::{Decoded, PROTOCOLS};
-use kubus_gateway::upgrade::handshake::{
-    UpgradeRequest, {self},
-};
+use kubus_gateway::upgrade::handshake::{self, UpgradeRequest};
 use kubus_gateway::upgrade::spdy::frame::CONTROL_LIMIT_BYTES;
 use kubus_gateway::upgrade::spdy::{Decoder, Encoder, Frame};
 use tokio_tungstenite::tungstenite::Message;

@@ -8,9 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
 use kubus_client::bus::transport::{Subscription, Transport};
-use kubus_proto::subject::{
-    Route, {self},
-};
+use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiRequest, chunk};
 use kubus_storage::raft::Transport as _;
 use kubus_storage::store::Consensus;

@@ -1,9 +1,7 @@
 //! Schedulers, controller managers and node agents as processes that can crash, freeze or be partitioned.
 
 use super::connection::Connection;
-use super::node::{
-    Containers, {self},
-};
+use super::node::{self, Containers};
 use crate::cluster::Cluster;
 use crate::runtime::random;
 use kubus_client::Bus;

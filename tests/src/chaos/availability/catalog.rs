@@ -1,15 +1,9 @@
 //! The scenarios: which fault hits which hosts, for how long, and which target applies.
 
-use super::bulk::Transfer::{
-    *, {self},
-};
-use super::effect::Effect::{
-    *, {self},
-};
+use super::bulk::Transfer::{self, *};
+use super::effect::Effect::{self, *};
 use super::effect::{Damage, Processes};
-use super::roles::Role::{
-    *, {self},
-};
+use super::roles::Role::{self, *};
 use Action::*;
 use Target::*;
 use std::time::Duration;

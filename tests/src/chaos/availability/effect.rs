@@ -1,8 +1,6 @@
 //! Injects one fault on one host, and clears it.
 
-use super::roles::{
-    Role, Roles, {self},
-};
+use super::roles::{self, Role, Roles};
 use crate::chaos::operator;
 use crate::testbed;
 use crate::testbed::{Delay, Host, Link, Testbed, drop_incoming, drop_outgoing};

@@ -1,9 +1,7 @@
 //! Runs one scenario: starts the clients, injects the fault, measures, clears it and waits for recovery.
 
 use super::api_clients::ApiClients;
-use super::application::{
-    PODS, REPLICA_SETS, {self},
-};
+use super::application::{self, PODS, REPLICA_SETS};
 use super::catalog::{Action, Scenario, Target};
 use super::disruptions;
 use super::effect::Effect;

@@ -11,9 +11,7 @@ use crate::text::{enumerate, has_any, message, port_text, quoted};
 use crate::typed::{Event, OrEmpty, Pod, time};
 use crate::view::View;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{
-    ContainerStateTerminated as Run, Probe, {self},
-};
+use k8s_openapi::api::core::v1::{self, ContainerStateTerminated as Run, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::pod::{containers, is_sidecar, resolve_port};
 

@@ -2,7 +2,7 @@
 
 use super::denied;
 use super::host_names::{
-    Host, configured, host, hosts_in, is_network_error, is_telemetry, unresolved_name, words_of, {self},
+    self, Host, configured, host, hosts_in, is_network_error, is_telemetry, unresolved_name, words_of,
 };
 use super::settings::Settings;
 use crate::cache::Filter;

@@ -3,9 +3,7 @@
 
 use super::binding::{Binding, bindings};
 use super::compiled::{Mutation, Policy, policy};
-use super::params::{
-    Params, {self},
-};
+use super::params::{self, Params};
 use super::variables::Variables;
 use super::{namespace_object, scope};
 use crate::admission::dynamic::authorizer::AuthorizerVariables;
@@ -15,9 +13,7 @@ use crate::webhook::cache::Stop;
 use kubus_proto::kinds::{mutating_admission_policy, mutating_admission_policy_binding};
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, Reason};
-use kubus_schema::managed_fields::{
-    Types, {self},
-};
+use kubus_schema::managed_fields::{self, Types};
 use kubus_schema::patch::PatchKind;
 use kubus_storage::state::State;
 use kubus_validation::cel::Budget;

@@ -6,13 +6,9 @@
 //!   the SHA-256 of all lengths and pieces so far after it. So it is written and verified in one pass.
 
 use bytes::Bytes;
-use kubus_proto::format::{
-    NewerFormat, {self},
-};
+use kubus_proto::format::{self, NewerFormat};
 use sha2::{Digest, Sha256};
-use std::io::{
-    BufRead, ErrorKind, Read, Seek, SeekFrom, {self},
-};
+use std::io::{self, BufRead, ErrorKind, Read, Seek, SeekFrom};
 
 const MAGIC: &[u8] = b"KUBUSBAK";
 /// The format that this release writes.

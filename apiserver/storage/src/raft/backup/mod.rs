@@ -13,9 +13,7 @@ use crate::history::archive::Archive;
 use crate::state::{Draft, Key, Limits, Object, Snapshot, State};
 use crate::store::SledDisk;
 use crate::store::disk::{Batch, Disk, DiskError};
-use crate::store::layout::{
-    Applied, LoadError, {self},
-};
+use crate::store::layout::{self, Applied, LoadError};
 use crate::store::records::Record;
 use crate::store::staging::Staging;
 use bytes::Bytes;

@@ -1,8 +1,6 @@
 //! Writes and reads a backup one piece at a time.
 
-use super::envelope::{
-    EnvelopeError, {self},
-};
+use super::envelope::{self, EnvelopeError};
 use super::whole;
 use super::{BackupError, Mark};
 use crate::encryption::Keyring;
@@ -10,9 +8,7 @@ use crate::history::Timeline;
 use crate::state::{Key, Limits, Snapshot, State};
 use crate::store::disk::Disk;
 use crate::store::layout::LoadError;
-use crate::store::records::{
-    Record, {self},
-};
+use crate::store::records::{self, Record};
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;

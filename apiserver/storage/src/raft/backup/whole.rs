@@ -4,12 +4,8 @@ use crate::encryption::Keyring;
 use crate::history::archive::Archive;
 use crate::raft::types::{SnapshotMeta, Vote};
 use crate::state::{Snapshot, SnapshotRef, State};
-use crate::store::layout::{
-    LoadError, {self},
-};
-use crate::store::records::{
-    Record, {self},
-};
+use crate::store::layout::{self, LoadError};
+use crate::store::records::{self, Record};
 use bytes::Bytes;
 use kubus_proto::typed;
 use serde::{Deserialize, Serialize};

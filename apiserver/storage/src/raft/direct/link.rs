@@ -8,9 +8,7 @@ use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt};
 use kubus_os::starvation::stretch;
 use std::collections::HashMap;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! Accepts the connections of members that have introduced themselves, and handles their requests.
 
-use super::frames::{
-    Budget, Frame, {self},
-};
+use super::frames::{self, Budget, Frame};
 use super::{Endpoint, FORWARD, HANDSHAKE_TIMEOUT, PeerIdentity, lock};
 use bytes::Bytes;
 use futures::TryStreamExt;

@@ -22,9 +22,7 @@ pub use tls::PeerIdentity;
 
 use super::network::response_of;
 use super::types::Raft;
-use super::wire::{
-    rpc, {self},
-};
+use super::wire::{self, rpc};
 use super::{CallError, Replica, Transport, early_election, lossy_leader};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};

@@ -10,9 +10,7 @@ use crate::raft::wire::Message;
 use crate::state::{Snapshot, State};
 use crate::store::disk::Disk;
 use crate::store::layout;
-use crate::store::records::{
-    Record, {self},
-};
+use crate::store::records::{self, Record};
 use crate::store::staging::{Staged, Staging};
 use anyhow::bail;
 use openraft::raft::SnapshotResponse;

@@ -3,9 +3,7 @@
 use super::*;
 use crate::encryption::Keyring;
 use crate::history::{Author, Origin, Retention};
-use crate::raft::backup::{
-    pieces, {self},
-};
+use crate::raft::backup::{self, pieces};
 use crate::raft::tests::{Cluster, SECRET, connect, history, keyring, put, put_sized, put_text};
 use crate::raft::types::{LogId, Membership};
 use crate::raft::{RaftOptions, Replica, Transport, wire};

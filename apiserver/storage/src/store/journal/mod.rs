@@ -17,13 +17,9 @@ mod tests;
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
 use super::format::{FORMAT, ROUND_FORMAT};
 use super::headroom::Room;
-use super::layout::{
-    LoadError, {self},
-};
+use super::layout::{self, LoadError};
 use std::fs::File;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -7,9 +7,7 @@ mod task;
 
 use super::deltas::Deltas;
 use super::disk::{Batch, Disk, DiskError};
-use super::layout::{
-    Applied, LoadError, {self},
-};
+use super::layout::{self, Applied, LoadError};
 use super::records;
 use super::staging::Staged;
 use crate::encryption::Keyring;

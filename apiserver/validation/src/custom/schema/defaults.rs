@@ -2,9 +2,7 @@
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#defaulting-and-nullable>
 
 use super::{Additional, Structural};
-use kubus_proto::decoded_size::{
-    ENTRY_BYTES, Meter, TooLarge, {self},
-};
+use kubus_proto::decoded_size::{self, ENTRY_BYTES, Meter, TooLarge};
 use serde_json::Value;
 
 /// Whether a value is a non-nullable null with a default, and so counts as unset.

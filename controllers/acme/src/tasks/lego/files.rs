@@ -4,12 +4,8 @@ use crate::tasks::order::Issued;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use kubus_api::acme::Settings;
 use serde_json::json;
-use std::fs::{
-    File, Permissions, {self},
-};
-use std::io::{
-    Read, Seek, SeekFrom, {self},
-};
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use tempfile::TempDir;

@@ -2,9 +2,7 @@
 //! first one starts, and stays until it has run or its pod has ended. A first command whose exit was not seen is killed before it.
 
 use super::Attempt;
-use super::exec::{
-    Container, Outcome, {self},
-};
+use super::exec::{self, Container, Outcome};
 use crate::offsite::restic::Hooks;
 use anyhow::{Context, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};

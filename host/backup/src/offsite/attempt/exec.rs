@@ -1,9 +1,7 @@
 //! Runs a backup command in a container, and ends one whose exit was not seen.
 
 use kubus_client::Bus;
-use kubus_client::stream::{
-    Received, StreamError, {self},
-};
+use kubus_client::stream::{self, Received, StreamError};
 use kubus_proto::ApiRequest;
 use kubus_proto::request::Method;
 use kubus_proto::stream::channel;

@@ -1,19 +1,11 @@
 //! The command's part of restoring claims on a control plane: it transfers the data that needs the recovery key, and
 //! leaves the rest to the controller.
 
-use super::choice::{
-    Proof, {self},
-};
-use super::plan::{
-    Action, {self},
-};
-use super::reservation::{
-    claim_of, {self},
-};
+use super::choice::{self, Proof};
+use super::plan::{self, Action};
+use super::reservation::{self, claim_of};
 use super::source::Source;
-use super::transfer::{
-    Transfer, {self},
-};
+use super::transfer::{self, Transfer};
 use super::{RestoreArgs, facts, legacy};
 use crate::offsite::signing;
 use crate::offsite::survey::{LocalVolume, Survey};

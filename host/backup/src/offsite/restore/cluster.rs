@@ -1,15 +1,9 @@
 //! Starts a cluster from a backup, and returns the volumes to their nodes.
 
-use super::choice::{
-    Candidate, {self},
-};
-use super::original::{
-    Fields, NewHost, Original, {self},
-};
+use super::choice::{self, Candidate};
+use super::original::{self, Fields, NewHost, Original};
 use super::source::Source;
-use super::transfer::{
-    Transfer, {self},
-};
+use super::transfer::{self, Transfer};
 use super::{RestoreArgs, legacy, reservation, survivors, unpack};
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::offsite::upload::{CONFIG_FILE, HOSTS_FILE, Hosts};

@@ -1,15 +1,9 @@
 //! Executes the steps of a VolumeOperation that restores a claim from an incremental backup.
 
-use super::plan::{
-    Action, Facts, {self},
-};
-use super::transfer::{
-    earlier_contents, {self},
-};
+use super::plan::{self, Action, Facts};
+use super::transfer::{self, earlier_contents};
 use super::{beside, choice, facts, node_loss, reservation, rights, source};
-use crate::offsite::restic::{
-    Restore, Stored, {self},
-};
+use crate::offsite::restic::{self, Restore, Stored};
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::offsite::{configured, copies, signing};
 use crate::operations::{Run, Transient, is_transient};
@@ -24,9 +18,7 @@ use kubus_host::{ClusterSpec, Home, Step, step};
 use kubus_proto::request::Method;
 use serde_json::Value;
 use std::cell::Cell;
-use std::sync::mpsc::{
-    RecvTimeoutError, {self},
-};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);

@@ -2,9 +2,7 @@
 //! heartbeats to its VolumeOperations, and the controller keeps them Running until those stop.
 
 use crate::offsite::survey::LocalVolume;
-use crate::operations::{
-    Run, {self},
-};
+use crate::operations::{self, Run};
 use anyhow::{bail, ensure};
 use kubus_api::Phase;
 use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
@@ -15,9 +13,7 @@ use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::mpsc::{
-    RecvTimeoutError, {self},
-};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 

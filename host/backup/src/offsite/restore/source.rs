@@ -1,15 +1,9 @@
 //! Reads a bucket's backups, and checks them against their signatures.
 
 use super::RestoreArgs;
-use super::choice::{
-    Candidate, Proof, {self},
-};
-use crate::offsite::catalog::{
-    Backup, {self},
-};
-use crate::offsite::manifest::{
-    Hashed, Manifest, Snapshot, {self},
-};
+use super::choice::{self, Candidate, Proof};
+use crate::offsite::catalog::{self, Backup};
+use crate::offsite::manifest::{self, Hashed, Manifest, Snapshot};
 use crate::offsite::restic::Contents;
 use crate::offsite::survey::LocalVolume;
 use crate::offsite::{BucketArgs, key, known_signers};
@@ -18,9 +12,7 @@ use jiff::Timestamp;
 use kubus_host::bucket::Bucket;
 use kubus_host::{Home, Step, step};
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 
 const CONTENTS_LIMIT_BYTES: u64 = 64 << 20;
 const MARKER: &[u8] = b"{}";

@@ -4,9 +4,7 @@ use super::choice::Candidate;
 use super::facts::has_data;
 use super::source::Source;
 use crate::offsite::copies;
-use crate::offsite::restic::{
-    Restore, {self},
-};
+use crate::offsite::restic::{self, Restore};
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::volume_move::repoint;
 use anyhow::{Context, bail, ensure};

@@ -6,9 +6,7 @@ use crate::commands::edit::{EditorArgs, Refusal, read_objects};
 use crate::context::{APPLY_MANAGER, Context, PatchKind, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, {self},
-};
+use crate::manifest::{self, FileArgs};
 use crate::printer::sorted;
 use crate::selection::{Selected, Selection, SelectorArgs, select};
 use clap::{Args, Subcommand};

@@ -1,13 +1,9 @@
 //! `kubus apply --atomic`: computes the writes of an ordinary apply, and sends them as one set.
 
 use super::last_applied::with_last_applied;
-use super::server_side::{
-    ANNOTATION_MANAGER, {self},
-};
+use super::server_side::{self, ANNOTATION_MANAGER};
 use super::{ApplyArgs, Release, client_side, field_validation, guard, migration, undo_rights};
-use crate::commands::prune::{
-    Named, {self},
-};
+use crate::commands::prune::{self, Named};
 use crate::context::{APPLY_MANAGER, Context, PatchKind, Query, Target};
 use crate::error::{CliError, Result};
 use crate::manifest::Manifest;

@@ -6,9 +6,7 @@ use crate::commands::dry_run::{DryRun, DryRunArgs};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::manifest::{
-    FileArgs, Manifest, {self},
-};
+use crate::manifest::{self, FileArgs, Manifest};
 use crate::printer::{OutputArgs, full_name};
 use clap::Args;
 use kubus_proto::kinds::{cluster_role, cluster_role_binding, namespace, role, role_binding};

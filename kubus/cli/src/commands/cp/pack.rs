@@ -1,9 +1,7 @@
 //! Streams local files as a tar archive.
 
 use bytes::Bytes;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::path::Path;
 use tar::{Builder, EntryType, Header};
 use tokio::sync::mpsc;

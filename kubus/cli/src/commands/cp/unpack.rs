@@ -1,9 +1,7 @@
 //! Extracts a tar archive from a container. No entry may write outside the destination.
 
 use bytes::{Buf, Bytes};
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use tar::{Archive, EntryType};
 use tokio::sync::mpsc;

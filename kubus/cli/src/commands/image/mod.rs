@@ -8,9 +8,7 @@ use crate::context::{Context, PatchKind, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
 use clap::builder::NonEmptyStringValueParser;
-use futures::stream::{
-    StreamExt, {self},
-};
+use futures::stream::{self, StreamExt};
 use kubus_api::image::{ClusterImage, ClusterImageSpec, ImageNode, canonical_name};
 use kubus_host::step;
 use kubus_proto::json::entries;

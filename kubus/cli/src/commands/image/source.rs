@@ -4,9 +4,7 @@ use kubus_host::step;
 use kubus_images::loaded::{SavedImage, Spool, read_archive};
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{
-    BufRead, BufReader, {self},
-};
+use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 

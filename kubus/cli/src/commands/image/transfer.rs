@@ -5,9 +5,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::stream::{
-    StreamExt, {self},
-};
+use futures::stream::{self, StreamExt};
 use kubus_api::image::{ClusterImageSpec, ImageNode};
 use kubus_host::step;
 use kubus_images::loaded::{Spool, pack};

@@ -119,9 +119,7 @@ impl Prefix {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grammar::{
-        Grammar, Operation, {self},
-    };
+    use crate::grammar::{self, Grammar, Operation};
     use clap::FromArgMatches;
 
     fn filter(flags: &str) -> Filter {

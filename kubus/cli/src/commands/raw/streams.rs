@@ -1,9 +1,7 @@
 //! `--raw` for paths that a node streams: container logs and the proxy subresource. As in `kubus proxy`, the API server
 //! only authorizes the request; the data comes from the pod's node.
 
-use crate::connection::{
-    Client, {self},
-};
+use crate::connection::{self, Client};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::server::{StreamReader, StreamWriter, user_agent};

@@ -1,9 +1,7 @@
 //! `kubus run -it`: attaches to the new pod, and optionally deletes it afterwards.
 
 use super::MANAGER;
-use crate::commands::attach::{
-    AttachArgs, Ended, {self},
-};
+use crate::commands::attach::{self, AttachArgs, Ended};
 use crate::commands::create::CommonArgs;
 use crate::commands::detach::DetachArgs;
 use crate::commands::dry_run::DryRunArgs;

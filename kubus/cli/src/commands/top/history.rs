@@ -1,8 +1,6 @@
 //! `kubus top --since` and `kubus top workload`, from the usage that the nodes have stored. kubectl has no equivalent.
 
-use super::limits::{
-    Limits, {self},
-};
+use super::limits::{self, Limits};
 use super::{NodeArgs, PodArgs, Shape, Used};
 use crate::commands::history::time;
 use crate::context::{Context, Query};

@@ -6,9 +6,7 @@ use crate::commands::operation;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
 use crate::printer::tabwriter::TabWriter;
-use kubus_api::kept_data::{
-    Entry, Kind, {self},
-};
+use kubus_api::kept_data::{self, Entry, Kind};
 use kubus_api::volume_operation::{OperationType, PurgeSpec, VolumeOperation, VolumeOperationSpec};
 use kubus_proto::json::text;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};

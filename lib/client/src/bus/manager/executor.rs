@@ -13,9 +13,7 @@ use crate::bus::transport::Transport;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use kubus_os::starvation::{
-    Clock, {self},
-};
+use kubus_os::starvation::{self, Clock};
 use kubus_proto::{codec, rng};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

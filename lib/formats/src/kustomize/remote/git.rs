@@ -4,12 +4,8 @@
 use super::Repository;
 use crate::kustomize::Outcome;
 use crate::kustomize::resource::or;
-use kubus_os::subprocess::{
-    Group, {self},
-};
-use std::io::{
-    IsTerminal, Read, Seek, {self},
-};
+use kubus_os::subprocess::{self, Group};
+use std::io::{self, IsTerminal, Read, Seek};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;

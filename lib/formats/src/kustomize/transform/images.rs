@@ -1,8 +1,6 @@
 //! The image transformer: changes the name, tag or digest of container images.
 
-use crate::kustomize::field_spec::{
-    Action, Create, FieldSpec, {self},
-};
+use crate::kustomize::field_spec::{self, Action, Create, FieldSpec};
 use crate::kustomize::node::{Node, Tag};
 use crate::kustomize::resource::{Resource, or};
 use crate::kustomize::{Outcome, select};

@@ -11,9 +11,7 @@ pub(super) mod values;
 
 use super::configuration::Configuration;
 use super::directory::Directory;
-use super::field_spec::{
-    FieldSpec, {self},
-};
+use super::field_spec::{self, FieldSpec};
 use super::file::{Kustomization, Labels, Strings};
 use super::resource::Resource;
 use super::{KustomizeError, Outcome, digest};

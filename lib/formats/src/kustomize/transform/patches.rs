@@ -1,12 +1,8 @@
 //! `patches`, `patchesStrategicMerge` and `patchesJson6902`: reads them and finds the objects that they apply to.
 
-use super::json_patch::{
-    Operation, {self},
-};
+use super::json_patch::{self, Operation};
 use crate::kustomize::directory::Directory;
-use crate::kustomize::node::{
-    Node, {self},
-};
+use crate::kustomize::node::{self, Node};
 use crate::kustomize::resource::{Resource, check_unique};
 use crate::kustomize::select::{Matcher, Target};
 use crate::kustomize::{KustomizeError, Outcome, decode, merge};

@@ -5,17 +5,13 @@ use super::Transformer;
 use super::images::Image;
 use super::names::{Namespace, Subjects};
 use super::patches::{Loaded, Patch};
-use super::replacements::{
-    Replacement, {self},
-};
+use super::replacements::{self, Replacement};
 use super::values::{Replicas, ValueTarget};
 use crate::kustomize::KustomizeError;
 use crate::kustomize::directory::Directory;
 use crate::kustomize::field_spec::FieldSpec;
 use crate::kustomize::file::{Generator, Strings, USE_KUSTOMIZE};
-use crate::kustomize::generate::{
-    Generated, {self},
-};
+use crate::kustomize::generate::{self, Generated};
 use crate::kustomize::resource::{Resource, or};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -1,9 +1,7 @@
 //! The transformers that write a given value: labels, annotations, replica counts and `ValueAddTransformer`.
 
 use super::names::{NAMESPACE, Namespace};
-use crate::kustomize::field_spec::{
-    Create, FieldSpec, {self},
-};
+use crate::kustomize::field_spec::{self, Create, FieldSpec};
 use crate::kustomize::file::Strings;
 use crate::kustomize::node::{Link, Node, Scalar, Tag};
 use crate::kustomize::resource::Resource;

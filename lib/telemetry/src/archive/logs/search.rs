@@ -1,8 +1,6 @@
 //! Searches a node's logs. It reads blocks in the order of the page, and stops when no later one can add to it.
 
-use super::block::{
-    Block, Header, Span, {self},
-};
+use super::block::{self, Block, Header, Span};
 use super::gap::Gap;
 use super::index::Probe;
 use super::late::LateLines;

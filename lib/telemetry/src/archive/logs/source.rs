@@ -1,9 +1,7 @@
 //! The log of one run of one container: a directory with `source.json`, segments and a head.
 
 use super::LogLimits;
-use super::block::{
-    Block, Header, Span, {self},
-};
+use super::block::{self, Block, Header, Span};
 use super::cursor::Cursor;
 use super::gap::Gap;
 use super::late::LateLines;
@@ -11,12 +9,8 @@ use super::lines::Lines;
 use crate::PodInfo;
 use crate::archive::files::{if_exists, lock, numbered, numbers, open_private, read_record, write_record};
 use serde::{Deserialize, Serialize};
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    ErrorKind, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,6 @@
 //! Waits for changes in directories. One inotify instance serves all containers, since a user may have only 128.
 
-use rustix::fs::inotify::{
-    CreateFlags, ReadFlags, WatchFlags, {self},
-};
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use std::collections::HashMap;
 use std::io;
 use std::mem::MaybeUninit;

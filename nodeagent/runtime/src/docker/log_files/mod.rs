@@ -12,9 +12,7 @@ use crate::{LogQuery, Output, RuntimeError};
 use bollard::errors::Error;
 use bollard::query_parameters::WaitContainerOptions;
 use futures::future::BoxFuture;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use reader::Reader;
 use std::time::Duration;

@@ -4,9 +4,7 @@
 use super::super::DockerRuntime;
 use super::bridge::{Bridge, address};
 use super::shared;
-use super::veth::{
-    Veth, {self},
-};
+use super::veth::{self, Veth};
 use crate::{RuntimeError, SandboxSpec};
 use bollard::models::{ContainerCreateBody, EndpointIpamConfig, EndpointSettings, NetworkingConfig};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};

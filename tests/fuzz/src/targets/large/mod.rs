@@ -10,14 +10,10 @@ use super::text;
 use crate::{PLAIN, Target, corpus};
 use kubus_proto::status::CAUSES_LIMIT;
 use kubus_proto::{KIND_TABLE, KindRow};
-use kubus_schema::managed_fields::{
-    Scope, Writer, {self},
-};
+use kubus_schema::managed_fields::{self, Scope, Writer};
 use kubus_schema::patch::PatchKind;
 use kubus_validation::ResourceStrategy;
-use kubus_validation::strategy::{
-    FieldValidation, apply_patch, types_of, {self},
-};
+use kubus_validation::strategy::{self, FieldValidation, apply_patch, types_of};
 use serde_json::{Value, json};
 use std::sync::LazyLock;
 

@@ -2,9 +2,7 @@
 
 use super::cases::End;
 use crate::cluster::{Cluster, Member};
-use crate::control_plane::node::{
-    Containers, {self},
-};
+use crate::control_plane::node::{self, Containers};
 use crate::control_plane::record_applied;
 use crate::nats::{Client, Nats, RaftTransport, connect, serve_raft};
 use crate::network::Network;
@@ -18,9 +16,7 @@ use kubus_client::election::{ElectionConfig, Role};
 use kubus_client::heartbeat::witness;
 use kubus_controllers::settings::Settings;
 use kubus_proto::chunk;
-use kubus_proto::subject::{
-    Route, {self},
-};
+use kubus_proto::subject::{self, Route};
 use kubus_storage::store::Consensus;
 use std::future::pending;
 use std::sync::Arc;

@@ -3,9 +3,7 @@
 use super::{Clue, Settings, command, mistakes, program, resources};
 use crate::phrase::{Name, Phrase, Private, phrase};
 use crate::rules::pod::probe_port;
-use crate::rules::sockets::{
-    Listening, {self},
-};
+use crate::rules::sockets::{self, Listening};
 use crate::text::{enumerate, has_any, word_after};
 use crate::typed::OrEmpty;
 use crate::view::View;

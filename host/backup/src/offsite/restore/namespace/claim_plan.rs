@@ -2,9 +2,7 @@
 
 use super::NamespaceArgs;
 use super::contents::{Contents, is_bound};
-use super::marks::{
-    DATA_REPLACED, RESTORED_FROM, RESTORING, {self},
-};
+use super::marks::{self, DATA_REPLACED, RESTORED_FROM, RESTORING};
 use super::placement::{Place, Placement, class_of};
 use super::target::{Target, claims_path, pods_path};
 use crate::mapping::{Mapping, name};

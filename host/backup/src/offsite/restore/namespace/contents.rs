@@ -8,9 +8,7 @@ use crate::mapping::{CLAIM, builtin_kind, name};
 use crate::offsite::catalog::State;
 use crate::offsite::manifest::fingerprint;
 use crate::offsite::restic::Policy;
-use crate::offsite::restore::choice::{
-    Candidate, Proof, {self},
-};
+use crate::offsite::restore::choice::{self, Candidate, Proof};
 use crate::offsite::restore::source::Source;
 use crate::offsite::survey::LocalVolume;
 use crate::offsite::{known_signers, signing};

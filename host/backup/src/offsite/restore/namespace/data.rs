@@ -9,9 +9,7 @@ use super::placement::Place;
 use super::target::{Author, claims_path};
 use super::unpack;
 use crate::mapping::{label, name};
-use crate::offsite::restic::{
-    Restore, {self},
-};
+use crate::offsite::restic::{self, Restore};
 use crate::offsite::restore::choice::Candidate;
 use crate::offsite::restore::source::Source;
 use crate::offsite::restore::{beside, facts, reservation, transfer};

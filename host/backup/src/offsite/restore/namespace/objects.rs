@@ -4,9 +4,7 @@ use super::NamespaceArgs;
 use super::marks::{DATA_REPLACED, RESTORING};
 use super::plan::{Action, Plan, Step, is_initial_account};
 use super::target::{Author, MANAGER, NAMESPACES, Target, claims_path};
-use crate::mapping::owners::{
-    Uids, {self},
-};
+use crate::mapping::owners::{self, Uids};
 use crate::mapping::selection::Stage;
 use crate::mapping::{as_update, differs, group, hold, label, name};
 use anyhow::{bail, ensure};

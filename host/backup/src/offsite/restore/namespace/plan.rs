@@ -3,12 +3,8 @@
 use super::NamespaceArgs;
 use super::claim_plan::{ClaimAction, ClaimPlanner, ClaimStep};
 use super::contents::{Contents, Item};
-use super::grants::{
-    Verdict, {self},
-};
-use super::marks::{
-    DATA_REPLACED, RESTORED_FROM, RESTORING, STARTED, {self},
-};
+use super::grants::{self, Verdict};
+use super::marks::{self, DATA_REPLACED, RESTORED_FROM, RESTORING, STARTED};
 use super::target::{NODES, Target, pods_path};
 use crate::mapping::selection::{Omission, Stage, omission, requirements, stage};
 use crate::mapping::{Mapped, Mapping, builtin_kind, differs, hold, label, name};

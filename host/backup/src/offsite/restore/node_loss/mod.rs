@@ -4,12 +4,8 @@ mod plan;
 
 use super::reservation::claim_of;
 use crate::offsite::survey::{LocalVolume, Survey};
-use crate::operations::{
-    Run, {self},
-};
-use crate::runner::{
-    Controller, Job, Plan, {self},
-};
+use crate::operations::{self, Run};
+use crate::runner::{self, Controller, Job, Plan};
 use jiff::Timestamp;
 use kubus_api::ObjectMeta;
 use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
