@@ -113,16 +113,6 @@ impl WorkQueue {
         let active = std::mem::take(&mut self.active);
         *self = Self { active, ..Self::default() };
     }
-
-    /// Keys waiting, ready or delayed.
-    pub fn len(&self) -> usize {
-        self.ready.len() + self.backlog.len() + self.later.len()
-    }
-
-    /// Whether nothing waits.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
 }
 
 #[cfg(test)]
@@ -213,7 +203,7 @@ mod tests {
         assert_eq!(queue.next_deadline(), Some(at(2)));
         assert_eq!(queue.take(at(2)), Some(key("a")));
         queue.done(&key("a"));
-        assert!(queue.is_empty());
+        assert_eq!((queue.next_deadline(), queue.take(at(9))), (None, None));
         queue.add(key("b"));
         queue.clear();
         assert_eq!(queue.take(at(99)), None);

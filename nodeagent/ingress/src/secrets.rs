@@ -31,7 +31,7 @@ pub(crate) type Secrets = HashMap<Key, Option<Arc<Contents>>>;
 
 /// A Secret, parsed once for each purpose that it can have. The errors describe what it lacks.
 #[derive(Debug)]
-pub(crate) struct Contents {
+pub struct Contents {
     /// The UID and the resource version.
     pub version: String,
     pub certificate: Result<Arc<CertifiedKey>, String>,

@@ -2,8 +2,8 @@
 //! rejects. <https://www.rfc-editor.org/rfc/rfc9113#name-frame-definitions>
 
 use loona_hpack::{Decoder, Encoder};
+use std::io;
 use std::io::ErrorKind::InvalidData;
-use std::io::{self};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 const PREFACE_BYTES: usize = 24;

@@ -1,6 +1,5 @@
 //! Builds the runtime's sandbox and container specs from a pod.
 
-use super::env::DownwardValues;
 use super::expansion::expand;
 use super::state::spec;
 use super::{definition, resources, runtime_class, user};
@@ -117,8 +116,6 @@ pub struct Start<'a> {
     pub mounts: Vec<BindMount>,
     /// Its mounts of volumes in memory.
     pub memory: Vec<MemoryMount>,
-    /// Node and pod values for the downward API.
-    pub around: &'a DownwardValues,
     /// Its seccomp profile; `None` for Docker's default.
     pub seccomp: Option<String>,
     /// The container whose PID namespace it joins.
@@ -237,7 +234,6 @@ mod tests {
             env: vec![("A".into(), "echo".into())],
             mounts: vec![],
             memory: vec![],
-            around: &DownwardValues::default(),
             seccomp: None,
             processes_of: None,
         };

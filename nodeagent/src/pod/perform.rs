@@ -296,7 +296,6 @@ async fn try_start(
         env,
         mounts,
         memory,
-        around: &downward,
         seccomp,
         processes_of: start.processes_of,
     };

@@ -124,7 +124,7 @@ impl Copier<'_> {
             let survey = facts::refresh(admin, self.survey, &volume.node)?;
             let volume = find(&survey)?;
             self.copy(admin, &volume, survey.presence(&volume) == Presence::Present, shell)?;
-            unpack::run(admin, self.controller, &survey, &volume)
+            unpack::run(admin, self.controller, &volume)
         })
     }
 

@@ -83,7 +83,7 @@ pub struct Peer {
 pub(crate) const HTTPS_PORT: u16 = 443;
 
 /// A client's connection, with the results of its TLS handshake.
-pub(crate) struct Connection {
+pub struct Connection {
     pub peer: Arc<Peer>,
     /// Whether a load balancer has ended TLS. As in ingress-nginx, the port 443 in its PROXY header says so.
     pub has_tls_in_front: bool,

@@ -27,8 +27,8 @@ pub use kubus_runtime::host::pod_directory;
 pub(crate) use layout::Layout;
 pub(crate) use mounts::{mounts, report_mounts};
 pub(crate) use nesting::arrange as arrange_mounts;
+pub use ownership::of as ownership;
 pub(crate) use ownership::{Owners, give as apply_ownership};
-pub use ownership::{Ownership, of as ownership};
 pub use payload::File;
 
 use super::env::{DownwardValues, Needs, Sources};
