@@ -117,6 +117,12 @@ impl<K> Api<K> {
         self
     }
 
+    /// Adds a query parameter, such as `dryRun` or `fieldManager`, to all requests but lists and watches.
+    pub fn parameter(mut self, key: &str, value: &str) -> Self {
+        self.collection.parameters.push(format!("{key}={}", encode(value)));
+        self
+    }
+
     /// Addresses a subresource of each named object, such as `scale`, whose type is `T`.
     pub fn subresource<T>(&self, name: &str) -> Api<T> {
         let mut api = self.cast::<T>();
@@ -219,11 +225,16 @@ struct Collection {
     labels: String,
     fields: String,
     user_agent: String,
+    parameters: Vec<String>,
 }
 
 impl Collection {
     fn request(&self, method: Method) -> ApiRequest {
-        ApiRequest { user_agent: self.user_agent.clone(), ..ApiRequest::new(method, self.path.as_str()) }
+        ApiRequest {
+            query: self.parameters.join("&"),
+            user_agent: self.user_agent.clone(),
+            ..ApiRequest::new(method, self.path.as_str())
+        }
     }
 
     fn named(&self, method: Method, name: &str) -> Result<ApiRequest> {
@@ -245,7 +256,9 @@ impl Collection {
             Patch::Strategic(body) => ("application/strategic-merge-patch+json", body),
             Patch::Json(body) => ("application/json-patch+json", body),
             Patch::Apply { manager, force, object } => {
-                request.query = format!("fieldManager={}&force={force}", encode(manager));
+                let mut parameters = self.parameters.clone();
+                parameters.push(format!("fieldManager={}&force={force}", encode(manager)));
+                request.query = parameters.join("&");
                 ("application/apply-patch+yaml", object)
             }
         };
