@@ -190,6 +190,21 @@ impl<K: DeserializeOwned> Api<K> {
     }
 }
 
+impl<K: crate::HasMetadata + Serialize> Api<K> {
+    /// Replaces the object's status, or creates the object with it, in one write. Returns the object's uid.
+    pub async fn put_status(&self, object: &K) -> Result<String> {
+        let api = self.cast::<crate::DynamicObject>();
+        let whole = serde_json::json!(object);
+        let replacement = serde_json::json!([{"op": "add", "path": "/status", "value": whole["status"]}]);
+        let patched = api.patch_status(object.name(), Patch::Json(&replacement)).await;
+        let written = match patched {
+            Err(error) if error.reason() == Some(Reason::NotFound) => api.create(&whole).await?,
+            patched => patched?,
+        };
+        Ok(written.metadata.uid.unwrap_or_default())
+    }
+}
+
 impl<K: DeserializeOwned + Send + 'static> Api<K> {
     /// Lists and then watches the objects, without their managed fields. The stream never ends: after an error it backs
     /// off and lists again.
