@@ -112,6 +112,15 @@ impl Watches {
         store
     }
 
+    /// Also counts the changes of `input`, a value that another task keeps current.
+    pub fn add_input<T: Send + Sync + 'static>(&mut self, input: watch::Receiver<T>) {
+        let changes = futures::stream::unfold(input, |mut input| async move {
+            input.changed().await.ok()?;
+            Some((false, input))
+        });
+        self.changes.push(changes.boxed());
+    }
+
     /// Whether every cache is ready.
     pub fn is_ready(&self) -> bool {
         self.unready == 0

@@ -37,9 +37,11 @@
 //! }
 //! ```
 
+mod elected;
 mod job;
 mod queue;
 
+pub use elected::{next_term, run_elected};
 pub use job::Job;
 
 use crate::Bus;
@@ -48,6 +50,7 @@ use crate::election::{self, Election, ElectionConfig};
 use futures::FutureExt;
 use jiff::Timestamp;
 use kubus_proto::clock;
+use kubus_proto::request::FencingToken;
 use queue::Queue;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -144,7 +147,9 @@ impl<C: Controller> Runner<C> {
             self.queue.update(&plan, now);
             if self.queue.needs_lease(campaign.is_some(), now) {
                 let campaign = campaign.get_or_insert_with(|| Campaign::start(&bus, config.clone()));
-                self.start_jobs(&bus, campaign, now);
+                if campaign.is_elected {
+                    self.start_jobs(&bus, &campaign.election.fencing_token(), now);
+                }
             } else {
                 campaign = None;
             }
@@ -172,12 +177,10 @@ impl<C: Controller> Runner<C> {
         plan
     }
 
-    fn start_jobs(&mut self, bus: &Bus, campaign: &Campaign, now: Instant) {
-        while campaign.is_elected
-            && let Some((key, signals)) = self.queue.start_next(C::JOB_LIMIT, now)
-        {
+    fn start_jobs(&mut self, bus: &Bus, token: &FencingToken, now: Instant) {
+        while let Some((key, signals)) = self.queue.start_next(C::JOB_LIMIT, now) {
             let controller = self.controller.clone();
-            let job = Job::new(bus, campaign.election.fencing_token(), signals);
+            let job = Job::new(bus, token.clone(), signals);
             self.tasks.spawn(async move {
                 // A task that panicked would not return its key, and the job would count as running for ever.
                 let work = AssertUnwindSafe(C::execute(controller.clone(), job, key.clone())).catch_unwind();

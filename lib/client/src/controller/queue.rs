@@ -3,7 +3,7 @@
 use super::Plan;
 use super::job::Signals;
 use kubus_os::retry::Backoff;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,7 +28,8 @@ pub struct Queue(BTreeMap<String, Entry>);
 
 impl Queue {
     pub fn update(&mut self, plan: &Plan, now: Instant) {
-        self.0.retain(|key, entry| entry.signals.is_some() || plan.jobs.contains(key));
+        let planned = BTreeSet::from_iter(&plan.jobs);
+        self.0.retain(|key, entry| entry.signals.is_some() || planned.contains(key));
         for key in &plan.jobs {
             self.0.entry(key.clone()).or_insert(Entry { signals: None, due: now, failures: 0, is_cancelled: false });
         }
