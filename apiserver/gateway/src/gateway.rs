@@ -303,7 +303,9 @@ pub fn bus_error(error: BusError) -> ApiError {
     };
     match error {
         BusError::Api(error) => error,
-        BusError::Unreachable { .. } | BusError::Refused { .. } => retry(Reason::ServiceUnavailable, error.to_string()),
+        BusError::Unreachable { .. } | BusError::Refused { .. } | BusError::Https(_) => {
+            retry(Reason::ServiceUnavailable, error.to_string())
+        }
         BusError::NoLeader { .. } => retry(Reason::Timeout, error.to_string()),
         BusError::Codec(_) => ApiError::new(Reason::InternalError, format!("Internal error occurred: {error}")),
     }

@@ -156,6 +156,7 @@ impl From<BusError> for CliError {
                  Too few API servers are running to elect one, or they are still starting. Try: kubus up",
                 waited_ms as f64 / 1000.0
             )),
+            BusError::Https(error) => CliError::Message(error.to_string()),
             BusError::Codec(error) => CliError::Message(format!("cannot decode the API server's response: {error}")),
         }
     }

@@ -60,6 +60,9 @@ pub enum BusError {
     /// A message could not be encoded or decoded.
     #[error(transparent)]
     Codec(#[from] kubus_proto::codec::CodecError),
+    /// A request over HTTPS failed.
+    #[error(transparent)]
+    Https(#[from] crate::https::HttpsError),
     /// The API server rejected the request.
     #[error(transparent)]
     Api(#[from] ApiError),

@@ -42,6 +42,7 @@ pub mod election;
 pub mod etag;
 pub mod events;
 pub mod heartbeat;
+pub mod https;
 pub mod identity;
 pub mod invalidation;
 mod kube_service;

@@ -180,7 +180,7 @@ impl Proxy {
                 server.forward(request).await
             }
             Upstream::Nats(gateway, headers) => {
-                https::add_missing(request.headers_mut(), headers);
+                kubus_client::https::add_missing(request.headers_mut(), headers);
                 gateway.handle(peer, request).await
             }
         }

@@ -4,17 +4,15 @@ use crate::connection::Cluster;
 use crate::error::{CliError, Result};
 use crate::fail;
 use kubus_http::Body;
-use kubus_http::client::{ClientBuilder, Idle, Proxies};
+use kubus_http::client::{Client, ClientBuilder, Idle, Proxies};
 use kubus_http::tls::{ServerVerifier, certified_key, client_config};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 
-pub(super) type Client = kubus_http::client::Client<Body>;
-
 /// Creates a client that presents `certificate`, unless that is empty.
-pub(super) fn client(cluster: &Cluster, certificate: &[u8], key: &[u8]) -> Result<Client> {
+pub(super) fn client(cluster: &Cluster, certificate: &[u8], key: &[u8]) -> Result<Client<Body>> {
     let Some((host, _)) = cluster.address() else { fail!("invalid server URL {:?}", cluster.server) };
     let mut builder = ClientBuilder::new(proxies(cluster)?).always_tunnel();
     if !cluster.is_plain() {

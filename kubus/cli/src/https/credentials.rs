@@ -1,17 +1,18 @@
 //! The user's current credentials. Token files and credential plugins are read again when their result expires, so that
 //! long commands outlive short tokens.
 
-use super::connect::{self, Client};
-use super::exec_plugin;
+use super::{connect, exec_plugin};
 use crate::connection::Endpoint;
 use crate::error::{Result, go_error_text};
 use crate::fail;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use jiff::{SignedDuration, Timestamp};
+use kubus_client::https::Https;
 use kubus_http::client::basic_authorization;
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_proto::user::UserInfo;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// How long the content of a `tokenFile` is used before the file is read again.
@@ -19,21 +20,21 @@ const TOKEN_FILE_TTL: SignedDuration = SignedDuration::from_secs(60);
 
 /// A client with its certificate, and the headers that identify the user.
 pub(super) struct Session {
-    pub client: Client,
-    pub headers: HeaderMap,
+    pub client: Https,
     expires: Option<Timestamp>,
 }
 
 /// Creates sessions for an endpoint.
 pub(super) struct Credentials {
     pub endpoint: Endpoint,
+    timeout: Duration,
     /// Locked while a plugin runs, so that concurrent requests run it once.
     current: Mutex<Option<Arc<Session>>>,
 }
 
 impl Credentials {
-    pub(super) fn new(endpoint: Endpoint) -> Self {
-        Self { endpoint, current: Mutex::default() }
+    pub(super) fn new(endpoint: Endpoint, timeout: Duration) -> Self {
+        Self { endpoint, timeout, current: Mutex::default() }
     }
 
     /// The current session, or a new one if that has expired.
@@ -78,7 +79,8 @@ impl Credentials {
             None => (!user.token.is_empty()).then(|| format!("Bearer {}", user.token)),
         };
         let headers = identity_headers(authorization.as_deref(), user.impersonate.as_ref())?;
-        Ok(Session { client: connect::client(cluster, &user.certificate, &user.key)?, headers, expires })
+        let client = connect::client(cluster, &user.certificate, &user.key)?;
+        Ok(Session { client: Https::new(&cluster.server, client, headers, self.timeout), expires })
     }
 }
 

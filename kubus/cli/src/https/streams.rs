@@ -64,11 +64,8 @@ impl HttpsServer {
         let request = ApiRequest { accept: "*/*".to_owned(), ..request };
         match request.path.trim_end_matches('/').rsplit('/').next().unwrap_or_default() {
             "log" => {
-                let response = self.send(to_http(&request)?).await?;
-                if !response.status().is_success() {
-                    return Err(self.error_of(response).await);
-                }
-                Ok((Box::new(NoInput), Box::new(Log(response.into_body()))))
+                let body = self.open_body(&request).await?;
+                Ok((Box::new(NoInput), Box::new(Log(body))))
             }
             "exec" | "attach" => process::open(self, request).await,
             "portforward" => port_forward::open(self, request).await,
@@ -87,9 +84,10 @@ impl HttpsServer {
             let value = HeaderValue::from_str(value).map_err(|error| CliError::message(error.to_string()))?;
             request.headers_mut().insert(*name, value);
         }
-        let response = self.send(request).await?;
+        let client = self.client().await?;
+        let response = self.send_with(&client, request).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(match self.error_of(response).await {
+            return Err(match self.describe(client.error_of(response).await) {
                 // The node's own words, which come as plain text.
                 CliError::Api(error) if error.reason == Reason::Unknown => CliError::Message(error.message),
                 error => error,

@@ -1,24 +1,20 @@
 //! Watches over HTTPS. Like one over NATS, a watch from a resourceVersion outlives its connection: it resumes from the
 //! last event.
 
-use super::{HttpsServer, to_http};
+use super::HttpsServer;
 use crate::error::{CliError, Result};
-use crate::fail;
 use crate::server::{Watched, WatchedChange};
-use bytes::BytesMut;
 use futures::StreamExt;
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use kubus_client::BusError;
+use kubus_client::https::{self, HttpsError};
+use kubus_client::watch::EventType;
 use kubus_proto::event::ChangeType;
 use kubus_proto::kinds::custom::{self, DEFINITIONS_PATH, Definition};
 use kubus_proto::path::{ResourcePath, encode, query_pairs};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiRequest, KindRow, typed};
-use serde_json::Value;
+use kubus_proto::{ApiRequest, KindRow, Reason, typed};
 use std::time::Duration;
 
-/// Maximum size of one event.
-const EVENT_LIMIT_BYTES: usize = 32 << 20;
 /// Attempts to resume a watch before its error is reported.
 const RESUME_LIMIT: usize = 60;
 /// Delay before each attempt.
@@ -34,9 +30,9 @@ pub(super) async fn open(server: HttpsServer, path: String, query: String) -> Re
         && !parameters.iter().any(|(key, _)| key == "timeoutSeconds" || key == "sendInitialEvents");
     let query = parameters.iter().map(|(key, value)| format!("{}={}&", encode(key), encode(value))).collect();
     let request = Request { server, path, query, version };
-    let body = request.send().await?;
+    let events = request.send().await?;
     let row = row(&request.server, &request.path).await?;
-    let watch = Watch { request, is_resumable, body, buffer: BytesMut::new() };
+    let watch = Watch { request, is_resumable, events };
     let changes = futures::stream::try_unfold(watch, |mut watch| async move {
         Ok::<_, CliError>(watch.next().await?.map(|change| (change, watch)))
     });
@@ -71,87 +67,55 @@ struct Request {
 }
 
 impl Request {
-    async fn send(&self) -> Result<Incoming> {
+    async fn send(&self) -> Result<https::Watch> {
         let mut query = format!("{}watch=true&allowWatchBookmarks=true", self.query);
         if !self.version.is_empty() {
             query.push_str(&format!("&resourceVersion={}", encode(&self.version)));
         }
-        let request = to_http(&ApiRequest { query, ..ApiRequest::new(Method::Get, self.path.clone()) })?;
-        let response = self.server.send(request).await?;
-        if response.status().is_success() {
-            Ok(response.into_body())
-        } else {
-            Err(self.server.error_of(response).await)
-        }
+        let request = ApiRequest { query, ..ApiRequest::new(Method::Get, self.path.clone()) };
+        Ok(https::Watch::new(self.server.open_body(&request).await?))
     }
 }
 
 struct Watch {
     request: Request,
     is_resumable: bool,
-    body: Incoming,
-    /// Received bytes that are not yet a whole line.
-    buffer: BytesMut,
+    events: https::Watch,
 }
 
 impl Watch {
     async fn next(&mut self) -> Result<Option<WatchedChange>> {
-        while let Some(line) = self.line().await? {
-            if line.trim_ascii().is_empty() {
+        loop {
+            let next = self.events.next_event(&mut self.request.version).await;
+            let has_ended = match &next {
+                Ok(None) | Err(BusError::Https(HttpsError::Connection(_))) => true,
+                Ok(Some(_)) => false,
+                // The gateway has lost the leader, and ends the response.
+                Err(error) => error.reason() == Some(Reason::TooManyRequests),
+            };
+            if has_ended && self.is_resumable {
+                self.resume().await?;
                 continue;
             }
-            let mut event: Value = serde_json::from_slice(&line)
-                .map_err(|error| CliError::message(format!("cannot decode a watch event: {error}")))?;
-            let object = event.get_mut("object").map(Value::take).unwrap_or_default();
-            if let Some(version) = object["metadata"]["resourceVersion"].as_str().filter(|text| !text.is_empty()) {
-                version.clone_into(&mut self.request.version);
-            }
-            let change = match event["type"].as_str() {
-                Some("ADDED") => ChangeType::Added,
-                Some("MODIFIED") => ChangeType::Modified,
-                Some("DELETED") => ChangeType::Deleted,
-                Some("BOOKMARK") => continue,
-                // The gateway has lost the leader, and ends the response.
-                Some("ERROR") if self.is_resumable && object["code"] == 429 => continue,
-                Some("ERROR") => return Err(ApiError::from_status(&object).into()),
-                _ => fail!("cannot decode a watch event: unknown type {}", event["type"]),
+            let Some(event) = next.map_err(|error| self.request.server.describe(error))? else { return Ok(None) };
+            let change = match event.r#type {
+                EventType::Added => ChangeType::Added,
+                EventType::Modified => ChangeType::Modified,
+                EventType::Deleted => ChangeType::Deleted,
+                EventType::Bookmark => continue,
             };
-            return Ok(Some(WatchedChange { change, object }));
-        }
-        Ok(None)
-    }
-
-    async fn line(&mut self) -> Result<Option<BytesMut>> {
-        let mut searched = 0;
-        loop {
-            if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
-                return Ok(Some(self.buffer.split_to(searched + end + 1)));
-            }
-            searched = self.buffer.len();
-            if searched > EVENT_LIMIT_BYTES {
-                fail!("a watch event is larger than {EVENT_LIMIT_BYTES} bytes");
-            }
-            match self.body.frame().await {
-                Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                _ if self.is_resumable => {
-                    self.resume().await?;
-                    searched = 0;
-                }
-                Some(Err(error)) => return Err(self.request.server.unreachable(&error)),
-                None => return Ok(None),
-            }
+            return Ok(Some(WatchedChange { change, object: event.object }));
         }
     }
 
     async fn resume(&mut self) -> Result<()> {
-        self.buffer.clear();
         let mut attempt = 0;
         loop {
             attempt += 1;
             tokio::time::sleep(RESUME_PAUSE).await;
             match self.request.send().await {
-                Ok(body) => {
-                    self.body = body;
+                Ok(events) => {
+                    self.events = events;
                     return Ok(());
                 }
                 Err(CliError::Connection(_)) if attempt < RESUME_LIMIT => {}
