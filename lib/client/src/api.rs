@@ -1,12 +1,12 @@
 //! The typed API client. Objects travel as MessagePack, with the retries and the fencing token of the [`Bus`].
 
-use crate::watch::{self, Events, Progress};
-use crate::{Bus, BusError, stored};
+use crate::watch::{self, Events, PAGE_COUNT, Progress};
+use crate::{Bus, BusError, Server, stored};
 use bytes::Bytes;
-use futures::StreamExt;
 use k8s_openapi::{NamespaceResourceScope, Resource};
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
+use kubus_proto::user::{OnBehalf, UserInfo};
 use kubus_proto::{ApiError, ApiRequest, Reason, codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -62,7 +62,7 @@ impl<T> Unless<T> for Result<T> {
 /// }
 /// ```
 pub struct Api<K> {
-    bus: Bus,
+    server: Server,
     collection: Collection,
     kind: PhantomData<fn() -> K>,
 }
@@ -90,13 +90,18 @@ impl<K: Resource> Api<K> {
 impl<K> Api<K> {
     /// The collection at `path`, such as `/api/v1/nodes`, for a `K` that does not know its kind.
     pub fn at(bus: &Bus, path: impl Into<String>) -> Self {
+        Self::over(Server::Nats(bus.clone()), path)
+    }
+
+    /// Like [`Self::at`], for a server that may be reached over HTTPS.
+    pub fn over(server: Server, path: impl Into<String>) -> Self {
         let collection = Collection { path: path.into(), ..Collection::default() };
-        Self { bus: bus.clone(), collection, kind: PhantomData }
+        Self { server, collection, kind: PhantomData }
     }
 
     /// The same collection with another type. [`serde::de::IgnoredAny`] saves decoding the responses to writes.
     pub fn cast<T>(&self) -> Api<T> {
-        Api { bus: self.bus.clone(), collection: self.collection.clone(), kind: PhantomData }
+        Api { server: self.server.clone(), collection: self.collection.clone(), kind: PhantomData }
     }
 
     /// Sets the label selector of lists and watches.
@@ -123,6 +128,12 @@ impl<K> Api<K> {
         self
     }
 
+    /// Sends all requests but those of watches as another user.
+    pub fn impersonate(mut self, user: UserInfo) -> Self {
+        self.collection.impersonated = Some(user);
+        self
+    }
+
     /// Addresses a subresource of each named object, such as `scale`, whose type is `T`.
     pub fn subresource<T>(&self, name: &str) -> Api<T> {
         let mut api = self.cast::<T>();
@@ -132,7 +143,7 @@ impl<K> Api<K> {
 
     pub async fn delete(&self, name: &str, options: &DeleteOptions) -> Result<()> {
         let request = with_body(self.collection.named(Method::Delete, name)?, options)?;
-        self.bus.request_ok(request).await.map(drop)
+        self.server.request_ok(request).await.map(drop)
     }
 
     /// Fails with [`Reason::Conflict`] if another object has taken the name.
@@ -154,9 +165,26 @@ impl<K: DeserializeOwned> Api<K> {
 
     pub async fn list(&self) -> Result<Vec<K>> {
         let request = ApiRequest { query: self.collection.selectors(), ..self.collection.request(Method::Get) };
-        let list = self.bus.request_ok(request).await?;
+        let list = self.server.request_ok(request).await?;
         let (items, _) = watch::split(&list).map_err(|error| BusError::Codec(error.into()))?;
         items.iter().map(decode).collect()
+    }
+
+    /// Like [`Self::list`], but holds only one page of objects at a time.
+    pub async fn for_each(&self, mut each: impl FnMut(K)) -> Result<()> {
+        let mut token = String::new();
+        loop {
+            let query = format!("limit={PAGE_COUNT}&continue={}&{}", encode(&token), self.collection.selectors());
+            let list = self.server.request_ok(ApiRequest { query, ..self.collection.request(Method::Get) }).await?;
+            let (items, page) = watch::split(&list).map_err(|error| BusError::Codec(error.into()))?;
+            for item in &items {
+                each(decode(item)?);
+            }
+            token = page.continue_.unwrap_or_default();
+            if token.is_empty() {
+                return Ok(());
+            }
+        }
     }
 
     pub async fn create(&self, object: &impl Serialize) -> Result<K> {
@@ -186,7 +214,7 @@ impl<K: DeserializeOwned> Api<K> {
     }
 
     async fn send(&self, request: ApiRequest) -> Result<K> {
-        decode(&self.bus.request_ok(request).await?)
+        decode(&self.server.request_ok(request).await?)
     }
 }
 
@@ -214,12 +242,12 @@ impl<K: DeserializeOwned + Send + 'static> Api<K> {
 
     /// Like [`Self::watch`], and reports the revision that the consumer has reached.
     pub fn watch_with(&self, progress: Progress) -> Events<K> {
-        let mut path = self.collection.path.clone();
-        let selectors = self.collection.selectors();
-        if !selectors.is_empty() {
-            path = format!("{path}?{selectors}");
-        }
-        watch::objects_without_managed_fields::<K>(&self.bus, &path, progress).boxed()
+        watch::objects_of(self.server.clone(), &self.collection.watched_path(), progress, false)
+    }
+
+    /// Like [`Self::watch`], with the managed fields.
+    pub fn watch_with_managed_fields(&self) -> Events<K> {
+        watch::objects_of(self.server.clone(), &self.collection.watched_path(), Progress::default(), true)
     }
 }
 
@@ -241,13 +269,17 @@ struct Collection {
     fields: String,
     user_agent: String,
     parameters: Vec<String>,
+    impersonated: Option<UserInfo>,
 }
 
 impl Collection {
     fn request(&self, method: Method) -> ApiRequest {
+        let on_behalf =
+            self.impersonated.clone().map(|user| OnBehalf { impersonate: Some(user), ..OnBehalf::default() });
         ApiRequest {
             query: self.parameters.join("&"),
             user_agent: self.user_agent.clone(),
+            on_behalf,
             ..ApiRequest::new(method, self.path.as_str())
         }
     }
@@ -278,6 +310,11 @@ impl Collection {
             }
         };
         Ok(ApiRequest { content_type: content_type.to_owned(), ..with_body(request, body)? })
+    }
+
+    fn watched_path(&self) -> String {
+        let selectors = self.selectors();
+        if selectors.is_empty() { self.path.clone() } else { format!("{}?{selectors}", self.path) }
     }
 
     fn selectors(&self) -> String {

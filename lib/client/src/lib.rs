@@ -51,6 +51,7 @@ mod object;
 pub mod pieces;
 mod rereads;
 pub mod secondary_connection;
+mod server;
 pub mod stored;
 pub mod stream;
 pub mod transcode;
@@ -61,6 +62,7 @@ pub use api::{Api, Patch, Unless};
 pub use bus::{Bus, BusError};
 pub use credentials::Credentials;
 pub use object::{DynamicObject, HasMetadata};
+pub use server::Server;
 
 pub use bus::local_server::{local_server, next_local_server};
 pub use bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};

@@ -31,8 +31,8 @@ use std::sync::Arc;
 pub(crate) use bookmarks::Bookmarks;
 pub(crate) use hub::Hubs;
 pub(crate) use lines::lines;
-pub(crate) use objects::split;
 pub use objects::{Event, Events, objects, objects_without_managed_fields};
+pub(crate) use objects::{PAGE_COUNT, objects_of, split};
 pub use progress::Progress;
 
 /// The type of a watch event.

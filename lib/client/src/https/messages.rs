@@ -22,6 +22,10 @@ pub fn add_missing(headers: &mut HeaderMap, defaults: &HeaderMap) {
 
 /// The request with a JSON body. Its URI is a path.
 pub fn to_http(request: &ApiRequest) -> Result<Request<Body>, BusError> {
+    // Without this, the request would run with the client's own rights.
+    if request.on_behalf.is_some() {
+        return Err(malformed("over HTTPS, the client's headers name the user to impersonate".to_owned()));
+    }
     let or_json = |media_type: &str| match media_type {
         "" | codec::MSGPACK => codec::JSON.to_owned(),
         other => other.to_owned(),

@@ -1,9 +1,9 @@
 //! Lists and then watches a collection, and decodes its objects directly from MessagePack.
 
-use super::{Departures, EventType, Progress, Raw, Requester, WatchError};
+use super::{Departures, EventType, Progress, Raw, Requester, WatchError, WatchEvent};
 use crate::backoff::WatchBackoff;
 use crate::bus::parts::{Parts, request_ok_in_parts};
-use crate::{Bus, BusError, stored};
+use crate::{Bus, BusError, Server, https, stored};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 /// The page size of lists.
-const PAGE_COUNT: usize = 500;
+pub(crate) const PAGE_COUNT: usize = 500;
 
 /// A step of a list, or a change after it. [`crate::cache::Cache`] turns them into the current objects.
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ pub fn objects<T: DeserializeOwned + Send + 'static>(
     path: &str,
     progress: Progress,
 ) -> impl Stream<Item = Result<Event<T>, WatchError>> + Send + use<T> {
-    decoded(encoded(bus, path, progress), |object| object)
+    objects_of::<T>(Server::Nats(bus.clone()), path, progress, true)
 }
 
 /// Like [`objects`], without `metadata.managedFields`, which take about as long to decode as the rest of a pod.
@@ -67,7 +67,20 @@ pub fn objects_without_managed_fields<T: DeserializeOwned + Send + 'static>(
     path: &str,
     progress: Progress,
 ) -> impl Stream<Item = Result<Event<T>, WatchError>> + Send + use<T> {
-    decoded(encoded(bus, path, progress), |object| without_managed_fields(&object).unwrap_or(object))
+    objects_of::<T>(Server::Nats(bus.clone()), path, progress, false)
+}
+
+/// `progress` is reported only over NATS.
+pub(crate) fn objects_of<T: DeserializeOwned + Send + 'static>(
+    server: Server,
+    path: &str,
+    progress: Progress,
+    has_managed_fields: bool,
+) -> Events<T> {
+    let events = encoded(server, path, progress);
+    let trim: fn(Bytes) -> Bytes =
+        if has_managed_fields { |object| object } else { |object| without_managed_fields(&object).unwrap_or(object) };
+    decoded::<T>(events, trim).boxed()
 }
 
 /// Replaces the managed fields with null; `None` if there are none.
@@ -94,11 +107,11 @@ fn decoded<T: DeserializeOwned>(
     })
 }
 
-fn encoded(bus: &Bus, path: &str, progress: Progress) -> BoxStream<'static, Result<Event<Bytes>, WatchError>> {
+fn encoded(server: Server, path: &str, progress: Progress) -> BoxStream<'static, Result<Event<Bytes>, WatchError>> {
     let (path, selectors) =
         path.split_once('?').map_or((path, String::new()), |(path, query)| (path, format!("&{query}")));
     let list_watch = ListWatch {
-        bus: bus.clone(),
+        server,
         path: path.to_owned(),
         selectors,
         progress,
@@ -139,6 +152,13 @@ fn yield_objects(list: &Bytes, rest: Option<Box<Parts>>) -> Result<Step, BusErro
     Ok(Step::Yield(items.into_iter(), metadata, rest))
 }
 
+fn to_raw(event: Result<WatchEvent, BusError>) -> Result<Raw, WatchError> {
+    let WatchEvent { r#type, object } = event?;
+    let object = codec::encode(&object).map_err(BusError::from)?.into();
+    // Another server's resource versions need not be numbers.
+    Ok(Raw { event: r#type, revision: 0, object, shared: None })
+}
+
 /// The next step of the list-and-watch loop.
 enum Step {
     /// Start a new list.
@@ -158,7 +178,7 @@ enum Step {
 struct ListWatch {
     /// Appended to each query.
     selectors: String,
-    bus: Bus,
+    server: Server,
     path: String,
     progress: Progress,
     backoff: WatchBackoff,
@@ -180,7 +200,10 @@ impl ListWatch {
                         query.push_str(&format!("&continue={}", encode(&token)));
                     }
                     let request = ApiRequest { query, ..ApiRequest::new(Method::Get, self.path.as_str()) };
-                    let (list, rest) = request_ok_in_parts(&self.bus, request).await?;
+                    let (list, rest) = match &self.server {
+                        Server::Nats(bus) => request_ok_in_parts(bus, request).await?,
+                        Server::Https(_) => (self.server.request_ok(request).await?, None),
+                    };
                     self.step = yield_objects(&list, rest.map(Box::new))?;
                 }
                 Step::Yield(mut objects, page, rest) => {
@@ -202,9 +225,18 @@ impl ListWatch {
                     return Ok(Event::InitDone);
                 }
                 Step::Open(revision) => {
+                    let bus = match &self.server {
+                        Server::Nats(bus) => bus,
+                        Server::Https(client) => {
+                            let events =
+                                https::resuming(client.clone(), self.path.clone(), self.selectors.clone(), revision);
+                            self.step = Step::Watch(events.map(to_raw).boxed());
+                            continue;
+                        }
+                    };
                     let query = format!("resourceVersion={}{}", encode(&revision), self.selectors);
                     let opened = super::open_with(
-                        &self.bus,
+                        bus,
                         &self.path,
                         &query,
                         Requester::default(),
