@@ -32,13 +32,28 @@ pub enum Patch<'a> {
 
 /// Turns an expected refusal into `None`.
 pub trait Unless<T> {
-    fn unless(self, reason: Reason) -> Result<Option<T>>;
+    type Error;
+
+    fn unless(self, reason: Reason) -> std::result::Result<Option<T>, Self::Error>;
 }
 
 impl<T> Unless<T> for Result<T> {
+    type Error = BusError;
+
     fn unless(self, reason: Reason) -> Result<Option<T>> {
         match self {
             Err(error) if error.reason() == Some(reason) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+}
+
+impl<T> Unless<T> for anyhow::Result<T> {
+    type Error = anyhow::Error;
+
+    fn unless(self, reason: Reason) -> anyhow::Result<Option<T>> {
+        match self {
+            Err(error) if error.downcast_ref().and_then(BusError::reason) == Some(reason) => Ok(None),
             result => result.map(Some),
         }
     }
@@ -164,10 +179,16 @@ impl<K: DeserializeOwned> Api<K> {
     }
 
     pub async fn list(&self) -> Result<Vec<K>> {
+        Ok(self.list_with_version().await?.0)
+    }
+
+    /// Also returns the resourceVersion of the list.
+    pub async fn list_with_version(&self) -> Result<(Vec<K>, String)> {
         let request = ApiRequest { query: self.collection.selectors(), ..self.collection.request(Method::Get) };
         let list = self.server.request_ok(request).await?;
-        let (items, _) = watch::split(&list).map_err(|error| BusError::Codec(error.into()))?;
-        items.iter().map(decode).collect()
+        let (items, metadata) = watch::split(&list).map_err(|error| BusError::Codec(error.into()))?;
+        let objects = items.iter().map(decode).collect::<Result<_>>()?;
+        Ok((objects, metadata.resource_version.unwrap_or_default()))
     }
 
     /// Like [`Self::list`], but holds only one page of objects at a time.
