@@ -59,7 +59,7 @@ pub use membership::hosts;
 pub use processes::{operations, process};
 pub use progress::{Step, silently, step, summary, write_line};
 pub use refusal::unless;
-pub use remote::{Admin, Host, Request, UNKNOWN_REQUEST};
+pub use remote::{Admin, Host, Objects, Request, UNKNOWN_REQUEST};
 pub use security::stored_keys;
 pub use supervisor::hub;
 pub use supervisor::hub::enable as enable_hub;

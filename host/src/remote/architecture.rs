@@ -1,8 +1,8 @@
 //! The processor architectures of hosts, as Kubernetes and images name them.
 
 use super::Host;
-use kubus_proto::json::{items, text};
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Node;
+use kubus_client::HasMetadata;
 
 /// The kernel's name of each architecture that has a release, and Kubernetes' name.
 pub const NAMES: [(&str, &str); 2] = [("x86_64", "amd64"), ("aarch64", "arm64")];
@@ -14,7 +14,8 @@ pub fn of_this_host() -> &'static str {
 }
 
 /// The architecture in a host's Node, for a host that is down.
-pub(super) fn from_nodes(host: &Host, nodes: &Value) -> Option<String> {
-    let node = items(&nodes["items"]).find(|node| host.has_name(text(&node["metadata"]["name"])))?;
-    Some(text(&node["status"]["nodeInfo"]["architecture"]).to_owned()).filter(|name| !name.is_empty())
+pub(super) fn from_nodes(host: &Host, nodes: &[Node]) -> Option<String> {
+    let node = nodes.iter().find(|node| host.has_name(node.name()))?;
+    let info = node.status.as_ref()?.node_info.as_ref()?;
+    Some(info.architecture.clone()).filter(|name| !name.is_empty())
 }

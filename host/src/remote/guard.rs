@@ -32,7 +32,7 @@ impl Guard {
 }
 
 impl Admin {
-    /// The same connection under a Lease. Its requests to hosts fail as soon as `check` does.
+    /// The same connection under a Lease. Its writes and its requests to hosts fail as soon as `check` does.
     pub fn guarded(&self, token: FencingToken, check: impl Fn() -> io::Result<()> + Send + Sync + 'static) -> Self {
         let guard = Guard(Some((Some(token), Arc::new(check))));
         Self { bus: guard.fence(self.bus.clone()), guard, ..self.clone() }

@@ -5,12 +5,14 @@ pub mod architecture;
 mod conversation;
 mod guard;
 mod names;
+mod objects;
 mod replay;
 mod serve;
 mod streams;
 mod transfer;
 
 pub use crate::refusal::UNKNOWN_REQUEST;
+pub use objects::Objects;
 pub use serve::follow;
 
 use crate::config::spec::ClusterSpec;
@@ -23,9 +25,9 @@ use crate::{Home, connection, installation};
 use anyhow::Context;
 use futures::StreamExt;
 use guard::Guard;
-use kubus_client::Bus;
+use k8s_openapi::api::core::v1::Node;
+use kubus_client::{Bus, HasMetadata};
 use kubus_os::retry::{Backoff, BlockingRetryable};
-use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
 use serde::de::DeserializeOwned;
@@ -226,9 +228,9 @@ impl Admin {
         let members =
             members.map(|one| Host::new(one.address.to_string(), Some(one.id), Some(member_listener(one.id))));
         let members = self.described(members.collect());
-        let nodes = self.api(Method::Get, "/api/v1/nodes", &Value::Null)?;
+        let nodes = self.all::<Node>().list()?;
         let is_worker = |name: &&str| !members.iter().any(|member| member.has_node(name));
-        let workers = items(&nodes["items"]).map(|node| text(&node["metadata"]["name"])).filter(is_worker);
+        let workers = nodes.iter().map(Node::name).filter(is_worker);
         let workers =
             self.described(workers.map(|name| Host::new(name.to_owned(), None, Some(name.to_owned()))).collect());
         let mut hosts = names::merge(members, workers, &nodes);

@@ -1,24 +1,25 @@
 //! Lists each host once. A control plane that does not respond cannot name its nodes, which then look like workers.
 
 use super::Host;
-use kubus_proto::json::{items, text};
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Node;
+use kubus_client::HasMetadata;
 
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 
 /// Gives the silent `members`, which are named by their addresses, their nodes among the silent `workers`.
-pub fn merge(mut members: Vec<Host>, mut workers: Vec<Host>, nodes: &Value) -> Vec<Host> {
-    let silent_node = |worker: &Host| {
-        items(&nodes["items"])
-            .find(|node| worker.description.is_err() && text(&node["metadata"]["name"]) == worker.name)
-    };
+pub fn merge(mut members: Vec<Host>, mut workers: Vec<Host>, nodes: &[Node]) -> Vec<Host> {
+    let silent_node =
+        |worker: &Host| nodes.iter().find(|node| worker.description.is_err() && node.name() == worker.name);
     let has_label = |worker: &Host| {
-        silent_node(worker).is_some_and(|node| !node["metadata"]["labels"][CONTROL_PLANE_LABEL].is_null())
+        let labels = silent_node(worker).and_then(|node| node.metadata.labels.as_ref());
+        labels.is_some_and(|labels| labels.contains_key(CONTROL_PLANE_LABEL))
     };
     let mut unnamed = Vec::new();
     for member in members.iter_mut().filter(|member| member.description.is_err()) {
-        let has_address =
-            |node: &Value| items(&node["status"]["addresses"]).any(|at| text(&at["address"]) == member.name);
+        let has_address = |node: &Node| {
+            let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+            addresses.any(|entry| entry.address == member.name)
+        };
         let mut own: Vec<Host> =
             workers.extract_if(.., |worker| silent_node(worker).is_some_and(has_address)).collect();
         own.sort_by_key(|worker| !has_label(worker));
@@ -43,16 +44,17 @@ fn adopt(member: &mut Host, nodes: Vec<Host>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     #[test]
     fn silent_control_plane_is_one_host_with_its_node_and_its_address() {
         let node = |name: &str, address: &str, labels: Value| json!({"metadata": {"name": name, "labels": labels}, "status": {"addresses": [{"address": address}]}});
-        let nodes = json!({"items": [
+        let nodes = json!([
             node("worker", "10.0.0.9", json!({})),
             node("two", "10.0.0.2", json!({CONTROL_PLANE_LABEL: ""})),
             node("three", "127.0.0.1", json!({CONTROL_PLANE_LABEL: ""})),
-        ]});
+        ]);
+        let nodes: Vec<Node> = serde_json::from_value(nodes).expect("nodes");
         let members = [2, 3].map(|id| Host::new(format!("10.0.0.{id}"), Some(id), None));
         let workers = ["worker", "two", "three"].map(|name| Host::new(name.to_owned(), None, None));
         let hosts = merge(members.into(), workers.into(), &nodes);

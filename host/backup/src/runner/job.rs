@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The API server rejects the writes of all three connections once another host has the Lease.
 pub struct Job {
-    /// Its requests to hosts fail once the job is cancelled or the Lease is lost.
+    /// Its writes and its requests to hosts fail once the job is cancelled or the Lease is lost.
     pub admin: Admin,
     /// For cleaning up: it still works after a cancellation.
     pub releaser: Admin,
