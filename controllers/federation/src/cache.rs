@@ -1,21 +1,20 @@
 //! The watches that keep a cluster's mirror current.
 
 use crate::client::Client;
-use crate::kinds::{Kind, Resource};
+use crate::kinds::Kind;
 use crate::mirror::{Mirror, Needs, Unlisted};
 use crate::objects::Object;
-use crate::watched::Watched;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kube::api::{Api, ApiResource};
-use kube::runtime::watcher::{self, Event};
+use kubus_client::watch::{Event, WatchError};
+use kubus_proto::Reason;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-const RETRY: Duration = Duration::from_secs(1);
-/// Longer, because each attempt is in the member's audit log.
+/// Added to the backoff of a watch, because each attempt is in the member's audit log.
 const FORBIDDEN_RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -85,52 +84,31 @@ impl Cache {
     }
 
     async fn watch(&self, client: &Client, kind: Kind, selector: String) {
-        loop {
-            let why = self.watch_until_refused(client, kind, &selector).await;
-            if self.lock().mirror.unlisted.get(&kind) != Some(&why) {
-                self.update(|state| state.mirror.set_unlisted(kind, why));
-            }
-            tokio::time::sleep(if why == Unlisted::Forbidden { FORBIDDEN_RETRY } else { RETRY }).await;
-        }
-    }
-
-    async fn watch_until_refused(&self, client: &Client, kind: Kind, selector: &str) -> Unlisted {
-        let Resource { group, version, plural, kind: name, .. } = kind.to_resource();
-        let resource = ApiResource { group, version, api_version: kind.api_version(), kind: name, plural };
-        let api = Api::<Watched>::all_with(client.kube.clone(), &resource);
-        let mut events = watcher::watcher(api, watcher::Config::default().labels(selector)).boxed();
-        let decode = |object: Watched| Object::new(kind, object.json);
+        let mut events = client.api(kind, "").labels(&selector).watch_with_managed_fields();
         let mut listed = Vec::new();
         while let Some(event) = events.next().await {
-            match event {
+            match event.map(|event| event.map(|json: Value| Object::new(kind, json))) {
                 Ok(Event::Init) => listed.clear(),
-                Ok(Event::InitApply(object)) => listed.push(decode(object)),
+                Ok(Event::InitApply(object)) => listed.push(object),
                 Ok(Event::InitDone) => self.update(|state| state.mirror.set_listed(kind, std::mem::take(&mut listed))),
-                Ok(Event::Apply(object)) => self.update(|state| state.mirror.apply_event(decode(object))),
-                Ok(Event::Delete(object)) => self.update(|state| state.mirror.apply_deletion(&decode(object))),
-                Err(error) => {
+                Ok(Event::Apply(object)) => self.update(|state| state.mirror.apply_event(object)),
+                Ok(Event::Delete(object)) => self.update(|state| state.mirror.apply_deletion(&object)),
+                Err(WatchError::Expired(_)) => {}
+                Err(WatchError::Bus(error)) => {
                     if self.lock().required.contains(&kind) {
-                        self.lock().error = format!("cannot watch {}: {error}", resource.plural);
+                        self.lock().error = format!("cannot watch {}: {error}", kind.plural());
                     }
-                    match status_code(&error) {
-                        Some(403) => return Unlisted::Forbidden,
-                        Some(404) => break,
-                        _ => tokio::time::sleep(RETRY).await,
+                    let (why, delay) = match error.reason() {
+                        Some(Reason::Forbidden) => (Unlisted::Forbidden, FORBIDDEN_RETRY),
+                        Some(Reason::NotFound) => (Unlisted::NotServed, Duration::ZERO),
+                        _ => continue,
+                    };
+                    if self.lock().mirror.unlisted.get(&kind) != Some(&why) {
+                        self.update(|state| state.mirror.set_unlisted(kind, why));
                     }
+                    tokio::time::sleep(delay).await;
                 }
             }
         }
-        Unlisted::NotServed
-    }
-}
-
-fn status_code(error: &watcher::Error) -> Option<u16> {
-    use watcher::Error::{InitialListFailed, WatchError, WatchFailed, WatchStartFailed};
-    match error {
-        InitialListFailed(kube::Error::Api(status))
-        | WatchStartFailed(kube::Error::Api(status))
-        | WatchFailed(kube::Error::Api(status))
-        | WatchError(status) => Some(status.code),
-        _ => None,
     }
 }

@@ -15,31 +15,48 @@ use crate::reviews::{self, Review, Reviews, Verdict};
 use crate::{install, measure, writer};
 use jiff::Timestamp;
 use kubus_client::Bus;
-use kubus_client::election::{self, ElectionConfig};
+use kubus_client::cache::Watches;
+use kubus_client::controller::{self, Job};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-const LEASE: &str = "kubus-federation";
 const TICK: Duration = Duration::from_secs(1);
 /// Changes within this time share one plan.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// A large federation's plans are spaced by this multiple of their duration, which limits their share of a core.
 const PAUSE_FACTOR: u32 = 16;
 
-pub async fn run(bus: Bus) -> anyhow::Result<()> {
-    let election = election::start(&bus, ElectionConfig::new(LEASE, uuid::Uuid::new_v4().to_string()));
-    let mut leads = election.leads();
-    loop {
-        leads.wait_for(|leads| *leads).await?;
+pub async fn run(bus: Bus) {
+    controller::run(bus, uuid::Uuid::new_v4().to_string(), Hub).await;
+}
+
+/// Its one job never ends. Only the leader may reach the members, and one plan covers all clusters.
+struct Hub;
+
+impl controller::Controller for Hub {
+    type Caches = ();
+    const LEASE: &'static str = "kubus-federation";
+    const JOB_LIMIT: usize = 1;
+
+    fn watch(&self, _: &Bus, _: &mut Watches) {}
+
+    fn plan(&self, (): &(), _: Timestamp) -> controller::Plan {
+        controller::Plan { jobs: vec!["lead".to_owned()], ..controller::Plan::default() }
+    }
+
+    async fn execute(self: Arc<Self>, job: Job, _: String) -> anyhow::Result<()> {
         tracing::info!("leading");
+        let lease_loss = async { while job.sleep(TICK).await.is_ok() {} };
         tokio::select! {
-            Err(error) = lead(&bus) => tracing::warn!("cannot lead: {error:#}"),
-            _ = leads.wait_for(|leads| !*leads) => tracing::info!("no longer leading"),
+            Err(error) = lead(&job.bus) => Err(error),
+            () = lease_loss => {
+                tracing::info!("no longer leading");
+                Ok(())
+            }
         }
-        tokio::time::sleep(TICK).await;
     }
 }
 

@@ -1,16 +1,23 @@
 //! The hub's service account in a member, and its token.
 
-use crate::api::{MemberSpec, NAMESPACE};
-use crate::client::Client;
+use crate::api::{MANAGER, MemberSpec, NAMESPACE};
+use crate::client::{Client, TIMEOUT};
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, decode};
 use crate::views::{TokenRequest, TokenSecret};
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use http::{HeaderMap, HeaderValue, header};
 use jiff::Timestamp;
+use kubus_client::https::Https;
+use kubus_http::client::{ClientBuilder, Idle};
+use kubus_http::tls::{ServerVerifier, client_config};
 use serde_json::{Value, json};
+use std::time::Duration;
 
+/// Shorter than a request's timeout, so that the error can name a silent proxy.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(9);
 const ACCOUNT: &str = "hub";
 const RBAC: &str = "rbac.authorization.k8s.io";
 /// The annotation of a token's Secret with the time of its renewal. Without it, the token is renewed at once.
@@ -50,25 +57,34 @@ impl Access {
         Self { spec, token: String::from_utf8_lossy(&token).into_owned(), renew_after }
     }
 
+    /// The client takes its proxy from the environment.
     pub fn connect(&self) -> anyhow::Result<Client> {
         let spec = &self.spec;
         anyhow::ensure!(!self.token.is_empty(), "the hub has no token for it; run kubus federation join again");
-        let mut config = kube::Config::new(spec.server.parse().context("its server is not a URL")?);
-        let authorities = spec.certificate_authorities.iter().map(|one| STANDARD.decode(one));
-        config.root_cert = Some(authorities.collect::<Result<Vec<_>, _>>()?).filter(|all| !all.is_empty());
-        config.tls_server_name = Some(spec.tls_server_name.clone()).filter(|name| !name.is_empty());
-        config.accept_invalid_certs = spec.insecure_skip_tls_verify;
-        config.auth_info.token = Some(self.token.clone().into());
-        Client::for_member(&config)
+        let mut builder = ClientBuilder::external().connect_timeout(CONNECT_TIMEOUT);
+        if spec.insecure_skip_tls_verify {
+            builder = builder.tls(client_config(ServerVerifier::insecure(), None));
+        } else if !spec.certificate_authorities.is_empty() {
+            let to_pem = |der: &String| format!("-----BEGIN CERTIFICATE-----\n{der}\n-----END CERTIFICATE-----\n");
+            let pem: String = spec.certificate_authorities.iter().map(to_pem).collect();
+            builder = builder.trusting(pem.as_bytes()).context("its CA is invalid")?;
+        }
+        if !spec.tls_server_name.is_empty() {
+            builder = builder.server_name(&spec.tls_server_name)?;
+        }
+        let mut headers = HeaderMap::new();
+        headers.insert(header::AUTHORIZATION, HeaderValue::from_str(&format!("Bearer {}", self.token))?);
+        headers.insert(header::USER_AGENT, HeaderValue::from_static(MANAGER));
+        Ok(Client::for_member(Https::new(&spec.server, builder.pooled(Idle::default()), headers, TIMEOUT)))
     }
 }
 
 /// Requests a token from the member, and returns the hub's Secret for it.
 pub async fn issue(member: &Client, name: &str, spec: &MemberSpec, hub_id: &str) -> anyhow::Result<Value> {
-    let account = Key::new(Kind::ServiceAccount, &account_namespace(hub_id).name, ACCOUNT);
+    let tokens = member.api(Kind::ServiceAccount, &account_namespace(hub_id).name).subresource::<Value>("token");
     let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
         "spec": {"expirationSeconds": spec.token_lifetime_seconds}});
-    let response = member.send(http::Method::POST, &format!("{}/token", account.path()), &request).await?;
+    let response = tokens.create_for(ACCOUNT, &request).await?;
     // The member may have shortened the lifetime.
     let issued = decode::<TokenRequest>(&response).status;
     let expiry = issued.expiration_timestamp.parse()?;
@@ -85,7 +101,7 @@ pub fn account(namespace: &Object) -> Vec<Value> {
     let rule =
         |kind: Kind, verbs: &[&str]| json!({"apiGroups": [kind.group()], "resources": [kind.plural()], "verbs": verbs});
     // Without `escalate` and `bind`, a Role that the hub writes can grant only what the hub has.
-    let written = Kind::BASIC.into_iter().chain(Kind::GRANTED).chain([Kind::ServiceImport, Kind::EndpointSlice]);
+    let written = Kind::written();
     let rules = written.map(|kind| rule(kind, if kind.holds_data() { &WRITE[..6] } else { &WRITE })).chain([
         rule(Kind::Namespace, &["get", "list", "watch", "create", "patch"]),
         // To report those that a copy refers to and the member lacks.

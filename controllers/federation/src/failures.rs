@@ -3,13 +3,13 @@
 use crate::api::HASH;
 use crate::body::digest;
 use crate::cache::Cache;
-use crate::client::{Client, Error, Propagation};
+use crate::client::{Client, Propagation};
 use crate::kinds::Kind;
 use crate::mirror::{Failing, Mirror};
 use crate::objects::{Key, Object};
 use crate::plan::named;
 use futures::future::BoxFuture;
-use kubus_proto::{ApiRequest, ApiResponse, Reason, codec};
+use kubus_proto::{ApiRequest, ApiResponse, Reason};
 use kubus_why::Source;
 use kubus_why::rollout::{PodFailure, Stage, Standing, assess};
 use serde_json::{Value, json};
@@ -151,19 +151,11 @@ struct Pods<'a>(&'a Client);
 impl Source for Pods<'_> {
     fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
         Box::pin(async move {
-            let refused = |code| Ok(ApiResponse { code, ..ApiResponse::default() });
             let is_namespaced = request.path.contains("/namespaces/");
             if !is_namespaced || !["/pods", "/replicasets"].iter().any(|list| request.path.ends_with(list)) {
-                return refused(Reason::Forbidden.code());
+                return Ok(ApiResponse { code: Reason::Forbidden.code(), ..ApiResponse::default() });
             }
-            match self.0.get(&format!("{}?{}", request.path, request.query)).await {
-                Ok(list) => {
-                    let body = codec::encode(&list).map_err(|error| error.to_string())?;
-                    Ok(ApiResponse { code: 200, body: body.into(), ..ApiResponse::default() })
-                }
-                Err(Error::Refused { code, .. }) => refused(code),
-                Err(error) => Err(error.to_string()),
-            }
+            self.0.server.request(request).await.map_err(|error| error.to_string())
         })
     }
 

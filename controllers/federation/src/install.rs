@@ -2,7 +2,7 @@
 
 use crate::api::NAMESPACE;
 use crate::body::digest;
-use crate::client::{Client, path_of};
+use crate::client::Client;
 use crate::kinds::Kind;
 use crate::objects::Key;
 use anyhow::Context;
@@ -58,12 +58,13 @@ pub fn restore_deleted(client: Client) -> anyhow::Result<impl Future<Output = ()
 }
 
 async fn keep_installed(client: &Client, object: &Value) {
-    let path = format!("{}?resourceVersion=0", path_of(object));
+    let name = text(&object["metadata"]["name"]);
+    let cached = client.api_of(object).parameter("resourceVersion", "0");
     loop {
         tokio::time::sleep(RESTORE_INTERVAL).await;
-        let is_missing = client.get(&path).await.is_err_and(|error| error.code() == Some(404));
+        let is_missing = matches!(cached.get_opt(name).await, Ok(None));
         if is_missing && let Err(error) = client.apply(object).await {
-            tracing::warn!(path, %error, "cannot install a deleted object again; retrying");
+            tracing::warn!(name, %error, "cannot install a deleted object again; retrying");
         }
     }
 }

@@ -102,6 +102,15 @@ impl Kind {
         Self::BASIC.into_iter().chain(Self::GRANTED).chain(Self::CLUSTER_WIDE)
     }
 
+    /// The namespaced kinds that `kubus federation join` lets the hub write.
+    pub fn written() -> impl Iterator<Item = Self> {
+        Self::BASIC.into_iter().chain(Self::GRANTED).chain([ServiceImport, EndpointSlice])
+    }
+
+    pub fn is_granted_by_default(self) -> bool {
+        matches!(self, Namespace | Pod) || Self::written().any(|kind| kind == self)
+    }
+
     /// `None` beyond [`OTHER_KINDS_LIMIT`].
     pub fn from_resource(resource: &Resource) -> Option<Self> {
         static OTHERS: Mutex<BTreeSet<&'static Resource>> = Mutex::new(BTreeSet::new());

@@ -23,7 +23,6 @@ mod queue;
 mod reviews;
 mod stamp;
 mod views;
-mod watched;
 mod writer;
 
 pub use controller::run;

@@ -2,15 +2,18 @@
 
 use crate::api::Labels;
 use crate::cache::Cache;
-use crate::client::{Client, Error};
+use crate::client::Client;
 use crate::kinds::Kind;
 use crate::mirror::{ContainerUsage, Measured, Needs, PodUsage, Presence};
 use crate::objects::{Object, Objects, of_kind};
 use crate::views::{Container, Node, Pod};
 use jiff::{SignedDuration, Timestamp};
+use kubus_client::BusError;
+use kubus_proto::Reason;
 use kubus_proto::json::items;
 use kubus_proto::pod_resources::{self, Amounts, PodResources, amounts};
 use kubus_proto::quantity::Quantity;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -42,7 +45,7 @@ async fn follow_needs(cache: &Cache, client: &Client) {
     }
 }
 
-async fn read(cache: &Cache, client: &Client, needs: &Needs) -> Result<Measured, Error> {
+async fn read(cache: &Cache, client: &Client, needs: &Needs) -> Result<Measured, BusError> {
     let mut measured = Measured::default();
     for namespace in &needs.usage {
         measured.usage.insert(namespace.clone(), usage(client, namespace).await.map_err(|error| error.to_string()));
@@ -55,11 +58,10 @@ async fn read(cache: &Cache, client: &Client, needs: &Needs) -> Result<Measured,
         measured.unschedulable = unschedulable(client).await?;
     }
     for key in &needs.lookups {
-        let path = format!("{}/{}", key.kind.path(&key.namespace), kubus_proto::path::encode(&key.name));
-        let presence = match client.get(&path).await {
+        let presence = match client.read(key).await {
             Ok(_) => Presence::Exists,
-            Err(Error::Refused { code: 404, .. }) => Presence::Missing,
-            Err(Error::Refused { .. }) => Presence::Unknown,
+            Err(error) if error.reason() == Some(Reason::NotFound) => Presence::Missing,
+            Err(BusError::Api(_)) => Presence::Unknown,
             Err(error) => return Err(error),
         };
         measured.presence.insert(key.clone(), presence);
@@ -67,14 +69,15 @@ async fn read(cache: &Cache, client: &Client, needs: &Needs) -> Result<Measured,
     Ok(measured)
 }
 
-async fn requests_by_node(client: &Client) -> Result<BTreeMap<String, Amounts>, Error> {
+async fn requests_by_node(client: &Client) -> Result<BTreeMap<String, Amounts>, BusError> {
     let mut used = BTreeMap::<String, Amounts>::new();
-    let add = |pod: Object| {
+    let add = |json: Value| {
+        let pod = Object::new(Kind::Pod, json);
         let mut requests = PodResources::from_json(&pod.json["spec"]).requests();
         requests.insert("pods".to_owned(), Quantity::from_milli(1_000));
         pod_resources::add(used.entry(pod.view::<Pod>().spec.node_name).or_default(), &requests);
     };
-    client.list(Kind::Pod, "", "fieldSelector=status.phase!%3DSucceeded,status.phase!%3DFailed", add).await?;
+    client.api(Kind::Pod, "").fields("status.phase!=Succeeded,status.phase!=Failed").for_each(add).await?;
     Ok(used)
 }
 
@@ -94,9 +97,10 @@ fn free(objects: &Objects, used: &BTreeMap<String, Amounts>) -> Vec<Amounts> {
     left.collect()
 }
 
-async fn unschedulable(client: &Client) -> Result<Vec<(String, Labels)>, Error> {
+async fn unschedulable(client: &Client) -> Result<Vec<(String, Labels)>, BusError> {
     let mut pods = Vec::new();
-    let add = |pod: Object| {
+    let add = |json: Value| {
+        let pod = Object::new(Kind::Pod, json);
         let condition = pod.condition("PodScheduled").filter(|condition| condition.reason == "Unschedulable");
         let since = condition.and_then(|condition| condition.last_transition_time.parse::<Timestamp>().ok());
         if !pod.is_deleting() && since.is_some_and(|since| Timestamp::now().duration_since(since) >= SCHEDULING_TIMEOUT)
@@ -104,18 +108,19 @@ async fn unschedulable(client: &Client) -> Result<Vec<(String, Labels)>, Error> 
             pods.push((pod.meta.namespace, pod.meta.labels));
         }
     };
-    client.list(Kind::Pod, "", "fieldSelector=status.phase%3DPending", add).await?;
+    client.api(Kind::Pod, "").fields("status.phase=Pending").for_each(add).await?;
     Ok(pods)
 }
 
-async fn usage(client: &Client, namespace: &str) -> Result<Vec<PodUsage>, Error> {
-    let metrics = client.get(&format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods")).await?;
+async fn usage(client: &Client, namespace: &str) -> Result<Vec<PodUsage>, BusError> {
+    let metrics = client.get(&format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods"), "").await?;
     let mut samples = BTreeMap::new();
     for sample in items(&metrics["items"]).map(|sample| Object::new(Kind::Pod, sample.clone())) {
         samples.insert(sample.meta.name.clone(), sample.view::<Pod>().containers);
     }
     let mut pods = Vec::new();
-    let add = |pod: Object| {
+    let add = |json: Value| {
+        let pod = Object::new(Kind::Pod, json);
         let Some(sampled) = samples.get(&pod.meta.name).filter(|_| pod.has_condition("Ready") && !pod.is_deleting())
         else {
             return;
@@ -128,6 +133,6 @@ async fn usage(client: &Client, namespace: &str) -> Result<Vec<PodUsage>, Error>
         };
         pods.push(PodUsage { containers: sampled.iter().map(container).collect(), labels: pod.meta.labels });
     };
-    client.list(Kind::Pod, namespace, "", add).await?;
+    client.api(Kind::Pod, namespace).for_each(add).await?;
     Ok(pods)
 }

@@ -27,6 +27,8 @@ pub enum Reason {
     /// An object with that name exists, and is not the hub's.
     Foreign,
     Immutable,
+    /// The member refuses a Service's cluster IP.
+    Address,
     Other,
 }
 

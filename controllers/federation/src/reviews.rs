@@ -2,14 +2,13 @@
 
 use crate::api::Author;
 use crate::body::Body;
-use crate::client::{Client, Error};
+use crate::client::{Client, is_immutable};
 use crate::objects::{Key, Object, decode};
 use crate::views::AccessReview;
-use http::Method;
 use jiff::{SignedDuration, Timestamp};
-use kubus_client::{Bus, BusError};
-use kubus_proto::user::{OnBehalf, UserInfo};
-use kubus_proto::{ApiRequest, codec, request};
+use kubus_client::{Bus, BusError, Unless};
+use kubus_proto::Reason;
+use kubus_proto::user::UserInfo;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -109,11 +108,11 @@ pub async fn run(bus: &Bus, review: &Review, object: Value) -> Option<Verdict> {
     let client = Client::for_controller(bus);
     let result = match &review.check {
         Check::Verbs(verbs) => authorize(&client, review, verbs).await,
-        Check::Admission(_) => match admit(bus, &client, review, object).await {
-            Err(Error::Refused { code, message }) if ![404, 409, 429, 503].contains(&code) => {
+        Check::Admission(_) => match admit(&client, review, object).await {
+            Err(BusError::Api(error)) if ![404, 409, 429, 503].contains(&error.code()) => {
                 let user = &review.author.username;
                 Ok(Verdict::Denied(format!(
-                    "the hub refuses the overridden object to the policy's author {user}: {message}"
+                    "the hub refuses the overridden object to the policy's author {user}: {error}"
                 )))
             }
             result => result,
@@ -124,7 +123,8 @@ pub async fn run(bus: &Bus, review: &Review, object: Value) -> Option<Verdict> {
         .ok()
 }
 
-async fn authorize(client: &Client, Review { author, key, .. }: &Review, verbs: &[&str]) -> Result<Verdict, Error> {
+async fn authorize(client: &Client, Review { author, key, .. }: &Review, verbs: &[&str]) -> Result<Verdict, BusError> {
+    let reviews = client.at("/apis/authorization.k8s.io/v1/subjectaccessreviews".to_owned());
     for verb in verbs {
         // RBAC cannot limit a creation to a name.
         let name = if *verb == "create" { "" } else { &key.name };
@@ -133,7 +133,7 @@ async fn authorize(client: &Client, Review { author, key, .. }: &Review, verbs: 
         let spec = json!({"user": author.username, "uid": author.uid, "groups": author.groups, "extra": author.extra,
             "resourceAttributes": attributes});
         let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec});
-        let response = client.send(Method::POST, "/apis/authorization.k8s.io/v1/subjectaccessreviews", &review).await?;
+        let response = reviews.create(&review).await?;
         if !decode::<AccessReview>(&response).status.allowed {
             let user = &author.username;
             return Ok(Verdict::Denied(format!(
@@ -145,43 +145,27 @@ async fn authorize(client: &Client, Review { author, key, .. }: &Review, verbs: 
 }
 
 /// Dry runs, as the author, of creating the object and of updating its source to it.
-async fn admit(bus: &Bus, client: &Client, review: &Review, mut object: Value) -> Result<Verdict, Error> {
+async fn admit(client: &Client, review: &Review, mut object: Value) -> Result<Verdict, BusError> {
     let key = &review.key;
-    let collection = key.kind.path(&key.namespace);
+    let Author { username: name, uid, groups, extra } = Author::clone(&review.author);
+    let dry_run = client
+        .api(key.kind, &key.namespace)
+        .impersonate(UserInfo { name, uid, groups, extra })
+        .parameter("dryRun", "All")
+        .parameter("fieldManager", "override")
+        .parameter("fieldValidation", "Strict");
     // The name is taken, which is reported after admission but before the quota.
-    match dry_run(bus, &review.author, request::Method::Post, &collection, &object).await {
-        Err(error) if error.code() != Some(409) => return Err(error),
-        _ => {}
-    }
+    dry_run.create(&object).await.unless(Reason::AlreadyExists)?;
     let mut update = object.clone();
     update["metadata"]["resourceVersion"] = client.read(key).await?.meta.resource_version.into();
-    let mut admitted = dry_run(bus, &review.author, request::Method::Put, &key.path(), &update).await;
+    let mut admitted = dry_run.replace(&key.name, &update).await;
     // A copy may differ in fields that the source cannot change, and those of a Job or a claim always do.
-    if admitted.as_ref().is_err_and(|error| error.is_immutable()) || crate::plan::has_generated_spec(key.kind) {
+    if matches!(&admitted, Err(BusError::Api(error)) if is_immutable(error))
+        || crate::plan::has_generated_spec(key.kind)
+    {
         object["metadata"]["name"] = Value::Null;
         object["metadata"]["generateName"] = format!("{:.40}-", key.name).into();
-        admitted = dry_run(bus, &review.author, request::Method::Post, &collection, &object).await;
+        admitted = dry_run.create(&object).await;
     }
     Ok(Verdict::Admitted(Object::new(key.kind, admitted?).body().clone()))
-}
-
-async fn dry_run(
-    bus: &Bus,
-    author: &Author,
-    method: request::Method,
-    path: &str,
-    body: &Value,
-) -> Result<Value, Error> {
-    let unreachable = |error: &dyn std::fmt::Display| Error::Unreachable(error.to_string());
-    let Author { username: name, uid, groups, extra } = author.clone();
-    let mut request = ApiRequest::new(method, path);
-    request.query = "dryRun=All&fieldManager=override&fieldValidation=Strict".to_owned();
-    request.body = codec::encode(body).map_err(|error| unreachable(&error))?.into();
-    request.on_behalf =
-        Some(OnBehalf { impersonate: Some(UserInfo { name, uid, groups, extra }), ..OnBehalf::default() });
-    match bus.request_ok(request).await {
-        Ok(response) => codec::decode(&response).map_err(|error| unreachable(&error)),
-        Err(BusError::Api(error)) => Err(Error::Refused { code: error.code(), message: error.message }),
-        Err(error) => Err(unreachable(&error)),
-    }
 }

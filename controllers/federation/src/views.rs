@@ -31,6 +31,9 @@ views! {
         owner_references: Vec<OwnerReference>,
         managed_fields: Vec<Manager>,
     }
+    List {
+        metadata: Meta,
+    }
     /// An entry of `managedFields`.
     #[derive(PartialEq)]
     Manager {

@@ -1,72 +1,95 @@
 //! Sends one planned write, and records its response in the cluster's mirror.
 
-use crate::api::{HUB_LABEL, MANAGER, POLICY};
+use crate::api::{HUB, HUB_LABEL, MANAGER, POLICY};
 use crate::cache::Cache;
-use crate::client::{Client, Error, Propagation};
+use crate::client::{Client, Propagation, is_immutable};
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use crate::plan::{FOREIGN, Operation, Write};
 use crate::queue::Reason;
-use http::Method;
+use kubus_client::{BusError, Patch, Unless};
+use kubus_proto::{ApiError, Reason as Refusal};
 use serde_json::{Value, json};
 
 const GRANT_HINT: &str = "to allow it, pass a ClusterRole of that member to: kubus federation join --grant";
 
 pub async fn send(cache: &Cache, write: &Write) -> Result<(), (Reason, String)> {
     let Some(client) = cache.lock().client.clone() else { return Err((Reason::Stale, String::new())) };
-    request(&client, cache, &write.key, &write.operation).await.map_err(|error| classify(&error, &write.operation))
+    request(&client, cache, &write.key, &write.operation).await.map_err(|error| classify(&error, write))
 }
 
-pub fn classify(error: &Error, operation: &Operation) -> (Reason, String) {
-    let message = error.to_string();
-    let lacks_grant = error.code() == Some(403) && message.contains("kubus-hub-");
-    let message = if lacks_grant { format!("{}; {GRANT_HINT}", message.replace('\n', " ")) } else { message };
-    match (error.code(), operation) {
-        (Some(409), Operation::Create(_)) => (Reason::Foreign, FOREIGN.to_owned()),
-        (_, Operation::Create(_)) => (Reason::Other, message),
-        (Some(404 | 409), _) => (Reason::Stale, message),
-        // These two keep the reason that led to them, so that the next plan repeats them.
-        (_, Operation::Adopt { .. }) => (Reason::Foreign, message),
-        (_, Operation::Recreate { .. }) => (Reason::Immutable, message),
-        (_, Operation::Replace(_)) if error.is_immutable() => (Reason::Immutable, message),
-        _ => (Reason::Other, message),
+pub fn classify(error: &BusError, write: &Write) -> (Reason, String) {
+    let mut message = error.to_string();
+    // A role or a binding can need rights beyond those to write it.
+    let kind = write.key.kind;
+    let may_lack_grant = !kind.is_granted_by_default() || matches!(kind, Kind::Role | Kind::RoleBinding);
+    if error.reason() == Some(Refusal::Forbidden) && may_lack_grant && write.cluster != HUB {
+        message = format!("{}; {GRANT_HINT}", message.replace('\n', " "));
     }
+    let reason = match (error, &write.operation) {
+        (BusError::Api(error), Operation::Create(_)) if error.reason == Refusal::AlreadyExists => {
+            return (Reason::Foreign, FOREIGN.to_owned());
+        }
+        (BusError::Api(error), Operation::Create(_)) if refuses_address(error) => Reason::Address,
+        (_, Operation::Create(_)) => Reason::Other,
+        (BusError::Api(error), _) if matches!(error.reason, Refusal::NotFound | Refusal::Conflict) => Reason::Stale,
+        // These two keep the reason that led to them, so that the next plan repeats them.
+        (_, Operation::Adopt { .. }) => Reason::Foreign,
+        (_, Operation::Recreate { .. }) => Reason::Immutable,
+        (BusError::Api(error), Operation::Replace(_)) if is_immutable(error) => Reason::Immutable,
+        _ => Reason::Other,
+    };
+    (reason, message)
 }
 
-async fn request(client: &Client, cache: &Cache, key: &Key, operation: &Operation) -> Result<(), Error> {
+fn refuses_address(error: &ApiError) -> bool {
+    error.causes.iter().any(|cause| cause.field.starts_with("spec.clusterIP"))
+}
+
+async fn delete(
+    client: &Client,
+    cache: &Cache,
+    key: &Key,
+    uid: &str,
+    propagation: Propagation,
+) -> Result<(), BusError> {
+    client.delete(key, uid, propagation).await?;
+    cache.update(|state| state.mirror.apply_accepted_deletion(key, uid));
+    Ok(())
+}
+
+async fn request(client: &Client, cache: &Cache, key: &Key, operation: &Operation) -> Result<(), BusError> {
+    let collection = client.api(key.kind, &key.namespace);
     // A member of an older version must not drop fields silently.
-    let options = format!("fieldManager={MANAGER}&fieldValidation=Strict");
-    let collection = format!("{}?{options}", key.kind.path(&key.namespace));
-    let item = format!("{}?{options}", key.path());
-    let delete = async |uid: &str, propagation| {
-        client.delete(key, uid, propagation).await?;
-        cache.update(|state| state.mirror.apply_accepted_deletion(key, uid));
-        Ok(())
-    };
+    let api = collection.clone().parameter("fieldManager", MANAGER).parameter("fieldValidation", "Strict");
     let response = match operation {
-        Operation::Create(object) => client.send(Method::POST, &collection, object).await?,
-        Operation::Replace(object) => client.send(Method::PUT, &item, object).await?,
-        Operation::Patch(patch) => client.send(Method::PATCH, &item, patch).await?,
-        Operation::PatchStatus(patch) => client.send(Method::PATCH, &format!("{}/status", key.path()), patch).await?,
+        Operation::Create(object) => api.create(object).await?,
+        Operation::Replace(object) => api.replace(&key.name, object).await?,
+        Operation::Patch(patch) => api.patch(&key.name, Patch::Merge(patch)).await?,
+        Operation::PatchStatus(patch) => collection.patch_status(&key.name, Patch::Merge(patch)).await?,
         Operation::Adopt { hub_id, policy } => {
-            client.send(Method::PATCH, &item, &adoption(&client.read(key).await?, hub_id, policy)?).await?
+            let patch = adoption(&client.read(key).await?, hub_id, policy)?;
+            api.patch(&key.name, Patch::Merge(&patch)).await?
         }
-        Operation::Delete { uid, propagation } => return delete(uid, *propagation).await,
+        Operation::Delete { uid, propagation } => return delete(client, cache, key, uid, *propagation).await,
         Operation::Recreate { uid, propagation, successor } => {
             // An API server reports the name's clash only after validation and admission have passed.
-            return match client.send(Method::POST, &format!("{collection}&dryRun=All"), successor).await {
-                Err(error) if error.code() != Some(409) => Err(error),
-                _ => delete(uid, *propagation).await,
-            };
+            api.parameter("dryRun", "All").create(successor).await.unless(Refusal::AlreadyExists)?;
+            return delete(client, cache, key, uid, *propagation).await;
         }
         Operation::DeleteWithPods { uid, workload } => {
             let mut pods = Vec::new();
-            let add = |pod: Object| pods.extend((pod.owner() == Some(workload)).then(|| (pod.key(), pod.meta.uid)));
-            client.list(Kind::Pod, &key.namespace, "", add).await?;
+            let add = |json: Value| {
+                let pod = Object::new(Kind::Pod, json);
+                if pod.owner() == Some(workload.as_str()) {
+                    pods.push((pod.key(), pod.meta.uid));
+                }
+            };
+            client.api(Kind::Pod, &key.namespace).for_each(add).await?;
             for (pod, uid) in pods {
                 client.delete(&pod, &uid, Propagation::Background).await?;
             }
-            return delete(uid, Propagation::Background).await;
+            return delete(client, cache, key, uid, Propagation::Background).await;
         }
     };
     let is_whole = matches!(operation, Operation::Create(_) | Operation::Replace(_));
@@ -75,13 +98,46 @@ async fn request(client: &Client, cache: &Cache, key: &Key, operation: &Operatio
 }
 
 /// The patch that makes a member's own object a copy.
-pub fn adoption(object: &Object, hub_id: &str, policy: &str) -> Result<Value, Error> {
+pub fn adoption(object: &Object, hub_id: &str, policy: &str) -> Result<Value, BusError> {
     if object.owner().is_some() || object.label(HUB_LABEL).is_some_and(|id| id != hub_id) {
         let message = "it belongs to a controller or to another hub, so it cannot be adopted; rename one of them";
-        return Err(Error::Refused { code: 400, message: message.to_owned() });
+        return Err(ApiError::new(Refusal::BadRequest, message).into());
     }
     let version = &object.meta.resource_version;
     Ok(
         json!({"metadata": {"resourceVersion": version, "labels": {HUB_LABEL: hub_id}, "annotations": {POLICY: policy}}}),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kubus_proto::status::Cause;
+
+    fn write(kind: Kind, operation: Operation) -> Write {
+        Write { cluster: "east".to_owned(), key: Key::new(kind, "shop", "web"), operation }
+    }
+
+    #[test]
+    fn invalid_write_is_classified_by_its_fields() {
+        for (operation, field, message, expected) in [
+            (Operation::Create(Value::Null), "spec.clusterIPs", "Invalid value", Reason::Address),
+            (Operation::Create(Value::Null), "spec.ports", "spec.clusterIP", Reason::Other),
+            (Operation::Replace(Value::Null), "spec.type", "field is immutable", Reason::Immutable),
+            (Operation::Replace(Value::Null), "", "a policy says that this field is immutable", Reason::Other),
+        ] {
+            let cause = Cause { reason: String::new(), message: message.to_owned(), field: field.to_owned() };
+            let error = BusError::Api(ApiError::invalid("", "Service", "web", vec![cause]));
+            assert_eq!(classify(&error, &write(Kind::Service, operation)).0, expected, "{field}: {message}");
+        }
+    }
+
+    #[test]
+    fn grant_is_suggested_only_where_one_can_help() {
+        let error = BusError::Api(ApiError::new(Refusal::Forbidden, "no"));
+        for (kind, expected) in [(Kind::ClusterRole, true), (Kind::Role, true), (Kind::Service, false)] {
+            let (_, message) = classify(&error, &write(kind, Operation::Create(Value::Null)));
+            assert_eq!(message.ends_with(GRANT_HINT), expected, "{kind:?}");
+        }
+    }
 }

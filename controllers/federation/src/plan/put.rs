@@ -108,7 +108,7 @@ impl<'a> Plan<'a> {
         // The member may have another range. It then allocates an address, which the policy's notes report.
         let failure = self.view.queue.failure(cluster.name, &copy.key);
         if let Some(address) = copy.origin.as_ref().and_then(|origin| origin.address.as_deref())
-            && failure.is_none_or(|failure| !failure.message.contains("spec.clusterIP"))
+            && failure.is_none_or(|failure| failure.reason != Reason::Address)
         {
             object["spec"]["clusterIP"] = address.into();
         }

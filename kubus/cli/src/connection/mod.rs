@@ -126,6 +126,17 @@ impl Server for SelectedServer {
     }
 }
 
+/// The server and user of a context in one file, whatever the command's flags and variables are.
+pub(crate) fn endpoint_in(kubeconfig: &Path, context: Option<String>) -> Result<Endpoint> {
+    let mut flags = ConnectionFlags::default();
+    flags.kubectl.kubeconfig = Some(kubeconfig.display().to_string());
+    let selected = GlobalArgs { context, ..GlobalArgs::default() };
+    match Selector::new(&selected, &flags, &Environment::default()).select()?.transport {
+        Transport::Https(endpoint) => Ok(endpoint),
+        Transport::Nats(_) => Err(CliError::message(format!("{} names no API server", kubeconfig.display()))),
+    }
+}
+
 /// A context for a second cluster. No credential of the command's flags or variables is sent to it.
 pub(crate) fn other_cluster(
     kubeconfig: &Path,
@@ -133,13 +144,7 @@ pub(crate) fn other_cluster(
     global: &GlobalArgs,
     context: &Context,
 ) -> Result<Context> {
-    let mut flags = ConnectionFlags::default();
-    flags.kubectl.kubeconfig = Some(kubeconfig.display().to_string());
-    let selected = GlobalArgs { context: name, ..GlobalArgs::default() };
-    let Transport::Https(endpoint) = Selector::new(&selected, &flags, &Environment::default()).select()?.transport
-    else {
-        fail!("{} names no API server", kubeconfig.display())
-    };
+    let endpoint = endpoint_in(kubeconfig, name)?;
     let server = HttpsServer::new(endpoint, global.request_timeout.filter(|timeout| !timeout.is_zero()));
     Ok(Context { server: Arc::new(server), kinds: Arc::default(), ..context.clone() })
 }

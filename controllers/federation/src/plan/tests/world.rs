@@ -2,7 +2,7 @@
 
 use crate::api::{Consent, HUB, HUB_LABEL, Member, MemberSpec, MemberStatus, NAMESPACE};
 use crate::body::{Body, REVISION};
-use crate::client::{Error, Propagation};
+use crate::client::Propagation;
 use crate::health::State;
 use crate::kinds::Kind;
 use crate::mirror::Mirror;
@@ -13,8 +13,10 @@ use crate::reviews::{Check, Reviews, Verdict};
 use crate::views::Autoscaler;
 use crate::writer::{adoption, classify};
 use jiff::{SignedDuration, Timestamp};
-use kubus_proto::PLACEMENT;
+use kubus_client::BusError;
 use kubus_proto::json::{number, text};
+use kubus_proto::status::Cause;
+use kubus_proto::{ApiError, PLACEMENT, Reason};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -89,8 +91,8 @@ pub fn marked(mut object: Value) -> Value {
     object
 }
 
-fn refused(code: u16, message: &str) -> Error {
-    Error::Refused { code, message: message.to_owned() }
+fn refused(reason: Reason, message: &str) -> BusError {
+    ApiError::new(reason, message).into()
 }
 
 impl World {
@@ -376,14 +378,14 @@ impl World {
     }
 
     pub fn execute(&mut self, write: &Write) {
-        let result = self.serve(write).map_err(|error| classify(&error, &write.operation));
+        let result = self.serve(write).map_err(|error| classify(&error, write));
         self.queue.finish(write, result, self.now);
     }
 
-    fn serve(&mut self, Write { cluster, key, operation }: &Write) -> Result<(), Error> {
+    fn serve(&mut self, Write { cluster, key, operation }: &Write) -> Result<(), BusError> {
         let site = &self.sites[cluster.as_str()];
         if site.state != State::Ready || site.refused.contains(&key.kind) {
-            return Err(Error::Unreachable("no response".to_owned()));
+            return Err(refused(Reason::Timeout, "no response"));
         }
         let old = self.get(cluster, key).clone();
         let is_stale = |sent: &Value| {
@@ -393,15 +395,17 @@ impl World {
         };
         match operation {
             Operation::Create(object) if old.is_null() => self.add(cluster, key, object.clone()),
-            Operation::Create(_) => return Err(refused(409, "already exists")),
-            _ if old.is_null() => return Err(refused(404, "not found")),
+            Operation::Create(_) => return Err(refused(Reason::AlreadyExists, "already exists")),
+            _ if old.is_null() => return Err(refused(Reason::NotFound, "not found")),
             Operation::Replace(sent) | Operation::Patch(sent) | Operation::PatchStatus(sent) if is_stale(sent) => {
-                return Err(refused(409, "conflict"));
+                return Err(refused(Reason::Conflict, "conflict"));
             }
             Operation::Replace(new)
                 if new["spec"]["selector"] != old["spec"]["selector"] || old["immutable"] == true =>
             {
-                return Err(refused(422, "field is immutable"));
+                let message = "field is immutable".to_owned();
+                let cause = Cause { reason: "FieldValueInvalid".to_owned(), message, field: "spec".to_owned() };
+                return Err(ApiError::invalid("", key.kind.name(), &key.name, vec![cause]).into());
             }
             Operation::Replace(object) => {
                 let mut object = object.clone();
@@ -424,9 +428,9 @@ impl World {
         Ok(())
     }
 
-    fn delete(&mut self, cluster: &str, key: &Key, uid: &str, propagation: Propagation) -> Result<(), Error> {
+    fn delete(&mut self, cluster: &str, key: &Key, uid: &str, propagation: Propagation) -> Result<(), BusError> {
         if text(&self.get(cluster, key)["metadata"]["uid"]) != uid {
-            return Err(refused(409, "conflict"));
+            return Err(refused(Reason::Conflict, "conflict"));
         }
         match propagation {
             Propagation::Foreground => self.patch(cluster, key, &json!({"metadata": {"deletionTimestamp": "now"}})),

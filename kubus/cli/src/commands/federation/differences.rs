@@ -2,7 +2,7 @@
 
 use super::{all, retry};
 use anyhow::{Context, bail, ensure};
-use http::Method;
+use kubus_client::{Patch, Unless};
 use kubus_federation::api::{Change, Consent, Difference, Member};
 use kubus_federation::client::Client;
 use kubus_federation::credentials::{self, Access};
@@ -10,6 +10,7 @@ use kubus_federation::health::State;
 use kubus_federation::kinds::Kind;
 use kubus_federation::objects::{Key, Object};
 use kubus_federation::{ADOPTER, adopted};
+use kubus_proto::Reason;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -142,22 +143,25 @@ async fn adopt_one<'a>(
 ) -> anyhow::Result<&'a str> {
     let mut versions = BTreeMap::new();
     for (member, client, replicas) in copies {
-        let copy = client.get(&key.path()).await.with_context(|| format!("cannot read it in {member}"))?;
+        let copy = client.api(key.kind, &key.namespace).get(&key.name).await;
+        let copy = copy.with_context(|| format!("cannot read it in {member}"))?;
         let version = (Object::new(key.kind, copy.clone()).stamp.digest, *replicas);
         versions.entry(version).or_insert((*member, copy));
     }
     let Some(((_, replicas), (member, copy))) = versions.pop_first().filter(|_| versions.is_empty()) else {
         bail!("the members have different versions; choose one with --member");
     };
-    let source = match hub.read(key).await {
-        Err(error) if error.code() == Some(404) => None,
-        source => Some(source?),
-    };
+    let source = hub.read(key).await.unless(Reason::NotFound)?;
     let object = adopted(key, copy, source.as_ref(), replicas);
-    let (method, path) =
-        if source.is_some() { (Method::PUT, key.path()) } else { (Method::POST, key.kind.path(&key.namespace)) };
-    let dry_run = if is_dry_run { "&dryRun=All" } else { "" };
-    hub.send(method, &format!("{path}?fieldManager={ADOPTER}{dry_run}"), &object).await?;
+    let mut api = hub.api(key.kind, &key.namespace).parameter("fieldManager", ADOPTER);
+    if is_dry_run {
+        api = api.parameter("dryRun", "All");
+    }
+    if source.is_some() {
+        api.replace(&key.name, &object).await?;
+    } else {
+        api.create(&object).await?;
+    }
     Ok(member)
 }
 
@@ -197,7 +201,7 @@ pub async fn overwrite(
         let mut objects: BTreeSet<String> = earlier.unwrap_or_default().objects;
         objects.extend(status.differences.into_iter().map(|difference| difference.object));
         let patch = json!({"spec": {"overwrite": Consent { epoch: status.epoch, objects }}});
-        hub.send(Method::PATCH, &Key::new(Kind::MemberCluster, "", &name).path(), &patch).await?;
+        hub.api(Kind::MemberCluster, "").patch(&name, Patch::Merge(&patch)).await?;
     }
     selection.wait(hub, DECISION_TIMEOUT).await
 }

@@ -1,20 +1,25 @@
 //! `kubus federation join`. A setting that a repeated command omits keeps its value.
 
-use super::{all, ignore_missing, retry};
-use anyhow::{Context, bail, ensure};
+use super::{all, retry};
+use crate::connection::{KubeconfigFiles, endpoint_in};
+use crate::https::HttpsServer;
+use crate::kubeconfig::Section;
+use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::Method;
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kubus_client::{Patch, Unless};
 use kubus_federation::api::{HUB, HUB_LABEL, Labels, Member, MemberSpec};
-use kubus_federation::client::Client;
+use kubus_federation::client::{Client, TIMEOUT};
 use kubus_federation::health::State;
 use kubus_federation::kinds::Kind;
 use kubus_federation::objects::{Key, Object};
 use kubus_federation::{credentials, install};
 use kubus_formats::parse_duration;
 use kubus_host::{Home, enable_hub, named_home};
+use kubus_proto::Reason;
 use kubus_proto::json::text;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -75,27 +80,34 @@ impl JoinArgs {
         let file = self.member_kubeconfig.clone().or_else(local);
         let file =
             file.with_context(|| format!("this machine has no cluster {}; pass --member-kubeconfig", self.member))?;
-        let kubeconfig = Kubeconfig::read_from(&file).with_context(|| format!("cannot read {}", file.display()))?;
-        let context_named = |name: &str| kubeconfig.contexts.iter().find(|context| context.name == name);
-        let kept = context_named(&earlier.context).map(|context| context.name.clone());
-        let context = self.member_context.clone().or(kept).or(kubeconfig.current_context.clone());
-        let cluster_name = context.as_deref().and_then(|name| Some(&context_named(name)?.context.as_ref()?.cluster));
-        let cluster = kubeconfig.clusters.iter().find(|cluster| Some(&cluster.name) == cluster_name);
-        let has_proxy = cluster.and_then(|named| named.cluster.as_ref()?.proxy_url.as_ref()).is_some();
-        ensure!(!has_proxy, "the kubeconfig has a proxy-url, which the hub cannot use; set HTTPS_PROXY on its hosts");
-        let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
-        let config = kube::Config::from_custom_kubeconfig(kubeconfig, &options).await?;
-        let address = config.cluster_url.to_string();
+        let unreadable = || format!("cannot read {}", file.display());
+        let kubeconfig = KubeconfigFiles::load(std::slice::from_ref(&file)).with_context(unreadable)?.merged();
+        let context = match &self.member_context {
+            Some(context) => context.clone(),
+            None if kubeconfig.entry(Section::Contexts, &earlier.context).is_some() => earlier.context.clone(),
+            None => kubeconfig.current().to_owned(),
+        };
+        let endpoint = endpoint_in(&file, Some(context.clone())).with_context(unreadable)?;
+        let cluster = &endpoint.cluster;
+        ensure!(
+            cluster.proxy_url.is_empty(),
+            "the kubeconfig has a proxy-url, which the hub cannot use; set HTTPS_PROXY on its hosts"
+        );
+        let authorities = CertificateDer::pem_slice_iter(&cluster.ca).collect::<Result<Vec<_>, _>>();
+        let authorities = authorities.map_err(|error| anyhow!("the kubeconfig's CA is invalid: {error}"))?;
+        let address = cluster.server.clone();
         let kept = Some(earlier.server).filter(|server| !server.is_empty());
-        if let Some(server) = kept.as_ref().filter(|server| self.member_server.is_none() && **server != address) {
+        if let Some(server) =
+            kept.as_ref().filter(|server| self.member_server.is_none() && server.trim_end_matches('/') != address)
+        {
             print(&format!("The hub keeps using {server}; to change that, pass --member-server {address}"));
         }
         let spec = MemberSpec {
             server: self.member_server.clone().or(kept).unwrap_or(address),
-            certificate_authorities: config.root_cert.iter().flatten().map(|der| STANDARD.encode(der)).collect(),
-            tls_server_name: config.tls_server_name.clone().unwrap_or_default(),
-            insecure_skip_tls_verify: config.accept_invalid_certs,
-            context: context.unwrap_or_default(),
+            certificate_authorities: authorities.iter().map(|der| STANDARD.encode(der)).collect(),
+            tls_server_name: cluster.tls_server_name.clone(),
+            insecure_skip_tls_verify: cluster.is_insecure,
+            context,
             grace_period_seconds: self.grace_period.map_or(earlier.grace_period_seconds, |time| time.as_secs()),
             token_lifetime_seconds: self.token_lifetime.map_or(earlier.token_lifetime_seconds, |time| time.as_secs()),
             shared_namespaces: given(&self.share_namespaces).or(earlier.shared_namespaces),
@@ -103,9 +115,9 @@ impl JoinArgs {
             ..earlier
         };
         ensure!(spec.server.starts_with("https://"), "{} is not an https:// URL; pass --member-server", spec.server);
-        let client = Client::for_member(&config)?;
+        let client = Client::for_member(HttpsServer::new(endpoint, Some(TIMEOUT)).client().await?);
         let id = client.cluster_id().await.with_context(|| format!("cannot reach {}", self.member))?;
-        let multi_cluster_services = text(&client.get("/version").await?["gitVersion"]).contains("+kubus");
+        let multi_cluster_services = text(&client.get("/version", "").await?["gitVersion"]).contains("+kubus");
         Ok((client, MemberSpec { id, multi_cluster_services, ..spec }))
     }
 }
@@ -149,7 +161,7 @@ pub async fn join(hub: &Client, home: &Home, args: &JoinArgs, print: impl Fn(&st
     }
     hub.apply(&credentials::issue(&member, name, &spec, &hub_id).await?).await?;
     let key = Key::new(Kind::MemberCluster, "", name);
-    retry(READY_TIMEOUT, async || Ok(hub.get(&key.kind.path("")).await?)).await?;
+    retry(READY_TIMEOUT, async || Ok(hub.api(key.kind, "").list().await?)).await?;
     let labels = labels.or(existing.map(|member| member.meta.labels.clone())).unwrap_or_default();
     let metadata = json!({"name": name, "labels": labels});
     hub.apply(
@@ -193,9 +205,8 @@ async fn share(member: &Client, hub_id: &str, earlier: &MemberSpec, spec: &Membe
             (false, true) if was_shared => Value::Null,
             _ => continue,
         };
-        member
-            .send(Method::PATCH, &namespace.key().path(), &json!({"metadata": {"labels": {HUB_LABEL: label}}}))
-            .await?;
+        let patch = json!({"metadata": {"labels": {HUB_LABEL: label}}});
+        member.api(Kind::Namespace, "").patch(name, Patch::Merge(&patch)).await?;
     }
     Ok(())
 }
@@ -217,8 +228,7 @@ async fn create_account(member: &Client, hub_id: &str, earlier: &MemberSpec, spe
         member.apply(&object).await?;
     }
     for role in earlier.grants.iter().filter(|role| !spec.grants.contains(role)) {
-        let path = credentials::grant_key(&namespace, role).path();
-        ignore_missing(member.send(Method::DELETE, &path, &Value::Null).await)?;
+        member.delete_named(&credentials::grant_key(&namespace, role)).await.unless(Reason::NotFound)?;
     }
     Ok(())
 }

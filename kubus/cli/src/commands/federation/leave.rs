@@ -1,14 +1,15 @@
 //! `kubus federation drain` and `leave`.
 
-use super::{ignore_missing, member, retry};
+use super::{member, retry};
 use anyhow::{Context, bail, ensure};
-use http::Method;
+use kubus_client::{Patch, Unless};
 use kubus_federation::api::{HASH, HUB_LABEL, IMPORT_LABEL, Member, POLICY, SOURCE};
 use kubus_federation::client::{Client, Propagation};
 use kubus_federation::credentials::{self, Access};
 use kubus_federation::deletes_claims;
 use kubus_federation::kinds::Kind;
 use kubus_federation::objects::Object;
+use kubus_proto::Reason;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +19,7 @@ const LEAVE_DELAY: Duration = Duration::from_secs(2);
 
 pub async fn drain(hub: &Client, name: &str, is_drained: bool, timeout: Duration) -> anyhow::Result<()> {
     let key = member(hub, name).await?.key();
-    hub.send(Method::PATCH, &key.path(), &json!({"spec": {"drained": is_drained}})).await?;
+    hub.api(key.kind, "").patch(name, Patch::Merge(&json!({"spec": {"drained": is_drained}}))).await?;
     let is_done = async || match hub.read(&key).await?.view::<Member>().status.remaining_workloads {
         Some(0) if is_drained => Ok(()),
         None if !is_drained => Ok(()),
@@ -52,17 +53,19 @@ pub async fn leave(hub: &Client, name: &str, removes_workloads: bool, is_forced:
         for kind in kinds.into_iter().rev() {
             remove_copies(&member, kind, &hub_id, removes_workloads).await?;
         }
-        member.send(Method::DELETE, &credentials::account_namespace(&hub_id).path(), &Value::Null).await?;
+        member.delete_named(&credentials::account_namespace(&hub_id)).await?;
     }
-    ignore_missing(hub.send(Method::DELETE, &secret.path(), &Value::Null).await)
+    hub.delete_named(&secret).await.unless(Reason::NotFound)?;
+    Ok(())
 }
 
 async fn refuse_data_loss(member: &Client, hub_id: &str) -> anyhow::Result<()> {
     let mut names = Vec::new();
-    let add = |copy: Object| {
+    let add = |json: Value| {
+        let copy = Object::new(Kind::StatefulSet, json);
         names.extend(deletes_claims(&copy).then(|| format!("{} in {}", copy.key(), copy.meta.namespace)));
     };
-    member.list(Kind::StatefulSet, "", &selector(hub_id), add).await?;
+    member.api(Kind::StatefulSet, "").labels(&selector(hub_id)).for_each(add).await?;
     ensure!(
         names.is_empty(),
         "nothing was changed, because claims would be deleted with {}; set whenDeleted to Retain, or leave without \
@@ -73,15 +76,16 @@ async fn refuse_data_loss(member: &Client, hub_id: &str) -> anyhow::Result<()> {
 }
 
 fn selector(hub_id: &str) -> String {
-    format!("labelSelector={HUB_LABEL}%3D{hub_id}")
+    format!("{HUB_LABEL}={hub_id}")
 }
 
 async fn remove_copies(member: &Client, kind: Kind, hub_id: &str, removes_workloads: bool) -> anyhow::Result<()> {
     let mut labelled = Vec::new();
-    match member.list(kind, "", &selector(hub_id), |copy| labelled.push(copy)).await {
+    let copies = member.api(kind, "").labels(&selector(hub_id));
+    match copies.for_each(|json| labelled.push(Object::new(kind, json))).await {
         // The member has withdrawn its grant for the kind.
-        Err(error) if error.code() == Some(403) && !Kind::BASIC.contains(&kind) => {}
-        result => ignore_missing(result)?,
+        Err(error) if error.reason() == Some(Reason::Forbidden) && !Kind::BASIC.contains(&kind) => {}
+        result => _ = result.unless(Reason::NotFound)?,
     }
     for copy in labelled {
         // Imports always go, because nothing would update their endpoints. A member's controllers copy the hub's label
@@ -90,7 +94,7 @@ async fn remove_copies(member: &Client, kind: Kind, hub_id: &str, removes_worklo
         // An adoption that failed leaves the label, but neither of these.
         let was_written = copy.annotation(HASH).or(copy.annotation(SOURCE)).is_some();
         if copy.label(IMPORT_LABEL).is_some() || (removes_workloads && is_placed && was_written) {
-            ignore_missing(member.delete(&copy.key(), &copy.meta.uid, Propagation::Background).await)?;
+            member.delete(&copy.key(), &copy.meta.uid, Propagation::Background).await.unless(Reason::NotFound)?;
         }
     }
     Ok(())

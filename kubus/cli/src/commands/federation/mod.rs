@@ -6,13 +6,14 @@ mod leave;
 mod status;
 
 use anyhow::{Context, ensure};
-use kubus_client::{Bus, Credentials};
-use kubus_federation::client::{Client, Error};
+use kubus_client::{Bus, Credentials, Unless};
+use kubus_federation::client::Client;
 use kubus_federation::kinds::Kind;
 use kubus_federation::objects::Object;
 use kubus_formats::parse_duration;
 use kubus_host::Home;
 use kubus_os::retry::{Backoff, Retryable};
+use kubus_proto::Reason;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -72,7 +73,10 @@ impl Command {
         let credentials = Credentials::load(&file)?;
         let hub = async || anyhow::Ok(Client::for_command(&Bus::connect(&credentials).await?));
         match self {
-            Self::Run => kubus_federation::run(Bus::connect_renewing(&credentials, &file).await).await,
+            Self::Run => {
+                kubus_federation::run(Bus::connect_renewing(&credentials, &file).await).await;
+                Ok(())
+            }
             Self::Join(args) => join::join(&hub().await?, &home, &args, print).await,
             Self::Drain { member, undo, timeout } => {
                 leave::drain(&hub().await?, &member, !undo, timeout).await?;
@@ -100,15 +104,11 @@ async fn retry<T>(timeout: Duration, attempt: impl AsyncFn() -> anyhow::Result<T
 /// None if the cluster is no hub yet.
 async fn all(hub: &Client, kind: Kind) -> anyhow::Result<Vec<Object>> {
     let mut all = Vec::new();
-    ignore_missing(hub.list(kind, "", "", |object| all.push(object)).await)?;
+    hub.api(kind, "").for_each(|json| all.push(Object::new(kind, json))).await.unless(Reason::NotFound)?;
     Ok(all)
 }
 
 async fn member(hub: &Client, name: &str) -> anyhow::Result<Object> {
     let found = all(hub, Kind::MemberCluster).await?.into_iter().find(|member| member.meta.name == name);
     found.with_context(|| format!("there is no member {name}; see: kubus federation status"))
-}
-
-fn ignore_missing<T>(result: Result<T, Error>) -> anyhow::Result<()> {
-    result.err().filter(|error| error.code() != Some(404)).map_or(Ok(()), |error| Err(error.into()))
 }
