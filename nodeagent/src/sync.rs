@@ -95,11 +95,12 @@ pub(crate) async fn follow(context: Arc<Context>, pods: Pods, mut changes: BoxSt
     let mut news = context.runtime.events();
     sync.found = find(&context).await;
     // Pods of an agent before this one.
-    let sandboxes = || sync.found.values().flatten().filter(|observed| observed.name == SANDBOX);
-    context.network.rejoin(sandboxes().map(|sandbox| (sandbox.owner.uid.clone(), sandbox.ip.clone())).collect()).await;
-    for sandbox in sandboxes() {
-        context.network.ipv6().join(&sandbox.ipv6, &sandbox.owner.uid, None).await;
+    let sandboxes = sync.found.values().flatten().filter(|observed| observed.name == SANDBOX);
+    let mut addresses = Vec::new();
+    for sandbox in sandboxes {
+        addresses.extend([&sandbox.ip, &sandbox.ipv6].map(|address| (sandbox.owner.uid.clone(), address.clone())));
     }
+    context.network.rejoin(addresses).await;
     loop {
         tokio::select! {
             change = changes.next() => match change {

@@ -2,6 +2,7 @@
 //!
 //! The rules trust the interface that a packet arrives on where they can, because a neighbor chooses its source address.
 
+use super::family::Family;
 use super::firewall::PEER_MARK;
 use super::options::{Backend, Options};
 use super::{NetworkConfig, tunnel, wireguard};
@@ -40,8 +41,8 @@ impl Access {
         self.is_private
     }
 
-    /// What is added to a new table of the family `ip` or `ip6`, which must have the set `cluster_ips`.
-    pub fn script(&self, family: &str, table: &str) -> String {
+    /// What is added to a new table.
+    pub fn script(&self, family: Family, table: &str) -> String {
         let mut script = format!("add set {family} {table} {LOCAL_LINKS} {{ type ifname; }}\n");
         if self.clients.is_none() && !self.is_private {
             return script;
@@ -64,10 +65,10 @@ impl Access {
         if self.is_private {
             first.push(format!("prerouting {from_outside} accept"));
         }
-        if family == "ip" && self.is_private {
+        if family == Family::Ipv4 && self.is_private {
             appended.push(format!("input tcp dport @{HEALTH_PORTS} {from_outside} ct state new drop"));
         }
-        if let Some(address) = self.tunnel_address.filter(|_| family == "ip") {
+        if let Some(address) = self.tunnel_address.filter(|_| family == Family::Ipv4) {
             let port = format!("udp dport {}", tunnel::PORT);
             let unlisted: String = self.ranges(family).map(|range| format!("ip saddr != {range} ")).collect();
             // This chain runs after the tables of all clusters on the host have marked their peers' packets.
@@ -82,13 +83,13 @@ impl Access {
     }
 
     /// The rules for a new connection that is forwarded to a pod. NetworkPolicy applies to what they accept.
-    fn verdicts(&self, family: &str) -> Vec<String> {
+    fn verdicts(&self, family: Family) -> Vec<String> {
         let mut rules = vec![
             format!("iifname @{LOCAL_LINKS} accept"),
             format!("iifname \"{}\" accept", tunnel::DEVICE),
             format!("iifname \"{}\" accept", wireguard::DEVICES),
         ];
-        if family == "ip" {
+        if family == Family::Ipv4 {
             // Docker before 28 translates a host port on loopback for every interface.
             rules.push("ct original ip daddr 127.0.0.0/8 drop".to_owned());
         }
@@ -96,7 +97,7 @@ impl Access {
             true => format!("ct status dnat ct original {family} daddr != @cluster_ips drop"),
             false => "ct status dnat accept".to_owned(),
         });
-        if family == "ip" && self.backend == Backend::HostGw && !self.is_private {
+        if family == Family::Ipv4 && self.backend == Backend::HostGw && !self.is_private {
             rules.extend(["ip saddr @pod_cidrs accept", "ip saddr @peers accept"].map(str::to_owned));
         }
         rules.extend(self.ranges(family).map(|range| format!("{family} saddr {range} accept")));
@@ -104,8 +105,8 @@ impl Access {
         rules
     }
 
-    fn ranges(&self, family: &str) -> impl Iterator<Item = &IpNet> {
-        self.clients.iter().flatten().filter(move |range| range.addr().is_ipv4() == (family == "ip"))
+    fn ranges(&self, family: Family) -> impl Iterator<Item = IpNet> {
+        family.ranges(self.clients.iter().flatten())
     }
 }
 
@@ -121,13 +122,13 @@ mod tests {
     #[test]
     fn agent_without_the_flags_keeps_its_reach() {
         let access = Access::new(&Options::default(), &NetworkConfig::default());
-        assert!(!access.script("ip", "t").contains(" rule "));
+        assert!(!access.script(Family::Ipv4, "t").contains(" rule "));
     }
 
     #[test]
     fn only_host_gw_trusts_source_addresses() {
         for backend in [Backend::HostGw, Backend::Vxlan, Backend::Wireguard] {
-            let rules = closed(backend, &[]).verdicts("ip");
+            let rules = closed(backend, &[]).verdicts(Family::Ipv4);
             assert_eq!(rules.concat().contains("saddr"), backend == Backend::HostGw);
             assert_eq!(rules.last().map(String::as_str), Some("drop"));
         }
@@ -136,7 +137,7 @@ mod tests {
     #[test]
     fn range_of_all_addresses_opens_no_cluster_ips() {
         let access = closed(Backend::Vxlan, &["0.0.0.0/0", "fd00::/64"]);
-        assert!(!access.script("ip", "t").contains("@services"));
-        assert!(access.script("ip6", "t").contains("@services"));
+        assert!(!access.script(Family::Ipv4, "t").contains("@services"));
+        assert!(access.script(Family::Ipv6, "t").contains("@services"));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::content::Content;
 use super::dns::records::Records;
+use super::family::Family;
 use super::frontend::{NodeLocation, Port, local_health, ports};
 use super::health::Health;
 use super::policy::{self, PolicyChains};
@@ -14,7 +15,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
 use kubus_proto::network_policy::Member;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// Namespace and name.
 pub type Key = (String, String);
@@ -48,8 +49,8 @@ pub struct Cache {
     pub policies: BTreeMap<Key, NetworkPolicy>,
     /// The node's pods by uid, as the API has them.
     pub pods: BTreeMap<String, Member>,
-    /// The node's pods by their addresses.
-    pub own: BTreeMap<Ipv4Addr, Joined>,
+    /// The node's pods by their addresses, of both families.
+    pub own: BTreeMap<IpAddr, Joined>,
     /// The node's addresses.
     pub addresses: BTreeSet<Ipv4Addr>,
     /// The node's zone; empty if it has none.
@@ -64,11 +65,17 @@ pub struct Cache {
 #[derive(Default)]
 pub struct Served {
     /// Its ports.
-    pub(super) ports: Vec<Port>,
+    ports: BTreeMap<Family, Vec<Port>>,
     /// Its DNS records; `None` if it was deleted.
     pub names: Option<Records>,
     /// Its health check responses by port.
     pub health: BTreeMap<u16, Health>,
+}
+
+impl Served {
+    pub(super) fn ports(&self, family: Family) -> &[Port] {
+        self.ports.get(&family).map(Vec::as_slice).unwrap_or_default()
+    }
 }
 
 fn key<K: ResourceExt>(object: &K) -> Key {
@@ -122,12 +129,12 @@ impl Cache {
         let Some(service) = services.get(key) else { return Served::default() };
         let slices = [(key.clone(), self.slices.of(key))].into();
         let place = NodeLocation { node: &config.node, addresses: &self.addresses, zone: &self.zone };
-        let mut ports = ports([service], &slices, place);
+        let mut ports = BTreeMap::from(Family::ALL.map(|family| (family, ports([service], &slices, place, family))));
         // Gateways are not pods; only this node knows their addresses.
-        for api in ports.iter_mut().map(|port| &mut port.frontend).filter(|f| f.name.starts_with("default/kubernetes/"))
-        {
-            if api.backends.iter().all(|backend| api.cluster_addresses.contains(backend.ip())) {
-                api.backends.clone_from(&config.gateways);
+        let frontends = ports.entry(Family::Ipv4).or_default().iter_mut().map(|port| &mut port.frontend);
+        for api in frontends.filter(|frontend| frontend.name.starts_with("default/kubernetes/")) {
+            if api.backends.iter().all(|backend| api.cluster_addresses.contains(&backend.ip())) {
+                api.backends = config.gateways.iter().copied().map(SocketAddr::V4).collect();
             }
         }
         Served {
@@ -137,29 +144,35 @@ impl Cache {
         }
     }
 
+    /// The node's pods by their addresses of one family.
+    pub fn joined(&self, family: Family) -> impl Iterator<Item = (IpAddr, &Joined)> {
+        self.own.iter().map(|(address, joined)| (*address, joined)).filter(move |(address, _)| family.has(*address))
+    }
+
     /// The cluster IP of the API.
-    fn api_address(&self) -> Option<IpAddr> {
+    fn api_address(&self, family: Family) -> Option<IpAddr> {
         let services = self.services.read();
         let service = services.get(&("default".to_owned(), "kubernetes".to_owned()))?;
-        service.spec.as_ref()?.cluster_ip.as_ref()?.parse().ok()
+        family.parse(service.spec.as_ref()?.cluster_ip.as_ref()?)
     }
 
     /// The rules for the NetworkPolicies and holds of the node's pods.
-    pub fn policy_rules(&self, dns_address: Ipv4Addr, layout: &Layout) -> Content {
-        let newest = |(address, joined): (&Ipv4Addr, &'_ Joined)| {
+    pub fn policy_rules(&self, family: Family, dns_address: Ipv4Addr, layout: &Layout) -> Content {
+        let mut own: BTreeMap<IpAddr, &Member> = BTreeMap::new();
+        for (address, joined) in self.joined(family) {
             // Use the pod's current labels, or those it started with if the API does not show this address yet.
-            let known = self.pods.get(&joined.uid).filter(|known| known.address == Some(*address));
-            known.or(joined.pod.as_ref()).map(|member| (*address, member.clone()))
-        };
-        let own: BTreeMap<Ipv4Addr, Member> = self.own.iter().filter_map(newest).collect();
-        let policies = policy::enforced(&self.policies, own.values());
-        let policies: Vec<_> = policies.iter().map(AsRef::as_ref).collect();
-        let own = own.iter().map(|(address, member)| (*address, member)).collect();
+            let known = self.pods.get(&joined.uid).filter(|known| known.addresses().any(|other| other == address));
+            if let Some(member) = known.or(joined.pod.as_ref()) {
+                own.insert(address, member);
+            }
+        }
+        let policies = policy::enforced(&self.policies, own.values().copied());
+        let policies: Vec<&NetworkPolicy> = policies.iter().map(AsRef::as_ref).collect();
         let mut chains = PolicyChains::new(&own, &policies);
-        let namespaces = self.own.iter().map(|(address, joined)| ((*address).into(), joined.namespace(&self.pods)));
-        chains.add_holds(&namespaces.collect(), &self.policies, layout, self.api_address());
+        let namespaces = self.joined(family).map(|(address, joined)| (address, joined.namespace(&self.pods)));
+        chains.add_holds(&namespaces.collect(), &self.policies, layout, self.api_address(family));
         let mut content = rules::policies(&chains);
-        if let Some(namespace) = &self.dns_namespace {
+        if let (Family::Ipv4, Some(namespace)) = (family, &self.dns_namespace) {
             let dns = policy::dns::rules(&own, &policies, namespace, dns_address);
             content.chains.extend(dns.chains);
             content.sets.extend(dns.sets);

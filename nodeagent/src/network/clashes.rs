@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use kubus_proto::host_port::HostPort;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl Clashes {
         }
     }
 
-    /// Updates a Service from its ports.
+    /// Updates a Service from its IPv4 ports.
     pub(super) fn set(&mut self, key: &Key, ports: &[Port], listeners: &Listeners, cache: &Cache) {
         self.current.remove(key);
         let services = cache.services.read();
@@ -106,15 +106,17 @@ fn event(about: &About, node: &str, (protocol, port): (Protocol, u16), listener:
 
 fn taken(Port { frontend, cluster_backends, .. }: &Port, listeners: &Listeners, node: &BTreeSet<Ipv4Addr>) -> Taken {
     let Frontend { protocol, port, external_addresses, node_ports, .. } = frontend;
-    let at_node = external_addresses.iter().any(|address| node.contains(address)).then_some(port);
+    let is_own = |address: IpAddr| node.iter().any(|own| address == *own);
+    let at_node = external_addresses.iter().copied().any(is_own).then_some(port);
     let mut found = Taken::new();
     for key in node_ports.iter().chain(at_node).map(|number| (*protocol, *number)) {
         found.extend(listeners.at_node(key, node).map(|address| (key, address)));
     }
     let key = (*protocol, *port);
-    found.extend(listeners.addresses(key).find(|address| external_addresses.contains(address)).map(|at| (key, at)));
+    let at_external = listeners.addresses(key).find(|address| external_addresses.contains(&IpAddr::V4(*address)));
+    found.extend(at_external.map(|at| (key, at)));
     // The listener may be the endpoint itself.
-    found.retain(|(_, number), _| !cluster_backends.iter().any(|to| to.port() == *number && node.contains(to.ip())));
+    found.retain(|(_, number), _| !cluster_backends.iter().any(|to| to.port() == *number && is_own(to.ip())));
     found
 }
 

@@ -1,5 +1,6 @@
 //! The contents of an nftables table as data, and the script that turns one state into the next. Pure.
 
+use super::family::Family;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
@@ -22,21 +23,23 @@ pub struct Content {
 
 impl Content {
     /// The script that turns `before` into `self` and touches nothing else. Empty if they are equal.
-    pub fn after(&self, before: &Content, table: &str) -> String {
+    pub fn after(&self, before: &Content, family: Family, name: &str) -> String {
+        let table = format!("{family} {name}");
         let mut script = String::new();
         let mut say = |line: String| writeln!(script, "{line}").unwrap_or_default();
         for (clients, seconds) in self.clients.iter().filter(|(name, _)| !before.clients.contains_key(*name)) {
-            let about = format!("type ipv4_addr; flags dynamic,timeout; timeout {seconds}s; size 65536;");
-            say(format!("add set ip {table} {clients} {{ {about} }}"));
+            let about =
+                format!("type {}; flags dynamic,timeout; timeout {seconds}s; size 65536;", family.address_type());
+            say(format!("add set {table} {clients} {{ {about} }}"));
         }
         let changed: Vec<_> =
             self.chains.iter().filter(|(name, rules)| before.chains.get(*name) != Some(rules)).collect();
         for (chain, _) in changed.iter().filter(|(name, _)| !before.chains.contains_key(*name)) {
-            say(format!("add chain ip {table} {chain}"));
+            say(format!("add chain {table} {chain}"));
         }
         for (chain, rules) in changed {
-            say(format!("flush chain ip {table} {chain}"));
-            rules.iter().for_each(|rule| say(format!("add rule ip {table} {chain} {rule}")));
+            say(format!("flush chain {table} {chain}"));
+            rules.iter().for_each(|rule| say(format!("add rule {table} {chain} {rule}")));
         }
         let none = BTreeSet::new();
         let names: BTreeSet<&str> = before.sets.keys().chain(self.sets.keys()).copied().collect();
@@ -47,18 +50,18 @@ impl Content {
             let gone: Vec<&str> =
                 old.difference(new).map(|element| element.split(" : ").next().unwrap_or_default()).collect();
             if !gone.is_empty() {
-                say(format!("delete element ip {table} {set} {{ {} }}", list(gone)));
+                say(format!("delete element {table} {set} {{ {} }}", list(gone)));
             }
             let added: Vec<&str> = new.difference(old).map(String::as_str).collect();
             if !added.is_empty() {
-                say(format!("add element ip {table} {set} {{ {} }}", list(added)));
+                say(format!("add element {table} {set} {{ {} }}", list(added)));
             }
         }
         let gone: Vec<_> = before.chains.keys().filter(|chain| !self.chains.contains_key(*chain)).collect();
-        gone.iter().for_each(|chain| say(format!("flush chain ip {table} {chain}")));
-        gone.iter().for_each(|chain| say(format!("delete chain ip {table} {chain}")));
+        gone.iter().for_each(|chain| say(format!("flush chain {table} {chain}")));
+        gone.iter().for_each(|chain| say(format!("delete chain {table} {chain}")));
         let gone = before.clients.keys().filter(|clients| !self.clients.contains_key(*clients));
-        gone.for_each(|clients| say(format!("delete set ip {table} {clients}")));
+        gone.for_each(|clients| say(format!("delete set {table} {clients}")));
         script
     }
 

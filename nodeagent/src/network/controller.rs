@@ -1,31 +1,30 @@
-//! Reconciles the node's nftables table and DNS records with Services, pods and NetworkPolicies. One task owns both. It
-//! batches changes and recomputes only what they affect.
+//! Reconciles the node's nftables tables and DNS records with Services, pods and NetworkPolicies. One task owns them all.
+//! It batches changes and recomputes only what they affect.
 
 use super::access::{Access, LOCAL_LINKS};
 use super::cache::{Cache, follow};
-use super::conntrack::{self, Backends};
 use super::content::Content;
 use super::dns::DnsState;
 use super::draining::Drains;
 use super::exposure::EXCLUDED_LABEL;
-use super::handshakes::Sweeper;
+use super::family::Family;
 use super::host::{self, DOCKER_BRIDGE, enable_hairpin};
-use super::listeners::Listeners;
 use super::local_ports::LocalPorts;
 use super::own_address::OwnAddress;
 use super::policy::hold::Hold;
+use super::reconciler::{Reconciler, Setup};
 use super::ruleset::{Checks, Ruleset, has_legacy_tables};
 use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
 use super::subnet::{Layout, pod_cidrs};
-use super::table::{Part, Table};
-use super::{NetworkConfig, Notice, Services, Shared, affinity, announce, dns, kernel, mtu, routes, rules, udp};
+use super::table::Part;
+use super::{NetworkConfig, Notice, Services, Shared, announce, dns, routes, rules};
 use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
 use kubus_proto::{INGRESS_GROUP, ingress_source};
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -40,7 +39,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 /// The node's zone label.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// Which initial lists have arrived. The table is not replaced until all have, so the old rules keep working while an
+/// Which initial lists have arrived. The tables are not replaced until all have, so the old rules keep working while an
 /// agent restarts.
 #[derive(Default)]
 struct Synced {
@@ -56,27 +55,18 @@ struct Synced {
 struct Controller {
     config: NetworkConfig,
     status: Status,
-    access: Access,
+    setup: Setup,
     local_links: BTreeSet<String>,
-    /// The one that the table was loaded with.
-    narrow_mtu: Option<u32>,
-    dns_address: Ipv4Addr,
-    dns_port: u16,
-    own_address: Option<OwnAddress>,
     local_ports: Option<LocalPorts>,
-    /// Name of the table.
-    name: String,
     cache: Cache,
     service_sync: ServiceSync,
-    sweeper: Sweeper,
-    table: Table,
-    /// Whether the table is loaded in the kernel.
-    is_loaded: bool,
+    /// That of IPv4, followed by that of IPv6 once the cluster has an IPv6 pod CIDR.
+    tables: Vec<Reconciler>,
     has_stale_policies: bool,
     /// Pods that wait for their rules, with their namespaces.
     joining: Vec<(String, oneshot::Sender<Hold>)>,
     drains: Drains,
-    /// Those that the loaded table serves.
+    /// Those that the loaded tables serve.
     pool_addresses: watch::Sender<announce::Served>,
 }
 
@@ -101,28 +91,30 @@ pub(super) async fn run(
     let (mut services, mut slices) = (api.watch_services(), api.watch_endpoint_slices());
     let (mut policies, mut pods, mut node) = (api.watch_network_policies(), api.watch_pods(), api.watch_node());
     let mut dns_namespace = super::dns_namespace::poll(api.clone());
-    let mut controller = Controller {
+    let setup = Setup {
         name: host::table(&config.cluster, &config.node),
         access: Access::new(&options, &config),
-        local_links: BTreeSet::new(),
         narrow_mtu: None,
+        dns_address: options.cluster_dns,
+        dns_port,
+        own_address: options.own_address.map(OwnAddress::new),
+    };
+    let mut ipv4 = Reconciler::new(Family::Ipv4);
+    ipv4.table.set(Part::Dns, &rules::dns(options.cluster_dns, dns_port));
+    let mut controller = Controller {
+        setup,
+        local_links: BTreeSet::new(),
         service_sync: ServiceSync::new(names),
-        sweeper: Sweeper::start(),
         cache: Cache { services: known, addresses: config.node_ip.parse().into_iter().collect(), ..Cache::default() },
-        table: Table::default(),
-        is_loaded: false,
+        tables: vec![ipv4],
         has_stale_policies: true,
         joining: Vec::new(),
         drains: Drains::default(),
         pool_addresses,
         status,
-        dns_address: options.cluster_dns,
-        dns_port,
-        own_address: options.own_address.map(OwnAddress::new),
         local_ports,
         config,
     };
-    controller.table.set(Part::Dns, &rules::dns(options.cluster_dns, dns_port));
     let mut synced = Synced::default();
     let (mut due, mut sync_deadline) = (None, std::pin::pin!(tokio::time::sleep(SYNC_TIMEOUT)));
     let (mut check, mut ruleset) = (Checks::start(), Ruleset::default());
@@ -173,7 +165,7 @@ pub(super) async fn run(
             () = &mut sync_deadline, if !is_synced && !sync_deadline.is_elapsed() => {}
             Some(change) = pods.next() => {
                 controller.service_sync.clashes.follow_pods(&change);
-                let has_new_ports = controller.own_address.as_mut().is_some_and(|own| own.follow(&change));
+                let has_new_ports = controller.setup.own_address.as_mut().is_some_and(|own| own.follow(&change));
                 if controller.cache.follow_pods(change) || has_new_ports {
                     due = soon();
                     controller.has_stale_policies = true;
@@ -185,20 +177,22 @@ pub(super) async fn run(
                     due = soon();
                 }
             }
-            _ = check.tick(), if controller.is_loaded => {
+            _ = check.tick(), if controller.has_rules() => {
                 let matters = controller.service_sync.poll_host_ports();
                 controller.report_clashes();
                 let has_new_rules = ruleset.has_changed();
                 // Docker adds rules for each new network.
                 let has_new_links = (has_new_rules || has_legacy_tables()) && controller.refresh_links();
-                if (has_new_rules && !controller.has_table().await) || matters || has_new_links {
+                if (has_new_rules && controller.has_lost_table().await) || matters || has_new_links {
                     due = Some(Instant::now());
                 }
             }
             () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() && is_complete => {
                 let layout = layouts.borrow_and_update().clone().unwrap_or_default();
                 let mtu = *narrow_mtu.borrow();
-                controller.is_loaded &= std::mem::replace(&mut controller.narrow_mtu, mtu) == mtu;
+                if std::mem::replace(&mut controller.setup.narrow_mtu, mtu) != mtu {
+                    controller.tables.iter_mut().for_each(|table| table.is_loaded = false);
+                }
                 due = controller.load(layout).await;
             }
         }
@@ -210,16 +204,18 @@ impl Controller {
     /// already scheduled.
     fn handle(&mut self, notice: Notice, is_due: bool) -> bool {
         match notice {
-            Notice::Joined(address, pod, host_ports, done) => {
-                self.service_sync.datagrams.invalidate(host_ports);
+            Notice::Joined(addresses, pod, host_ports, done) => {
+                if let Some(ipv4) = self.tables.first_mut() {
+                    ipv4.datagrams.invalidate(host_ports);
+                }
                 self.joining.push((pod.namespace(&self.cache.pods).to_owned(), done));
-                self.cache.own.insert(address, pod);
+                self.cache.own.extend(addresses.into_iter().map(|address| (address, pod.clone())));
             }
             Notice::Found(pods) => self.cache.own.extend(pods),
             Notice::Left(uid) => self.cache.own.retain(|_, joined| joined.uid != uid),
             Notice::Terminating(drain) => {
                 self.drains.add(drain);
-                if !is_due || !self.is_loaded {
+                if !is_due || !self.has_rules() {
                     self.drains.release(&self.cache.slices);
                 }
                 return false;
@@ -257,9 +253,6 @@ impl Controller {
     /// Lists the local interfaces, and returns whether they have changed. If that fails, the last list stays.
     fn refresh_links(&mut self) -> bool {
         let Some(links) = host::local_links().ok().filter(|links| *links != self.local_links) else { return false };
-        let mut content = Content::default();
-        content.put(LOCAL_LINKS, links.iter().cloned());
-        self.table.set(Part::Links, &content);
         self.local_links = links;
         true
     }
@@ -270,109 +263,104 @@ impl Controller {
         }
     }
 
-    /// Brings the kernel's table up to date. On failure, returns when to retry.
-    async fn load(&mut self, layout: Layout) -> Option<Instant> {
-        let Layout { network, inside, hosts, .. } = &layout;
-        self.service_sync.update(&self.cache, &self.config, hosts, &mut self.table);
-        self.refresh_links();
-        if std::mem::take(&mut self.has_stale_policies) {
-            self.table.set(Part::Policies, &self.cache.policy_rules(self.dns_address, &layout));
+    /// Whether the kernel has any of the tables.
+    fn has_rules(&self) -> bool {
+        self.tables.iter().any(|table| table.is_loaded)
+    }
+
+    /// Whether the kernel no longer has a table that was loaded.
+    async fn has_lost_table(&mut self) -> bool {
+        let mut is_lost = false;
+        for table in &mut self.tables {
+            if table.is_loaded {
+                table.check(&self.setup, &self.status).await;
+                is_lost |= !table.is_loaded;
+            }
         }
-        if !self.joining.is_empty() || (self.own_address.is_some() && !self.is_loaded) {
-            let bridge = network.as_ref().map_or(DOCKER_BRIDGE, |own| &own.bridge);
+        is_lost
+    }
+
+    /// Brings the kernel's tables up to date. On failure, returns when to retry.
+    async fn load(&mut self, layout: Layout) -> Option<Instant> {
+        self.update_tables(&layout);
+        if !self.joining.is_empty() || (self.setup.own_address.is_some() && !self.has_rules()) {
+            let bridge = layout.network.as_ref().map_or(DOCKER_BRIDGE, |own| &own.bridge);
             match enable_hairpin(bridge).await {
                 Err(error) if error.is_timeout() => tracing::warn!(%error, "cannot enable hairpin mode"),
                 Err(error) => tracing::debug!(%error, "cannot enable hairpin mode on every bridge port"),
                 Ok(()) => {}
             }
         }
-        // Host-network pods of a node with its own address reach Services like any other pod.
-        let addresses = self.cache.own.keys().copied().chain(self.own_address.as_ref().map(|own| own.address));
-        let mut pods = rules::pods(&addresses.collect(), inside);
-        if let Some(own) = &self.own_address {
-            own.forward(&self.cache.own, &mut pods);
+        // This reports failures before waiting pods go on, because they check for them.
+        for table in &mut self.tables {
+            table.load(&self.setup, &self.status).await;
         }
-        pods.put("pod_cidrs", pod_cidrs(inside, false));
-        pods.put("peers", hosts.iter().map(ToString::to_string));
-        pods.put("ingress_source", self.cache.pod_cidr.map(|own| format!("{INGRESS_GROUP} : {}", ingress_source(own))));
-        self.table.set(Part::Pods, &pods);
-        let script = match self.is_loaded {
-            true => self.table.changes(&self.name),
-            false => {
-                let clients = affinity::carry_over(&self.name, &self.table.clients()).await;
-                let own = self.own_address.as_ref().map(|own| own.base_rules(&self.name)).unwrap_or_default();
-                let base = rules::base_table(&self.name, self.dns_port);
-                let access = self.access.script("ip", &self.name);
-                let clamp = mtu::script("ip", &self.name, self.narrow_mtu);
-                [base, own, access, clamp, self.table.whole(&self.name), clients].concat()
-            }
-        };
-        let loaded = if script.is_empty() { Ok(()) } else { kernel::nft(&script).await };
-        let had_table = std::mem::replace(&mut self.is_loaded, loaded.is_ok());
-        if let Err(error) = &loaded
-            && had_table
-            && !error.is_timeout()
-        {
-            tracing::warn!(%error, "cannot update the nftables table; reloading it");
-            return Some(Instant::now());
-        }
-        let mut retry_at = None;
-        if let Some((node, ports)) = self.own_address.as_ref().zip(self.local_ports.as_mut())
+        let mut has_failed = self.tables.iter().any(|table| !table.is_loaded);
+        if let Some((node, ports)) = self.setup.own_address.as_ref().zip(self.local_ports.as_mut())
             && let Err(error) = ports.load(node.forwards(&self.cache.own)).await
         {
             tracing::warn!(%error, "cannot forward host ports for the node's host-network pods; retrying");
-            retry_at = Some(Instant::now() + RETRY);
+            has_failed = true;
         }
-        // Before waiting pods go on, because they check it.
-        self.status.report(Fault::RulesNotLoaded, &loaded);
         for (namespace, done) in self.joining.drain(..) {
             // The pod may have stopped waiting.
             let _ = done.send(Hold::from_snapshots(&namespace, &self.cache.policies));
         }
-        let announces = loaded.is_ok() && !self.access.is_private();
-        let served = if announces { announce::served(&self.cache, &self.config.node) } else { Default::default() };
+        let served = self.served_addresses();
         self.pool_addresses.send_if_modified(|known| std::mem::replace(known, served.clone()) != served);
-        if loaded.is_err() {
-            return Some(Instant::now() + RETRY);
+        if self.has_rules() {
+            self.drains.release(&self.cache.slices);
         }
-        self.table.mark_applied();
-        self.drains.release(&self.cache.slices);
-        if !had_table {
-            self.service_sync.datagrams.invalidate_all();
-        }
-        let mut changed = self.service_sync.datagrams.take_changed();
-        // DNS queries are redirected to the agent, whatever endpoints that Service has.
-        changed.retain(|frontend, _| frontend.ip() != self.dns_address);
-        if !had_table {
-            changed.extend(udp::dns(self.dns_address, &Listeners::read().ports()));
-        }
-        delete_stale_flows(changed, self.own_address.as_ref().map(|own| own.address));
-        self.sweeper.add(self.service_sync.streams.take_removed());
-        retry_at
+        has_failed.then(|| Instant::now() + RETRY)
     }
 
-    /// Whether the kernel still has the table.
-    async fn has_table(&mut self) -> bool {
-        let found = host::has_table("ip", &self.name).await;
-        self.status.report(Fault::RulesNotLoaded, &found);
-        self.is_loaded = matches!(found, Ok(true));
-        if matches!(found, Ok(false)) {
-            let message = "another program removed the node's nftables rules; restoring Services and NetworkPolicy";
-            self.status.warn("NetworkRulesFlushed", message.to_owned());
+    /// Recomputes the parts of the tables that may have changed.
+    fn update_tables(&mut self, layout: &Layout) {
+        let is_dual_stack = Family::Ipv6.ranges(&layout.inside).next().is_some();
+        if is_dual_stack && self.tables.iter().all(|table| table.family != Family::Ipv6) {
+            self.tables.push(Reconciler::new(Family::Ipv6));
+            self.service_sync.invalidate(self.cache.services.read().keys().cloned());
+            self.has_stale_policies = true;
         }
-        self.is_loaded
+        self.service_sync.update(&self.cache, &self.config, &layout.hosts, &mut self.tables);
+        self.refresh_links();
+        let mut links = Content::default();
+        links.put(LOCAL_LINKS, self.local_links.iter().cloned());
+        for Reconciler { family, table, .. } in &mut self.tables {
+            table.set(Part::Links, &links);
+            table.set(Part::Pods, &pod_rules(*family, &self.cache, &self.setup, layout));
+            if self.has_stale_policies {
+                table.set(Part::Policies, &self.cache.policy_rules(*family, self.setup.dns_address, layout));
+            }
+        }
+        self.has_stale_policies = false;
+    }
+
+    /// The pool addresses that the node may announce.
+    fn served_addresses(&self) -> announce::Served {
+        if self.setup.access.is_private() {
+            return announce::Served::new();
+        }
+        let mut served = announce::served(&self.cache, &self.config.node);
+        served.retain(|address, _| self.tables.iter().any(|table| table.is_loaded && table.family.has(*address)));
+        served
     }
 }
 
-/// Deletes stale UDP conntrack entries in the background, after the new rules are in place.
-pub(super) fn delete_stale_flows(datagrams: Backends, own_address: Option<Ipv4Addr>) {
-    if datagrams.is_empty() {
-        return;
-    }
-    tokio::task::spawn_blocking(move || match conntrack::delete_stale(&datagrams, own_address) {
-        Ok(count) => tracing::debug!(count, "deleted stale UDP conntrack entries"),
-        Err(error) => {
-            tracing::warn!(%error, "cannot delete stale UDP conntrack entries; traffic may go to removed endpoints")
+/// The sets of the node's pods and of their peers.
+fn pod_rules(family: Family, cache: &Cache, setup: &Setup, layout: &Layout) -> Content {
+    let mut addresses: BTreeSet<IpAddr> = cache.joined(family).map(|(address, _)| address).collect();
+    let mut content = Content::default();
+    if family == Family::Ipv4 {
+        if let Some(own) = &setup.own_address {
+            // Host-network pods of a node with its own address reach Services like any other pod.
+            addresses.insert(own.address.into());
+            own.forward(&cache.own, &mut content);
         }
-    });
+        content.put("peers", layout.hosts.iter().map(ToString::to_string));
+        content.put("ingress_source", cache.pod_cidr.map(|own| format!("{INGRESS_GROUP} : {}", ingress_source(own))));
+    }
+    content.put("pod_cidrs", pod_cidrs(&layout.inside, family));
+    content.sets.extend(rules::pods(family, &addresses, &layout.inside).sets);
+    content
 }

@@ -1,6 +1,7 @@
 //! Computes each Service port's addresses and ready backends for one node. Pure.
 
 use super::content;
+use super::family::Family;
 use super::health::Health;
 use super::protocol::Protocol;
 use super::services::is_proxied;
@@ -10,32 +11,34 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kubus_proto::endpoints::{Endpoints, is_ready};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// Default session affinity timeout.
 const AFFINITY_DEFAULT_S: u32 = 10_800;
 
-/// One port of one service.
+/// One port of one Service, in one IP family.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontend {
     /// A unique name, such as `default/board/tcp-http`.
     pub name: String,
+    /// The family of all its addresses.
+    pub family: Family,
     /// Protocol of the port.
     pub protocol: Protocol,
     /// The Service port.
     pub port: u16,
     /// Cluster IPs.
-    pub cluster_addresses: Vec<Ipv4Addr>,
+    pub cluster_addresses: Vec<IpAddr>,
     /// External and load balancer IPs, which every node intercepts.
-    pub external_addresses: Vec<Ipv4Addr>,
+    pub external_addresses: Vec<IpAddr>,
     /// Ports on the node's own addresses.
     pub node_ports: Vec<u16>,
     /// Session affinity timeout in seconds.
     pub affinity_s: Option<u32>,
     /// Backends for clients in the cluster.
-    pub backends: Vec<SocketAddrV4>,
+    pub backends: Vec<SocketAddr>,
     /// Backends for clients outside.
-    pub external_backends: Vec<SocketAddrV4>,
+    pub external_backends: Vec<SocketAddr>,
     /// The source IP of external clients is preserved.
     pub keeps_source: bool,
     /// `loadBalancerSourceRanges`; `None` allows all clients.
@@ -47,7 +50,7 @@ pub struct Frontend {
 pub(super) struct Port {
     pub frontend: Frontend,
     /// Backends on all nodes. Clients in the cluster reach them at external addresses and node ports.
-    pub cluster_backends: Vec<SocketAddrV4>,
+    pub cluster_backends: Vec<SocketAddr>,
     /// The endpoints that may keep their UDP flows, including terminating ones. Empty for other protocols.
     pub serving: BTreeSet<SocketAddr>,
 }
@@ -56,13 +59,13 @@ impl Port {
     /// The backends that new TCP or SCTP connections may reach, some of them more than once.
     pub fn stream_backends(&self) -> impl Iterator<Item = SocketAddr> {
         let all = self.cluster_backends.iter().chain(&self.frontend.backends).chain(&self.frontend.external_backends);
-        all.filter(|_| self.frontend.protocol != Protocol::Udp).copied().map(SocketAddr::from)
+        all.filter(|_| self.frontend.protocol != Protocol::Udp).copied()
     }
 }
 
 impl From<Frontend> for Port {
     fn from(frontend: Frontend) -> Self {
-        let serving = frontend.backends.iter().copied().map(SocketAddr::from).collect();
+        let serving = frontend.backends.iter().copied().collect();
         Self { cluster_backends: frontend.backends.clone(), serving, frontend }
     }
 }
@@ -78,29 +81,34 @@ pub struct NodeLocation<'a> {
     pub zone: &'a str,
 }
 
-/// The ports of every Service that has a cluster IP, with all their endpoints.
+/// The ports of every Service that has a cluster IP of `family`, with all their endpoints.
 pub(super) fn ports<'a>(
     services: impl IntoIterator<Item = &'a Service>,
     slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
     place: NodeLocation<'_>,
+    family: Family,
 ) -> Vec<Port> {
     let mut all = Vec::new();
     for service in services {
         let (namespace, name) = (text(&service.metadata.namespace), text(&service.metadata.name));
         let Some(spec) = service.spec.as_ref().filter(|_| is_proxied(service)) else { continue };
-        let cluster_addresses = addresses(spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
+        let cluster_addresses = addresses(family, spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
         if cluster_addresses.is_empty() {
             continue;
         }
         let slices = &proxied_slices(slices, namespace, name);
         let balanced = balanced(service);
-        let is_entry_point =
-            balanced.iter().any(|(ip, _)| ip.parse().is_ok_and(|ip: Ipv4Addr| place.addresses.contains(&ip)));
+        // Node ports and `externalIPs` must leave the hosts' own addresses and ports alone, which are known only for IPv4.
+        let knows_hosts = family == Family::Ipv4;
+        let is_own = |ip: &str| ip.parse().is_ok_and(|ip: Ipv4Addr| place.addresses.contains(&ip));
+        let is_entry_point = knows_hosts && balanced.iter().any(|(ip, _)| is_own(ip));
+        let external_ips = spec.external_ips.as_deref().unwrap_or_default();
+        let external_ips = if knows_hosts { external_ips } else { &[] };
         let taken_anywhere = || balanced.iter().filter(|(_, is_left)| !is_left).map(|(ip, _)| *ip);
         for port in spec.ports.iter().flatten() {
             let Some(protocol) = Protocol::of(port.protocol.as_deref()) else { continue };
-            let all_backends = backends(slices, port, &place, false);
-            let local = || backends(slices, port, &place, true);
+            let all_backends = backends(slices, port, family, &place, false);
+            let local = || backends(slices, port, family, &place, true);
             let inside_local = spec.internal_traffic_policy.as_deref() == Some("Local");
             let outside_local = spec.external_traffic_policy.as_deref() == Some("Local");
             let port_name = port.name.clone().unwrap_or_else(|| port.port.to_string());
@@ -108,16 +116,17 @@ pub(super) fn ports<'a>(
                 name: content::name(&format!("{namespace}/{name}/{protocol}-{port_name}")),
                 port: number(port.port),
                 cluster_addresses: cluster_addresses.clone(),
-                external_addresses: addresses(spec.external_ips.iter().flatten().chain(taken_anywhere())),
-                node_ports: node_ports(spec, port, is_entry_point),
+                external_addresses: addresses(family, external_ips.iter().chain(taken_anywhere())),
+                node_ports: if knows_hosts { node_ports(spec, port, is_entry_point) } else { Vec::new() },
                 affinity_s: affinity(spec),
                 backends: if inside_local { local() } else { all_backends.clone() },
                 external_backends: if outside_local { local() } else { all_backends.clone() },
                 keeps_source: outside_local,
-                sources: Sources::of(spec, addresses(taken_anywhere()), is_entry_point),
+                sources: Sources::of(spec, family, addresses(family, taken_anywhere()), is_entry_point),
+                family,
                 protocol,
             };
-            let serving = if protocol == Protocol::Udp { serving(slices, port) } else { BTreeSet::new() };
+            let serving = if protocol == Protocol::Udp { serving(slices, port, family) } else { BTreeSet::new() };
             all.push(Port { frontend, cluster_backends: all_backends, serving });
         }
     }
@@ -146,8 +155,8 @@ pub fn protocol(port: &ServicePort) -> String {
     port.protocol.as_deref().unwrap_or("TCP").to_lowercase()
 }
 
-fn addresses<'a>(all: impl Iterator<Item = &'a String>) -> Vec<Ipv4Addr> {
-    let mut found: Vec<Ipv4Addr> = all.filter_map(|address| address.parse().ok()).collect();
+fn addresses<'a>(family: Family, all: impl Iterator<Item = &'a String>) -> Vec<IpAddr> {
+    let mut found: Vec<IpAddr> = all.filter_map(|address| family.parse(address)).collect();
     found.sort_unstable();
     found.dedup();
     found
@@ -156,7 +165,7 @@ fn addresses<'a>(all: impl Iterator<Item = &'a String>) -> Vec<Ipv4Addr> {
 /// The Service's load balancer IPs, and whether each has `ipMode: Proxy` and so is handled only by its own host. Node
 /// addresses have that mode, because only a node knows which of its ports are free.
 /// <https://kubernetes.io/docs/concepts/services-networking/service/#load-balancer-ip-mode>
-pub(super) fn balanced(service: &Service) -> Vec<(&String, bool)> {
+fn balanced(service: &Service) -> Vec<(&String, bool)> {
     let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
     let given = status.into_iter().flatten();
     given.filter_map(|given| Some((given.ip.as_ref()?, given.ip_mode.as_deref() == Some("Proxy")))).collect()
@@ -197,8 +206,13 @@ fn affinity(spec: &ServiceSpec) -> Option<u32> {
     wanted.then(|| configured().and_then(|seconds| u32::try_from(seconds).ok()).unwrap_or(AFFINITY_DEFAULT_S))
 }
 
-fn serving(slices: &[&EndpointSlice], port: &ServicePort) -> BTreeSet<SocketAddr> {
-    let found = Endpoints::<Ipv4Addr>::find(slices, port.name.as_deref(), port.protocol.as_deref(), |_| true);
+fn is_in_family(endpoint: &Endpoint, family: Family) -> bool {
+    endpoint.addresses.first().is_some_and(|address| family.parse(address).is_some())
+}
+
+fn serving(slices: &[&EndpointSlice], port: &ServicePort, family: Family) -> BTreeSet<SocketAddr> {
+    let is_wanted = |endpoint: &Endpoint| is_in_family(endpoint, family);
+    let found = Endpoints::<IpAddr>::find(slices, port.name.as_deref(), port.protocol.as_deref(), is_wanted);
     found.ready.into_iter().chain(found.ending).map(SocketAddr::from).collect()
 }
 
@@ -206,19 +220,20 @@ fn serving(slices: &[&EndpointSlice], port: &ServicePort) -> BTreeSet<SocketAddr
 fn backends(
     slices: &[&EndpointSlice],
     port: &ServicePort,
+    family: Family,
     place: &NodeLocation<'_>,
     is_local: bool,
-) -> Vec<SocketAddrV4> {
+) -> Vec<SocketAddr> {
     let reach = match is_local {
         true => Scope::Anywhere,
         false => Scope::of(slices.iter().flat_map(|slice| slice.endpoints.iter().flatten()), place),
     };
     let is_wanted = |endpoint: &Endpoint| {
         let is_here = !is_local || endpoint.node_name.as_deref() == Some(place.node);
-        is_here && (!is_ready(endpoint) || reach.includes(endpoint, place))
+        is_in_family(endpoint, family) && is_here && (!is_ready(endpoint) || reach.includes(endpoint, place))
     };
-    let found = Endpoints::find(slices, port.name.as_deref(), port.protocol.as_deref(), is_wanted);
-    found.serving().into_iter().map(|(address, port)| SocketAddrV4::new(address, port)).collect()
+    let found = Endpoints::<IpAddr>::find(slices, port.name.as_deref(), port.protocol.as_deref(), is_wanted);
+    found.serving().into_iter().map(SocketAddr::from).collect()
 }
 
 #[cfg(test)]
@@ -239,6 +254,7 @@ mod tests {
             [&service],
             &slices,
             NodeLocation { node: "n1", addresses: &[Ipv4Addr::new(192, 0, 2, 1)].into(), zone: "" },
+            Family::Ipv4,
         );
         found.into_iter().map(|port| port.frontend).collect()
     }
@@ -260,7 +276,7 @@ mod tests {
             name: "a/web/tcp-80".into(),
             protocol: Protocol::Tcp,
             port: 80,
-            cluster_addresses: vec![Ipv4Addr::new(10, 96, 0, 7)],
+            cluster_addresses: vec![IpAddr::from([10, 96, 0, 7])],
             backends: vec!["10.0.0.1:8080".parse().expect("address"), "10.0.0.2:8080".parse().expect("address")],
             external_backends: vec![
                 "10.0.0.1:8080".parse().expect("address"),
@@ -282,7 +298,7 @@ mod tests {
                 "endpoints": endpoints()});
             let slice: EndpointSlice = serde_json::from_value(slice).expect("a slice");
             let place = NodeLocation { node: "n1", addresses: &BTreeSet::new(), zone: "" };
-            let found = ports([&service], &[(Default::default(), vec![&slice])].into(), place);
+            let found = ports([&service], &[(Default::default(), vec![&slice])].into(), place, Family::Ipv4);
             found.first().map(|port| port.frontend.backends.len())
         };
         let none = json!({});

@@ -1,5 +1,6 @@
 //! Host setup that Services need. The agent applies it at startup; it is undone when the node is removed.
 
+use super::family::Family;
 use super::firewall::{self, Openings};
 use super::kernel::{self, KernelError};
 use super::listing::Listing;
@@ -141,9 +142,11 @@ pub(super) fn local_links() -> std::io::Result<BTreeSet<String>> {
     Ok(names.filter(|name| crate::kubelet_api::is_local(name)).map(|name| format!("\"{name}\"")).collect())
 }
 
-/// Whether this table of a family (`ip` or `ip6`) exists and still has its policy rules.
-pub async fn has_table(family: &str, name: &str) -> Result<bool, KernelError> {
-    Ok(kernel::list("nft", &["--terse", "list", "chain", family, name, "arrive"]).await?.contains("ct state"))
+/// Whether this table exists and still has its policy rules.
+pub async fn has_table(family: Family, name: &str) -> Result<bool, KernelError> {
+    Ok(kernel::list("nft", &["--terse", "list", "chain", &family.to_string(), name, "arrive"])
+        .await?
+        .contains("ct state"))
 }
 
 /// Removes the nftables tables, firewall rules and routes of one node or, if `node` is `None`, of the whole cluster.

@@ -3,7 +3,7 @@
 use super::kernel;
 use serde::Deserialize;
 use serde_json::Value;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 /// What `nft --json list` prints.
 #[derive(Default, Deserialize)]
@@ -53,8 +53,8 @@ impl Listing {
 }
 
 impl Set {
-    /// The elements that are single IPv4 addresses.
-    pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+    /// The elements that are single addresses.
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         // An element with an expiry is wrapped in an object.
         self.elements
             .iter()

@@ -2,9 +2,10 @@
 //! maps, so loading them takes seconds and a change costs the same with ten Services or thousands. Pure.
 
 use super::content::Content;
+use super::family::Family;
 use super::frontend::Frontend;
 use super::marks::SERVICE;
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, SocketAddr};
 
 /// Marks external traffic for masquerading, so that replies return through this node.
 pub const MASQUERADE_MARK: u32 = 0x4000;
@@ -21,17 +22,15 @@ pub struct EntryPoint {
     verdicts: &'static str,
     /// Map from destination and backend number to the backend.
     backends: &'static str,
-    /// The address part of a map key, and its type; empty for node ports.
-    address: (&'static str, &'static str),
+    /// Whether its map keys start with the destination address, which those of node ports do not.
+    has_address: bool,
     /// Whether its clients are outside the cluster.
     is_outside: bool,
 }
 
-const ADDRESS: (&str, &str) = ("ip daddr . ", "ipv4_addr . ");
-
 /// Traffic to Service addresses from pods and the node itself.
 pub const INSIDE: EntryPoint =
-    EntryPoint { name: "inside", verdicts: "services", backends: "backends", address: ADDRESS, is_outside: false };
+    EntryPoint { name: "inside", verdicts: "services", backends: "backends", has_address: true, is_outside: false };
 /// The same to external addresses, where `internalTrafficPolicy` gives them other backends than the cluster IP.
 pub const INSIDE_EXTERNAL: EntryPoint = EntryPoint { name: "to-external", ..INSIDE };
 /// Traffic to Service addresses from anywhere else.
@@ -39,12 +38,17 @@ pub const OUTSIDE: EntryPoint = EntryPoint {
     name: "outside",
     verdicts: "external",
     backends: "external_backends",
-    address: ADDRESS,
+    has_address: true,
     is_outside: true,
 };
 /// Traffic to node ports.
-pub const NODE: EntryPoint =
-    EntryPoint { name: "node", verdicts: "node_ports", backends: "node_backends", address: ("", ""), is_outside: true };
+pub const NODE: EntryPoint = EntryPoint {
+    name: "node",
+    verdicts: "node_ports",
+    backends: "node_backends",
+    has_address: false,
+    is_outside: true,
+};
 /// The same from pods and the node itself, which `externalTrafficPolicy: Local` does not restrict.
 pub const INSIDE_NODE: EntryPoint = EntryPoint {
     name: "to-node",
@@ -56,19 +60,14 @@ pub const INSIDE_NODE: EntryPoint = EntryPoint {
 
 impl EntryPoint {
     /// Declares the map of its backends.
-    pub fn map(&self) -> String {
-        let Self { backends, address: (_, kind), .. } = self;
-        format!("map {backends} {{ type {kind}inet_proto . inet_service . mark : ipv4_addr . inet_service; }}")
+    pub fn map(&self, family: Family) -> String {
+        let address = family.address_type();
+        let first = if self.has_address { format!("{address} . ") } else { String::new() };
+        format!("map {} {{ type {first}inet_proto . inet_service . mark : {address} . inet_service; }}", self.backends)
     }
 
     /// Adds the rules that forward the destinations `keys` to `backends`. Adds nothing if there are no backends.
-    pub fn add_backends(
-        &self,
-        content: &mut Content,
-        frontend: &Frontend,
-        backends: &[SocketAddrV4],
-        keys: Vec<String>,
-    ) {
+    pub fn add_backends(&self, content: &mut Content, frontend: &Frontend, backends: &[SocketAddr], keys: Vec<String>) {
         if backends.is_empty() || keys.is_empty() {
             return;
         }
@@ -98,12 +97,13 @@ impl EntryPoint {
     }
 
     /// The chain shared by all destinations with `count` backends whose marks start at `first`.
-    fn any(&self, Frontend { protocol, .. }: &Frontend, first: u32, count: usize) -> Vec<String> {
-        let Self { backends: map, address: (address, _), .. } = self;
+    fn any(&self, Frontend { family, protocol, .. }: &Frontend, first: u32, count: usize) -> Vec<String> {
+        let map = self.backends;
+        let address = if self.has_address { format!("{family} daddr . ") } else { String::new() };
         let one_of = |count: usize| {
             let mark = format!("meta mark set numgen random mod {count} offset {first:#x}");
             let key = format!("{address}meta l4proto . {protocol} dport . meta mark");
-            format!("meta l4proto {protocol} {} {mark} dnat ip to {key} map @{map}", SERVICE.set())
+            format!("meta l4proto {protocol} {} {mark} dnat {family} to {key} map @{map}", SERVICE.set())
         };
         // A backend may be removed between the two lookups. The first one always exists.
         vec![one_of(count), one_of(1)]
@@ -111,23 +111,27 @@ impl EntryPoint {
 }
 
 /// Rules that send each client to its previous backend.
-fn affinity_rules(
-    content: &mut Content,
-    frontend: &Frontend,
-    affinity_s: u32,
-    backends: &[SocketAddrV4],
-) -> Vec<String> {
+fn affinity_rules(content: &mut Content, frontend: &Frontend, affinity_s: u32, backends: &[SocketAddr]) -> Vec<String> {
+    let family = frontend.family;
     let (mut known, mut any) = (Vec::new(), Vec::new());
     for (i, backend) in backends.iter().enumerate() {
-        let name = format!("{}/{}-{}", frontend.name, backend.ip(), backend.port());
+        let name = format!("{}/{}-{}", frontend.name, name_part(backend.ip()), backend.port());
         // A set's timeout cannot be changed, so it is part of the set's name.
         let (chain, clients) = (format!("backend-{name}"), format!("clients-{affinity_s}-{name}"));
-        known.push(format!("ip saddr @{clients} goto {chain}"));
+        known.push(format!("{family} saddr @{clients} goto {chain}"));
         any.push(format!("{i} : goto {chain}"));
-        let dnat = format!("meta l4proto {} {} dnat ip to {backend}", frontend.protocol, SERVICE.set());
-        content.chains.insert(chain, vec![format!("update @{clients} {{ ip saddr }}"), dnat]);
+        let dnat = format!("meta l4proto {} {} dnat {family} to {backend}", frontend.protocol, SERVICE.set());
+        content.chains.insert(chain, vec![format!("update @{clients} {{ {family} saddr }}"), dnat]);
         content.clients.insert(clients, affinity_s);
     }
     known.push(format!("numgen random mod {} vmap {{ {} }}", backends.len(), any.join(", ")));
     known
+}
+
+/// An address within a name, which may have no colons and at most 255 characters.
+fn name_part(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(address) => address.to_string(),
+        IpAddr::V6(address) => format!("{:032x}", u128::from(address)),
+    }
 }

@@ -3,6 +3,7 @@
 //!
 //! Only the highest byte of the mark is used, and only on the cluster's connections.
 
+use super::family::Family;
 use super::tunnel::DEVICE;
 use super::wireguard::DEVICES;
 
@@ -39,7 +40,7 @@ impl Mark {
     }
 }
 
-/// The chains that mark forwarded connections before iptables sees them, for the family `ip` or `ip6`. They need the
+/// The chains that mark forwarded connections before iptables sees them. They need the
 /// sets `pods` and `pod_cidrs`, and for IPv4 `peers`.
 ///
 /// The tunnel must not be a way past the rules for the interface that it runs over, so it leads only to pods. That is
@@ -47,11 +48,14 @@ impl Mark {
 /// cannot be impersonated in plain packets.
 ///
 /// A tunnel's MTU may be below that of a running pod. WireGuard also relays between nodes behind NAT.
-pub fn chains(family: &str) -> String {
+pub fn chains(family: Family) -> String {
     let (to_pod, is_service) = (TO_POD.set(), SERVICE.test("=="));
     let (is_done, own, is_foreign) = (TO_POD.test("=="), OWN.set(), OWN.test("!="));
-    let peers =
-        if family == "ip" { format!("    ip saddr @peers ip daddr @pod_cidrs {to_pod}\n") } else { String::new() };
+    let peers = if family == Family::Ipv4 {
+        format!("    ip saddr @peers ip daddr @pod_cidrs {to_pod}\n")
+    } else {
+        String::new()
+    };
     format!(
         "  chain classify {{
     type filter hook forward priority -2; policy accept;

@@ -15,13 +15,13 @@ mod dns_namespace;
 mod docker_table;
 mod draining;
 pub(crate) mod exposure;
+mod family;
 mod firewall;
 pub mod frontend;
 mod handshakes;
 pub mod health;
 mod host;
 mod host_ports;
-pub mod ipv6;
 mod kernel;
 pub mod links;
 mod listeners;
@@ -36,6 +36,7 @@ mod own_address;
 pub mod policy;
 mod policy_hooks;
 pub mod protocol;
+mod reconciler;
 pub mod resolver;
 pub mod routes;
 pub mod rules;
@@ -62,7 +63,6 @@ use dns::DnsState;
 use draining::Drain;
 use firewall::Openings;
 use host_ports::Publishing;
-use ipv6::Ipv6;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kubus_proto::network_policy::Member;
 use listeners::Listeners;
@@ -70,7 +70,7 @@ use policy::hold::Hold;
 use resolver::ResolvConf;
 use services::Services;
 use status::{Fault, Status};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 use subnet::Layout;
@@ -136,10 +136,10 @@ pub(crate) enum Refusal {
 /// A pod notification for the controller.
 #[derive(Debug)]
 enum Notice {
-    /// A pod with these UDP host ports got an address. The sender gets the hold that its rules enforce, once they are loaded.
-    Joined(Ipv4Addr, Joined, conntrack::Backends, oneshot::Sender<Hold>),
+    /// A pod with these UDP host ports got its addresses. The sender gets the hold that its rules enforce, once they are loaded.
+    Joined(Vec<IpAddr>, Joined, conntrack::Backends, oneshot::Sender<Hold>),
     /// The pods that a previous agent started.
-    Found(Vec<(Ipv4Addr, Joined)>),
+    Found(Vec<(IpAddr, Joined)>),
     /// A pod released its address.
     Left(String),
     /// A pod is about to terminate.
@@ -151,7 +151,6 @@ enum Notice {
 pub struct Network {
     notices: Option<mpsc::Sender<Notice>>,
     layout: Option<watch::Receiver<Option<Layout>>>,
-    ipv6: Ipv6,
     services: Services,
     options: Options,
     node_ip: Option<Ipv4Addr>,
@@ -191,12 +190,10 @@ impl Network {
         let narrow_mtu = watch::Sender::new(None);
         let shared = Shared { config, options: options.clone(), api, status: status.clone(), narrow_mtu };
         tokio::spawn(subnet::run(shared.clone(), runtime, known, openings));
-        let (is_ipv6_loaded, has_ipv6_rules) = watch::channel(false);
-        let ipv6 = Ipv6::start(shared.clone(), layout.clone(), is_ipv6_loaded);
         let services = Services::default();
         let (pool_addresses, served) = watch::channel(Default::default());
         let handover = data_dir.map(Handover::load).unwrap_or_default();
-        let announcer = Announcer::start(served, has_ipv6_rules, handover, shared.api.clone(), status.clone());
+        let announcer = Announcer::start(served, handover, shared.api.clone(), status.clone());
         let local_ports = docker.map(local_ports::LocalPorts::new);
         tokio::spawn(controller::run(
             shared,
@@ -210,7 +207,6 @@ impl Network {
         Self {
             notices: Some(notices),
             layout: Some(layout),
-            ipv6,
             services,
             options,
             node_ip,
@@ -294,24 +290,21 @@ impl Network {
         self.services.of(namespace)
     }
 
-    /// The IPv6 controller.
-    pub fn ipv6(&self) -> &Ipv6 {
-        &self.ipv6
-    }
-
     /// Applies Services and NetworkPolicy to a new pod, waits for the rules, and returns the hold that they enforce.
-    pub(crate) async fn join(&self, pod: &Pod, address: &str) -> Hold {
-        let (Some(notices), Ok(address)) = (&self.notices, address.parse()) else { return Hold::None };
-        let member = Member { address: Some(address), ..Member::of(pod) };
+    /// `ipv6` is empty unless the cluster is dual-stack.
+    pub(crate) async fn join(&self, pod: &Pod, ipv4: &str, ipv6: &str) -> Hold {
+        let (Some(notices), Ok(address)) = (&self.notices, ipv4.parse::<Ipv4Addr>()) else { return Hold::None };
+        let member = Member { address: Some(address), ipv6: ipv6.parse().ok(), ..Member::of(pod) };
+        let addresses = member.addresses().collect();
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let (done, joined) = oneshot::channel();
         let host_ports = udp::host_ports(pod, address, self.options.own_address.unwrap_or(Ipv4Addr::UNSPECIFIED));
         // These fail only if the agent is stopping.
-        let _ = notices.send(Notice::Joined(address, Joined { uid, pod: Some(member) }, host_ports, done)).await;
+        let _ = notices.send(Notice::Joined(addresses, Joined { uid, pod: Some(member) }, host_ports, done)).await;
         joined.await.unwrap_or_default()
     }
 
-    /// Registers the uids and addresses of the pods that a previous agent started. The old table stays until this is
+    /// Registers the uids and addresses of the pods that a previous agent started. The old tables stay until this is
     /// called.
     pub async fn rejoin(&self, pods: Vec<(String, String)>) {
         let known = |(uid, address): (String, String)| Some((address.parse().ok()?, Joined { uid, pod: None }));
@@ -321,7 +314,6 @@ impl Network {
     /// Forgets the addresses of a pod, of either family.
     pub async fn leave(&self, uid: &str) {
         self.notify(Notice::Left(uid.to_owned())).await;
-        self.ipv6.leave(uid).await;
     }
 
     /// Waits until Services no longer route to a terminating pod, for at most `limit`.

@@ -3,6 +3,7 @@
 //! The interfaces of a dual-stack cluster cannot have such an MTU, and those of peers with an earlier release do not take it.
 //! So the node on that path lowers the segment size of its TCP connections, in both directions.
 
+use super::family::Family;
 use super::{tunnel, wireguard};
 use ipnet::IpNet;
 
@@ -20,8 +21,8 @@ pub fn of_interface(mtu: u32, pod_cidrs: &[IpNet]) -> u32 {
     mtu.max(if pod_cidrs.iter().any(|cidr| cidr.addr().is_ipv6()) { IPV6_MINIMUM } else { IPV4_MINIMUM })
 }
 
-/// What is added to a new table of the family `ip` or `ip6`. The kernel never raises a segment size.
-pub fn script(family: &str, table: &str, narrow_mtu: Option<u32>) -> String {
+/// What is added to a new table. The kernel never raises a segment size.
+pub fn script(family: Family, table: &str, narrow_mtu: Option<u32>) -> String {
     let Some(mtu) = narrow_mtu else { return String::new() };
     let clamp = format!("tcp flags syn tcp option maxseg size set {}", (mtu - mtu % PADDING).saturating_sub(HEADERS));
     let mut script = String::new();
@@ -44,6 +45,6 @@ mod tests {
         let cidrs = ["10.244.0.0/24", "fd00::/64"].map(|cidr| cidr.parse().expect(cidr));
         assert_eq!(of_interface(1_220, &cidrs[..1]), 1_220);
         assert_eq!(of_interface(1_220, &cidrs), 1_280);
-        assert!(script("ip6", "t", Some(1_220)).ends_with("size set 1156\n"));
+        assert!(script(Family::Ipv6, "t", Some(1_220)).ends_with("size set 1156\n"));
     }
 }

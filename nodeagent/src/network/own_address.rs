@@ -10,7 +10,7 @@ use crate::pod::state::spec;
 use k8s_openapi::api::core::v1::Pod;
 use kubus_proto::host_port::HostPort;
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 const CHAIN: &str = "host-ports";
 
@@ -65,9 +65,9 @@ impl OwnAddress {
     }
 
     /// The host ports of `pods` at the node's address and on its loopback.
-    pub fn forwards(&self, pods: &BTreeMap<Ipv4Addr, Joined>) -> Vec<Forward> {
+    pub fn forwards(&self, pods: &BTreeMap<IpAddr, Joined>) -> Vec<Forward> {
         let mut forwards = Vec::new();
-        for (address, pod) in pods {
+        for (address, pod) in pods.iter().filter(|(address, _)| address.is_ipv4()) {
             for port in self.ports.get(&pod.uid).into_iter().flatten() {
                 let hosts = match port.host_ip.as_str() {
                     "" | "0.0.0.0" => vec![self.address, Ipv4Addr::LOCALHOST],
@@ -86,7 +86,7 @@ impl OwnAddress {
     }
 
     /// Adds the forwarding of host ports to `pods`.
-    pub fn forward(&self, pods: &BTreeMap<Ipv4Addr, Joined>, content: &mut Content) {
+    pub fn forward(&self, pods: &BTreeMap<IpAddr, Joined>, content: &mut Content) {
         let rules = self.forwards(pods).into_iter().filter(|port| port.host.ip() == self.address).map(
             |Forward { protocol, host, pod }| {
                 format!("{protocol} dport {} {} dnat ip to {pod}", host.port(), SERVICE.set())

@@ -1,8 +1,16 @@
 //! The chains that send pods' traffic to their NetworkPolicy chains, in either IP family. Pure.
 
-/// The chains `leave` and `arrive` of a family (`ip` or `ip6`). The rules `exempt` accept what no policy restricts.
-pub fn chains(family: &str, exempt: &[&str]) -> String {
-    let exempt: String = exempt.iter().flat_map(|&rule| ["    ", rule, "\n"]).collect();
+use super::family::Family;
+
+/// Accepts neighbor discovery between pods on one bridge. It passes through the table but belongs to no connection.
+pub const NEIGHBOR_DISCOVERY: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
+
+/// The chains `leave` and `arrive`.
+pub fn chains(family: Family) -> String {
+    let exempt = match family {
+        Family::Ipv4 => String::new(),
+        Family::Ipv6 => format!("    {NEIGHBOR_DISCOVERY}\n"),
+    };
     let chain = |name: &str, priority: i32, lookup: &str| {
         format!(
             "  chain {name} {{

@@ -4,15 +4,16 @@ use super::NetworkConfig;
 use super::access::HEALTH_PORTS;
 use super::cache::{Cache, Key, Served};
 use super::clashes::Clashes;
+use super::content::Content;
 use super::dns::DnsState;
+use super::family::Family;
 use super::frontend::Port;
-use super::handshakes::StreamBackends;
 use super::health::{Health, HealthPorts};
 use super::listeners::Listeners;
 use super::protocol::Protocol;
+use super::reconciler::Reconciler;
 use super::rules::{self, HOST_LISTENERS, HostPorts};
-use super::table::{Part, Table};
-use super::udp::UdpBackends;
+use super::table::Part;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -22,9 +23,6 @@ pub struct ServiceSync {
     names: Arc<DnsState>,
     health: BTreeMap<Key, BTreeMap<u16, Health>>,
     health_ports: HealthPorts,
-    /// The backends of UDP Services.
-    pub datagrams: UdpBackends,
-    pub streams: StreamBackends,
     /// The externally reachable ports of each Service, which may conflict with those of `host`.
     outward: BTreeMap<Key, BTreeSet<(Protocol, u16)>>,
     host: HostPorts,
@@ -41,8 +39,6 @@ impl ServiceSync {
             names,
             health: BTreeMap::new(),
             health_ports: HealthPorts::default(),
-            datagrams: UdpBackends::default(),
-            streams: StreamBackends::default(),
             outward: BTreeMap::new(),
             host: HostPorts::default(),
             listeners: Listeners::default(),
@@ -74,8 +70,14 @@ impl ServiceSync {
         (self.host.own, self.host.others) = (own.clone(), others);
     }
 
-    /// Recomputes the stale Services and updates `table`, for a cluster with these `hosts`.
-    pub fn update(&mut self, cache: &Cache, config: &NetworkConfig, hosts: &BTreeSet<Ipv4Addr>, table: &mut Table) {
+    /// Recomputes the stale Services and updates `tables`, for a cluster with these `hosts`.
+    pub fn update(
+        &mut self,
+        cache: &Cache,
+        config: &NetworkConfig,
+        hosts: &BTreeSet<Ipv4Addr>,
+        tables: &mut [Reconciler],
+    ) {
         self.update_hosts(hosts, &cache.addresses, config);
         let look = |key: Key| {
             let served = cache.served(&key, config);
@@ -84,7 +86,7 @@ impl ServiceSync {
         let mut all: BTreeMap<Key, Served> = std::mem::take(&mut self.stale).into_iter().map(look).collect();
         let mut is_outward = false;
         for (key, served) in &all {
-            let ports = outward(&served.ports);
+            let ports = outward(served.ports(Family::Ipv4));
             self.outward.remove(key);
             if !ports.is_empty() {
                 is_outward = true;
@@ -97,17 +99,19 @@ impl ServiceSync {
             all.extend(others);
         }
         let mut health_changed = false;
-        for (key, Served { ports, names, health }) in all {
-            let mut content = rules::ports(&ports, &self.host);
-            for &(protocol, port) in self.outward.get(&key).into_iter().flatten() {
-                let single = self.listeners.addresses((protocol, port)).filter(|address| !address.is_unspecified());
-                content.put(HOST_LISTENERS, single.map(|address| format!("{address} . {protocol} . {port}")));
+        for (key, served) in all {
+            for Reconciler { family, table, datagrams, streams, .. } in tables.iter_mut() {
+                let ports = served.ports(*family);
+                let mut content = rules::ports(ports, &self.host);
+                if *family == Family::Ipv4 {
+                    self.add_host_ports(&key, &served, &mut content);
+                }
+                table.set(Part::Service(key.clone()), &content);
+                datagrams.set(&key, ports, &self.host);
+                streams.set(&key, ports.iter().flat_map(Port::stream_backends).collect());
             }
-            content.put(HEALTH_PORTS, health.keys().map(ToString::to_string));
-            table.set(Part::Service(key.clone()), &content);
-            self.clashes.set(&key, &ports, &self.listeners, cache);
-            self.datagrams.set(&key, &ports, &self.host);
-            self.streams.set(&key, ports.iter().flat_map(Port::stream_backends).collect());
+            self.clashes.set(&key, served.ports(Family::Ipv4), &self.listeners, cache);
+            let Served { names, health, .. } = served;
             self.names.set(key.clone(), names);
             let before = self.health.remove(&key).unwrap_or_default();
             health_changed |= before != health;
@@ -119,6 +123,15 @@ impl ServiceSync {
             self.health_ports
                 .serve(self.health.values().flatten().map(|(port, health)| (*port, health.clone())).collect());
         }
+    }
+
+    /// Adds the Service's health check ports, and the addresses at which a host process has one of its ports.
+    fn add_host_ports(&self, key: &Key, served: &Served, content: &mut Content) {
+        for &(protocol, port) in self.outward.get(key).into_iter().flatten() {
+            let single = self.listeners.addresses((protocol, port)).filter(|address| !address.is_unspecified());
+            content.put(HOST_LISTENERS, single.map(|address| format!("{address} . {protocol} . {port}")));
+        }
+        content.put(HEALTH_PORTS, served.health.keys().map(ToString::to_string));
     }
 
     /// Reads the ports of host processes and returns the Services that a change affects.

@@ -2,29 +2,31 @@
 //! <https://kubernetes.io/docs/tasks/access-application-cluster/create-external-load-balancer/>
 
 use super::content::Content;
+use super::family::Family;
 use super::frontend::Frontend;
 use super::rules::HostPorts;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::ServiceSpec;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 /// The allowed clients, and the addresses at which they are checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sources {
-    /// Aggregated client CIDRs. Empty if the Service lists only IPv6 ones.
-    pub allowed: Vec<Ipv4Net>,
+    /// Aggregated client CIDRs. Empty if the Service lists only those of the other family.
+    pub allowed: Vec<IpNet>,
     /// Load balancer IPs that every node intercepts.
-    pub addresses: Vec<Ipv4Addr>,
+    pub addresses: Vec<IpAddr>,
     /// The node is the load balancer, so the Service port on its own addresses is checked too.
     pub is_node: bool,
 }
 
 impl Sources {
     /// The restriction for the load balancer's `addresses`; `None` if all clients are allowed.
-    pub fn of(spec: &ServiceSpec, addresses: Vec<Ipv4Addr>, is_node: bool) -> Option<Self> {
+    pub fn of(spec: &ServiceSpec, family: Family, addresses: Vec<IpAddr>, is_node: bool) -> Option<Self> {
         let ranges = spec.load_balancer_source_ranges.as_deref().filter(|ranges| !ranges.is_empty())?;
-        let ranges = ranges.iter().filter_map(|range| range.trim().parse::<Ipv4Net>().ok());
-        let allowed = Ipv4Net::aggregate(&ranges.map(|range| range.trunc()).collect());
+        let ranges = ranges.iter().filter_map(|range| range.trim().parse::<IpNet>().ok());
+        let ranges = ranges.filter(|range| family.has(range.addr()));
+        let allowed = IpNet::aggregate(&ranges.map(|range| range.trunc()).collect());
         let is_open = allowed.iter().any(|range| range.prefix_len() == 0);
         (!is_open).then_some(Self { allowed, addresses, is_node })
     }
@@ -36,7 +38,7 @@ pub fn guard(content: &mut Content, frontend: &Frontend, host: &HostPorts) {
     let (name, protocol, port) = (&frontend.name, frontend.protocol, frontend.port);
     let chain = format!("sources-{name}");
     let ranges: Vec<String> = sources.allowed.iter().map(ToString::to_string).collect();
-    let allowed = (!ranges.is_empty()).then(|| format!("ip saddr {{ {} }} accept", ranges.join(", ")));
+    let allowed = (!ranges.is_empty()).then(|| format!("{} saddr {{ {} }} accept", frontend.family, ranges.join(", ")));
     content.chains.insert(chain.clone(), allowed.into_iter().chain(["drop".to_owned()]).collect());
     let addresses = sources.addresses.iter().filter(|address| host.leaves(**address, protocol, port));
     content.put("guarded", addresses.map(|address| format!("{address} . {protocol} . {port} : goto {chain}")));
@@ -49,11 +51,12 @@ mod tests {
     use super::super::protocol::Protocol;
     use super::*;
     use std::collections::BTreeSet;
+    use std::net::Ipv4Addr;
 
     fn sources(ranges: &[&str]) -> Option<Sources> {
         let ranges = Some(ranges.iter().map(|range| (*range).to_owned()).collect());
         let spec = ServiceSpec { load_balancer_source_ranges: ranges, ..ServiceSpec::default() };
-        Sources::of(&spec, vec![Ipv4Addr::new(192, 0, 2, 1)], true)
+        Sources::of(&spec, Family::Ipv4, vec![IpAddr::from([192, 0, 2, 1])], true)
     }
 
     #[test]

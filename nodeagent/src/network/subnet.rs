@@ -1,5 +1,6 @@
 //! Creates the node's pod network from its podCIDR, and keeps the routes to other nodes' pods up to date.
 
+use super::family::Family;
 use super::firewall::Openings;
 use super::links::{self, Links};
 use super::options::{Backend, Options};
@@ -49,10 +50,8 @@ pub struct Layout {
 }
 
 /// The pod CIDRs of one IP family among [`Layout::inside`], which also has single hosts.
-pub(super) fn pod_cidrs(inside: &BTreeSet<IpNet>, is_ipv6: bool) -> impl Iterator<Item = String> {
-    let is_wanted =
-        move |range: &&IpNet| range.addr().is_ipv6() == is_ipv6 && range.prefix_len() < range.max_prefix_len();
-    inside.iter().filter(is_wanted).map(ToString::to_string)
+pub(super) fn pod_cidrs(inside: &BTreeSet<IpNet>, family: Family) -> impl Iterator<Item = String> {
+    family.ranges(inside).filter(|range| range.prefix_len() < range.max_prefix_len()).map(|range| range.to_string())
 }
 
 /// Publishes the layout until it has no receivers. It is `None` until the node has a pod CIDR.

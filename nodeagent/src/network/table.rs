@@ -3,6 +3,7 @@
 
 use super::cache::Key;
 use super::content::Content;
+use super::family::Family;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -104,16 +105,16 @@ impl Table {
     }
 
     /// The script that applies the pending changes. Empty if there are none.
-    pub fn changes(&self, name: &str) -> String {
+    pub fn changes(&self, family: Family, name: &str) -> String {
         let before = content(self.applied.iter().filter_map(|(item, value)| Some((&**item, value.as_deref()?))));
         let now = content(self.applied.keys().filter_map(|item| Some((&**item, self.value(item)?))));
-        now.after(&before, name)
+        now.after(&before, family, name)
     }
 
     /// The script that fills an empty table.
-    pub fn whole(&self, name: &str) -> String {
+    pub fn whole(&self, family: Family, name: &str) -> String {
         let all = self.claims.iter().filter_map(|(item, claims)| Some((&**item, &*claims.first()?.value)));
-        content(all).after(&Content::default(), name)
+        content(all).after(&Content::default(), family, name)
     }
 
     /// The names of the session affinity sets.
@@ -180,18 +181,21 @@ mod tests {
         table.set(service("b"), &part("any", &["2"]));
         let whole = "add chain ip t any\nflush chain ip t any\nadd rule ip t any accept\n\
                      add element ip t services { 1 : goto any, 2 : goto any }\n";
-        assert_eq!((table.changes("t").as_str(), table.whole("t").as_str()), (whole, whole));
+        assert_eq!(
+            (table.changes(Family::Ipv4, "t").as_str(), table.whole(Family::Ipv4, "t").as_str()),
+            (whole, whole)
+        );
         table.mark_applied();
-        assert_eq!(table.changes("t"), "");
+        assert_eq!(table.changes(Family::Ipv4, "t"), "");
         // A chain stays as long as one of those that share it.
         table.set(service("a"), &Content::default());
-        assert_eq!(table.changes("t"), "delete element ip t services { 1 }\n");
+        assert_eq!(table.changes(Family::Ipv4, "t"), "delete element ip t services { 1 }\n");
         table.set(service("a"), &part("any", &["1"]));
-        assert_eq!(table.changes("t"), "", "back to what the kernel has");
+        assert_eq!(table.changes(Family::Ipv4, "t"), "", "back to what the kernel has");
         table.set(service("a"), &Content::default());
         table.set(service("b"), &Content::default());
         let gone = "delete element ip t services { 1, 2 }\nflush chain ip t any\ndelete chain ip t any\n";
-        assert_eq!(table.changes("t"), gone);
+        assert_eq!(table.changes(Family::Ipv4, "t"), gone);
         table.mark_applied();
         assert!(table.claims.is_empty() && table.parts.is_empty());
     }
@@ -211,10 +215,10 @@ mod tests {
         let mut table = Table::default();
         table.set(service("b"), &part("first", &["1"]));
         table.set(service("a"), &part("second", &["1"]));
-        assert!(table.changes("t").contains("services { 1 : goto first }"));
+        assert!(table.changes(Family::Ipv4, "t").contains("services { 1 : goto first }"));
         table.mark_applied();
         table.set(service("b"), &Content::default());
-        let handed = table.changes("t");
+        let handed = table.changes(Family::Ipv4, "t");
         assert!(
             handed.starts_with("delete element ip t services { 1 }\nadd element ip t services { 1 : goto second }")
         );

@@ -7,9 +7,9 @@ use super::protocol::Protocol;
 use super::rules::HostPorts;
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// The backends of every UDP Service.
+/// The backends of every UDP Service, in one IP family.
 #[derive(Debug, Default)]
 pub struct UdpBackends {
     known: BTreeMap<Key, Backends>,
@@ -34,7 +34,7 @@ impl UdpBackends {
     }
 
     /// Replaces a Service's backends.
-    pub fn set_backends(&mut self, service: &Key, now: Backends) {
+    fn set_backends(&mut self, service: &Key, now: Backends) {
         let before = self.known.remove(service).unwrap_or_default();
         for gone in before.keys().filter(|place| !now.contains_key(place)) {
             self.changed.entry(*gone).or_default();
@@ -68,7 +68,7 @@ fn destinations(Port { frontend, serving, .. }: &Port, host: &HostPorts) -> Back
         frontend.external_addresses.iter().filter(|address| host.leaves(**address, Protocol::Udp, frontend.port));
     let addresses = frontend.cluster_addresses.iter().chain(external).map(|address| (*address, frontend.port));
     let free = frontend.node_ports.iter().filter(|port| !host.taken.contains(&(Protocol::Udp, **port)));
-    let places = addresses.chain(free.map(|port| (Ipv4Addr::UNSPECIFIED, *port)));
+    let places = addresses.chain(free.map(|port| (IpAddr::from(Ipv4Addr::UNSPECIFIED), *port)));
     places.map(|place| (place.into(), serving.clone())).collect()
 }
 
@@ -101,7 +101,7 @@ mod tests {
         let frontend = |protocol, backends: &[&str]| Frontend {
             protocol,
             port: 53,
-            cluster_addresses: vec![Ipv4Addr::new(10, 96, 0, 7)],
+            cluster_addresses: vec![IpAddr::from([10, 96, 0, 7])],
             node_ports: vec![30_053],
             backends: backends.iter().map(|backend| backend.parse().expect("an address")).collect(),
             ..Frontend::default()

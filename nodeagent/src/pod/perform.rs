@@ -128,13 +128,7 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
     // The rest does not involve the Docker daemon and must not delay other starts.
     drop(permit);
     if let Some(sandbox) = started.as_ref().ok().filter(|_| !spec.host_network) {
-        let joining = async {
-            let (ipv4, ipv6) = tokio::join!(
-                context.network.join(pod, &sandbox.ip),
-                context.network.ipv6().join(&sandbox.ipv6, uid(pod), Some(pod))
-            );
-            ipv4.min(ipv6.unwrap_or(ipv4))
-        };
+        let joining = context.network.join(pod, &sandbox.ip, &sandbox.ipv6);
         let refusal = if is_static {
             // A static pod runs without the API server, and gets its rules once they are known.
             let _ = tokio::time::timeout(JOIN_TIMEOUT, joining).await;

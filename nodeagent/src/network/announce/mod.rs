@@ -62,16 +62,10 @@ pub fn served(cache: &Cache, node: &str) -> Served {
 pub struct Announcer(Option<mpsc::Sender<(Standing, oneshot::Sender<()>)>>);
 
 impl Announcer {
-    /// Announces the addresses in `served`; those of IPv6 only while `has_ipv6_rules`.
-    pub fn start(
-        served: watch::Receiver<Served>,
-        has_ipv6_rules: watch::Receiver<bool>,
-        handover: Handover,
-        api: Arc<dyn NodeApi>,
-        status: Status,
-    ) -> Self {
+    /// Announces the addresses in `served`.
+    pub fn start(served: watch::Receiver<Served>, handover: Handover, api: Arc<dyn NodeApi>, status: Status) -> Self {
         let (stops, stop) = mpsc::channel(1);
-        tokio::spawn(run(served, has_ipv6_rules, handover, stop, api, status));
+        tokio::spawn(run(served, handover, stop, api, status));
         Self(Some(stops))
     }
 
@@ -86,7 +80,6 @@ impl Announcer {
 
 async fn run(
     mut served: watch::Receiver<Served>,
-    has_ipv6_rules: watch::Receiver<bool>,
     handover: Handover,
     mut stop: mpsc::Receiver<(Standing, oneshot::Sender<()>)>,
     api: Arc<dyn NodeApi>,
@@ -95,7 +88,7 @@ async fn run(
     let mut segment = None;
     let work = async {
         while served.wait_for(|served| !served.is_empty()).await.is_ok() {
-            let opened = Segment::open(has_ipv6_rules.clone(), handover.clone(), status.clone());
+            let opened = Segment::open(handover.clone(), status.clone());
             status.report(Fault::AnnouncementFailed, &opened);
             let Ok(opened) = opened else {
                 tokio::time::sleep(RETRY).await;

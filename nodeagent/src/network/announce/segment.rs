@@ -115,14 +115,13 @@ pub struct Segment {
     sockets: Sockets,
     /// By the interface's index.
     links: BTreeMap<usize, Link>,
-    has_ipv6_rules: watch::Receiver<bool>,
     handover: Handover,
     status: Status,
 }
 
 impl Segment {
-    pub fn open(has_ipv6_rules: watch::Receiver<bool>, handover: Handover, status: Status) -> io::Result<Self> {
-        Ok(Self { sockets: Sockets::open()?, links: BTreeMap::new(), has_ipv6_rules, handover, status })
+    pub fn open(handover: Handover, status: Status) -> io::Result<Self> {
+        Ok(Self { sockets: Sockets::open()?, links: BTreeMap::new(), handover, status })
     }
 
     /// Runs until no address is served.
@@ -172,10 +171,9 @@ impl Segment {
 
     fn update(&mut self, served: &Served) {
         let Ok(interfaces) = Interface::all() else { return };
-        let has_ipv6_rules = *self.has_ipv6_rules.borrow();
         let mut wanted: BTreeMap<usize, (&Interface, BTreeSet<IpAddr>)> = BTreeMap::new();
         let mut check_targets = BTreeMap::new();
-        for (address, port) in served.iter().filter(|(address, _)| address.is_ipv4() || has_ipv6_rules) {
+        for (address, port) in served {
             let found = interfaces.iter().find(|interface| interface.is_running && interface.has_room_for(*address));
             let Some(interface) = found else { continue };
             check_targets.extend(port.map(|port| (*address, (interface.address.addr(), port))));

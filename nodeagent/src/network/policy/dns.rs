@@ -3,6 +3,7 @@
 
 use super::{Direction, is_about, others, selects};
 use crate::network::content::{self, Content};
+use crate::network::family::Family;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
@@ -21,7 +22,7 @@ const PORTS: [(&str, &str); 2] = [("dns", "UDP"), ("dns-tcp", "TCP")];
 
 /// The chains of the `own` pods that are isolated for egress, and the map that sends their queries there.
 pub fn rules(
-    own: &BTreeMap<Ipv4Addr, &Member>,
+    own: &BTreeMap<IpAddr, &Member>,
     policies: &[&NetworkPolicy],
     namespace: &Namespace,
     dns_address: Ipv4Addr,
@@ -64,8 +65,11 @@ fn allowed(policy: &NetworkPolicy, namespace: &Namespace, dns_address: Ipv4Addr)
     for rule in Rules::new(policy, &[stand_in], &namespaces).egress {
         let (peers, ports) = (rule.to.unwrap_or_default(), rule.ports.unwrap_or_default());
         // A query is redirected to the pod's gateway, so a block that covers the pod network matches it too.
-        let to =
-            if peers.iter().any(has_stand_in) { Some(String::new()) } else { others(&peers, Direction::Egress, false) };
+        let to = if peers.iter().any(has_stand_in) {
+            Some(String::new())
+        } else {
+            others(&peers, Direction::Egress, Family::Ipv4)
+        };
         let Some(to) = to else { continue };
         for (_, kind) in PORTS {
             if ports.is_empty() || ports.iter().any(|port| is_dns(port, kind)) {
@@ -98,7 +102,7 @@ mod tests {
         let policy = json!({"metadata": {"namespace": "a", "uid": "u"}, "spec": spec});
         let pod = Member { namespace: "a".to_owned(), ..Member::default() };
         let unselected = Member::default();
-        let own = [(Ipv4Addr::new(10, 244, 0, 2), &pod), (Ipv4Addr::new(10, 244, 0, 3), &unselected)].into();
+        let own = [(IpAddr::from([10, 244, 0, 2]), &pod), (IpAddr::from([10, 244, 0, 3]), &unselected)].into();
         let (policy, namespace) = (
             serde_json::from_value(policy).expect("a policy"),
             serde_json::from_value(namespace).expect("a namespace"),

@@ -3,9 +3,11 @@
 //! These chains have hooks of their own, so no NetworkPolicy can widen them. Unlike policies, they also cover the host's
 //! addresses, where the Ingress controller would lead back to the original.
 
-use super::{Direction, PolicyChains, header, others};
+use super::{Direction, PolicyChains, others};
 use crate::network::cache::Key;
 use crate::network::content;
+use crate::network::family::Family;
+use crate::network::policy_hooks::NEIGHBOR_DISCOVERY;
 use crate::network::subnet::Layout;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kubus_api::hold::{WHOLE_CLUSTER, snapshot_key};
@@ -56,16 +58,17 @@ impl PolicyChains {
         api: Option<IpAddr>,
     ) {
         for (address, namespace) in own {
+            let family = Family::from_address(*address);
             let chain = match Hold::from_snapshots(namespace, policies) {
                 Hold::None => continue,
                 Hold::Cluster => {
-                    let rules = || within_cluster(layout, api, address.is_ipv6());
+                    let rules = || within_cluster(layout, api, family);
                     self.chains.entry(DRILL_CHAIN.to_owned()).or_insert_with(rules);
                     DRILL_CHAIN.to_owned()
                 }
                 Hold::Namespace => {
                     let chain = content::name(&format!("hold-in-{namespace}"));
-                    let rules = || within_namespace(namespace, own, policies, address.is_ipv6());
+                    let rules = || within_namespace(namespace, own, policies, family);
                     self.chains.entry(chain.clone()).or_insert_with(rules);
                     chain
                 }
@@ -75,8 +78,7 @@ impl PolicyChains {
     }
 }
 
-fn within_namespace(namespace: &str, own: &BTreeMap<IpAddr, &str>, policies: &Policies, is_ipv6: bool) -> Vec<String> {
-    let family = header(is_ipv6);
+fn within_namespace(namespace: &str, own: &BTreeMap<IpAddr, &str>, policies: &Policies, family: Family) -> Vec<String> {
     let neighbors = own.iter().filter(|(_, other)| **other == namespace).map(|(address, _)| address.to_string());
     let neighbors: Vec<String> = neighbors.collect();
     // The node knows its own pods better than the snapshot, which may have an address that another pod has taken since.
@@ -84,21 +86,19 @@ fn within_namespace(namespace: &str, own: &BTreeMap<IpAddr, &str>, policies: &Po
         vec![format!("{family} daddr {{ {} }} accept", neighbors.join(", ")), format!("{family} daddr @pods drop")];
     let resolved = policies.get(&snapshot_key(namespace)).map(Rules::of).unwrap_or_default();
     let peers = resolved.egress.into_iter().filter_map(|rule| rule.to).filter(|peers| !peers.is_empty());
-    rules.extend(peers.filter_map(|peers| others(&peers, Direction::Egress, is_ipv6)).map(|to| format!("{to}accept")));
+    rules.extend(peers.filter_map(|peers| others(&peers, Direction::Egress, family)).map(|to| format!("{to}accept")));
     rules.push("drop".to_owned());
     rules
 }
 
 /// The restored pods' addresses are no guide here: until their nodes report, they are those of the original's pods.
-fn within_cluster(layout: &Layout, api: Option<IpAddr>, is_ipv6: bool) -> Vec<String> {
-    let family = header(is_ipv6);
+fn within_cluster(layout: &Layout, api: Option<IpAddr>, family: Family) -> Vec<String> {
     let mut rules = Vec::from_iter(api.map(|api| format!("ct original {family} daddr {api} accept")));
     rules.push("fib daddr type local drop".to_owned());
     rules.push(format!("{family} daddr @pods accept"));
     rules.extend(layout.network.iter().map(|network| format!("oifname \"{}\" accept", network.bridge)));
-    let ranges = layout.present_cidrs.iter().filter(|range| range.addr().is_ipv6() == is_ipv6);
-    let ranges: Vec<String> =
-        ipnet::IpNet::aggregate(&ranges.copied().collect()).iter().map(ToString::to_string).collect();
+    let ranges = ipnet::IpNet::aggregate(&family.ranges(&layout.present_cidrs).collect());
+    let ranges: Vec<String> = ranges.iter().map(ToString::to_string).collect();
     if !ranges.is_empty() {
         rules.push(format!("{family} daddr {{ {} }} accept", ranges.join(", ")));
     }
@@ -106,10 +106,10 @@ fn within_cluster(layout: &Layout, api: Option<IpAddr>, is_ipv6: bool) -> Vec<St
     rules
 }
 
-/// The base chains for the family `ip` or `ip6`. Each has a rule that accepts what every pod needs.
+/// The base chains. They let every pod find its neighbors and use cluster DNS.
 ///
 /// They accept replies, not all that is established, so a hold also ends the connections that a pod had opened.
-pub fn hooks(family: &str, exempt_forward: &str, exempt_input: &str) -> String {
+pub fn hooks(family: Family, dns_port: u16) -> String {
     let chain = |hook: &str, exempt: &str| {
         format!(
             "  chain hold-{hook} {{
@@ -121,7 +121,11 @@ pub fn hooks(family: &str, exempt_forward: &str, exempt_input: &str) -> String {
 "
         )
     };
-    chain("forward", exempt_forward) + &chain("input", exempt_input)
+    let dns = format!("meta l4proto {{ tcp, udp }} th dport {dns_port} accept");
+    match family {
+        Family::Ipv4 => chain("forward", "") + &chain("input", &dns),
+        Family::Ipv6 => chain("forward", NEIGHBOR_DISCOVERY) + &chain("input", NEIGHBOR_DISCOVERY),
+    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub(crate) mod hold;
 
 use super::cache::Key;
 use super::content;
+use super::family::Family;
 use super::protocol::Protocol;
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
@@ -129,41 +130,34 @@ fn allowed(policy: &NetworkPolicy, direction: Direction, own: &BTreeMap<IpAddr, 
     };
     // Named ports here belong to the policy's own pods; those of peers are already resolved to numbers.
     let pods: Vec<_> = own.iter().filter(|(_, pod)| selects(policy, pod)).collect();
-    let is_ipv6 = own.keys().any(IpAddr::is_ipv6);
+    let family = own.keys().next().copied().map(Family::from_address).unwrap_or_default();
     let mut all = Vec::new();
     for (peers, ports) in rules {
-        let Some(others) = others(&peers.unwrap_or_default(), direction, is_ipv6) else { continue };
+        let Some(others) = others(&peers.unwrap_or_default(), direction, family) else { continue };
         let ports = ports.unwrap_or_default();
         if ports.is_empty() {
             all.push(format!("{others}accept"));
         }
-        all.extend(
-            ports.iter().filter_map(|port| Some(format!("{others}{} accept", condition(port, &pods, is_ipv6)?))),
-        );
+        all.extend(ports.iter().filter_map(|port| Some(format!("{others}{} accept", condition(port, &pods, family)?))));
     }
     all
 }
 
-/// The nftables keyword of an IP family.
-fn header(is_ipv6: bool) -> &'static str {
-    if is_ipv6 { "ip6" } else { "ip" }
-}
-
 /// The match for these peers, with a trailing space; `None` if none of them is of this IP family.
-fn others(peers: &[NetworkPolicyPeer], direction: Direction, is_ipv6: bool) -> Option<String> {
+fn others(peers: &[NetworkPolicyPeer], direction: Direction, family: Family) -> Option<String> {
     let blocks = peers.iter().filter_map(|peer| peer.ip_block.as_ref()?.cidr.parse::<IpNet>().ok());
-    let blocks = blocks.filter(|range| range.addr().is_ipv6() == is_ipv6).collect();
+    let blocks = blocks.filter(|range| family.has(range.addr())).collect();
     // The kernel rejects overlapping intervals.
     let ranges: Vec<String> = IpNet::aggregate(&blocks).iter().map(ToString::to_string).collect();
     match ranges.is_empty() {
         true => peers.is_empty().then(String::new),
-        false => Some(format!("{} {} {{ {} }} ", header(is_ipv6), direction.other_end(), ranges.join(", "))),
+        false => Some(format!("{family} {} {{ {} }} ", direction.other_end(), ranges.join(", "))),
     }
 }
 
 /// The match for a policy port; `None` if no packet can match. Under earlier releases, users could write these rules,
 /// so their text is never copied into the script.
-fn condition(port: &NetworkPolicyPort, pods: &[(&IpAddr, &&Member)], is_ipv6: bool) -> Option<String> {
+fn condition(port: &NetworkPolicyPort, pods: &[(&IpAddr, &&Member)], family: Family) -> Option<String> {
     let protocol = Protocol::of(port.protocol.as_deref())?;
     let number = |port: i32| u16::try_from(port).ok().filter(|port| *port > 0);
     match &port.port {
@@ -181,7 +175,7 @@ fn condition(port: &NetworkPolicyPort, pods: &[(&IpAddr, &&Member)], is_ipv6: bo
                 numbers.map(|(address, number)| format!("{address} . {protocol} . {number}")).collect();
             let places: Vec<String> = places.into_iter().collect();
             (!places.is_empty())
-                .then(|| format!("{} daddr . meta l4proto . th dport {{ {} }}", header(is_ipv6), places.join(", ")))
+                .then(|| format!("{family} daddr . meta l4proto . th dport {{ {} }}", places.join(", ")))
         }
     }
 }
