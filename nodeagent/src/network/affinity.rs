@@ -12,7 +12,7 @@ pub async fn carry_over(family: Family, table: &str, sets: &BTreeSet<&str>) -> S
         return String::new();
     }
     // A missing table has no clients.
-    let listed = Listing::read(&["table", &family.to_string(), table]).await;
+    let listed = Listing::read_or_empty(&["list", "table", &family.to_string(), table]).await;
     script(family, table, sets, &listed)
 }
 

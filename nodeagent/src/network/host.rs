@@ -144,15 +144,14 @@ pub(super) fn local_links() -> std::io::Result<BTreeSet<String>> {
 
 /// Whether this table exists and still has its policy rules.
 pub async fn has_table(family: Family, name: &str) -> Result<bool, KernelError> {
-    Ok(kernel::list("nft", &["--terse", "list", "chain", &family.to_string(), name, "arrive"])
-        .await?
-        .contains("ct state"))
+    let listing = Listing::read(&["--terse", "list", "chain", &family.to_string(), name, "arrive"]).await?;
+    Ok(listing.rules().count() > 0)
 }
 
 /// Removes the nftables tables, firewall rules and routes of one node or, if `node` is `None`, of the whole cluster.
 pub async fn remove(cluster: &str, node: Option<&str>) {
     let wanted = table(cluster, node.unwrap_or_default());
-    let listed = Listing::read(&["tables", "ip"]).await;
+    let listed = Listing::read_or_empty(&["list", "tables", "ip"]).await;
     // A firewall reload may have removed the table and left the iptables rules, or the reverse.
     let rules = kernel::output("iptables", &["-w", "-S"]).await.unwrap_or_default();
     let tables: BTreeSet<&str> = listed.tables().chain(rules.split([' ', '"'])).collect();
@@ -164,7 +163,7 @@ pub async fn remove(cluster: &str, node: Option<&str>) {
             tracing::debug!(%error, table, "cannot remove part of the node's network setup");
         }
     }
-    let left = Listing::read(&["tables", "ip"]).await;
+    let left = Listing::read_or_empty(&["list", "tables", "ip"]).await;
     if !left.tables().any(|name| name.starts_with("kubus-"))
         && has_value(ROUTE_LOCALNET, SET_BY_AGENT)
         && let Err(error) = set(&[(ROUTE_LOCALNET, "0")])

@@ -1,6 +1,6 @@
 //! Reads the JSON output of `nft list`, see `libnftables-json(5)`.
 
-use super::kernel;
+use super::kernel::{self, KernelError};
 use serde::Deserialize;
 use serde_json::Value;
 use std::net::IpAddr;
@@ -11,11 +11,12 @@ pub struct Listing {
     nftables: Vec<Entry>,
 }
 
-/// One object. Those of other kinds have neither field.
+/// One object. Those of other kinds have none of these fields.
 #[derive(Deserialize)]
 struct Entry {
     table: Option<Table>,
     set: Option<Set>,
+    rule: Option<Rule>,
 }
 
 #[derive(Deserialize)]
@@ -31,15 +32,37 @@ pub struct Set {
     elements: Vec<Value>,
 }
 
+#[derive(Deserialize)]
+pub struct Rule {
+    pub handle: u64,
+    #[serde(default)]
+    pub comment: String,
+}
+
 impl Listing {
-    /// Lists `what`. The result is empty if that does not exist, or if `nft` fails.
-    pub async fn read(what: &[&str]) -> Self {
-        let arguments = [&["--json", "list"][..], what].concat();
-        let Ok(json) = kernel::output("nft", &arguments).await else { return Self::default() };
-        serde_json::from_str(&json).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot decode the output of nft");
+    /// Runs `nft` with these arguments. The result is empty if what they name does not exist.
+    pub async fn read(arguments: &[&str]) -> Result<Self, KernelError> {
+        let json = kernel::list("nft", &[&["--json"][..], arguments].concat()).await?;
+        if json.is_empty() {
+            return Ok(Self::default());
+        }
+        Ok(serde_json::from_str(&json)?)
+    }
+
+    /// The same, where a failure may count as an empty result.
+    pub async fn read_or_empty(arguments: &[&str]) -> Self {
+        Self::read(arguments).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the output of nft");
             Self::default()
         })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.nftables.is_empty()
+    }
+
+    pub fn rules(&self) -> impl Iterator<Item = &Rule> {
+        self.nftables.iter().filter_map(|entry| entry.rule.as_ref())
     }
 
     /// The names of the tables.

@@ -38,6 +38,7 @@ mod policy_hooks;
 pub mod protocol;
 mod reconciler;
 pub mod resolver;
+mod route_listing;
 pub mod routes;
 pub mod rules;
 mod ruleset;

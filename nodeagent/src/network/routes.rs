@@ -2,14 +2,15 @@
 //! <https://kubernetes.io/docs/concepts/cluster-administration/networking/>
 
 use super::links::Links;
+use super::route_listing::Route;
 use super::tunnel::DEVICE;
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::{Node, NodeSpec};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 /// The routing protocol number that marks Kubus routes, see `rtnetlink(7)`. No other use of it is known.
-const PROTOCOL: u8 = 75;
+pub(super) const PROTOCOL: &str = "75";
 /// The VXLAN network identifier.
 const TUNNEL_ID: u32 = 75;
 
@@ -102,23 +103,13 @@ pub fn metric(table: &str) -> u32 {
     table.bytes().fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-/// Arguments for `ip` that list the routes of all agents on a host, one set per IP family.
-pub const LISTS: [[&str; 5]; 2] = [["-4", "route", "show", "proto", "75"], ["-6", "route", "show", "proto", "75"]];
-
-/// Parses the routes with `metric` from the output of `ip`.
-pub fn listed(text: &str, metric: u32) -> Routes {
-    let read = |line: &str| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let after = |key: &str| words.iter().position(|word| *word == key).and_then(|i| words.get(i + 1));
-        let range = words.first()?;
-        let range = if range.contains('/') { range.parse().ok()? } else { IpNet::from(range.parse::<IpAddr>().ok()?) };
-        let next_hop = match after("dst") {
-            Some(host) => NextHop::Tunnel(host.parse().ok()?),
-            None => NextHop::Link(after("via")?.parse().ok()?),
-        };
-        (after("metric")?.parse() == Ok(metric)).then_some((range, next_hop))
+/// Those among the routes of all agents on a host that have `metric`.
+pub(super) fn listed(all: &[Route], metric: u32) -> Routes {
+    let entry = |route: &Route| {
+        let next_hop = route.tunnel_end.map(NextHop::Tunnel).or(route.gateway.map(NextHop::Link));
+        route.destination.zip(next_hop)
     };
-    text.lines().filter_map(read).collect()
+    all.iter().filter(|route| route.metric == Some(metric)).filter_map(entry).collect()
 }
 
 /// Commands for `ip -batch` that turn the routes `before` into `after`.
@@ -191,10 +182,14 @@ mod tests {
 
     #[test]
     fn only_what_differs_is_changed_and_only_ours() {
-        let text = "10.244.1.0/24 via 192.0.2.2 dev eth0 metric 7 \n10.244.2.0/24 via 192.0.2.3 dev eth0 metric 7 \n\
-                    10.244.3.0/24 via 192.0.2.4 dev eth0 metric 8 \n10.9.9.9 via 192.0.2.5 dev eth0 metric 7\n\
-                    fd00::/64  encap ip id 75 src 0.0.0.0 dst 192.0.2.2 ttl 64 tos 0 dev kubus-vxlan metric 7 pref medium";
-        let before = listed(text, 7);
+        let json = r#"[
+            {"dst": "10.244.1.0/24", "gateway": "192.0.2.2", "dev": "eth0", "metric": 7},
+            {"dst": "10.244.2.0/24", "gateway": "192.0.2.3", "dev": "eth0", "metric": 7},
+            {"dst": "10.244.3.0/24", "gateway": "192.0.2.4", "dev": "eth0", "metric": 8},
+            {"dst": "10.9.9.9", "gateway": "192.0.2.5", "dev": "eth0", "metric": 7},
+            {"dst": "fd00::/64", "encap": "ip", "id": 75, "src": "0.0.0.0", "dst": "192.0.2.2", "metric": 7}
+        ]"#;
+        let before = listed(&serde_json::from_str::<Vec<Route>>(json).expect("routes"), 7);
         let ranges: Vec<String> = before.keys().map(ToString::to_string).collect();
         assert_eq!(ranges, ["10.9.9.9/32", "10.244.1.0/24", "10.244.2.0/24", "fd00::/64"]);
         let host = Ipv4Addr::new(192, 0, 2, 2);

@@ -6,7 +6,7 @@ use super::links::{self, Links};
 use super::options::{Backend, Options};
 use super::routes::{self, ClusterRoutes, NextHop, Routes};
 use super::status::{Fault, Status};
-use super::{NetworkConfig, Shared, host, kernel, mtu, tunnel, wireguard};
+use super::{NetworkConfig, Shared, host, kernel, mtu, route_listing, tunnel, wireguard};
 use crate::api::Change;
 use crate::runtime::{NetworkSpec, PodNetwork, Runtime, RuntimeError};
 use futures::StreamExt;
@@ -258,11 +258,7 @@ async fn sync_routes(cluster: &ClusterRoutes, links: &Links, metric: u32) -> Res
 
 /// Replaces this agent's routes with `wanted`.
 async fn apply_routes(wanted: &Routes, metric: u32) -> Result<(), kernel::KernelError> {
-    let mut have = Routes::new();
-    for list in routes::LISTS {
-        // The host may have no IPv6.
-        have.extend(routes::listed(&kernel::list("ip", &list).await?, metric));
-    }
+    let have = routes::listed(&route_listing::read(&["proto", routes::PROTOCOL]).await?, metric);
     match routes::script(&have, wanted, metric) {
         script if script.is_empty() => Ok(()),
         script => kernel::run("ip", &["-force", "-batch", "-"], &script).await,

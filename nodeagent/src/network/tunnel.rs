@@ -4,6 +4,7 @@
 
 use super::host::has_device;
 use super::kernel::{self, KernelError};
+use super::{route_listing, routes};
 use std::net::Ipv4Addr;
 
 /// Its name.
@@ -28,14 +29,8 @@ pub async fn open(address: Ipv4Addr, mtu: u32) -> Result<(), KernelError> {
 
 /// Removes the interface once no agent has a route through it.
 pub async fn close_unused() -> Result<(), KernelError> {
-    if !has_device(DEVICE) {
+    if !has_device(DEVICE) || !route_listing::read(&["dev", DEVICE, "proto", routes::PROTOCOL]).await?.is_empty() {
         return Ok(());
-    }
-    for family in ["-4", "-6"] {
-        let routes = kernel::list("ip", &[family, "route", "show", "dev", DEVICE, "proto", "75"]).await?;
-        if !routes.trim().is_empty() {
-            return Ok(());
-        }
     }
     kernel::run("ip", &["link", "delete", DEVICE], "").await
 }

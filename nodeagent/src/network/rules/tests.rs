@@ -1,4 +1,3 @@
-
 use super::super::frontend::{self, Frontend, NodeLocation};
 use super::*;
 use k8s_openapi::api::core::v1::Service;

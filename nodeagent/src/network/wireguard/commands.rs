@@ -2,6 +2,7 @@
 
 use super::PORT;
 use super::peers::{Peer, Peers};
+use crate::network::route_listing::Route;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,10 +44,10 @@ pub fn configuration(peers: &Peers, applied: &Peers) -> String {
 
 /// Commands for `ip -batch` that turn the routes with `metric` in `listing` into one for each `wanted` CIDR. Without a
 /// `device`, the CIDRs are unreachable.
-pub fn route_script(listing: &str, wanted: &BTreeSet<IpNet>, device: Option<&str>, metric: u32) -> String {
+pub fn route_script(listing: &[Route], wanted: &BTreeSet<IpNet>, device: Option<&str>, metric: u32) -> String {
     let suffix = format!("proto {PROTOCOL} metric {metric}\n");
-    let own = listing.lines().filter(|line| format!("{line} ").contains(&format!(" metric {metric} ")));
-    let have: BTreeSet<IpNet> = own.filter_map(|line| line.split(' ').find_map(destination)).collect();
+    let own = listing.iter().filter(|route| route.metric == Some(metric));
+    let have: BTreeSet<IpNet> = own.filter_map(|route| route.destination).collect();
     let gone = have.difference(wanted).map(|cidr| format!("route del {cidr} {suffix}"));
     let new = wanted.difference(&have).map(|cidr| match device {
         Some(device) => format!("route replace {cidr} dev {device} {suffix}"),
@@ -56,19 +57,10 @@ pub fn route_script(listing: &str, wanted: &BTreeSet<IpNet>, device: Option<&str
 }
 
 /// The networks to which the host has routes of its own in `listing`. An address in one means another machine here.
-pub fn routed_networks(listing: &str) -> Vec<IpNet> {
-    let of_agent = format!(" proto {PROTOCOL} ");
-    let networks = listing.lines().filter(|line| !line.contains(&of_agent));
+pub fn routed_networks(listing: &[Route]) -> Vec<IpNet> {
+    let routes = listing.iter().filter(|route| route.protocol != PROTOCOL && route.kind.is_empty());
     // VPNs replace the default route with its two halves.
-    networks
-        .filter_map(|line| destination(line.split(' ').next()?))
-        .filter(|network| network.prefix_len() > 1)
-        .collect()
-}
-
-/// `ip` prints a single address without its prefix length.
-fn destination(word: &str) -> Option<IpNet> {
-    word.parse().ok().or_else(|| word.parse::<IpAddr>().ok().map(IpNet::from))
+    routes.filter_map(|route| route.destination).filter(|network| network.prefix_len() > 1).collect()
 }
 
 #[cfg(test)]
@@ -77,8 +69,14 @@ mod tests {
 
     #[test]
     fn default_routes_and_those_of_the_agent_are_no_networks() {
-        let listing =
-            "default via 192.0.2.1\n0.0.0.0/1 dev tun0\n10.0.0.0/8 via 10.0.0.1\n192.168.1.2 dev wg proto 76 metric 2";
-        assert_eq!(routed_networks(listing), ["10.0.0.0/8".parse().expect("a CIDR")]);
+        let json = r#"[
+            {"dst": "default", "gateway": "192.0.2.1"},
+            {"dst": "0.0.0.0/1", "dev": "tun0"},
+            {"dst": "10.0.0.0/8", "gateway": "10.0.0.1"},
+            {"type": "unreachable", "dst": "172.16.0.0/12"},
+            {"dst": "192.168.1.2", "dev": "wg", "protocol": "76", "metric": 2}
+        ]"#;
+        let listing: Vec<Route> = serde_json::from_str(json).expect("routes");
+        assert_eq!(routed_networks(&listing), ["10.0.0.0/8".parse().expect("a CIDR")]);
     }
 }

@@ -8,6 +8,7 @@ pub use peers::Mesh;
 
 use super::host::has_device;
 use super::kernel::{self, KernelError};
+use super::route_listing;
 use super::routes::{self, ClusterRoutes};
 use crate::api::{ApiFailure, NodeApi};
 use commands::PROTOCOL;
@@ -95,7 +96,7 @@ impl Device {
         let hosts = mesh.hosts.iter().filter(|host| sessions.values().all(|session| session.source != Some(**host)));
         let mut remote = mesh.pod_cidrs.clone();
         if !mesh.hosts.is_empty() {
-            let networks = commands::routed_networks(&kernel::list("ip", &["-4", "route", "show"]).await?);
+            let networks = commands::routed_networks(&route_listing::read(&[]).await?);
             let unrouted = hosts.filter(|host| !networks.iter().any(|network| network.contains(*host)));
             remote.extend(unrouted.copied().map(IpNet::from));
         }
@@ -142,10 +143,7 @@ async fn publish(api: &dyn NodeApi, annotations: Value) -> bool {
 }
 
 async fn sync_routes(wanted: &BTreeSet<IpNet>, device: Option<&str>, metric: u32) -> Result<(), KernelError> {
-    let mut listing = String::new();
-    for family in ["-4", "-6"] {
-        listing += &kernel::list("ip", &[family, "route", "show", "proto", PROTOCOL]).await?;
-    }
+    let listing = route_listing::read(&["proto", PROTOCOL]).await?;
     match commands::route_script(&listing, wanted, device, metric) {
         script if script.is_empty() => Ok(()),
         script => kernel::run("ip", &["-force", "-batch", "-"], &script).await,
