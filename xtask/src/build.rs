@@ -8,6 +8,7 @@ use std::process::Command;
 /// The Rust version that releases are built and linted with.
 const TOOLCHAIN: &str = env!("CARGO_PKG_RUST_VERSION");
 /// See `docs/reference/benchmarks.md`.
+const TRIAL_BUILD_MINUTES: u32 = 8;
 const RELEASE_BUILD_MINUTES: u32 = 20;
 /// What `cargo clippy -- -D warnings` says to its compiler.
 const CLIPPY_ARGUMENTS: &str = "-Dwarnings__CLIPPY_HACKERY__";
@@ -34,7 +35,14 @@ pub fn lock(name: &str) -> anyhow::Result<std::fs::File> {
     Ok(file)
 }
 
-/// Builds `kubus` for use, and returns its directory.
+/// Builds a `kubus` that is hardly optimized, for a first cluster, and returns its directory.
+pub fn trial() -> anyhow::Result<PathBuf> {
+    eprintln!("Building Kubus. The first build takes about {TRIAL_BUILD_MINUTES} minutes on 2 cores");
+    cargo(&["build", "--profile", "trial", "--package", "kubus"])?;
+    Ok(target().join("trial"))
+}
+
+/// Builds an optimized `kubus`, and returns its directory.
 pub fn release() -> anyhow::Result<PathBuf> {
     eprintln!("Building the release. The first build takes about {RELEASE_BUILD_MINUTES} minutes on 2 cores");
     cargo(&["build", "--release", "--package", "kubus"])?;

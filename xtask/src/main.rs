@@ -68,7 +68,7 @@ enum Command {
     Compat,
     /// Write the release archive, the Debian package and their checksums to target/dist
     Dist {
-        /// Package the build of `cargo xtask up`, without link-time and profile-guided optimization
+        /// Package a release build, without link-time and profile-guided optimization
         #[arg(long)]
         quick: bool,
         /// Cross-build them for arm64 on an x86-64 machine; implies --quick
@@ -98,7 +98,7 @@ fn main() -> anyhow::Result<()> {
                 tools::ensure(tools::NETWORK)?;
             }
             tools::ensure(&[&tools::NATS_SERVER])?;
-            let directory = if dev || has_late_dev { build::development(&["kubus"])? } else { build::release()? };
+            let directory = if dev || has_late_dev { build::development(&["kubus"])? } else { build::trial()? };
             eprintln!("The binaries are in {}; add that directory to PATH to run `kubus`", directory.display());
             build::run(std::process::Command::new(directory.join("kubus")).arg("up").args(arguments))
         }

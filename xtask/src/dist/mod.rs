@@ -40,7 +40,7 @@ pub struct Packages {
 pub enum Build {
     /// With link-time and profile-guided optimization. Its training must run on the target, so that is this machine.
     Optimized,
-    /// As `cargo xtask up` builds them.
+    /// As `cargo build --release` builds them.
     Quick(Target),
 }
 
