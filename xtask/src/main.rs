@@ -29,7 +29,7 @@ struct Arguments {
 enum Command {
     /// Install missing tools, build, and start a cluster; arguments are passed to `kubus up`
     Up {
-        /// Use the build of the tests, which compiles sooner and runs more slowly
+        /// Use the build of the tests
         #[arg(long)]
         dev: bool,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
