@@ -40,6 +40,7 @@ spec:
                 {type: array, items: {type: string}, description: A record of what join has shared. The member's labels decide.}
               grants:
                 {type: array, items: {type: string}, description: A record of the member's ClusterRoles that join has bound.}
+              confined: {type: boolean, description: A record that join has limited the hub's account to the shared namespaces.}
               drained: {type: boolean, description: Whether no policy selects it.}
               overwrite:
                 description: The held objects that the hub may overwrite after one restore. `kubus federation overwrite` sets it.

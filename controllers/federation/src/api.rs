@@ -37,6 +37,8 @@ pub const BUDGET: &str = "federation.kubus.io/budget";
 pub const REWOUND: &str = "federation.kubus.io/rewound";
 /// The label of the objects that serve a ServiceImport.
 pub const IMPORT_LABEL: &str = "multicluster.kubernetes.io/service-name";
+/// The label of a namespace with the Pod Security level that it enforces.
+pub const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 
 pub type Labels = BTreeMap<String, String>;
 
@@ -68,6 +70,8 @@ pub struct MemberSpec {
     pub shared_namespaces: Option<Vec<String>>,
     /// The member's ClusterRoles that `join` has bound to the hub's account.
     pub grants: Vec<String>,
+    /// Whether `join` has limited the account to the shared namespaces. Release 0.5.0 did not.
+    pub confined: bool,
     pub drained: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overwrite: Option<Consent>,
@@ -235,6 +239,13 @@ pub struct Override {
 
 pub fn has_labels(wanted: &Labels, labels: &Labels) -> bool {
     wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
+}
+
+impl MemberSpec {
+    /// Whether the member has made the hub its administrator.
+    pub fn trusts_hub(&self) -> bool {
+        self.grants.iter().any(|role| role == "cluster-admin")
+    }
 }
 
 impl ResourceSelector {

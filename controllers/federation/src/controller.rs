@@ -86,7 +86,8 @@ async fn lead(bus: &Bus) -> anyhow::Result<std::convert::Infallible> {
     background.spawn(async move {
         use Kind::{ControllerRevision, MemberCluster, Namespace, Node, PlacementPolicy, ReplicaSet};
         let kinds = [Namespace, Node, ReplicaSet, ControllerRevision, MemberCluster, PlacementPolicy];
-        let follow = hub.follow(&client, Kind::placeable().chain(kinds).collect(), |_| String::new());
+        hub.reset(&client, Kind::placeable().chain(kinds).collect(), false);
+        let follow = hub.follow(&client, |_| String::new());
         tokio::join!(follow, measure::measure(&hub, &client, &id));
     });
     let mut is_due = true;

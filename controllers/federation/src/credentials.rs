@@ -1,5 +1,6 @@
-//! The hub's service account in a member, and its token.
+//! The token of the hub's account in a member.
 
+use crate::account;
 use crate::api::{MANAGER, MemberSpec, NAMESPACE};
 use crate::client::{Client, TIMEOUT};
 use crate::kinds::Kind;
@@ -18,15 +19,8 @@ use std::time::Duration;
 
 /// Shorter than a request's timeout, so that the error can name a silent proxy.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(9);
-const ACCOUNT: &str = "hub";
-const RBAC: &str = "rbac.authorization.k8s.io";
 /// The annotation of a token's Secret with the time of its renewal. Without it, the token is renewed at once.
 const RENEW_AFTER: &str = "federation.kubus.io/renew-after";
-
-/// The member's namespace for the account. Deleting it revokes everything that the hub was granted.
-pub fn account_namespace(hub_id: &str) -> Key {
-    Key::new(Kind::Namespace, "", &format!("kubus-hub-{hub_id}"))
-}
 
 pub fn secret_key(member: &str) -> Key {
     Key::new(Kind::Secret, NAMESPACE, member)
@@ -81,10 +75,10 @@ impl Access {
 
 /// Requests a token from the member, and returns the hub's Secret for it.
 pub async fn issue(member: &Client, name: &str, spec: &MemberSpec, hub_id: &str) -> anyhow::Result<Value> {
-    let tokens = member.api(Kind::ServiceAccount, &account_namespace(hub_id).name).subresource::<Value>("token");
+    let tokens = member.api(Kind::ServiceAccount, &account::namespace_key(hub_id).name).subresource::<Value>("token");
     let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
         "spec": {"expirationSeconds": spec.token_lifetime_seconds}});
-    let response = tokens.create_for(ACCOUNT, &request).await?;
+    let response = tokens.create_for(account::NAME, &request).await?;
     // The member may have shortened the lifetime.
     let issued = decode::<TokenRequest>(&response).status;
     let expiry = issued.expiration_timestamp.parse()?;
@@ -92,61 +86,4 @@ pub async fn issue(member: &Client, name: &str, spec: &MemberSpec, hub_id: &str)
     Ok(json!({"apiVersion": "v1", "kind": "Secret",
         "metadata": {"namespace": NAMESPACE, "name": name, "annotations": {RENEW_AFTER: now + now.duration_until(expiry) / 2}},
         "data": {"token": STANDARD.encode(issued.token)}}))
-}
-
-/// The account and its permissions, for the `namespace` that the member has created.
-pub fn account(namespace: &Object) -> Vec<Value> {
-    const WRITE: [&str; 7] = ["get", "list", "watch", "create", "update", "patch", "delete"];
-    let name = &namespace.meta.name;
-    let rule =
-        |kind: Kind, verbs: &[&str]| json!({"apiGroups": [kind.group()], "resources": [kind.plural()], "verbs": verbs});
-    // Without `escalate` and `bind`, a Role that the hub writes can grant only what the hub has.
-    let written = Kind::written();
-    let rules = written.map(|kind| rule(kind, if kind.holds_data() { &WRITE[..6] } else { &WRITE })).chain([
-        rule(Kind::Namespace, &["get", "list", "watch", "create", "patch"]),
-        // To report those that a copy refers to and the member lacks.
-        json!({"apiGroups": ["", "networking.k8s.io", "node.k8s.io", "scheduling.k8s.io", "storage.k8s.io"], "verbs": ["get"],
-            "resources": ["persistentvolumes", "ingressclasses", "runtimeclasses", "priorityclasses", "storageclasses"]}),
-        rule(Kind::Node, &["get", "list", "watch"]),
-        // A pod of a failed template can hold up the rollback of a StatefulSet.
-        rule(Kind::Pod, &["get", "list", "watch", "delete"]),
-        // To tell the pods of a Deployment's current template from its others.
-        rule(Kind::ReplicaSet, &["list"]),
-        json!({"apiGroups": ["metrics.k8s.io"], "resources": ["pods"], "verbs": ["list"]}),
-        json!({"apiGroups": [Kind::ServiceExport.group()], "verbs": ["patch"],
-            "resources": ["serviceexports/status", "serviceimports/status"]}),
-        json!({"apiGroups": [""], "resources": ["namespaces"], "resourceNames": [name], "verbs": ["delete"]}),
-    ]);
-    let renewal = json!({"apiGroups": [""], "resources": ["serviceaccounts/token"], "resourceNames": [ACCOUNT], "verbs": ["create"]});
-    let inside = json!({"namespace": name, "name": ACCOUNT});
-    let owned = owned_by(namespace, name);
-    let version = Kind::Role.api_version();
-    vec![
-        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": inside}),
-        json!({"apiVersion": version, "kind": "ClusterRole", "metadata": owned, "rules": rules.collect::<Value>()}),
-        binding(namespace, owned, Kind::ClusterRole, name),
-        json!({"apiVersion": version, "kind": "Role", "metadata": inside, "rules": [renewal]}),
-        binding(namespace, inside, Kind::Role, ACCOUNT),
-    ]
-}
-
-/// The binding that grants one of the member's own ClusterRoles to the account.
-pub fn grant(namespace: &Object, role: &str) -> Value {
-    binding(namespace, owned_by(namespace, &grant_key(namespace, role).name), Kind::ClusterRole, role)
-}
-
-pub fn grant_key(namespace: &Object, role: &str) -> Key {
-    Key::new(Kind::ClusterRoleBinding, "", &format!("{}:{role}", namespace.meta.name))
-}
-
-fn owned_by(namespace: &Object, name: &str) -> Value {
-    let owner =
-        json!({"apiVersion": "v1", "kind": "Namespace", "name": namespace.meta.name, "uid": namespace.meta.uid});
-    json!({"name": name, "ownerReferences": [owner]})
-}
-
-fn binding(namespace: &Object, metadata: Value, kind: Kind, role: &str) -> Value {
-    json!({"apiVersion": kind.api_version(), "kind": format!("{}Binding", kind.name()), "metadata": metadata,
-        "roleRef": {"apiGroup": RBAC, "kind": kind.name(), "name": role},
-        "subjects": [{"kind": "ServiceAccount", "namespace": namespace.meta.name, "name": ACCOUNT}]})
 }

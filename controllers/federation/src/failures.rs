@@ -176,7 +176,7 @@ mod tests {
             Object::new(Kind::Deployment, json!({"metadata": metadata, "status": {"observedGeneration": 1}}))
         };
         let mut mirror = Mirror::default();
-        mirror.set_listed(Kind::Deployment, (0..count).map(copy).collect());
+        mirror.set_listed(Kind::Deployment, "", (0..count).map(copy).collect());
         mirror
     }
 

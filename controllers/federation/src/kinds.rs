@@ -74,6 +74,8 @@ impl Kind {
     ];
     /// The other kinds that `kubus federation join` grants.
     pub const GRANTED: [Self; 5] = [PersistentVolumeClaim, Role, RoleBinding, HorizontalPodAutoscaler, Job];
+    /// The kinds that the hub may read only in shared namespaces, so that it watches them in each.
+    pub const PRIVATE: [Self; 2] = [ConfigMap, Secret];
     /// The kinds with rules of their own that a member must grant explicitly.
     pub const CLUSTER_WIDE: [Self; 3] = [CustomResourceDefinition, ClusterRole, ClusterRoleBinding];
     /// The built-in kinds that are copied without rules of their own. The rest describe one cluster's own state.
@@ -105,6 +107,10 @@ impl Kind {
     /// The namespaced kinds that `kubus federation join` lets the hub write.
     pub fn written() -> impl Iterator<Item = Self> {
         Self::BASIC.into_iter().chain(Self::GRANTED).chain([ServiceImport, EndpointSlice])
+    }
+
+    pub fn is_private(self) -> bool {
+        Self::PRIVATE.contains(&self)
     }
 
     pub fn is_granted_by_default(self) -> bool {

@@ -4,6 +4,7 @@
 //! `controller` passes them through the `queue` to the `writer`, and has `reviews` check the rights of policies' authors.
 //! The public modules are what `kubus federation` shares with the controller.
 
+pub mod account;
 pub mod api;
 mod body;
 mod cache;
@@ -21,6 +22,7 @@ pub mod objects;
 mod plan;
 mod queue;
 mod reviews;
+mod sharing;
 mod stamp;
 mod views;
 mod writer;

@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::credentials::{self, Access};
 use crate::kinds::Kind;
 use crate::measure::measure;
+use crate::sharing;
 use anyhow::Context;
 use jiff::Timestamp;
 use std::time::Duration;
@@ -89,7 +90,9 @@ impl Task {
             let is_whole = whole.contains(&kind) || kind == Kind::HorizontalPodAutoscaler;
             if is_whole { String::new() } else { format!("{HUB_LABEL}={}", self.hub_id) }
         };
-        self.cache.follow(client, copies.chain(whole.iter().copied()).collect(), selector).await;
+        self.cache.reset(client, copies.chain(whole.iter().copied()).collect(), true);
+        let namespaces = sharing::follow(&self.cache, client, &self.hub_id, self.access.spec.confined);
+        tokio::join!(self.cache.follow(client, selector), namespaces);
     }
 
     /// The controller restarts this task when it sees the new token.

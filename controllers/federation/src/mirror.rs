@@ -69,17 +69,28 @@ pub enum Unlisted {
     NotServed,
 }
 
+/// What one watch covers: a kind, in one namespace or, if that is empty, in all.
+pub type Scope = (Kind, String);
+
 #[derive(Default)]
 pub struct Mirror {
     pub objects: Objects,
-    /// The kinds whose objects are all here, each with the newest resource version that its watch has delivered.
-    listed: BTreeMap<Kind, u64>,
+    /// Whether the private kinds are watched in each shared namespace, and not in the whole cluster.
+    pub is_member: bool,
+    /// The watches whose objects are all here, each with the newest resource version that it has delivered.
+    listed: BTreeMap<Scope, u64>,
     pub unlisted: BTreeMap<Kind, Unlisted>,
+    /// The shared namespaces whose private kinds the member keeps refusing, with its message.
+    pub refusals: BTreeMap<String, String>,
     pub needs: Needs,
     pub measured: Measured,
     pub failures: BTreeMap<Key, Failing>,
     /// The newest resource version that any watch has delivered.
     pub revision: u64,
+}
+
+fn is_within(key: &Key, kind: Kind, namespace: &str) -> bool {
+    key.kind == kind && (namespace.is_empty() || key.namespace == namespace)
 }
 
 fn version(object: &Object) -> Option<u64> {
@@ -91,15 +102,30 @@ impl Mirror {
         self.objects.get(key).map(|object| &**object)
     }
 
-    /// Whether an object of this kind that is not here does not exist.
-    pub fn knows(&self, kind: Kind) -> bool {
-        self.listed.contains_key(&kind)
+    fn is_by_namespace(&self, kind: Kind) -> bool {
+        self.is_member && kind.is_private()
     }
 
-    pub fn set_listed(&mut self, kind: Kind, objects: Vec<Object>) {
-        let mut before: Objects = self.objects.extract_if(.., |key, _| key.kind == kind).collect();
+    fn scope(&self, kind: Kind, namespace: &str) -> Scope {
+        (kind, if self.is_by_namespace(kind) { namespace.to_owned() } else { String::new() })
+    }
+
+    /// Whether an object of this kind that is not here does not exist. For a private kind, that holds only where
+    /// [`Self::knows_namespace`] does.
+    pub fn knows(&self, kind: Kind) -> bool {
+        self.is_by_namespace(kind) || self.listed.contains_key(&(kind, String::new()))
+    }
+
+    /// Whether the private kinds of a namespace are listed, which shows that the hub has its rights there.
+    pub fn knows_namespace(&self, namespace: &str) -> bool {
+        Kind::PRIVATE.into_iter().all(|kind| self.listed.contains_key(&self.scope(kind, namespace)))
+    }
+
+    pub fn set_listed(&mut self, kind: Kind, namespace: &str, objects: Vec<Object>) {
+        let mut before: Objects = self.objects.extract_if(.., |key, _| is_within(key, kind, namespace)).collect();
         self.unlisted.remove(&kind);
-        self.listed.insert(kind, 0);
+        self.refusals.remove(namespace);
+        self.listed.insert((kind, namespace.to_owned()), 0);
         for object in objects {
             self.objects.extend(before.remove_entry(&object.key()));
             self.apply_event(object);
@@ -107,9 +133,21 @@ impl Mirror {
     }
 
     pub fn set_unlisted(&mut self, kind: Kind, why: Unlisted) {
-        self.objects.retain(|key, _| key.kind != kind);
-        self.listed.remove(&kind);
+        self.forget(kind, "");
         self.unlisted.insert(kind, why);
+    }
+
+    /// Drops what one watch has delivered.
+    pub fn forget(&mut self, kind: Kind, namespace: &str) {
+        self.objects.retain(|key, _| !is_within(key, kind, namespace));
+        self.listed.remove(&(kind, namespace.to_owned()));
+    }
+
+    /// Drops the private kinds of the namespaces that are not `shared`.
+    pub fn retain_namespaces(&mut self, shared: &BTreeSet<String>) {
+        self.objects.retain(|key, _| !key.kind.is_private() || shared.contains(&key.namespace));
+        self.listed.retain(|(kind, namespace), _| !kind.is_private() || shared.contains(namespace));
+        self.refusals.retain(|namespace, _| shared.contains(namespace));
     }
 
     pub fn apply_event(&mut self, object: Object) {
@@ -133,7 +171,11 @@ impl Mirror {
         let uid = object.meta.uid.clone();
         let baseline = is_whole.then(|| object.body().digest.clone());
         // A watch that is past it may have deleted it since.
-        if self.listed.get(&kind).is_some_and(|watched| version(&object).is_none_or(|written| written > *watched)) {
+        if self
+            .listed
+            .get(&self.scope(kind, &key.namespace))
+            .is_some_and(|watched| version(&object).is_none_or(|written| written > *watched))
+        {
             self.insert(object);
         }
         if let Some(current) = self.objects.get_mut(&key).filter(|current| is_whole && current.meta.uid == uid) {
@@ -150,7 +192,8 @@ impl Mirror {
 
     fn advance(&mut self, object: &Object) {
         self.revision = version(object).unwrap_or(0).max(self.revision);
-        if let Some(watched) = self.listed.get_mut(&object.kind) {
+        let scope = self.scope(object.kind, &object.meta.namespace);
+        if let Some(watched) = self.listed.get_mut(&scope) {
             *watched = version(object).unwrap_or(0).max(*watched);
         }
     }
@@ -180,11 +223,27 @@ mod tests {
     fn late_response_does_not_revive_a_deleted_object() {
         let secret = |version: &str| json!({"metadata": {"name": "a", "uid": "1", "resourceVersion": version}});
         let mut mirror = Mirror::default();
-        mirror.set_listed(Kind::Secret, Vec::new());
+        mirror.set_listed(Kind::Secret, "", Vec::new());
         mirror.apply_response(Kind::Secret, secret("4"), true);
         assert_eq!(mirror.objects.len(), 1);
         mirror.apply_deletion(&Object::new(Kind::Secret, secret("6")));
         mirror.apply_response(Kind::Secret, secret("5"), true);
         assert!(mirror.objects.is_empty());
+    }
+
+    #[test]
+    fn watch_of_one_namespace_does_not_affect_another() {
+        let secret = |namespace: &str, version: &str| json!({"metadata": {"namespace": namespace, "name": "a", "resourceVersion": version}});
+        let mut mirror = Mirror { is_member: true, ..Mirror::default() };
+        for kind in Kind::PRIVATE {
+            assert!(!mirror.knows_namespace("slow"));
+            mirror.set_listed(kind, "slow", Vec::new());
+        }
+        assert!(mirror.knows_namespace("slow"));
+        mirror.set_listed(Kind::Secret, "fast", vec![Object::new(Kind::Secret, secret("fast", "9"))]);
+        mirror.apply_response(Kind::Secret, secret("slow", "5"), true);
+        assert_eq!(mirror.objects.len(), 2);
+        mirror.retain_namespaces(&BTreeSet::from(["slow".to_owned()]));
+        assert_eq!(Vec::from_iter(mirror.objects.keys()), [&Key::new(Kind::Secret, "slow", "a")]);
     }
 }

@@ -114,6 +114,13 @@ fn of_settings(spec: &ClusterSpec, chosen: &HostConfig) -> Vec<String> {
     if spec.sends_plain_traffic() && backend::is_public(spec.address) {
         lines.push("A new host with a public address is refused until you set network-backend.".to_owned());
     }
+    if spec.is_hub {
+        lines.push(
+            "Each member needs `kubus federation join` again, which limits the hub's rights. New namespaces in \
+             members enforce Pod Security baseline."
+                .to_owned(),
+        );
+    }
     if chosen.deleted_volume_retention.is_none() {
         lines.push("Nodes keep the data of deleted claims for 7 days instead of one.".to_owned());
     }

@@ -175,7 +175,10 @@ async fn a_federation_rolls_out_fails_over_and_survives_its_leader() {
 
     hub.run("federation leave other");
     hub.wait("the revocation", TIMEOUT, || {
-        (!kubectl(&files[2], "get namespaces,clusterroles").ok()?.contains("kubus-hub-")).then_some(())
+        (!kubectl(&files[2], "get namespaces,clusterroles,rolebindings,validatingadmissionpolicies")
+            .ok()?
+            .contains("kubus-hub-"))
+        .then_some(())
     });
     assert_eq!(available(2), 2);
 }

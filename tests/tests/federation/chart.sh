@@ -7,6 +7,7 @@ for member; do
     on "$member" apply -f "$(dirname "$0")/grant.yaml"
     federation join "$member" --member-kubeconfig "$(kubeconfig "$member")" --grant widgets
 done
+for member; do is_confined "$member"; done
 hub create namespace shop
 policy shop '{resources: [{kind: Deployment}, {kind: StatefulSet}, {kind: Job}, {kind: Service},
   {kind: HorizontalPodAutoscaler}, {kind: Widget, group: example.com}]}'
@@ -40,7 +41,8 @@ for helm in helm-4 helm-3; do
     release uninstall shop
     hub delete job migrate
     for member; do
-        eventually lacks "$member" deployments,statefulsets,jobs,services,hpa,roles,rolebindings,widgets
+        eventually lacks "$member" deployments,statefulsets,jobs,services,hpa,roles,widgets
+        eventually lacks "$member" rolebinding/web
         on "$member" get crd widgets.example.com
     done
 done

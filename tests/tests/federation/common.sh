@@ -33,3 +33,18 @@ policy() {
     hub apply -f - "${@:3}" <<<"---
 {apiVersion: federation.kubus.io/v1alpha1, kind: PlacementPolicy, metadata: {name: $1}, spec: $2}"
 }
+# account MEMBER: the name of the hub's namespace, ClusterRole and bindings there.
+account() { on "$1" get namespaces -o name | grep -o 'kubus-hub-.*'; }
+as_hub() { on "$1" --as "system:serviceaccount:$(account "$1"):hub" "${@:2}"; }
+# is_confined MEMBER: the hub's account has no rights in kube-system, and cannot give itself any.
+is_confined() {
+    local name hub_id NAMESPACE=kube-system
+    name=$(account "$1")
+    hub_id=${name#kubus-hub-}
+    eventually prints Forbidden as_hub "$1" get secrets
+    prints Forbidden as_hub "$1" get configmaps --all-namespaces
+    prints forbidden as_hub "$1" create deployment probe --image=busybox:1.36 --dry-run=server
+    prints "rights only in namespaces" as_hub "$1" create rolebinding probe --clusterrole "$name:shared" --user probe --dry-run=server
+    eventually prints "changes only namespaces" as_hub "$1" label namespace kube-system "federation.kubus.io/hub=$hub_id" --dry-run=server
+    prints "must enforce" as_hub "$1" create namespace probe --dry-run=server
+}

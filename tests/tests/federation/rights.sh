@@ -28,8 +28,12 @@ all='resources: [{kind: Deployment}, {kind: Service}], clusters: {matchLabels: {
 policy web "{$all}" --as dev
 eventually reports "namespace default is not shared"
 lacks east deployment/web
-federation join east --share-namespaces default
+is_confined east
+prints Forbidden as_hub east get secrets
+prints "pods in default can reach the member's hosts" federation join east --share-namespaces default
 eventually is Complete main deployment/web '.status.conditions[?(@.type=="Placed")].reason'
+as_hub east get secrets
+prints "may not change" as_hub east label namespace default pod-security.kubernetes.io/enforce=privileged
 federation join east
 is "eu 7 default" main membercluster/east '.metadata.labels.region} {.spec.gracePeriodSeconds} {.spec.sharedNamespaces[0]'
 
@@ -78,3 +82,4 @@ prints "east: error: your context kubus-main is not this member" kubus get deplo
 federation join east --share-namespaces ''
 eventually reports "namespace default is not shared"
 is 2 east deployment/web .spec.replicas
+eventually prints Forbidden as_hub east get secrets

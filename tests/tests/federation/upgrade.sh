@@ -33,7 +33,11 @@ for NAMESPACE in shop default; do
     is west west configmap/zone .data.zone
     is 2 east deployment/web .spec.replicas
 done
+eventually reports "can read all its Secrets"
 for name in east west; do federation join $name --share-namespaces=default; done
+is_confined east
+hub --namespace shop label configmap/zone joined=again
+NAMESPACE=shop eventually is again east configmap/zone .metadata.labels.joined
 hub label deployment/web joined=again
 eventually is again east deployment/web .metadata.labels.joined
 [ "$(pods shop; pods default)" = "$before" ]

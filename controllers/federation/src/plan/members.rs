@@ -24,6 +24,13 @@ pub fn write_statuses(plan: &mut Plan<'_>) {
                 cluster.name
             ));
         }
+        if !cluster.spec.confined && !cluster.spec.trusts_hub() {
+            problems.insert(format!(
+                "the hub's token can read all its Secrets; once all control planes of the hub are upgraded, run: \
+                kubus federation join {}",
+                cluster.name
+            ));
+        }
         let comparison = plan.comparisons.remove(cluster.name).unwrap_or_default();
         let is_compared = cluster.is_ready() && !comparison.is_partial;
         let is_complete = is_compared && comparison.differences.values().all(|held| held.change != Change::Create);

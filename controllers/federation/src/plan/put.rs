@@ -2,7 +2,7 @@
 
 use super::copies::{self, Copy};
 use super::{Blocked, Cluster, Operation, Plan, Progress, fields, namespaces};
-use crate::api::{HUB, HUB_LABEL, REPLACED, SOURCE};
+use crate::api::{HUB, HUB_LABEL, POD_SECURITY, REPLACED, SOURCE};
 use crate::body::{Drift, JOB_LABELS, REVISION};
 use crate::client::Propagation;
 use crate::kinds::Kind;
@@ -14,7 +14,6 @@ use crate::views::Service;
 use kubus_proto::json::entries;
 use serde_json::{Value, json};
 
-const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 pub const FOREIGN: &str = "it already exists and the hub did not create it; rename or delete one of them, or select it in a policy with adopt";
 const NOT_REPLACED: &str = "to replace it, delete it in that member";
 
@@ -57,6 +56,10 @@ impl<'a> Plan<'a> {
             // With the labels of Pod Security admission.
             let mut labels = source.map(|source| source.meta.labels.clone()).unwrap_or_default();
             labels.insert(HUB_LABEL.to_owned(), id.to_owned());
+            // Only the member may let the hub's pods reach its hosts.
+            if !cluster.spec.trusts_hub() && labels.get(POD_SECURITY).is_none_or(|level| level != "restricted") {
+                labels.insert(POD_SECURITY.to_owned(), "baseline".to_owned());
+            }
             let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}});
             let labels = source.map(namespaces::followed_labels).unwrap_or_default();
             let object = self.stamp(Stamp { labels, ..Stamp::default() }).added_to(object);
@@ -65,6 +68,16 @@ impl<'a> Plan<'a> {
         if !namespace.is_of_hub(id) {
             let command = format!("kubectl label --overwrite namespace {name} {HUB_LABEL}={id}");
             return Err(Blocked::Problem(format!("its namespace {name} is not shared; there, run: {command}")));
+        }
+        if namespace.is_deleting() {
+            return Err(Blocked::Problem(format!("its namespace {name} is being deleted")));
+        }
+        if !cluster.mirror.knows_namespace(name) {
+            let next = format!("run: kubus federation join {}", cluster.name);
+            return Err(match cluster.mirror.refusals.get(name) {
+                Some(why) => Blocked::Problem(format!("the hub has no rights in its namespace {name}: {why}; {next}")),
+                None => Blocked::Pending,
+            });
         }
         // Only the member sees the pods, so it must enforce the hub's level.
         let level = source.and_then(|source| source.label(POD_SECURITY));

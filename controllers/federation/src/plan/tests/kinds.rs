@@ -97,7 +97,7 @@ fn a_custom_resource_brings_its_crd_only_to_members_that_lack_it() {
     world.site("west").mirror.set_unlisted(kind, Unlisted::NotServed);
     world.add(HUB, &key(kind, "blue"), json!({"spec": {"size": 1}}));
     assert_eq!(world.settle().has(&definition), [false, true]);
-    world.site("west").mirror.set_listed(kind, Vec::new());
+    world.site("west").mirror.set_listed(kind, "", Vec::new());
     assert_eq!(world.settle().has(&key(kind, "blue")), [true, true]);
     assert_eq!(
         world.remove(HUB, &key(kind, "blue")).remove(HUB, &definition).settle().has(&key(kind, "blue")),

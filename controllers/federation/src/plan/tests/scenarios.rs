@@ -105,9 +105,43 @@ fn a_member_with_a_weaker_pod_security_level_gets_no_update() {
     let mut world = World::new(&json!({}));
     let level = |level| json!({"metadata": {"labels": {POD_SECURITY: level}}});
     world.settle().patch(HUB, &key(Kind::Namespace, "shop"), &level("baseline"));
+    world.patch("east", &key(Kind::Namespace, "shop"), &level("privileged"));
     world.patch("west", &key(Kind::Namespace, "shop"), &level("restricted"));
     assert_eq!(world.patch(HUB, &web(), &image("v2")).settle().field(&web(), IMAGE), ["v1", "v2"]);
     world.assert_reports("enforce=baseline");
+}
+
+#[test]
+fn new_namespace_enforces_baseline_unless_the_member_trusts_the_hub() {
+    let mut world = World::new(&json!({}));
+    let shop = key(Kind::Namespace, "shop");
+    world.patch(HUB, &shop, &json!({"metadata": {"labels": {POD_SECURITY: "privileged"}}}));
+    world.site("west").spec.grants.push("cluster-admin".to_owned());
+    let levels = world.settle().field(&shop, "/metadata/labels/pod-security.kubernetes.io~1enforce");
+    assert_eq!(levels, ["baseline", "privileged"]);
+}
+
+#[test]
+fn namespace_without_the_hubs_rights_gets_no_objects() {
+    let mut world = World::new(&json!({}));
+    let mirror = &mut world.site("east").mirror;
+    mirror.is_member = true;
+    mirror.refusals.insert("shop".to_owned(), "forbidden".to_owned());
+    assert_eq!(world.settle().replicas(), [-1, 6]);
+    world.assert_reports("no rights in its namespace shop");
+    for kind in Kind::PRIVATE {
+        world.site("east").mirror.set_listed(kind, "shop", Vec::new());
+    }
+    assert_eq!(world.settle().replicas(), [6, 6]);
+}
+
+#[test]
+fn member_that_is_not_confined_has_a_problem() {
+    let mut world = World::new(&json!({}));
+    world.site("east").spec.confined = false;
+    assert_eq!(world.settle().replicas(), [6, 6]);
+    assert!(world.member("east").problems.concat().contains("kubus federation join east"));
+    assert!(world.member("west").problems.is_empty());
 }
 
 #[test]

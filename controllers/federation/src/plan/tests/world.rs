@@ -118,11 +118,12 @@ impl World {
         let spec = MemberSpec {
             multi_cluster_services: name != HUB,
             shared_namespaces: Some(Vec::new()),
+            confined: true,
             ..MemberSpec::default()
         };
         let mut site = Site { state: State::Ready, spec, ..Site::default() };
         let kinds = Kind::placeable().chain([Kind::ServiceImport, Kind::EndpointSlice]);
-        kinds.for_each(|kind| site.mirror.set_listed(kind, Vec::new()));
+        kinds.for_each(|kind| site.mirror.set_listed(kind, "", Vec::new()));
         self.sites.insert(name, site);
         let record = if name == HUB { key(Kind::Namespace, NAMESPACE) } else { key(Kind::MemberCluster, name) };
         self.add(HUB, &record, json!({}));
@@ -369,7 +370,7 @@ impl World {
             for kind in needs.kinds.iter().filter(is_new).copied().collect::<Vec<_>>() {
                 let known =
                     mirror.objects.values().filter(|object| object.kind == kind).map(|object| (**object).clone());
-                mirror.set_listed(kind, known.collect());
+                mirror.set_listed(kind, "", known.collect());
                 is_idle = false;
             }
         }

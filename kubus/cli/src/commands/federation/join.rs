@@ -8,8 +8,10 @@ use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kubus_client::{Patch, Unless};
-use kubus_federation::api::{HUB, HUB_LABEL, Labels, Member, MemberSpec};
+use kubus_federation::account::{self, Account};
+use kubus_federation::api::{HUB, HUB_LABEL, Labels, Member, MemberSpec, POD_SECURITY};
 use kubus_federation::client::{Client, TIMEOUT};
+use kubus_federation::credentials::Access;
 use kubus_federation::health::State;
 use kubus_federation::kinds::Kind;
 use kubus_federation::objects::{Key, Object};
@@ -112,6 +114,7 @@ impl JoinArgs {
             token_lifetime_seconds: self.token_lifetime.map_or(earlier.token_lifetime_seconds, |time| time.as_secs()),
             shared_namespaces: given(&self.share_namespaces).or(earlier.shared_namespaces),
             grants: given(&self.grant).unwrap_or(earlier.grants),
+            confined: true,
             ..earlier
         };
         ensure!(spec.server.starts_with("https://"), "{} is not an https:// URL; pass --member-server", spec.server);
@@ -155,11 +158,18 @@ pub async fn join(hub: &Client, home: &Home, args: &JoinArgs, print: impl Fn(&st
         share(&member, &hub_id, &earlier, &spec).await?;
     }
     install::install_hub(hub).await?;
-    create_account(&member, &hub_id, &earlier, &spec).await.context("cannot create the hub's account")?;
+    let account = create_account(&member, &hub_id, &earlier, &spec).await.context("cannot create the hub's account")?;
     if spec.multi_cluster_services {
         install::install(&member, install::SERVICES).await?;
     }
-    hub.apply(&credentials::issue(&member, name, &spec, &hub_id).await?).await?;
+    let secret = credentials::issue(&member, name, &spec, &hub_id).await?;
+    if !spec.trusts_hub() {
+        let client = Access::new(spec.clone(), Some(&Object::new(Kind::Secret, secret.clone()))).connect()?;
+        let check = retry(READY_TIMEOUT, async || account.check_confinement(&client).await).await;
+        check.with_context(|| format!("cannot confirm at {} that {name} limits the hub's rights", spec.server))?;
+        warn_of_host_access(&member, &hub_id, &print).await?;
+    }
+    hub.apply(&secret).await?;
     let key = Key::new(Kind::MemberCluster, "", name);
     retry(READY_TIMEOUT, async || Ok(hub.api(key.kind, "").list().await?)).await?;
     let labels = labels.or(existing.map(|member| member.meta.labels.clone())).unwrap_or_default();
@@ -183,6 +193,21 @@ pub async fn join(hub: &Client, home: &Home, args: &JoinArgs, print: impl Fn(&st
     Ok(())
 }
 
+/// The hub's rights end at its namespaces only if its pods cannot reach the hosts. Running pods may need that, so the
+/// member's administrator decides.
+async fn warn_of_host_access(member: &Client, hub_id: &str, print: &impl Fn(&str)) -> anyhow::Result<()> {
+    for namespace in all(member, Kind::Namespace).await? {
+        if namespace.is_of_hub(hub_id) && namespace.label(POD_SECURITY).is_none() {
+            let name = &namespace.meta.name;
+            print(&format!(
+                "Warning: the hub's pods in {name} can reach the member's hosts, and so other Secrets. To prevent that, \
+                run in the member: kubectl label namespace {name} {POD_SECURITY}=baseline"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Labels the namespaces that `spec` shares, and unlabels those that an earlier `join` shared.
 async fn share(member: &Client, hub_id: &str, earlier: &MemberSpec, spec: &MemberSpec) -> anyhow::Result<()> {
     let wanted = spec.shared_namespaces.as_deref().unwrap_or_default();
@@ -192,9 +217,8 @@ async fn share(member: &Client, hub_id: &str, earlier: &MemberSpec, spec: &Membe
         let namespace =
             find(name).with_context(|| format!("--share-namespaces: the member has no namespace {name}"))?;
         let other_hub = namespace.label(HUB_LABEL).filter(|id| *id != hub_id);
-        let is_taken = other_hub.is_some_and(|id| {
-            find(&credentials::account_namespace(id).name).is_some_and(|account| !account.is_deleting())
-        });
+        let is_taken = other_hub
+            .is_some_and(|id| find(&account::namespace_key(id).name).is_some_and(|account| !account.is_deleting()));
         ensure!(!is_taken, "the member shares its namespace {name} with another hub; leave that hub first");
     }
     for namespace in &namespaces {
@@ -211,8 +235,13 @@ async fn share(member: &Client, hub_id: &str, earlier: &MemberSpec, spec: &Membe
     Ok(())
 }
 
-async fn create_account(member: &Client, hub_id: &str, earlier: &MemberSpec, spec: &MemberSpec) -> anyhow::Result<()> {
-    let name = credentials::account_namespace(hub_id).name;
+async fn create_account(
+    member: &Client,
+    hub_id: &str,
+    earlier: &MemberSpec,
+    spec: &MemberSpec,
+) -> anyhow::Result<Account> {
+    let name = account::namespace_key(hub_id).name;
     let manifest = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
     // Once without retries, so that a lack of permissions fails at once.
     member.apply(&manifest).await?;
@@ -223,12 +252,24 @@ async fn create_account(member: &Client, hub_id: &str, earlier: &MemberSpec, spe
         Ok(namespace)
     };
     let namespace = retry(READY_TIMEOUT, create).await?;
-    let grants = spec.grants.iter().map(|role| credentials::grant(&namespace, role));
-    for object in credentials::account(&namespace).into_iter().chain(grants) {
+    let account = Account::new(hub_id, &namespace);
+    for object in account.identity() {
+        member.apply(&object).await?;
+    }
+    // Before the cluster role, so that a hub which had its rights everywhere keeps them in the shared namespaces.
+    let bind = async || {
+        let shared = account::shared(&all(member, Kind::Namespace).await?, hub_id);
+        let bound = account.bound_namespaces(member).await?;
+        account.bind(member, shared.difference(&bound).cloned().collect()).await
+    };
+    retry(READY_TIMEOUT, bind).await?;
+    let confined = account.confine(member, spec).await;
+    confined.context("cannot limit its rights; a Kubernetes before 1.30 needs --grant cluster-admin")?;
+    for object in account.cluster_rights(&spec.grants) {
         member.apply(&object).await?;
     }
     for role in earlier.grants.iter().filter(|role| !spec.grants.contains(role)) {
-        member.delete_named(&credentials::grant_key(&namespace, role)).await.unless(Reason::NotFound)?;
+        member.delete_named(&account.grant_key(role)).await.unless(Reason::NotFound)?;
     }
-    Ok(())
+    Ok(account)
 }

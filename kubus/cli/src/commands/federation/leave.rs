@@ -1,8 +1,9 @@
 //! `kubus federation drain` and `leave`.
 
-use super::{member, retry};
+use super::{all, member, retry};
 use anyhow::{Context, bail, ensure};
 use kubus_client::{Patch, Unless};
+use kubus_federation::account;
 use kubus_federation::api::{HASH, HUB_LABEL, IMPORT_LABEL, Member, POLICY, SOURCE};
 use kubus_federation::client::{Client, Propagation};
 use kubus_federation::credentials::{self, Access};
@@ -50,10 +51,12 @@ pub async fn leave(hub: &Client, name: &str, removes_workloads: bool, is_forced:
         let mut kinds = BTreeSet::new();
         kinds.extend(Kind::BASIC.into_iter().chain([Kind::ServiceImport, Kind::EndpointSlice]));
         kinds.extend(status.kinds.iter().filter_map(Kind::from_resource).filter(|kind| !kind.holds_data()));
+        let shared = account::shared(&all(&member, Kind::Namespace).await?, &hub_id);
         for kind in kinds.into_iter().rev() {
-            remove_copies(&member, kind, &hub_id, removes_workloads).await?;
+            let copies = list_copies(&member, kind, &hub_id, &shared).await?;
+            remove_copies(&member, copies, removes_workloads).await?;
         }
-        member.delete_named(&credentials::account_namespace(&hub_id)).await?;
+        member.delete_named(&account::namespace_key(&hub_id)).await?;
     }
     hub.delete_named(&secret).await.unless(Reason::NotFound)?;
     Ok(())
@@ -79,15 +82,30 @@ fn selector(hub_id: &str) -> String {
     format!("{HUB_LABEL}={hub_id}")
 }
 
-async fn remove_copies(member: &Client, kind: Kind, hub_id: &str, removes_workloads: bool) -> anyhow::Result<()> {
-    let mut labelled = Vec::new();
-    let copies = member.api(kind, "").labels(&selector(hub_id));
-    match copies.for_each(|json| labelled.push(Object::new(kind, json))).await {
-        // The member has withdrawn its grant for the kind.
-        Err(error) if error.reason() == Some(Reason::Forbidden) && !Kind::BASIC.contains(&kind) => {}
-        result => _ = result.unless(Reason::NotFound)?,
+/// The objects with the hub's label, apart from those in namespaces that are not `shared`.
+async fn list_copies(
+    member: &Client,
+    kind: Kind,
+    hub_id: &str,
+    shared: &BTreeSet<String>,
+) -> anyhow::Result<Vec<Object>> {
+    let namespaces = if kind.is_private() { shared.iter().map(String::as_str).collect() } else { vec![""] };
+    // The member may have withdrawn its grant for the kind, or the hub's binding in a namespace.
+    let may_be_refused = kind.is_private() || !Kind::BASIC.contains(&kind);
+    let mut copies = Vec::new();
+    for namespace in namespaces {
+        let labelled = member.api(kind, namespace).labels(&selector(hub_id));
+        match labelled.for_each(|json| copies.push(Object::new(kind, json))).await {
+            Err(error) if error.reason() == Some(Reason::Forbidden) && may_be_refused => {}
+            result => _ = result.unless(Reason::NotFound)?,
+        }
     }
-    for copy in labelled {
+    copies.retain(|copy| !kind.is_namespaced() || shared.contains(&copy.meta.namespace));
+    Ok(copies)
+}
+
+async fn remove_copies(member: &Client, copies: Vec<Object>, removes_workloads: bool) -> anyhow::Result<()> {
+    for copy in copies {
         // Imports always go, because nothing would update their endpoints. A member's controllers copy the hub's label
         // to what they create, which goes with its owner.
         let is_placed = copy.annotation(POLICY).is_some() || copy.owner().is_none();
