@@ -15,48 +15,37 @@ use crate::reviews::{self, Review, Reviews, Verdict};
 use crate::{install, measure, writer};
 use jiff::Timestamp;
 use kubus_client::Bus;
-use kubus_client::cache::Watches;
-use kubus_client::controller::{self, Job};
+use kubus_client::controller::next_term;
+use kubus_client::election::{self, ElectionConfig};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+const LEASE: &str = "kubus-federation";
 const TICK: Duration = Duration::from_secs(1);
 /// Changes within this time share one plan.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// A large federation's plans are spaced by this multiple of their duration, which limits their share of a core.
 const PAUSE_FACTOR: u32 = 16;
 
+/// Only the leader may reach the members, and one plan covers all clusters, so there are no jobs to queue.
 pub async fn run(bus: Bus) {
-    controller::run(bus, uuid::Uuid::new_v4().to_string(), Hub).await;
+    let election = election::start(&bus, ElectionConfig::new(LEASE, uuid::Uuid::new_v4().to_string()));
+    let bus = bus.with_fencing_token(election.fencing_token());
+    let mut leads = election.leads();
+    while next_term(&mut leads, keep_leading(&bus)).await.is_continue() {
+        tracing::info!("no longer leading");
+    }
 }
 
-/// Its one job never ends. Only the leader may reach the members, and one plan covers all clusters.
-struct Hub;
-
-impl controller::Controller for Hub {
-    type Caches = ();
-    const LEASE: &'static str = "kubus-federation";
-    const JOB_LIMIT: usize = 1;
-
-    fn watch(&self, _: &Bus, _: &mut Watches) {}
-
-    fn plan(&self, (): &(), _: Timestamp) -> controller::Plan {
-        controller::Plan { jobs: vec!["lead".to_owned()], ..controller::Plan::default() }
-    }
-
-    async fn execute(self: Arc<Self>, job: Job, _: String) -> anyhow::Result<()> {
-        tracing::info!("leading");
-        let lease_loss = async { while job.sleep(TICK).await.is_ok() {} };
-        tokio::select! {
-            Err(error) = lead(&job.bus) => Err(error),
-            () = lease_loss => {
-                tracing::info!("no longer leading");
-                Ok(())
-            }
-        }
+async fn keep_leading(bus: &Bus) {
+    tracing::info!("leading");
+    loop {
+        let Err(error) = lead(bus).await;
+        tracing::warn!("cannot lead: {error:#}");
+        tokio::time::sleep(TICK).await;
     }
 }
 
