@@ -1,24 +1,25 @@
 //! Runs a command in a federation's members: in all of them for `--all-clusters`, or where a placed workload is. The
 //! members see the user's own credentials, never the hub's.
 
-use crate::connection::ConnectionFlags;
+use crate::connection::{self, ConnectionFlags, Environment};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::grammar::Operation;
 use crate::invocation::Invocation;
 use crate::{fail, resource_args};
-use kubus_federation::api::{HUB, MEMBERS_PATH};
+use kubus_federation::api::{HUB, MEMBERS_PATH, Member, MemberSpec};
+use kubus_federation::health::State;
 use kubus_federation::locations;
+use kubus_federation::objects::decode;
 use kubus_host::home_of_context;
 use kubus_proto::json::{items, text};
+use kubus_proto::kinds::namespace;
+use kubus_proto::{KindRow, Reason};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 use tokio::process::Command;
-
-/// The end of the error of a command that needs a pod of a placed workload.
-pub(crate) const IN_MEMBERS: &str = "has its pods in the federation's members; see: kubus get pods --all-clusters";
 
 /// How this program reaches a cluster.
 #[derive(Clone, Default)]
@@ -40,44 +41,60 @@ impl Route {
         Ok(command)
     }
 
-    async fn output(&self, words: &[OsString], more: &[&str]) -> Result<Output> {
-        Ok(self.command(words, more)?.stdin(Stdio::null()).output().await?)
+    /// The connection that [`Self::command`] would have.
+    fn connect(&self, hub: &Context) -> Result<Context> {
+        let mut words: Vec<OsString> = vec!["kubus".into(), "api-versions".into()];
+        words.extend_from_slice(&self.flags);
+        let invocation =
+            crate::run::parse(&words, &hub.console).map_err(|error| CliError::message(error.to_string()))?;
+        let mut environment = Environment::of_process();
+        if self.is_local {
+            environment.kubeconfig.clear();
+        }
+        Ok(connection::context(&invocation.cli, &invocation.flags, &environment, hub.console.clone()))
     }
 
     /// Fails unless it leads to the member. Contexts of different clusters often have the same name.
-    async fn check(&self, spec: &Value) -> Result<()> {
-        let id = self.output(&[], &["get", "namespace", "kube-system", "--output=jsonpath={.metadata.uid}"]).await?;
-        let error = String::from_utf8_lossy(&id.stderr);
-        let is_member = match id.status.success() {
-            true => id.stdout == text(&spec["id"]).as_bytes(),
+    async fn check(&self, spec: &MemberSpec, hub: &Context) -> Result<()> {
+        let member = self.connect(hub)?;
+        let is_member = match member.get(&namespace::ROW, "", "kube-system").await {
+            Ok(system) => text(&system["metadata"]["uid"]) == spec.id,
             // Few users may read the ID. The hub checks it at the member's address.
-            false if error.contains("Forbidden") => {
-                let view = ["config", "view", "--minify", "--output=jsonpath={.clusters[0].cluster.server}"];
-                let server = self.output(&[], &view).await?.stdout;
-                String::from_utf8_lossy(&server).trim_end_matches('/') == text(&spec["server"]).trim_end_matches('/')
+            Err(error) if error.is(Reason::Forbidden) => {
+                let cluster = member.server.connection()?.and_then(|connection| connection.cluster.as_ref());
+                cluster.is_some_and(|cluster| cluster.server == spec.server.trim_end_matches('/'))
             }
-            false => fail!("{}", error.trim().trim_start_matches("error: ")),
+            Err(error) => return Err(error),
         };
         if !is_member {
             fail!(
                 "your context {} is not this member, or cannot read its namespace kube-system to show that; give \
                 the member's context a name of its own, and pass that to: kubus federation join --member-context",
-                text(&spec["context"])
+                spec.context
             );
         }
         Ok(())
     }
+
+    /// Whether the member has no copy of the workload, or one without replicas.
+    async fn lacks_pods(&self, row: &KindRow, workload: &Value, hub: &Context) -> Result<bool> {
+        let member = self.connect(hub)?;
+        Ok(match member.get(row, hub.namespace(), text(&workload["metadata"]["name"])).await {
+            Ok(copy) => copy["spec"]["replicas"] == 0 || copy["status"]["desiredNumberScheduled"] == 0,
+            Err(error) => error.is(Reason::NotFound),
+        })
+    }
 }
 
 /// The first of the user's contexts with the member's context name that leads to it.
-async fn route(spec: &Value, flags: &ConnectionFlags, words: &[OsString]) -> Result<Route> {
-    let context = OsString::from(format!("--context={}", text(&spec["context"])));
+async fn route(spec: &MemberSpec, flags: &ConnectionFlags, words: &[OsString], hub: &Context) -> Result<Route> {
+    let context = OsString::from(format!("--context={}", spec.context));
     let named =
         words.iter().enumerate().rev().find_map(|(index, word)| match word.to_str()?.strip_prefix("--kubeconfig")? {
             "" => words.get(index + 1).cloned(),
             rest => rest.strip_prefix('=').map(OsString::from),
         });
-    let home = home_of_context(text(&spec["context"])).filter(|_| named.is_none());
+    let home = home_of_context(&spec.context).filter(|_| named.is_none());
     let local = home.map(|home| Route { flags: vec![context.clone(), "--home".into(), home.into()], is_local: true });
     let personal = PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".kube/config");
     let file = named.or((!flags.names_kubeconfig()).then(|| personal.into()));
@@ -87,18 +104,18 @@ async fn route(spec: &Value, flags: &ConnectionFlags, words: &[OsString]) -> Res
         Some(local) if !flags.names_kubeconfig() => (local, Some(configured)),
         local => (configured, local),
     };
-    let Err(error) = first.check(spec).await else { return Ok(first) };
+    let Err(error) = first.check(spec, hub).await else { return Ok(first) };
     match second {
-        Some(second) if second.check(spec).await.is_ok() => Ok(second),
+        Some(second) if second.check(spec, hub).await.is_ok() => Ok(second),
         _ => Err(error),
     }
 }
 
-async fn members(context: &Context) -> Result<Vec<(String, Value)>> {
+async fn members(context: &Context) -> Result<Vec<(String, Member)>> {
     let list = context.get_path(MEMBERS_PATH, Query::new(), "").await;
     let list = list.map_err(|error| CliError::message(format!("cannot list the federation's members: {error}")))?;
     Ok(items(&list["items"])
-        .map(|member| (text(&member["metadata"]["name"]).to_owned(), member["spec"].clone()))
+        .map(|member| (text(&member["metadata"]["name"]).to_owned(), decode::<Member>(member)))
         .collect())
 }
 
@@ -115,11 +132,12 @@ pub(crate) async fn run(invocation: &Invocation, words: &[OsString], context: &C
         }
         _ => false,
     };
-    let clusters: Vec<_> = std::iter::once((HUB.to_owned(), Value::Null)).chain(members(context).await?).collect();
+    let clusters: Vec<_> =
+        std::iter::once((HUB.to_owned(), Member::default())).chain(members(context).await?).collect();
     let width = clusters.iter().map(|(name, _)| name.len()).max().filter(|_| is_table);
     let mut has_failed = false;
-    for (name, spec) in &clusters {
-        let route = if name == HUB { Ok(Route::default()) } else { route(spec, flags, words).await };
+    for (name, member) in &clusters {
+        let route = if name == HUB { Ok(Route::default()) } else { route(&member.spec, flags, words, context).await };
         has_failed |= !print_output(name, route, width, words, context).await?;
     }
     if has_failed { Err(CliError::Exit(1)) } else { Ok(()) }
@@ -140,7 +158,8 @@ async fn print_output(
             return Ok(false);
         }
     };
-    let output = route.output(&words[1..], &["--all-clusters=false", "--namespace", context.namespace()]).await?;
+    let mut command = route.command(&words[1..], &["--all-clusters=false", "--namespace", context.namespace()])?;
+    let output = command.stdin(Stdio::null()).output().await?;
     if let Some(width) = width {
         let lines = String::from_utf8_lossy(&output.stdout);
         lines.lines().for_each(|line| context.console.line(&format!("{name:<width$}   {line}")));
@@ -154,8 +173,8 @@ async fn print_output(
     Ok(output.status.success())
 }
 
-/// The condition `Placed` of the workload that the command line names as TYPE/NAME.
-async fn placed_condition(words: &[OsString], context: &Context) -> Option<Value> {
+/// The workload that the command line names as TYPE/NAME.
+async fn named_workload(words: &[OsString], context: &Context) -> Option<(&'static KindRow, Value)> {
     let arguments =
         words[1..].iter().take_while(|word| *word != "--").filter_map(|word| word.to_str()?.split_once('/'));
     for (kind, name) in
@@ -166,9 +185,13 @@ async fn placed_condition(words: &[OsString], context: &Context) -> Option<Value
             return None;
         }
         let workload = context.get(row, context.namespace(), name).await.ok()?;
-        return items(&workload["status"]["conditions"]).find(|condition| condition["type"] == "Placed").cloned();
+        return Some((row, workload));
     }
     None
+}
+
+fn condition<'a>(workload: &'a Value, name: &str) -> Option<&'a Value> {
+    items(&workload["status"]["conditions"]).find(|condition| condition["type"] == name)
 }
 
 /// Continues a command that has ended with `done` on a hub. One that needs a pod runs in the first member that has
@@ -180,7 +203,7 @@ pub(crate) async fn follow_placement(
     words: &[OsString],
     context: &Context,
 ) -> Result<()> {
-    let needs_pod = matches!(&done, Err(CliError::Message(message)) if message.ends_with(IN_MEMBERS));
+    let needs_pod = matches!(done, Err(CliError::InMembers(_)));
     let has_flag = |prefixes: &[&str]| {
         let mut own = words.iter().take_while(|word| *word != "--").filter_map(|word| word.to_str());
         own.any(|word| prefixes.iter().any(|prefix| word.starts_with(prefix)))
@@ -193,23 +216,21 @@ pub(crate) async fn follow_placement(
     if !(needs_pod || explains) || is_bound_to_hub {
         return done;
     }
-    let Some(placed) = placed_condition(words, context).await else { return done };
-    let message = text(&placed["message"]);
-    let has_failed = message.contains(": Failed");
+    let Some((row, workload)) = named_workload(words, context).await else { return done };
+    let Some(placed) = condition(&workload, "Placed") else { return done };
+    let has_failed = condition(&workload, "Failed").is_some_and(|failed| failed["status"] == "True");
     if explains && placed["status"] == "True" && !has_failed {
         return done;
     }
     let Ok(members) = members(context).await else { return done };
-    let holders = message.split("; ").filter_map(|part| {
-        let member = members.iter().find(|(name, _)| locations(part).next() == Some(name))?;
-        Some((part, member))
-    });
-    for (part, (name, spec)) in holders.filter(|(part, (name, _))| part.starts_with(&format!("{name}:"))) {
-        if needs_pod && part.contains(" 0 of 0 ") {
-            continue;
-        }
-        match route(spec, flags, words).await {
+    let holders =
+        locations(text(&placed["message"])).filter_map(|holder| members.iter().find(|(name, _)| name == holder));
+    for (name, member) in holders.filter(|(_, member)| member.status.state == State::Ready) {
+        match route(&member.spec, flags, words, context).await {
             Ok(route) if needs_pod => {
+                if route.lacks_pods(row, &workload, context).await? {
+                    continue;
+                }
                 context.console.error_line(&format!("Using the member {name}"));
                 let status = route.command(&words[1..], &["--namespace", context.namespace()])?.status().await?;
                 return if status.success() { Ok(()) } else { Err(CliError::Exit(status.code().unwrap_or(1))) };

@@ -12,6 +12,8 @@ pub enum CliError {
     Api(ApiError),
     /// The API server could not be reached; the text includes the next step.
     Connection(String),
+    /// The named workload has no pods on this hub, because it is placed in members.
+    InMembers(String),
     /// Several errors, printed one per line.
     Many(Vec<CliError>),
     /// Only an exit code; any message was already printed.
@@ -91,6 +93,10 @@ impl std::fmt::Display for CliError {
             CliError::Message(text) if text.starts_with("error: ") => f.write_str(text),
             CliError::Message(text) => write!(f, "error: {text}"),
             CliError::Connection(text) => f.write_str(text),
+            CliError::InMembers(workload) => write!(
+                f,
+                "error: {workload} has its pods in the federation's members; see: kubus get pods --all-clusters"
+            ),
             CliError::Api(error) => f.write_str(&api_text(error)),
             CliError::Many(errors) => {
                 let lines: Vec<String> = errors

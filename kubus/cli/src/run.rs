@@ -52,7 +52,8 @@ async fn run_with_cluster(invocation: Invocation, words: &[OsString], console: A
     if let Err(error) = invocation.flags.check(&invocation.cli) {
         return fail_with(&error, &console);
     }
-    let context = connection::context(&invocation.cli, &invocation.flags, console);
+    let context =
+        connection::context(&invocation.cli, &invocation.flags, &connection::Environment::of_process(), console);
     run(invocation, words, context).await
 }
 
@@ -66,7 +67,7 @@ pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context:
     }
 }
 
-fn parse(words: &[OsString], console: &Console) -> Result<Invocation, clap::Error> {
+pub(crate) fn parse(words: &[OsString], console: &Console) -> Result<Invocation, clap::Error> {
     let grammar = grammar::command();
     let line = CommandLine::new(&grammar, words);
     let parsed = Invocation::of(&grammar.try_get_matches_from(line.words())?)?;

@@ -2,7 +2,7 @@
 
 use crate::context::{Context, Query};
 use crate::describe::selector_text;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::selection::{CHUNK_SIZE, SelectorArgs, list_all};
 use crate::watching::{parse_duration, wait_for_any};
 use crate::{fail, resource_args};
@@ -69,7 +69,7 @@ pub(super) async fn of_workload(
     }
     let mut pods = by_label(&selector, context).await?;
     if pods.is_empty() && is_placed {
-        fail!("{word} {}", crate::all_clusters::IN_MEMBERS);
+        return Err(CliError::InMembers(word.to_owned()));
     }
     if pods.is_empty() {
         fail!("timed out waiting for the condition: {word} has no pods");

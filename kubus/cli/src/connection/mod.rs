@@ -150,7 +150,12 @@ pub(crate) fn other_cluster(
 }
 
 /// The context of a command. Nothing is connected until its first request.
-pub(crate) fn context(cli: &Grammar, flags: &ConnectionFlags, console: Arc<Console>) -> Context {
+pub(crate) fn context(
+    cli: &Grammar,
+    flags: &ConnectionFlags,
+    environment: &Environment,
+    console: Arc<Console>,
+) -> Context {
     let global = &cli.global;
     let timeout = global.request_timeout.filter(|timeout| !timeout.is_zero());
     let timeout = timeout.or(matches!(cli.command, Operation::Import(_)).then_some(IMPORT_REQUEST_TIMEOUT));
@@ -158,7 +163,7 @@ pub(crate) fn context(cli: &Grammar, flags: &ConnectionFlags, console: Arc<Conso
     let selection = if cli.command.manages_host() || matches!(cli.command, Operation::Config(_)) {
         Err(CliError::message("this command does not select a cluster"))
     } else {
-        Selector::new(global, flags, &Environment::of_process()).for_command(&cli.command).select()
+        Selector::new(global, flags, environment).for_command(&cli.command).select()
     };
     let selected = selection.as_ref().ok();
     let kinds = selected.and_then(|selected| selected.cache.clone()).map(KnownKinds::cached_in).unwrap_or_default();
