@@ -4,6 +4,7 @@ import { discover } from "./client/discovery.js";
 import { ApiError, events, sleep } from "./client/http.js";
 import { forget, SESSION_KEY } from "./client/session.js";
 import { signIn, whoAmI } from "./client/user.js";
+import { loadReferences } from "./model/relations.js";
 import { route, setParameters } from "./shell/router.js";
 import { startShell } from "./shell/shell.js";
 import { applyTheme } from "./shell/theme.js";
@@ -46,7 +47,7 @@ async function start() {
     try {
       const user = await whoAmI();
       if (!user) return showSignIn(forget() ? ENDED : "");
-      await discover();
+      await Promise.all([discover(), loadReferences()]);
       if (signal.aborted) return;
       const ended = () => showSignIn(forget() ? ENDED : "");
       events.addEventListener("unauthorized", ended, { signal });

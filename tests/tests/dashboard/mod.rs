@@ -1,6 +1,7 @@
 //! The dashboard in Chromium, against a real cluster.
 
 mod browser;
+mod models;
 mod operations;
 mod sessions;
 
@@ -41,6 +42,7 @@ fn users_operate_a_cluster_from_the_browser() {
     tables_are_live_and_work_from_the_keyboard(&cluster, &browser);
     status_and_age_agree_with_kubus_get(&cluster, &browser);
     the_graph_follows_traffic(&cluster, &browser);
+    models::edges_follow_the_table_of_references(&browser);
     logs_and_the_terminal_reach_containers(&browser);
     stored_logs_and_usage_are_shown(&browser);
     edits_are_reviewed_and_can_be_undone(&cluster, &browser);
@@ -108,10 +110,8 @@ fn status_and_age_agree_with_kubus_get(cluster: &Cluster, browser: &Browser) {
 
     let seconds: Vec<i64> =
         std::iter::successors(Some(1), |s| Some(s * 5 / 4 + 1)).take_while(|s| *s < 1 << 29).collect();
-    let ages = browser.script(&format!(
-        "return import(new URL('model/format.js', document.querySelector('script[type=module]').src))
-            .then((format) => {seconds:?}.map((seconds) => format.age('1970-01-01T00:00:00Z', seconds * 1000)))"
-    ));
+    let format = "input.map((seconds) => model.age('1970-01-01T00:00:00Z', seconds * 1000))";
+    let ages = models::evaluate(browser, "format.js", &json!(seconds), format);
     assert_eq!(ages, json!(Vec::from_iter(seconds.into_iter().map(kubus_proto::duration::human))));
 }
 

@@ -1,12 +1,27 @@
 // Which objects refer to which. Edges follow traffic and ownership: Gateway → route → Service → Pod → claim → volume.
 
 import { groupOf } from "../client/discovery.js";
+import { request } from "../client/http.js";
 import { matches, podSelector } from "./selector.js";
 
 const GATEWAY_API = "gateway.networking.k8s.io";
+/** Nearly every pod has these, so they say nothing about one. */
+const AUTOMATIC = ["ConfigMap/kube-root-ca.crt", "ServiceAccount/default"];
+/** Subjects of role bindings that are no objects. */
+const IDENTITIES = ["User", "Group"];
 
 /** @typedef {Reference & { optional?: boolean }} Target */
 /** @typedef {[from: Target, to: Target]} Edge */
+
+/**
+ * The fields that name other objects, by referring kind. `proto/api/src/references.rs` has the table and its notation.
+ * @type {Map<string, { path: string, group: string, kind: string }[]>}
+ */
+let fields = new Map();
+
+export async function loadReferences() {
+  fields = new Map(Object.entries(await request("/dashboard/api/references")));
+}
 
 /** @param {Reference} reference */
 export const idOf = ({ apiVersion, kind, namespace, name }) =>
@@ -42,7 +57,9 @@ export function edgesOf(object, pods) {
     ? pods.filter(({ metadata }) => metadata.namespace === namespace && matches(selector, metadata.labels))
     : [];
   const parents = isRoute(object)
-    ? list(object.spec?.parentRefs).map((parent) => gatewayTarget(parent, self, "Gateway"))
+    ? list(object.spec?.parentRefs).map((parent) =>
+        targetOf(parent, { group: GATEWAY_API, kind: "Gateway", namespace }),
+      )
     : [];
   return [
     ...[...owners, ...parents].map((from) => /** @type {Edge} */ ([from, self])),
@@ -54,109 +71,52 @@ export function edgesOf(object, pods) {
 const isRoute = ({ apiVersion, kind }) => groupOf(apiVersion) === GATEWAY_API && kind.endsWith("Route");
 
 /**
- * A Gateway API reference, whose group, kind and namespace have defaults.
+ * What an object reference leads to.
  * @param {Json} reference
- * @param {Reference} from
- * @param {string} kind
+ * @param {{ group: string, kind: string, namespace?: string }} defaults
  * @returns {Target}
  */
-function gatewayTarget(reference, from, kind) {
-  const group = reference.group ?? (kind === "Gateway" ? GATEWAY_API : "");
-  const [apiVersion, namespace] = [group ? `${group}/v1` : "v1", reference.namespace ?? from.namespace];
+function targetOf(reference, defaults) {
+  const group = reference.group ?? reference.apiGroup ?? defaults.group;
+  const kind = reference.kind ?? defaults.kind;
   return {
-    apiVersion,
-    kind: reference.kind ?? kind,
-    namespace,
+    apiVersion: reference.apiVersion ?? (group ? `${group}/v1` : "v1"),
+    kind,
+    namespace: reference.namespace || defaults.namespace,
     name: reference.name,
+    // Claims and volumes may name a class only to find each other.
+    optional: reference.optional === true || kind === "StorageClass",
   };
 }
 
 /**
- * What an object names in its spec.
+ * Every value at a path, with the object that holds it.
+ * @param {Json} holder
+ * @param {string[]} steps
+ * @returns {{ holder: Json, value: Json }[]}
+ */
+function valuesAt(holder, [step, ...rest]) {
+  const names = step === "*" ? Object.keys(holder ?? {}) : step.split("|");
+  const values = names.flatMap((name) => holder?.[name] ?? []);
+  return values.flatMap((value) => (rest.length > 0 ? valuesAt(value, rest) : [{ holder, value }]));
+}
+
+/**
+ * What an object names in its fields.
  * @param {KubeObject} object
  * @returns {Target[]}
  */
 function targets(object) {
-  const [self, spec] = [referenceTo(object), object.spec ?? {}];
-  const { namespace } = self;
-  /** @type {(kind: string, name: string, optional?: boolean) => Target} */
-  const core = (kind, name, optional) => ({
-    apiVersion: "v1",
-    kind,
-    namespace,
-    name,
-    optional,
-  });
-  const storageClass = {
-    apiVersion: "storage.k8s.io/v1",
-    kind: "StorageClass",
-    name: spec.storageClassName,
-    optional: true,
-  };
-  if (isRoute(object)) {
-    return list(spec.rules).flatMap((rule) => list(rule.backendRefs).map((to) => gatewayTarget(to, self, "Service")));
+  /** @type {Target[]} */
+  const found = [];
+  for (const { path, group, kind } of fields.get(object.kind) ?? []) {
+    for (const { holder, value } of valuesAt(object, path.split(" "))) {
+      const target = { ...targetOf(holder, { group, kind, namespace: object.metadata.namespace }), name: value };
+      // A custom resource may have a built-in kind's name, and anything in this field.
+      const isObject = typeof value === "string" && !IDENTITIES.includes(target.kind);
+      const isAutomatic = object.kind === "Pod" && AUTOMATIC.includes(`${kind}/${value}`);
+      if (isObject && !isAutomatic) found.push(target);
+    }
   }
-  switch (`${groupOf(object.apiVersion)}/${object.kind}`) {
-    case "/Pod": {
-      const containers = [...list(spec.initContainers), ...list(spec.containers)];
-      // Every pod has the token volume; it says nothing about this one.
-      const volumes = list(spec.volumes).filter(({ name }) => !name.startsWith("kube-api-access"));
-      const sources = [
-        ...volumes.flatMap((volume) => [volume, ...list(volume.projected?.sources)]),
-        ...containers.flatMap(({ env, envFrom }) => [...list(env).map((one) => one.valueFrom ?? {}), ...list(envFrom)]),
-      ];
-      return [
-        ...sources.flatMap((source) => {
-          const map = source.configMap ?? source.configMapRef ?? source.configMapKeyRef;
-          const secret = source.secret ?? source.secretRef ?? source.secretKeyRef;
-          return [
-            core("ConfigMap", map?.name, map?.optional),
-            core("Secret", secret?.secretName ?? secret?.name, secret?.optional),
-            core("PersistentVolumeClaim", source.persistentVolumeClaim?.claimName),
-          ];
-        }),
-        ...list(spec.imagePullSecrets).map(({ name }) => core("Secret", name)),
-        core("ServiceAccount", spec.serviceAccountName === "default" ? "" : spec.serviceAccountName),
-        core("Node", spec.nodeName),
-      ];
-    }
-    case "/PersistentVolumeClaim":
-      return [spec.volumeName ? core("PersistentVolume", spec.volumeName) : storageClass];
-    case "/PersistentVolume":
-      return [storageClass];
-    case "networking.k8s.io/Ingress": {
-      const backends = [
-        spec.defaultBackend,
-        ...list(spec.rules).flatMap((rule) => list(rule.http?.paths).map((path) => path.backend)),
-      ];
-      const secrets = list(spec.tls).map((tls) => core("Secret", tls.secretName));
-      return [...backends.map((backend) => core("Service", backend?.service?.name)), ...secrets];
-    }
-    case `${GATEWAY_API}/Gateway`:
-    case `${GATEWAY_API}/ListenerSet`:
-      return list(spec.listeners).flatMap(({ tls }) =>
-        list(tls?.certificateRefs).map((to) => gatewayTarget(to, self, "Secret")),
-      );
-    case "autoscaling/HorizontalPodAutoscaler":
-      return [{ apiVersion: "apps/v1", ...spec.scaleTargetRef, namespace }];
-    case "rbac.authorization.k8s.io/RoleBinding":
-    case "rbac.authorization.k8s.io/ClusterRoleBinding": {
-      const accounts = list(object.subjects).filter((subject) => subject.kind === "ServiceAccount");
-      const role = {
-        ...object.roleRef,
-        apiVersion: object.apiVersion,
-        namespace,
-      };
-      return [
-        role,
-        ...accounts.map((account) => ({
-          namespace,
-          ...account,
-          apiVersion: "v1",
-        })),
-      ];
-    }
-    default:
-      return [];
-  }
+  return found;
 }

@@ -37,6 +37,7 @@ const PROBLEMS_PATH: &str = "/dashboard/api/problems";
 const MANIFEST_PATH: &str = "/dashboard/api/manifest";
 const CERTIFICATES_PATH: &str = "/dashboard/api/certificates";
 const NOTIFICATIONS_PATH: &str = "/dashboard/api/notifications";
+const REFERENCES_PATH: &str = "/dashboard/api/references";
 const API_PREFIX: &str = "/dashboard/api/";
 
 /// The body of a sign-in request.
@@ -121,6 +122,7 @@ async fn api(
         (Method::GET, CERTIFICATES_PATH) => {
             Ok(json_response(&certificates::list(&user, parameter("namespace"), parameter("name")).await?))
         }
+        (Method::GET, REFERENCES_PATH) => Ok(json_response(&json!(kubus_api::references::graph_edges()))),
         (Method::GET, NOTIFICATIONS_PATH) => Ok(json_response(&notifications::list(&user).await?)),
         // Not POST, which another site's form could send through a proxy that adds credentials.
         (Method::PATCH, NOTIFICATIONS_PATH) => {
@@ -130,7 +132,7 @@ async fn api(
         (
             _,
             TICKETS_PATH | SESSION_PATH | WHY_PATH | PROBLEMS_PATH | MANIFEST_PATH | CERTIFICATES_PATH
-            | NOTIFICATIONS_PATH,
+            | NOTIFICATIONS_PATH | REFERENCES_PATH,
         ) => Err(route::not_allowed()),
         _ => Err(not_found()),
     }
