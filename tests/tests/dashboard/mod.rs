@@ -41,6 +41,7 @@ fn users_operate_a_cluster_from_the_browser() {
     the_overview_explains_problems(&browser);
     tables_are_live_and_work_from_the_keyboard(&cluster, &browser);
     status_and_age_agree_with_kubus_get(&cluster, &browser);
+    models::workload_is_green_once_its_rollout_is_complete(&browser);
     the_graph_follows_traffic(&cluster, &browser);
     models::edges_follow_the_table_of_references(&browser);
     logs_and_the_terminal_reach_containers(&browser);
