@@ -161,8 +161,10 @@ impl Cache {
         let mut own: BTreeMap<IpAddr, &Member> = BTreeMap::new();
         for (address, joined) in self.joined(family) {
             // Use the pod's current labels, or those it started with if the API does not show this address yet.
-            let known = self.pods.get(&joined.uid).filter(|known| known.addresses().any(|other| other == address));
-            if let Some(member) = known.or(joined.pod.as_ref()) {
+            let known = self.pods.get(&joined.uid);
+            let current = known.filter(|known| known.addresses().any(|other| other == address));
+            // The labels that a previous agent's pod started with are unknown, and it must not go without its policies.
+            if let Some(member) = current.or(joined.pod.as_ref()).or(known) {
                 own.insert(address, member);
             }
         }

@@ -116,7 +116,8 @@ pub(super) async fn run(
         config,
     };
     let mut synced = Synced::default();
-    let (mut due, mut sync_deadline) = (None, std::pin::pin!(tokio::time::sleep(SYNC_TIMEOUT)));
+    let mut due: Option<Instant> = None;
+    let mut sync_deadline = std::pin::pin!(tokio::time::sleep(SYNC_TIMEOUT));
     let (mut check, mut ruleset) = (Checks::start(), Ruleset::default());
     loop {
         let is_synced =
@@ -127,7 +128,13 @@ pub(super) async fn run(
             controller.status.set(Fault::NotSynced, "the node agent is still listing them; see its log");
         }
         let is_complete = is_synced && layouts.borrow().is_some();
-        let soon = || due.or(Some(Instant::now() + BATCH_DELAY));
+        let has_rules = controller.has_rules();
+        let soon = || {
+            let batch_end = Instant::now() + BATCH_DELAY;
+            let scheduled = due.unwrap_or(batch_end);
+            // Changes do not wait for the retry of another table. Nor do they hasten a reload of IPv4, which is costly.
+            Some(if has_rules { scheduled.min(batch_end) } else { scheduled })
+        };
         tokio::select! {
             notice = notices.recv() => {
                 let Some(notice) = notice else { return };
@@ -177,7 +184,7 @@ pub(super) async fn run(
                     due = soon();
                 }
             }
-            _ = check.tick(), if controller.has_rules() => {
+            _ = check.tick(), if has_rules => {
                 let matters = controller.service_sync.poll_host_ports();
                 controller.report_clashes();
                 let has_new_rules = ruleset.has_changed();
@@ -263,9 +270,9 @@ impl Controller {
         }
     }
 
-    /// Whether the kernel has any of the tables.
+    /// Whether the kernel has the IPv4 table.
     fn has_rules(&self) -> bool {
-        self.tables.iter().any(|table| table.is_loaded)
+        self.tables.first().is_some_and(|ipv4| ipv4.is_loaded)
     }
 
     /// Whether the kernel no longer has a table that was loaded.

@@ -62,10 +62,9 @@ pub struct PolicyChains {
 
 impl PolicyChains {
     /// The chains for the node's `own` pods, keyed by addresses of one IP family.
-    pub fn new<A: Copy + Into<IpAddr>>(own: &BTreeMap<A, &Member>, policies: &[&NetworkPolicy]) -> Self {
-        let own: BTreeMap<IpAddr, &Member> = own.iter().map(|(address, pod)| ((*address).into(), *pod)).collect();
+    pub fn new(own: &BTreeMap<IpAddr, &Member>, policies: &[&NetworkPolicy]) -> Self {
         let mut guards = Self::default();
-        for (address, pod) in &own {
+        for (address, pod) in own {
             for direction in Direction::ALL {
                 let guards_it = |policy: &&&NetworkPolicy| is_about(policy, direction) && selects(policy, pod);
                 let chosen: Vec<_> = policies.iter().filter(guards_it).collect();
@@ -77,7 +76,7 @@ impl PolicyChains {
                     let uid = policy.metadata.uid.as_deref().unwrap_or_default();
                     let chain = content::name(&format!("{}-{uid}", direction.name()));
                     rules.push(format!("jump {chain}"));
-                    guards.chains.entry(chain).or_insert_with(|| allowed(policy, direction, &own));
+                    guards.chains.entry(chain).or_insert_with(|| allowed(policy, direction, own));
                 }
                 rules.push("drop".to_owned());
                 let chain = content::name(&format!("{}-{address}", direction.name()));

@@ -1,3 +1,5 @@
+//! The rendered rules of both IP families.
+
 use super::super::frontend::{self, Frontend, NodeLocation};
 use super::*;
 use k8s_openapi::api::core::v1::Service;
