@@ -24,16 +24,20 @@ pub struct Route {
 
 /// The routes of both IP families that match `selector`.
 pub async fn read(selector: &[&str]) -> Result<Vec<Route>, KernelError> {
-    let mut routes = Vec::new();
-    for family in ["-4", "-6"] {
-        let arguments = [&["-json", family, "route", "show"][..], selector].concat();
-        // The host may have no IPv6.
-        let json = kernel::list("ip", &arguments).await?;
-        if !json.trim().is_empty() {
-            routes.extend(serde_json::from_str::<Vec<Route>>(&json)?);
-        }
-    }
+    let mut routes = read_family("-4", selector).await?;
+    routes.extend(read_family("-6", selector).await?);
     Ok(routes)
+}
+
+/// The same for the family that `flag` selects.
+pub async fn read_family(flag: &str, selector: &[&str]) -> Result<Vec<Route>, KernelError> {
+    let arguments = [&["-json", flag, "route", "show"][..], selector].concat();
+    // The host may have no IPv6.
+    let json = kernel::list("ip", &arguments).await?;
+    if json.trim().is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(serde_json::from_str(&json)?)
 }
 
 /// Not derived: iproute2 6.1 prints the fields of `encap` among the route's own, so that `dst` occurs twice.

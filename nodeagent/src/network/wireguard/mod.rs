@@ -96,7 +96,7 @@ impl Device {
         let hosts = mesh.hosts.iter().filter(|host| sessions.values().all(|session| session.source != Some(**host)));
         let mut remote = mesh.pod_cidrs.clone();
         if !mesh.hosts.is_empty() {
-            let networks = commands::routed_networks(&route_listing::read(&[]).await?);
+            let networks = commands::routed_networks(&route_listing::read_family("-4", &[]).await?);
             let unrouted = hosts.filter(|host| !networks.iter().any(|network| network.contains(*host)));
             remote.extend(unrouted.copied().map(IpNet::from));
         }
