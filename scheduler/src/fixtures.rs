@@ -5,6 +5,8 @@ use crate::change::Change;
 use crate::node::{NodeInfo, NodeSpec, Usage};
 use crate::object_cache::{CacheChange, ObjectCache};
 use crate::pod::{ObservedPod, PodInfo};
+use crate::resources::Resources;
+use crate::snapshot::Snapshot;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -33,6 +35,28 @@ pub(crate) fn budget(name: &str, labels: Value, allowed: i32) -> Budget {
     let json = json!({"metadata": {"namespace": "default", "name": name}, "spec": {"selector": {"matchLabels": labels}},
         "status": {"disruptionsAllowed": allowed}});
     Budget::read(&serde_json::from_value(json).expect("budget")).expect("named").1
+}
+
+/// A cluster of nodes with their pods.
+pub(crate) fn cluster(nodes: impl IntoIterator<Item = (NodeFixture, Vec<PodFixture>)>) -> Snapshot {
+    let mut snapshot = Snapshot::default();
+    for (node, pods) in nodes {
+        let node = node.build();
+        let name = node.name.clone();
+        snapshot.set_node(node);
+        pods.into_iter().for_each(|pod| _ = snapshot.set_pod(pod.arc(), name.clone()));
+    }
+    snapshot
+}
+
+impl Resources {
+    /// Whether nothing is asked for.
+    pub(crate) fn is_zero(&self) -> bool {
+        self.cpu_milli == 0
+            && self.memory_bytes == 0
+            && self.ephemeral_bytes == 0
+            && self.extended.iter().all(|(_, amount)| *amount == 0)
+    }
 }
 
 impl ObjectCache {

@@ -240,11 +240,6 @@ impl Queue {
         self.entries.get(uid).map(|entry| &entry.pod)
     }
 
-    /// Whether the pod was popped and has no outcome yet.
-    pub fn is_in_flight(&self, uid: &str) -> bool {
-        self.entries.get(uid).is_some_and(|entry| matches!(entry.place, Place::InFlight))
-    }
-
     /// Uids of all pods in it.
     pub fn uids(&self) -> impl Iterator<Item = &Arc<str>> {
         self.entries.keys()
@@ -397,7 +392,7 @@ mod tests {
         let mut queue = Queue::default();
         queue.set(pod("p").arc(), 0);
         queue.pop(0);
-        assert!(queue.is_in_flight("uid-p"));
+        assert!(queue.entries.get("uid-p").is_some_and(|entry| matches!(entry.place, Place::InFlight)));
         queue.put_back("uid-p", 1);
         assert!(queue.pop(1).is_some());
         queue.retry("uid-p", 1);

@@ -1,7 +1,6 @@
 //! Amounts of resources, and what a pod asks for:
 //! <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/>.
 
-use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
@@ -76,11 +75,6 @@ impl Resources {
         self.merge(other, i64::saturating_sub);
     }
 
-    /// Keeps the larger of each.
-    pub fn maximum(&mut self, other: &Resources) {
-        self.merge(other, i64::max);
-    }
-
     fn merge(&mut self, other: &Resources, how: fn(i64, i64) -> i64) {
         self.cpu_milli = how(self.cpu_milli, other.cpu_milli);
         self.memory_bytes = how(self.memory_bytes, other.memory_bytes);
@@ -89,14 +83,6 @@ impl Resources {
             let slot = self.slot(name);
             *slot = how(*slot, *amount);
         }
-    }
-
-    /// Whether nothing is asked for.
-    pub fn is_zero(&self) -> bool {
-        self.cpu_milli == 0
-            && self.memory_bytes == 0
-            && self.ephemeral_bytes == 0
-            && self.extended.iter().all(|(_, amount)| *amount == 0)
     }
 }
 
@@ -112,11 +98,6 @@ pub struct Demand {
 }
 
 impl Demand {
-    /// Of a pod's spec.
-    pub fn of(spec: &PodSpec) -> Self {
-        Self::from_totals(PodResources::from_spec(spec))
-    }
-
     pub(crate) fn from_totals(pod: PodResources) -> Self {
         let mut requests = Resources::default();
         pod.requests().into_iter().for_each(|(name, amount)| requests.set(&name, amount));
@@ -138,7 +119,7 @@ mod tests {
     use serde_json::json;
 
     fn demand(spec: serde_json::Value) -> Demand {
-        Demand::of(&serde_json::from_value(spec).expect("pod spec"))
+        Demand::from_totals(PodResources::from_spec(&serde_json::from_value(spec).expect("pod spec")))
     }
 
     fn requesting(cpu: &str) -> serde_json::Value {

@@ -143,11 +143,6 @@ impl LogQuery {
         LogFilter::new(self)
     }
 
-    /// The compiled pattern.
-    pub fn regex(&self) -> Result<regex::bytes::Regex, InvalidParameter> {
-        pattern::compile("search", &self.search)
-    }
-
     /// The position after which a node's part of the page starts.
     pub fn start_of(&self, node: &str) -> Option<&Position> {
         self.behind.iter().find(|(name, _)| name == node).map(|(_, position)| position).or(self.after.as_ref())

@@ -217,17 +217,6 @@ pub struct RouteHistory {
     pub missing_nodes: Vec<MissingNode>,
 }
 
-impl RouteHistory {
-    /// The totals by [`RouteKey::service`], for a query of one namespace.
-    pub fn by_service(&self) -> BTreeMap<String, RouteCounts> {
-        let mut totals: BTreeMap<String, RouteCounts> = BTreeMap::new();
-        for series in &self.series {
-            totals.entry(series.key.service.clone()).or_default().add(&series.total());
-        }
-        totals
-    }
-}
-
 /// Sums counts by series and step.
 #[derive(Default)]
 pub struct MergedRoutes {

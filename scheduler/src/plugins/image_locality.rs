@@ -30,9 +30,9 @@ fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> boo
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{cluster, scores};
+    use super::super::testing::scores;
     use super::*;
-    use crate::fixtures::{node, pod};
+    use crate::fixtures::{cluster, node, pod};
     use serde_json::json;
 
     #[test]

@@ -203,9 +203,9 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{cluster, displaced_like_absent, refusals, scores};
+    use super::super::testing::{displaced_like_absent, refusals, scores};
     use super::*;
-    use crate::fixtures::{PodFixture, node, pod};
+    use crate::fixtures::{PodFixture, cluster, node, pod};
     use serde_json::{Value, json};
 
     fn term(app: &str, key: &str) -> Value {

@@ -34,9 +34,9 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{cluster, scores};
+    use super::super::testing::scores;
     use super::*;
-    use crate::fixtures::{node, pod};
+    use crate::fixtures::{cluster, node, pod};
     use serde_json::{Value, json};
 
     #[test]

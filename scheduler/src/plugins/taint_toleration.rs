@@ -42,9 +42,9 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{cluster, scores};
+    use super::super::testing::scores;
     use super::*;
-    use crate::fixtures::{node, pod};
+    use crate::fixtures::{cluster, node, pod};
 
     #[test]
     fn taints_keep_pods_away_and_are_named() {

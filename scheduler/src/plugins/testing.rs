@@ -1,22 +1,10 @@
 //! Test helpers that run one plugin for one pod in a small cluster.
 
 use super::{CycleContext, CycleState, Plugin};
-use crate::fixtures::{NodeFixture, PodFixture, node, pod};
+use crate::fixtures::{PodFixture, cluster, node, pod};
 use crate::node::NodeInfo;
 use crate::profile::Profile;
 use crate::snapshot::Snapshot;
-
-/// A cluster of nodes with their pods.
-pub(super) fn cluster(nodes: impl IntoIterator<Item = (NodeFixture, Vec<PodFixture>)>) -> Snapshot {
-    let mut snapshot = Snapshot::default();
-    for (node, pods) in nodes {
-        let node = node.build();
-        let name = node.name.clone();
-        snapshot.set_node(node);
-        pods.into_iter().for_each(|pod| _ = snapshot.set_pod(pod.arc(), name.clone()));
-    }
-    snapshot
-}
 
 /// The filter's first reason for each node; empty if it passes.
 pub(super) fn refusals(plugin: &Plugin, snapshot: &Snapshot, pod: &PodFixture) -> Vec<String> {

@@ -57,10 +57,10 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{cluster, refusals};
+    use super::super::testing::refusals;
     use super::*;
     use crate::change::Change;
-    use crate::fixtures::{PodFixture, node, pod};
+    use crate::fixtures::{PodFixture, cluster, node, pod};
     use crate::object_cache::CacheChange;
     use crate::profile::Profile;
     use crate::snapshot::Snapshot;

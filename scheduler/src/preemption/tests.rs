@@ -3,23 +3,12 @@
 use super::*;
 use crate::change::Change;
 use crate::cycle;
-use crate::fixtures::{NodeFixture, PodFixture, budget, node, pod};
+use crate::fixtures::{PodFixture, budget, cluster, node, pod};
 use crate::object_cache::CacheChange;
 use crate::profile::Profile;
 use crate::snapshot::Snapshot;
 use proptest::prelude::*;
 use serde_json::json;
-
-fn cluster(nodes: Vec<(NodeFixture, Vec<PodFixture>)>) -> Snapshot {
-    let mut snapshot = Snapshot::default();
-    for (node, pods) in nodes {
-        let node = node.build();
-        let name = node.name.clone();
-        snapshot.set_node(node);
-        pods.into_iter().for_each(|pod| _ = snapshot.set_pod(pod.arc(), name.clone()));
-    }
-    snapshot
-}
 
 fn preempt(snapshot: &Snapshot, pod: &PodInfo) -> Result<Eviction, String> {
     let case = CycleContext { pod, snapshot, profile: &Profile::default() };
@@ -172,7 +161,7 @@ proptest! {
         let cluster = cluster(nodes.iter().enumerate().map(|(i, (size, pods))| {
             let pods = pods.iter().enumerate().map(|(j, (c, p, port, shy))| make(format!("p{i}-{j}"), *c, *p, *port, *shy));
             (node(&format!("n{i}")).cpu(&size.to_string()).label("zone", if i % 2 == 0 { "a" } else { "b" }), pods.collect())
-        }).collect());
+        }));
         let wants = make("new".to_owned(), cpu, priority, port, alone).info();
         let profile = Profile::default();
         let case = CycleContext { pod: &wants, snapshot: &cluster, profile: &profile };

@@ -58,9 +58,6 @@ pub enum KustomizeError {
     /// The kustomization file is invalid.
     #[error("invalid Kustomization: {0}")]
     Invalid(String),
-    /// No longer returned: remote resources are fetched.
-    #[error("accumulating resources: {0:?} is remote")]
-    Remote(String),
     /// A step failed on a file, URL or kustomization.
     #[error("{doing}: {file:?}: {reason}")]
     File {
@@ -95,12 +92,6 @@ pub enum KustomizeError {
         /// What is wrong.
         reason: String,
     },
-    /// No longer returned: the kinds that have replicas are configurable.
-    #[error(
-        "resource with name {0} does not match a config with the following GVK [Deployment StatefulSet ReplicaSet \
-         ReplicationController]"
-    )]
-    NoReplicas(String),
 }
 
 /// The output of a kustomization.

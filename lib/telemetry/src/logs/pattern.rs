@@ -46,7 +46,7 @@ impl<'a> TimeBudget<'a> {
     }
 }
 
-pub(super) fn compile(parameter: &str, text: &str) -> Result<Regex, InvalidParameter> {
+fn compile(parameter: &str, text: &str) -> Result<Regex, InvalidParameter> {
     if text.len() > PATTERN_LIMIT_BYTES {
         return Err(invalid(parameter, format!("the pattern is longer than {PATTERN_LIMIT_BYTES} bytes")));
     }
