@@ -1,7 +1,7 @@
 //! The watch cache: the objects that a watch has reported.
 
 use crate::HasMetadata;
-use crate::watch::{Event, Events};
+use crate::watch::{Change, Event, Events, gather};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::collections::BTreeMap;
@@ -16,13 +16,13 @@ type Key = (String, String);
 pub struct Cache<K> {
     objects: BTreeMap<Key, Arc<K>>,
     /// The objects of the list that is in progress.
-    listed: BTreeMap<Key, Arc<K>>,
+    listed: Vec<Arc<K>>,
     is_ready: bool,
 }
 
 impl<K> Default for Cache<K> {
     fn default() -> Self {
-        Self { objects: BTreeMap::new(), listed: BTreeMap::new(), is_ready: false }
+        Self { objects: BTreeMap::new(), listed: Vec::new(), is_ready: false }
     }
 }
 
@@ -30,18 +30,16 @@ impl<K: HasMetadata> Cache<K> {
     /// Returns whether readers may see a change.
     pub fn apply(&mut self, event: Event<K>) -> bool {
         let key = |object: &K| (object.namespace().to_owned(), object.name().to_owned());
-        let is_visible = !matches!(event, Event::Init | Event::InitApply(_));
-        match event {
-            Event::Init => self.listed.clear(),
-            Event::InitApply(object) => _ = self.listed.insert(key(&object), Arc::new(object)),
-            Event::InitDone => {
-                self.objects = std::mem::take(&mut self.listed);
+        match gather(&mut self.listed, event.map(Arc::new)) {
+            None => return false,
+            Some(Change::All(objects)) => {
+                self.objects = objects.into_iter().map(|object| (key(&object), object)).collect();
                 self.is_ready = true;
             }
-            Event::Apply(object) => _ = self.objects.insert(key(&object), Arc::new(object)),
-            Event::Delete(object) => _ = self.objects.remove(&key(&object)),
+            Some(Change::Applied(object)) => _ = self.objects.insert(key(&object), object),
+            Some(Change::Deleted(object)) => _ = self.objects.remove(&key(&object)),
         }
-        is_visible
+        true
     }
 }
 

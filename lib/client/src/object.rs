@@ -20,6 +20,14 @@ pub trait HasMetadata {
     fn uid(&self) -> &str {
         self.meta().uid.as_deref().unwrap_or_default()
     }
+
+    fn label(&self, key: &str) -> Option<&str> {
+        self.meta().labels.as_ref()?.get(key).map(String::as_str)
+    }
+
+    fn annotation(&self, key: &str) -> Option<&str> {
+        self.meta().annotations.as_ref()?.get(key).map(String::as_str)
+    }
 }
 
 impl<K: k8s_openapi::Metadata<Ty = ObjectMeta>> HasMetadata for K {

@@ -3,6 +3,7 @@
 
 pub mod aggregated;
 mod bookmarks;
+mod changes;
 mod hub;
 mod initial;
 mod lines;
@@ -29,6 +30,8 @@ use serde_json::Value;
 use std::sync::Arc;
 
 pub(crate) use bookmarks::Bookmarks;
+pub(crate) use changes::gather;
+pub use changes::{Change, changes};
 pub(crate) use hub::Hubs;
 pub(crate) use lines::lines;
 pub use objects::{Event, Events, objects, objects_without_managed_fields};
