@@ -6,15 +6,13 @@ use crate::pod::{PREEMPTED_REASON, PodInfo, Refusal};
 use crate::recorder::EventWrite;
 use crate::volume::SELECTED_NODE;
 use k8s_openapi::api::core::v1::{Event, PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::Api;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::core::{ApiResource, DynamicObject};
 use kubus_client::election::LEASE_LOST;
-use kubus_client::{Bus, BusError};
+use kubus_client::{Api, Bus, BusError, HasMetadata, Patch};
 use kubus_proto::binding::{BindingBatch, BindingResults};
 use kubus_proto::clock;
 use kubus_proto::request::FencingToken;
 use kubus_proto::time::timestamp;
+use serde::de::IgnoredAny;
 use serde_json::json;
 
 /// Attempts to write a condition when the pod changes concurrently.
@@ -27,48 +25,40 @@ pub trait Cluster: Clone + Send + Sync + 'static {
     /// Binds pods.
     fn bind(&self, batch: BindingBatch) -> impl Future<Output = Result<BindingResults, BusError>> + Send;
     /// Sets a pod's PodScheduled condition to False.
-    fn write_condition(&self, write: ConditionWrite) -> impl Future<Output = Result<(), kube::Error>> + Send;
+    fn write_condition(&self, write: ConditionWrite) -> impl Future<Output = Result<(), BusError>> + Send;
     /// Preempts `victim` on behalf of the profile `scheduler`.
-    fn evict(&self, victim: &PodInfo, scheduler: &str) -> impl Future<Output = Result<(), kube::Error>> + Send;
+    fn evict(&self, victim: &PodInfo, scheduler: &str) -> impl Future<Output = Result<(), BusError>> + Send;
     /// Reserves or requests a volume for one claim of a pod that is assigned to `node`.
-    fn prepare_volume(&self, step: &VolumeStep, node: &str) -> impl Future<Output = Result<(), kube::Error>> + Send;
+    fn prepare_volume(&self, step: &VolumeStep, node: &str) -> impl Future<Output = Result<(), BusError>> + Send;
     /// Writes an event.
-    fn write_event(&self, write: EventWrite) -> impl Future<Output = Result<(), kube::Error>> + Send;
+    fn write_event(&self, write: EventWrite) -> impl Future<Output = Result<(), BusError>> + Send;
 }
 
 /// The API over the bus.
 #[derive(Clone)]
 pub struct BusCluster {
     bus: Bus,
-    client: kube::Client,
-    /// A client without the fencing token.
-    events: kube::Client,
+    /// The same connection without the fencing token.
+    events: Bus,
 }
 
 impl BusCluster {
     /// Fences all writes except events with the token `holding`.
     pub fn new(bus: &Bus, holding: FencingToken) -> Self {
-        let (events, bus) = (bus.kube(), bus.with_fencing_token(holding));
-        Self { client: bus.kube(), bus, events }
+        Self { bus: bus.with_fencing_token(holding), events: bus.clone() }
     }
 }
 
-fn parameters() -> PatchParams {
-    PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
+fn with_field_manager<K>(api: Api<K>) -> Api<K> {
+    api.parameter("fieldManager", FIELD_MANAGER)
 }
 
-/// The API of `K` without its JSON decoders, which are slow to compile. The responses are hardly read.
-fn untyped<K: kube::Resource<DynamicType = ()>>(client: &kube::Client, namespace: &str) -> Api<DynamicObject> {
-    Api::namespaced_with(client.clone(), namespace, &ApiResource::erase::<K>(&()))
+fn has_code(error: &BusError, code: u16) -> bool {
+    error.reason().is_some_and(|reason| reason.code() == code)
 }
 
-fn has_code(error: &kube::Error, code: u16) -> bool {
-    matches!(error, kube::Error::Api(status) if status.code == code)
-}
-
-fn has_lost_lease(error: &kube::Error) -> bool {
-    let kube::Error::Api(status) = error else { return false };
-    status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.reason == LEASE_LOST)
+fn has_lost_lease(error: &BusError) -> bool {
+    matches!(error, BusError::Api(error) if error.causes.iter().any(|cause| cause.reason == LEASE_LOST))
 }
 
 impl Cluster for BusCluster {
@@ -76,14 +66,13 @@ impl Cluster for BusCluster {
         self.bus.bind(batch).await
     }
 
-    async fn write_condition(&self, mut write: ConditionWrite) -> Result<(), kube::Error> {
-        let pods = untyped::<Pod>(&self.client, &write.namespace);
-        let parameters = parameters();
+    async fn write_condition(&self, mut write: ConditionWrite) -> Result<(), BusError> {
+        let pods = Api::<Pod>::namespaced(&self.bus, &write.namespace);
         // The cache does not keep generations. Few pods change before they are scheduled; those are written twice.
         let mut generation = 1;
         for attempt in 1.. {
-            let patch = Patch::Strategic(write.patch_for(generation));
-            match pods.patch_status(&write.name, &parameters, &patch).await {
+            let patch = write.patch_for(generation);
+            match with_field_manager(pods.clone()).patch_status(&write.name, Patch::Strategic(&patch)).await {
                 Ok(pod) if pod.metadata.generation > Some(generation) && attempt < CONDITION_ATTEMPTS => {}
                 Err(error) if has_code(&error, 409) && attempt < CONDITION_ATTEMPTS => {}
                 Err(error) if !has_code(&error, 404) => return Err(error),
@@ -91,7 +80,7 @@ impl Cluster for BusCluster {
             }
             let Some(pod) = pods.get_opt(&write.name).await? else { return Ok(()) };
             let same = pod.metadata.uid.as_deref() == Some(&*write.uid) && pod.metadata.deletion_timestamp.is_none();
-            let bound = pod.data["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
+            let bound = pod.spec.and_then(|spec| spec.node_name).is_some_and(|node| !node.is_empty());
             if !same || bound {
                 return Ok(());
             }
@@ -101,8 +90,8 @@ impl Cluster for BusCluster {
         Ok(())
     }
 
-    async fn evict(&self, victim: &PodInfo, scheduler: &str) -> Result<(), kube::Error> {
-        let pods = untyped::<Pod>(&self.client, &victim.traits.namespace);
+    async fn evict(&self, victim: &PodInfo, scheduler: &str) -> Result<(), BusError> {
+        let pods = Api::<Pod>::namespaced(&self.bus, &victim.traits.namespace).cast::<IgnoredAny>();
         let condition = json!({
             "type": "DisruptionTarget",
             "status": "True",
@@ -111,31 +100,28 @@ impl Cluster for BusCluster {
             "lastTransitionTime": timestamp(clock::now()),
         });
         let patch = json!({"metadata": {"uid": &*victim.uid}, "status": {"conditions": [condition]}});
-        let preconditions = Preconditions { uid: Some(victim.uid.to_string()), resource_version: None };
         let told = async {
-            pods.patch_status(&victim.name, &parameters(), &Patch::Strategic(patch)).await?;
-            let how = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-            pods.delete(&victim.name, &how).await
+            with_field_manager(pods.clone()).patch_status(&victim.name, Patch::Strategic(&patch)).await?;
+            pods.delete_with_uid(&victim.name, &victim.uid).await
         };
         match told.await {
             Err(error) if has_lost_lease(&error) => Err(error),
             // The victim is already gone, or another pod has its name.
             Err(error) if has_code(&error, 404) || has_code(&error, 409) => Ok(()),
-            result => result.map(|_| ()),
+            result => result,
         }
     }
 
-    async fn prepare_volume(&self, step: &VolumeStep, node: &str) -> Result<(), kube::Error> {
+    async fn prepare_volume(&self, step: &VolumeStep, node: &str) -> Result<(), BusError> {
         match step {
             VolumeStep::Make { claim } => {
-                let claims = untyped::<PersistentVolumeClaim>(&self.client, &claim.namespace);
+                let claims = Api::<PersistentVolumeClaim>::namespaced(&self.bus, &claim.namespace).cast::<IgnoredAny>();
                 let patch = json!({"metadata": {"uid": &*claim.uid, "resourceVersion": &*claim.resource_version,
                     "annotations": {SELECTED_NODE: node}}});
-                claims.patch(&claim.name, &parameters(), &Patch::Merge(patch)).await.map(|_| ())
+                with_field_manager(claims).patch(&claim.name, Patch::Merge(&patch)).await.map(|_| ())
             }
             VolumeStep::Keep { volume, claim } => {
-                let volumes: Api<DynamicObject> =
-                    Api::all_with(self.client.clone(), &ApiResource::erase::<PersistentVolume>(&()));
+                let volumes = Api::<PersistentVolume>::all(&self.bus).cast::<IgnoredAny>();
                 let reference = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "uid": &*claim.uid,
                     "namespace": &*claim.namespace, "name": &*claim.name, "resourceVersion": &*claim.resource_version});
                 let mut patch = json!({"metadata": {"resourceVersion": &*volume.resource_version},
@@ -144,24 +130,22 @@ impl Cluster for BusCluster {
                 if !volume.is_reserved() {
                     patch["metadata"]["annotations"] = json!({"pv.kubernetes.io/bound-by-controller": "yes"});
                 }
-                volumes.patch(&volume.name, &parameters(), &Patch::Merge(patch)).await.map(|_| ())
+                with_field_manager(volumes).patch(&volume.name, Patch::Merge(&patch)).await.map(|_| ())
             }
         }
     }
 
-    async fn write_event(&self, write: EventWrite) -> Result<(), kube::Error> {
+    async fn write_event(&self, write: EventWrite) -> Result<(), BusError> {
         let EventWrite { event, repeated } = write;
-        let events: Api<Event> =
-            Api::namespaced(self.events.clone(), event.metadata.namespace.as_deref().unwrap_or_default());
+        let events = Api::<Event>::namespaced(&self.events, event.namespace()).cast::<IgnoredAny>();
         if repeated {
-            let name = event.metadata.name.as_deref().unwrap_or_default();
             let patch = json!({"count": event.count, "lastTimestamp": event.last_timestamp});
-            match events.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
+            match events.patch(event.name(), Patch::Merge(&patch)).await {
                 Err(error) if has_code(&error, 404) => {}
                 result => return result.map(|_| ()),
             }
         }
-        match events.create(&PostParams::default(), &event).await {
+        match events.create(&event).await {
             Err(error) if has_code(&error, 409) => Ok(()),
             result => result.map(|_| ()),
         }
@@ -179,7 +163,7 @@ pub enum Report {
 
 impl Report {
     /// Writes it.
-    pub async fn write(self, cluster: &impl Cluster) -> Result<(), kube::Error> {
+    pub async fn write(self, cluster: &impl Cluster) -> Result<(), BusError> {
         match self {
             Report::Condition(write) => {
                 let Refusal { reason, message } = &write.refusal;

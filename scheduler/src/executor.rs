@@ -51,6 +51,18 @@ pub(crate) enum Update {
     Storage(StorageChange),
 }
 
+impl From<CacheChange> for Update {
+    fn from(change: CacheChange) -> Self {
+        Self::Object(change)
+    }
+}
+
+impl From<StorageChange> for Update {
+    fn from(change: StorageChange) -> Self {
+        Self::Storage(change)
+    }
+}
+
 /// The executor failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {
@@ -69,7 +81,7 @@ enum Preparation {
     /// Preemption, with whether each victim was deleted.
     Evicted { pod: Arc<PodInfo>, node: Arc<str>, victims: Vec<(Arc<PodInfo>, bool)> },
     /// Volume preparation, with its error if it failed.
-    Volumes { pod: Arc<PodInfo>, failure: Option<kube::Error> },
+    Volumes { pod: Arc<PodInfo>, failure: Option<BusError> },
 }
 
 /// One replica of the scheduler.

@@ -9,13 +9,13 @@ use crate::object_cache::{CacheChange, ObjectChange};
 use crate::pod::ObservedPod;
 use crate::storage_cache::{Attachment, Driver, Pool, StorageChange, VolumeLimits};
 use crate::volume::{Claim, Class, Volume};
-use futures::{StreamExt, pin_mut};
+use futures::StreamExt;
+use k8s_openapi::Resource;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
-use kube::Resource;
-use kubus_client::Bus;
-use kubus_client::watch::{Event, Progress, objects_without_managed_fields};
+use kubus_client::watch::{Event, Progress};
+use kubus_client::{Api, Bus};
 use kubus_proto::sized_volumes::Capacity;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -69,50 +69,38 @@ fn local_capacity(event: &Event<Node>) -> Option<ObjectChange<Capacity>> {
 
 /// Watches the CSI kinds until `inputs` is closed.
 async fn csi_objects(bus: Bus, inputs: mpsc::Sender<Update>) {
+    let progress = Progress::default;
     tokio::join!(
-        keep_csi::<CSIDriver, _>(&bus, &inputs, Driver::read, StorageChange::Driver),
-        keep_csi::<CSINode, _>(&bus, &inputs, VolumeLimits::read, StorageChange::Limits),
-        keep_csi::<VolumeAttachment, _>(&bus, &inputs, Attachment::read, StorageChange::Attachment),
-        keep_csi::<CSIStorageCapacity, _>(&bus, &inputs, Pool::read, StorageChange::Pool),
+        keep::<CSIDriver, _, _>(&bus, progress(), &inputs, Driver::read, StorageChange::Driver),
+        keep::<CSINode, _, _>(&bus, progress(), &inputs, VolumeLimits::read, StorageChange::Limits),
+        keep::<VolumeAttachment, _, _>(&bus, progress(), &inputs, Attachment::read, StorageChange::Attachment),
+        keep::<CSIStorageCapacity, _, _>(&bus, progress(), &inputs, Pool::read, StorageChange::Pool),
     );
-}
-
-async fn keep_csi<O, T>(
-    bus: &Bus,
-    inputs: &mpsc::Sender<Update>,
-    read: impl Fn(&O) -> Option<(Arc<str>, T)>,
-    wrap: impl Fn(ObjectChange<T>) -> StorageChange,
-) where
-    O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
-{
-    let key = |object: &O| read(object).map(|(key, _)| key);
-    let update = |event| change(event, &read, key).map(|change| Update::Storage(wrap(change)));
-    follow(bus, Progress::default(), inputs.clone(), update).await;
 }
 
 /// Watches the kinds of the object cache until `inputs` is closed.
 async fn object_cache(bus: Bus, inputs: mpsc::Sender<Update>, progress: [Progress; 5]) {
     let [claims, volumes, classes, namespaces, budgets] = progress;
     tokio::join!(
-        keep::<PersistentVolumeClaim, _>(&bus, claims, &inputs, Claim::read, CacheChange::Claim),
-        keep::<PersistentVolume, _>(&bus, volumes, &inputs, Volume::read, CacheChange::Volume),
-        keep::<StorageClass, _>(&bus, classes, &inputs, Class::read, CacheChange::Class),
-        keep::<Namespace, _>(&bus, namespaces, &inputs, namespace_labels, CacheChange::Namespace),
-        keep::<PodDisruptionBudget, _>(&bus, budgets, &inputs, Budget::read, CacheChange::Budget),
+        keep::<PersistentVolumeClaim, _, _>(&bus, claims, &inputs, Claim::read, CacheChange::Claim),
+        keep::<PersistentVolume, _, _>(&bus, volumes, &inputs, Volume::read, CacheChange::Volume),
+        keep::<StorageClass, _, _>(&bus, classes, &inputs, Class::read, CacheChange::Class),
+        keep::<Namespace, _, _>(&bus, namespaces, &inputs, namespace_labels, CacheChange::Namespace),
+        keep::<PodDisruptionBudget, _, _>(&bus, budgets, &inputs, Budget::read, CacheChange::Budget),
     );
 }
 
-async fn keep<O, T>(
+async fn keep<O, T, C: Into<Update>>(
     bus: &Bus,
     progress: Progress,
     inputs: &mpsc::Sender<Update>,
     read: impl Fn(&O) -> Option<(Arc<str>, T)>,
-    wrap: impl Fn(ObjectChange<T>) -> CacheChange,
+    wrap: impl Fn(ObjectChange<T>) -> C,
 ) where
-    O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
+    O: Resource + DeserializeOwned + Send + 'static,
 {
     let key = |object: &O| read(object).map(|(key, _)| key);
-    let input = |event| change(event, &read, key).map(|change| Update::Object(wrap(change)));
+    let input = |event| change(event, &read, key).map(|change| wrap(change).into());
     follow(bus, progress, inputs.clone(), input).await;
 }
 
@@ -131,16 +119,15 @@ fn change<O, K, T>(
 
 async fn follow<O, U>(bus: &Bus, progress: Progress, inputs: mpsc::Sender<Update>, read: impl Fn(Event<O>) -> U)
 where
-    O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
+    O: Resource + DeserializeOwned + Send + 'static,
     U: IntoIterator<Item = Update>,
 {
-    let events = objects_without_managed_fields::<O>(bus, &O::url_path(&(), None), progress);
-    pin_mut!(events);
+    let mut events = Api::<O>::all(bus).watch_with(progress);
     while let Some(event) = events.next().await {
         let updates: Vec<Update> = match event {
             Ok(event) => read(event).into_iter().collect(),
             Err(error) => {
-                tracing::warn!(%error, kind = &*O::kind(&()), "watch failed; retrying");
+                tracing::warn!(%error, kind = O::KIND, "watch failed; retrying");
                 continue;
             }
         };

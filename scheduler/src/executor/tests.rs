@@ -95,23 +95,23 @@ impl Cluster for Fake {
         }
     }
 
-    async fn write_condition(&self, write: ConditionWrite) -> Result<(), kube::Error> {
+    async fn write_condition(&self, write: ConditionWrite) -> Result<(), BusError> {
         self.delay_if_slow().await;
         self.with(|state| state.conditions.push(write));
         Ok(())
     }
 
-    async fn evict(&self, victim: &PodInfo, _: &str) -> Result<(), kube::Error> {
+    async fn evict(&self, victim: &PodInfo, _: &str) -> Result<(), BusError> {
         self.with(|state| state.evicted.push(victim.name.to_string()));
         Ok(())
     }
 
-    async fn prepare_volume(&self, step: &VolumeStep, node: &str) -> Result<(), kube::Error> {
+    async fn prepare_volume(&self, step: &VolumeStep, node: &str) -> Result<(), BusError> {
         self.with(|state| state.volumes.push((step.clone(), node.to_owned())));
         Ok(())
     }
 
-    async fn write_event(&self, write: EventWrite) -> Result<(), kube::Error> {
+    async fn write_event(&self, write: EventWrite) -> Result<(), BusError> {
         self.delay_if_slow().await;
         self.with(|state| state.events.push(write));
         Ok(())
