@@ -5,14 +5,14 @@ use crate::object;
 use crate::plan::{Action, Live, Plan, Target};
 use crate::replicas::is_alive;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::Resource;
+use kubus_client::HasMetadata;
 use kubus_proto::KindRow;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Plans adoptions and releases for `owner` and returns the matching objects of `owned`. Returns `None` if the plan
 /// must be executed first, or if `owner` has been deleted.
-pub fn claim<K: Resource>(
+pub fn claim<K: HasMetadata>(
     owner: (&'static KindRow, &ObjectMeta),
     row: &'static KindRow,
     (owned, orphans): (Vec<Arc<K>>, &[Arc<K>]),

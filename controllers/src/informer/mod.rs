@@ -24,7 +24,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kinds::{typed_kinds, with_store};
-use kube::core::DynamicObject;
+use kubus_client::DynamicObject;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{KIND_TABLE, Verb, by_kind, custom_resource_definition, event, pod};
 use std::collections::BTreeMap;

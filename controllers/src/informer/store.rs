@@ -5,7 +5,7 @@ use crate::expectations::Seen;
 use crate::object::{self, Key};
 use crate::pods;
 use k8s_openapi::api::core::v1::Pod;
-use kube::Resource;
+use kubus_client::HasMetadata;
 use kubus_client::watch::Event;
 use kubus_proto::rng::{HashMap, HashSet};
 use kubus_proto::selector::Selector;
@@ -36,8 +36,8 @@ pub struct Difference<K> {
 }
 
 /// Kinds that can be cached.
-pub trait Cacheable: Resource + Clone + Send + Sync + 'static {}
-impl<K: Resource + Clone + Send + Sync + 'static> Cacheable for K {}
+pub trait Cacheable: HasMetadata + Clone + Send + Sync + 'static {}
+impl<K: HasMetadata + Clone + Send + Sync + 'static> Cacheable for K {}
 
 /// Node an object is bound to, where it is a pod.
 fn node_of<K: Cacheable>(object: &K) -> Option<&str> {

@@ -15,15 +15,14 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass, NetworkPolicy};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::Resource;
-use kube::core::DynamicObject;
-use kubus_client::Bus;
-use kubus_client::watch::{Event, Progress, objects_without_managed_fields};
+use kubus_client::watch::{Event, Progress};
+use kubus_client::{Api, Bus, DynamicObject};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{KIND_TABLE, custom_resource_definition, pod};
 use kubus_proto::path::ResourcePath;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -54,7 +53,7 @@ pub fn spawn_all<L: Listener>(
             let (bus, caches, listener, progress) = (bus.clone(), caches.clone(), listener.clone(), progress());
             let row = &kubus_proto::kinds::$module::ROW;
             tasks.spawn(async move {
-                follow(&bus, progress, row, &caches, &caches.$field, listener.as_ref(), whole::<$kind>).await;
+                follow(&bus, progress, row, &caches, &caches.$field, listener.as_ref(), identity::<$kind>).await;
             });
         })*};
     }
@@ -89,20 +88,15 @@ pub async fn follow<T, K, L>(
     Object: From<Arc<K>>,
     L: Listener,
 {
-    let mut events =
-        std::pin::pin!(objects_without_managed_fields::<T>(bus, &ResourcePath::of(row, "", "", ""), progress));
+    let mut events = Api::<T>::at(bus, ResourcePath::of(row, "", "", "")).watch_with(progress);
     while let Some(event) = events.next().await {
         let event = match event {
-            Ok(Event::Init) => Event::Init,
             // No controller acts before the first list of pods is complete, so none sees a part of it.
             Ok(Event::InitApply(object)) if std::ptr::eq(row, &pod::ROW) && !store.is_ready() => {
                 announce(row, store, caches, listener, &store.preload(keep(object)));
                 continue;
             }
-            Ok(Event::InitApply(object)) => Event::InitApply(keep(object)),
-            Ok(Event::InitDone) => Event::InitDone,
-            Ok(Event::Apply(object)) => Event::Apply(keep(object)),
-            Ok(Event::Delete(object)) => Event::Delete(keep(object)),
+            Ok(event) => event.map(keep),
             Err(error) => {
                 tracing::warn!(kind = row.kind, %error, "watch failed; retrying");
                 continue;
@@ -143,15 +137,8 @@ where
     changes().for_each(|change| listener.changed(change));
 }
 
-/// Drops `managedFields`, which no controller reads.
-pub(super) fn whole<K: Resource>(mut object: K) -> K {
-    object.meta_mut().managed_fields = None;
-    object
-}
-
 /// A CRD without its schemas.
 fn definition(object: DynamicObject) -> DynamicObject {
-    let object = whole(object);
     DynamicObject { data: custom::without_schemas(&object.data), ..object }
 }
 
@@ -164,7 +151,7 @@ pub struct Bare {
 
 /// An object of which only metadata is kept.
 pub fn bare(object: Bare) -> DynamicObject {
-    whole(DynamicObject { types: None, metadata: object.metadata, data: serde_json::Value::Null })
+    DynamicObject { metadata: object.metadata, data: serde_json::Value::Null }
 }
 
 #[cfg(test)]
@@ -206,7 +193,7 @@ mod tests {
                 let bytes = codec::encode(&stored).expect("encodes");
                 assert_eq!(codec::decode::<$kind>(&bytes).expect(row.kind), whole);
                 let metadata = bare(codec::decode(&bytes).expect(row.kind)).metadata;
-                assert_eq!(metadata, ObjectMeta { managed_fields: None, ..whole.metadata }, "{}", row.kind);
+                assert_eq!(metadata, whole.metadata, "{}", row.kind);
             })*};
         }
         typed_kinds!([read_back]);

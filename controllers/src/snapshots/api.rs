@@ -5,7 +5,7 @@ use crate::informer::{Caches, Change, Index, Object};
 use crate::object::{self, Key};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::core::DynamicObject;
+use kubus_client::DynamicObject;
 use kubus_proto::KindRow;
 use kubus_proto::local_snapshots::is_id;
 use kubus_proto::storage::LOCAL_PROVISIONER;

@@ -2,13 +2,13 @@
 
 use super::CustomResource;
 use crate::informer::Caches;
-use crate::informer::watch::{Listener, bare, follow, whole};
+use crate::informer::watch::{Listener, bare, follow};
 use crate::snapshots;
-use kube::core::DynamicObject;
 use kubus_client::Bus;
 use kubus_client::watch::Progress;
 use kubus_proto::KindRow;
 use kubus_proto::rng::HashMap;
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
@@ -74,8 +74,7 @@ pub async fn follow_all<L: Listener>(bus: Bus, caches: Arc<Caches>, listener: Ar
                         }
                         let progress = Progress::default();
                         if row.group == snapshots::api::GROUP || snapshots::inventory::is_set(row) {
-                            let keep = whole::<DynamicObject>;
-                            follow(&bus, progress, row, &caches, &kind.store, listener.as_ref(), keep).await;
+                            follow(&bus, progress, row, &caches, &kind.store, listener.as_ref(), identity).await;
                         } else {
                             follow(&bus, progress, row, &caches, &kind.store, listener.as_ref(), bare).await;
                         }

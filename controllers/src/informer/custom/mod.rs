@@ -5,8 +5,8 @@
 pub mod follow;
 
 use super::{Change, Object, Store};
-use kube::core::DynamicObject;
 use kubus_api::snapshot_api;
+use kubus_client::DynamicObject;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::custom::{Definition, intern};
 use serde_json::{Value, json};
