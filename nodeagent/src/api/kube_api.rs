@@ -4,37 +4,36 @@ use super::cluster_pin::ClusterPin;
 use super::large_objects::LargeObjects;
 use super::{ApiFailure, Change, NodeApi};
 use crate::pod::tokens::TokenNeed;
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryFutureExt};
+use k8s_openapi::Resource;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::node::v1::RuntimeClass;
-use kube::Resource;
+use kubus_client::api::{DeleteOptions, Preconditions, collection_path};
 use kubus_client::connection::reconnects;
 use kubus_client::heartbeat::{probes, report};
 use kubus_client::secondary_connection::SecondaryConnection;
-use kubus_client::watch::{Event as WatchEvent, Progress, objects};
-use kubus_client::{Bus, BusError, stored};
+use kubus_client::watch::{self, Progress};
+use kubus_client::{Api, Bus, BusError, HasMetadata, Patch, stored};
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use kubus_proto::usage::NodeUsage;
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The field manager of the agent's writes.
 const FIELD_MANAGER: &str = "kubelet";
 const MERGE: &str = "application/merge-patch+json";
-const STRATEGIC: &str = "application/strategic-merge-patch+json";
 /// Delay before a failed subscription is retried.
 const SUBSCRIBE_RETRY: Duration = Duration::from_secs(1);
 
@@ -61,31 +60,9 @@ impl KubeApi {
         Self { pin: Some(ClusterPin::new(self.bus.clone(), file)), ..self }
     }
 
-    /// Sends a request and returns the body of a successful response. A null `body` stands for none.
-    fn send(
-        &self,
-        method: Method,
-        path: String,
-        content_type: &str,
-        body: &Value,
-    ) -> BoxFuture<'_, Result<Bytes, ApiFailure>> {
-        self.request(method, path, content_type, body).map_err(failure).boxed()
-    }
-
-    /// Like [`Self::send`], with the API server's own error.
-    fn request(
-        &self,
-        method: Method,
-        path: String,
-        content_type: &str,
-        body: &Value,
-    ) -> BoxFuture<'_, Result<Bytes, BusError>> {
-        let mut request = ApiRequest { content_type: content_type.to_owned(), ..ApiRequest::new(method, path) };
-        if method == Method::Patch {
-            request.query = format!("fieldManager={FIELD_MANAGER}");
-        }
-        let body = if body.is_null() { Ok(Vec::new()) } else { codec::encode(body) };
-        async move { self.bus.request_ok(ApiRequest { body: body?.into(), ..request }).await }.boxed()
+    /// The objects of kind `K`, for patches in the agent's name. Responses are not decoded.
+    fn patcher<K: Kind>(&self, namespace: &str) -> Api<IgnoredAny> {
+        Api::<IgnoredAny>::at(&self.bus, path::<K>(namespace)).parameter("fieldManager", FIELD_MANAGER)
     }
 
     fn get<K: Kind>(&self, namespace: &str, name: &str) -> BoxFuture<'_, Result<Option<K>, ApiFailure>> {
@@ -93,35 +70,40 @@ impl KubeApi {
         if name.is_empty() {
             return Box::pin(std::future::ready(Ok(None)));
         }
-        Box::pin(self.large.get(&self.bus, path::<K>(namespace, name)).map_err(failure).map(
-            |response| match response {
-                Err(ApiFailure::Gone) => Ok(None),
-                other => decode(other).map(Some),
-            },
-        ))
+        let path = format!("{}/{}", path::<K>(namespace), encode(name));
+        Box::pin(self.large.get(&self.bus, path).map_err(failure).map(|response| match response {
+            Err(ApiFailure::Gone) => Ok(None),
+            other => decode(&other?).map(Some),
+        }))
     }
 
-    fn create<K: Kind + Serialize>(&self, object: &K) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.send(Method::Post, K::url_path(&(), object.meta().namespace.as_deref()), "", &json!(object))
-            .map_ok(drop)
-            .boxed()
+    fn create<K: Kind + HasMetadata + Serialize + Sync>(&self, object: K) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        let api = Api::<IgnoredAny>::at(&self.bus, path::<K>(object.namespace()));
+        async move { api.create(&object).await.map(drop).map_err(failure) }.boxed()
     }
 
-    fn patch(&self, path: String, content_type: &str, patch: &Value) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.send(Method::Patch, path, content_type, patch).map_ok(drop).boxed()
+    fn merge_patch<'a, K: Kind>(
+        &self,
+        namespace: &str,
+        name: &'a str,
+        patch: Value,
+    ) -> BoxFuture<'a, Result<(), ApiFailure>> {
+        let api = self.patcher::<K>(namespace);
+        async move { api.patch(name, Patch::Merge(&patch)).await.map(drop).map_err(failure) }.boxed()
     }
 }
 
-trait Kind: kube::Resource<DynamicType = ()> + DeserializeOwned + Send + 'static {}
-impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned + Send + 'static> Kind for K {}
+trait Kind: Resource + DeserializeOwned + Send + 'static {}
+impl<K: Resource + DeserializeOwned + Send + 'static> Kind for K {}
 
-/// The path of an object; `namespace` is empty for a cluster-scoped one.
-fn path<K: Kind>(namespace: &str, name: &str) -> String {
-    format!("{}/{}", K::url_path(&(), Some(namespace).filter(|namespace| !namespace.is_empty())), encode(name))
+/// The path of a collection; `namespace` is empty for a cluster-scoped kind.
+fn path<K: Kind>(namespace: &str) -> String {
+    let namespace = if namespace.is_empty() { None } else { Some(namespace) };
+    collection_path(K::API_VERSION, namespace, K::URL_PATH_SEGMENT)
 }
 
-fn decode<T: DeserializeOwned>(response: Result<Bytes, ApiFailure>) -> Result<T, ApiFailure> {
-    stored::decode(&response?).map_err(|error| failure(error.into()))
+fn decode<T: DeserializeOwned>(response: &[u8]) -> Result<T, ApiFailure> {
+    stored::decode(response).map_err(|error| failure(error.into()))
 }
 
 /// Keeps the message, which tells a missing ServiceAccount from a replaced pod.
@@ -152,29 +134,10 @@ fn changes<K: Kind>(bus: &Bus, fields: &str) -> BoxStream<'static, Change<K>> {
 }
 
 fn changes_with<K: Kind>(bus: &Bus, fields: &str, progress: Progress) -> BoxStream<'static, Change<K>> {
-    objects(bus, &format!("{}?fieldSelector={}", K::url_path(&(), None), encode(fields)), progress)
-        .scan(Vec::new(), |all: &mut Vec<K>, event| {
-            let change = match event {
-                Ok(WatchEvent::Init) => {
-                    all.clear();
-                    None
-                }
-                Ok(WatchEvent::InitApply(object)) => {
-                    all.push(object);
-                    None
-                }
-                Ok(WatchEvent::InitDone) => Some(Change::All(std::mem::take(all))),
-                Ok(WatchEvent::Apply(object)) => Some(Change::Applied(object)),
-                Ok(WatchEvent::Delete(object)) => Some(Change::Deleted(object)),
-                Err(error) => {
-                    tracing::warn!(%error, "watch failed; retrying");
-                    None
-                }
-            };
-            std::future::ready(Some(change))
-        })
-        .filter_map(std::future::ready)
-        .boxed()
+    let changes = watch::changes(Api::<K>::all(bus).fields(fields).watch_with(progress)).filter_map(|change| {
+        std::future::ready(change.inspect_err(|error| tracing::warn!(%error, "watch failed; retrying")).ok())
+    });
+    changes.boxed()
 }
 
 impl NodeApi for KubeApi {
@@ -227,7 +190,7 @@ impl NodeApi for KubeApi {
     }
 
     fn create_pod(&self, pod: Pod) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.create(&pod)
+        self.create(pod)
     }
 
     fn patch_pod_status<'a>(
@@ -236,7 +199,8 @@ impl NodeApi for KubeApi {
         name: &'a str,
         patch: Value,
     ) -> BoxFuture<'a, Result<Pod, ApiFailure>> {
-        self.send(Method::Patch, path::<Pod>(namespace, name) + "/status", STRATEGIC, &patch).map(decode).boxed()
+        let pods = self.patcher::<Pod>(namespace).cast::<Pod>();
+        async move { pods.patch_status(name, Patch::Strategic(&patch)).await.map_err(failure) }.boxed()
     }
 
     fn delete_pod<'a>(
@@ -245,8 +209,13 @@ impl NodeApi for KubeApi {
         name: &'a str,
         uid: &'a str,
     ) -> BoxFuture<'a, Result<(), ApiFailure>> {
-        let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
-        self.send(Method::Delete, path::<Pod>(namespace, name), "", &options).map_ok(drop).boxed()
+        let options = DeleteOptions {
+            grace_period_seconds: Some(0),
+            preconditions: Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None }),
+            ..DeleteOptions::default()
+        };
+        let pods = Api::<Pod>::namespaced(&self.bus, namespace);
+        async move { pods.delete(name, &options).await.map_err(failure) }.boxed()
     }
 
     fn config_map<'a>(
@@ -278,20 +247,12 @@ impl NodeApi for KubeApi {
     }
 
     fn patch_volume<'a>(&'a self, name: &'a str, patch: Value) -> BoxFuture<'a, Result<(), ApiFailure>> {
-        self.patch(path::<PersistentVolume>("", name), MERGE, &patch)
+        self.merge_patch::<PersistentVolume>("", name, patch)
     }
 
     fn services<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Result<Vec<Service>, ApiFailure>> {
-        Box::pin(async move {
-            let list: Value =
-                decode(self.send(Method::Get, Service::url_path(&(), Some(namespace)), "", &Value::Null).await)?;
-            Ok(list["items"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|item| stored::from_value(item).ok())
-                .collect())
-        })
+        let services = Api::<Service>::namespaced(&self.bus, namespace);
+        async move { services.list().await.map_err(failure) }.boxed()
     }
 
     fn service_account_token<'a>(
@@ -301,15 +262,14 @@ impl NodeApi for KubeApi {
     ) -> BoxFuture<'a, Result<String, ApiFailure>> {
         Box::pin(async move {
             let (namespace, account, request) = need.request(pod);
-            let path = path::<ServiceAccount>(&namespace, &account) + "/token";
-            let response = self.request(Method::Post, path, "", &json!(request)).await;
-            let response: Value = decode(response.map_err(token_failure))?;
+            let tokens = Api::<ServiceAccount>::namespaced(&self.bus, &namespace).subresource::<Value>("token");
+            let response = tokens.create_for(&account, &request).await.map_err(token_failure)?;
             Ok(response["status"]["token"].as_str().unwrap_or_default().to_owned())
         })
     }
 
     fn create_event(&self, event: Event) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.create(&event)
+        self.create(event)
     }
 
     fn patch_event<'a>(
@@ -318,7 +278,7 @@ impl NodeApi for KubeApi {
         name: &'a str,
         patch: Value,
     ) -> BoxFuture<'a, Result<(), ApiFailure>> {
-        self.patch(path::<Event>(namespace, name), MERGE, &patch)
+        self.merge_patch::<Event>(namespace, name, patch)
     }
 
     fn node(&self) -> BoxFuture<'_, Result<Option<Node>, ApiFailure>> {
@@ -326,19 +286,31 @@ impl NodeApi for KubeApi {
     }
 
     fn create_node(&self, node: Node) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.create(&node)
+        self.create(node)
     }
 
     fn patch_node(&self, patch: Value) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.patch(path::<Node>("", &self.node), STRATEGIC, &patch)
+        let nodes = self.patcher::<Node>("");
+        async move { nodes.patch(&self.node, Patch::Strategic(&patch)).await.map(drop).map_err(failure) }.boxed()
     }
 
     fn patch_node_status(&self, patch: Value) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.patch(path::<Node>("", &self.node) + "/status", STRATEGIC, &patch)
+        let nodes = self.patcher::<Node>("");
+        async move { nodes.patch_status(&self.node, Patch::Strategic(&patch)).await.map(drop).map_err(failure) }.boxed()
     }
 
     fn request(&self, method: Method, path: String, body: Value) -> BoxFuture<'_, Result<Value, ApiFailure>> {
-        self.send(method, path, if method == Method::Patch { MERGE } else { "" }, &body).map(decode).boxed()
+        let mut request = ApiRequest::new(method, path);
+        if method == Method::Patch {
+            MERGE.clone_into(&mut request.content_type);
+            request.query = format!("fieldManager={FIELD_MANAGER}");
+        }
+        Box::pin(async move {
+            if !body.is_null() {
+                request.body = codec::encode(&body).map_err(|error| failure(error.into()))?.into();
+            }
+            decode(&self.bus.request_ok(request).await.map_err(failure)?)
+        })
     }
 
     fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<(), ApiFailure>> {

@@ -15,10 +15,11 @@ use kubus_proto::usage::NodeUsage;
 use serde_json::Value;
 
 mod cluster_pin;
-pub(crate) mod kube_api;
+mod kube_api;
 mod large_objects;
 
 pub use kube_api::KubeApi;
+pub use kubus_client::watch::Change;
 
 /// A request to the API failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,17 +36,6 @@ pub enum ApiFailure {
     /// The API server is unreachable or temporarily unable to respond.
     #[error("unavailable: {0}")]
     Unavailable(String),
-}
-
-/// A change among watched objects.
-#[derive(Clone, Debug)]
-pub enum Change<K> {
-    /// Everything there is, after a start or after changes were missed.
-    All(Vec<K>),
-    /// One is new or changed.
-    Applied(K),
-    /// One is gone; this is its last state.
-    Deleted(K),
 }
 
 /// The API as a node sees it.

@@ -12,7 +12,7 @@ use super::{NetworkConfig, Services, rules};
 use crate::api::Change;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use kubus_proto::network_policy::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -78,17 +78,17 @@ impl Served {
     }
 }
 
-fn key<K: ResourceExt>(object: &K) -> Key {
-    (object.namespace().unwrap_or_default(), object.name_any())
+fn key<K: HasMetadata>(object: &K) -> Key {
+    (object.namespace().to_owned(), object.name().to_owned())
 }
 
 /// Applies a watch event to a cache and returns the keys that changed.
-pub fn follow<K: ResourceExt>(known: &mut BTreeMap<Key, K>, change: Change<K>) -> Vec<Key> {
+pub fn follow<K: HasMetadata>(known: &mut BTreeMap<Key, K>, change: Change<K>) -> Vec<Key> {
     match change {
         Change::All(all) => {
             let before = std::mem::replace(known, all.into_iter().map(|object| (key(&object), object)).collect());
             let is_new = |(key, object): &(&Key, &K)| {
-                before.get(*key).is_none_or(|before| before.resource_version() != object.resource_version())
+                before.get(*key).is_none_or(|before| before.meta().resource_version != object.meta().resource_version)
             };
             let gone = before.keys().filter(|key| !known.contains_key(*key));
             gone.chain(known.iter().filter(is_new).map(|(key, _)| key)).cloned().collect()

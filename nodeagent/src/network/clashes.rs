@@ -11,7 +11,7 @@ use crate::api::Change;
 use crate::event::{About, News};
 use crate::pod::state::spec;
 use k8s_openapi::api::core::v1::{Pod, Service};
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use kubus_proto::host_port::HostPort;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -42,11 +42,11 @@ impl Clashes {
                 pods.as_slice()
             }
             Change::Applied(pod) => std::slice::from_ref(pod),
-            Change::Deleted(pod) => return drop(self.host_ports.remove(&pod.uid().unwrap_or_default())),
+            Change::Deleted(pod) => return drop(self.host_ports.remove(pod.uid())),
         };
         for pod in pods.iter().filter(|pod| !HostPort::of(spec(pod)).is_empty()) {
             let ports = crate::pod::container::sandbox(pod, 0).ports;
-            self.host_ports.insert(pod.uid().unwrap_or_default(), ports.iter().filter_map(host_ports::key).collect());
+            self.host_ports.insert(pod.uid().to_owned(), ports.iter().filter_map(host_ports::key).collect());
         }
     }
 
@@ -59,7 +59,7 @@ impl Clashes {
         all.retain(|port, _| !self.is_host_port_of(service, *port, cache));
         if !all.is_empty() {
             let (namespace, name) = key.clone();
-            let uid = service.uid().unwrap_or_default();
+            let uid = service.uid().to_owned();
             let about = About { kind: "Service".to_owned(), namespace, name, uid, ..About::default() };
             self.current.insert(key.clone(), (about, all));
         }

@@ -234,13 +234,8 @@ impl Controller {
 
     /// Handles a change of this Node. Returns whether that affects the table or the announcements.
     fn follow_node(&mut self, change: Change<Node>) -> bool {
-        let node = match change {
-            Change::All(mut nodes) => nodes.pop(),
-            Change::Applied(node) => Some(node),
-            Change::Deleted(_) => None,
-        };
         // A deleted Node registers again with the same zone and addresses.
-        let Some(node) = node else { return false };
+        let Some(node) = change.into_only() else { return false };
         // Other components may have added addresses to the status.
         let noted = routes::addresses(&node).map(|(_, address)| address);
         let addresses = noted.chain(self.config.node_ip.parse()).collect();

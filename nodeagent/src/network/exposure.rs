@@ -1,7 +1,7 @@
 //! How other hosts reach a node, and how its Node says so. Pure.
 
 use k8s_openapi::api::core::v1::Node;
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 
@@ -27,7 +27,7 @@ pub(crate) enum Exposure {
 
 impl Exposure {
     pub fn from_node(node: &Node) -> Self {
-        match node.annotations().get(ANNOTATION).map(String::as_str) {
+        match node.annotation(ANNOTATION) {
             Some(BEHIND_NAT) => Self::BehindNat,
             address => address.and_then(|address| address.parse().ok()).map_or(Self::Direct, Self::Public),
         }
@@ -40,7 +40,7 @@ impl Exposure {
             Self::Public(address) => Some(address.to_string()),
             Self::BehindNat => Some(BEHIND_NAT.to_owned()),
         };
-        let labels = match (self == Self::BehindNat, node.labels().get(EXCLUDED_LABEL).map(String::as_str)) {
+        let labels = match (self == Self::BehindNat, node.label(EXCLUDED_LABEL)) {
             (true, None) => json!({EXCLUDED_LABEL: EXCLUDED_BY_AGENT}),
             (false, Some(EXCLUDED_BY_AGENT)) => json!({EXCLUDED_LABEL: null}),
             _ => json!({}),

@@ -3,7 +3,7 @@
 use super::cache::{Key, follow};
 use crate::api::Change;
 use k8s_openapi::api::core::v1::Service;
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -11,8 +11,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 const UNPROXIED_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
 
 /// Whether nodes route traffic for this Service or EndpointSlice.
-pub fn is_proxied(object: &impl ResourceExt) -> bool {
-    !UNPROXIED_LABELS.iter().any(|label| object.labels().contains_key(*label))
+pub fn is_proxied(object: &impl HasMetadata) -> bool {
+    UNPROXIED_LABELS.iter().all(|label| object.label(label).is_none())
 }
 
 /// All services by namespace and name. Clones share them.

@@ -4,7 +4,7 @@
 use super::cache::{Key, follow};
 use crate::api::Change;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use kubus_proto::endpoints::{SERVICE_LABEL, is_ready};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ impl Slices {
         // A slice may move to another Service, which affects both.
         let named = match &change {
             Change::Applied(slice) | Change::Deleted(slice) => {
-                vec![(slice.namespace().unwrap_or_default(), slice.name_any())]
+                vec![(slice.namespace().to_owned(), slice.name().to_owned())]
             }
             Change::All(_) => self.known.keys().cloned().collect(),
         };
@@ -88,11 +88,10 @@ impl Slices {
 
 /// The Service that a slice belongs to.
 fn service(slice: &EndpointSlice) -> Option<Key> {
-    Some((slice.namespace().unwrap_or_default(), slice.labels().get(SERVICE_LABEL)?.clone()))
+    Some((slice.namespace().to_owned(), slice.label(SERVICE_LABEL)?.to_owned()))
 }
 
 fn slim(mut slice: EndpointSlice) -> EndpointSlice {
-    slice.metadata.managed_fields = None;
     slice.metadata.annotations = None;
     slice.metadata.owner_references = None;
     for endpoint in slice.endpoints.iter_mut().flatten() {

@@ -1,12 +1,12 @@
 //! Reports network faults as node conditions and events.
 
-use crate::api::{Change, NodeApi};
+use crate::api::NodeApi;
 use crate::event::{About, News, Recorder};
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -122,8 +122,9 @@ impl Status {
 
 /// A warning event about a pod.
 pub(super) fn pod_warning(pod: &Pod, reason: &str, message: String) -> News {
-    let (namespace, uid) = (pod.namespace().unwrap_or_default(), pod.uid().unwrap_or_default());
-    let about = About { kind: "Pod".to_owned(), namespace, name: pod.name_any(), uid, ..About::default() };
+    let namespace = pod.namespace().to_owned();
+    let uid = pod.uid().to_owned();
+    let about = About { kind: "Pod".to_owned(), namespace, name: pod.name().to_owned(), uid, ..About::default() };
     News { about, warning: true, reason: reason.to_owned(), message }
 }
 
@@ -158,11 +159,7 @@ async fn publish(api: Arc<dyn NodeApi>, mut faults: watch::Receiver<Faults>) {
     loop {
         tokio::select! {
             biased;
-            Some(change) = changes.next() => node = match change {
-                Change::All(mut nodes) => nodes.pop(),
-                Change::Applied(node) => Some(node),
-                Change::Deleted(_) => None,
-            },
+            Some(change) = changes.next() => node = change.into_only(),
             changed = faults.changed() => if changed.is_err() { return },
             () = std::future::ready(()), if retry => {}
         }

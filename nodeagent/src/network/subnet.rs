@@ -6,13 +6,11 @@ use super::links::{self, Links};
 use super::options::{Backend, Options};
 use super::routes::{self, ClusterRoutes, NextHop, Routes};
 use super::status::{Fault, Status};
-use super::{NetworkConfig, Shared, host, kernel, mtu, route_listing, tunnel, wireguard};
-use crate::api::Change;
+use super::{NetworkConfig, Shared, cache, host, kernel, mtu, route_listing, tunnel, wireguard};
 use crate::runtime::{NetworkSpec, PodNetwork, Runtime, RuntimeError};
 use futures::StreamExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
-use kube::ResourceExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -79,7 +77,7 @@ pub(super) async fn run(
     }
     let table = host::table(&config.cluster, &config.node);
     let mut changes = api.watch_nodes();
-    let mut nodes: BTreeMap<String, Node> = BTreeMap::new();
+    let mut nodes: BTreeMap<cache::Key, Node> = BTreeMap::new();
     let mut made: Option<(Vec<IpNet>, Option<PodNetwork>)> = None;
     let mut links = links(&config, &options, Links::default()).await;
     let mut due = Instant::now() + CHECK;
@@ -92,13 +90,7 @@ pub(super) async fn run(
     loop {
         let mut is_due = false;
         tokio::select! {
-            Some(change) = changes.next() => {
-                match change {
-                    Change::All(all) => nodes = all.into_iter().map(|node| (node.name_any(), node)).collect(),
-                    Change::Applied(node) => drop(nodes.insert(node.name_any(), node)),
-                    Change::Deleted(node) => drop(nodes.remove(&node.name_any())),
-                }
-            }
+            Some(change) = changes.next() => drop(cache::follow(&mut nodes, change)),
             () = tokio::time::sleep_until(due) => {
                 is_due = true;
                 links = self::links(&config, &options, links).await;

@@ -9,7 +9,7 @@ use crate::event::{News, Recorder};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use kubus_proto::network_policy::Member;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ fn selecting<'a>(policies: &'a Policies, pod: &Pod) -> impl Iterator<Item = &'a 
 }
 
 fn refusal(policy: &NetworkPolicy, pod: &Pod) -> Refusal {
-    Refusal::Unenforced { policy: policy.name_any(), pod: pod.name_any() }
+    Refusal::Unenforced { policy: policy.name().to_owned(), pod: pod.name().to_owned() }
 }
 
 async fn run(api: Arc<dyn NodeApi>, recorder: Recorder, policies: watch::Sender<Option<Policies>>) {

@@ -76,9 +76,7 @@ pub(crate) async fn clean(
         tokio::select! {
             biased;
             change = node_changes.next() => match change {
-                Some(Change::All(mut own)) => reclaimer.node = own.pop(),
-                Some(Change::Applied(node)) => reclaimer.node = Some(node),
-                Some(Change::Deleted(_)) => reclaimer.node = None,
+                Some(change) => reclaimer.node = change.into_only(),
                 None => return,
             },
             change = volume_changes.next() => match change {

@@ -2,7 +2,7 @@
 
 use super::state::{Role, containers, spec};
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use kubus_runtime::sim::stated_program;
 
 /// Helm waits until a pod with this annotation has succeeded.
@@ -14,8 +14,8 @@ pub(super) fn is_task(pod: &Pod, index: usize) -> bool {
         Some((_, Role::Init)) => true,
         Some((_, Role::App)) => {
             let can_finish = matches!(spec(pod).restart_policy.as_deref(), Some("Never" | "OnFailure"));
-            let is_of_job = pod.owner_references().iter().any(|owner| owner.kind == "Job");
-            can_finish && (is_of_job || pod.annotations().contains_key(HELM_HOOK))
+            let is_of_job = pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Job");
+            can_finish && (is_of_job || pod.annotation(HELM_HOOK).is_some())
         }
         _ => false,
     }

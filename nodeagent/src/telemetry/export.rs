@@ -3,10 +3,8 @@
 use super::{LazyLogStore, MAINTENANCE_INTERVAL};
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Namespace;
-use kubus_client::Bus;
+use kubus_client::{Api, Bus};
 use kubus_export::{Destinations, LogExport, Origin, UsageExport};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, typed};
 use kubus_telemetry::archive::UsageStore;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,6 +53,6 @@ impl Export {
 }
 
 async fn cluster_uid(bus: &Bus) -> anyhow::Result<String> {
-    let body = bus.request_ok(ApiRequest::new(Method::Get, "/api/v1/namespaces/kube-system")).await?;
-    typed::decode::<Namespace>(&body)?.metadata.uid.context("kube-system has no UID")
+    let namespace = Api::<Namespace>::all(bus).get("kube-system").await?;
+    namespace.metadata.uid.context("kube-system has no UID")
 }

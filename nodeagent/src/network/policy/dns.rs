@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use kubus_proto::DNS_EGRESS;
 use kubus_proto::network_policy::{Member, Rules, protocol};
 use std::collections::BTreeMap;
@@ -28,13 +28,13 @@ pub fn rules(
     dns_address: Ipv4Addr,
 ) -> Content {
     let mut content = Content::default();
-    if namespace.annotations().get(DNS_EGRESS.0).is_none_or(|value| value != DNS_EGRESS.1) {
+    if namespace.annotation(DNS_EGRESS.0) != Some(DNS_EGRESS.1) {
         return content;
     }
     for (address, pod) in own {
         let mut rules = Vec::new();
         for policy in policies.iter().filter(|policy| is_about(policy, Direction::Egress) && selects(policy, pod)) {
-            let chain = content::name(&format!("dns-{}", policy.uid().unwrap_or_default()));
+            let chain = content::name(&format!("dns-{}", policy.uid()));
             rules.push(format!("jump {chain}"));
             content.chains.entry(chain).or_insert_with(|| allowed(policy, namespace, dns_address));
         }
@@ -60,7 +60,7 @@ fn allowed(policy: &NetworkPolicy, namespace: &Namespace, dns_address: Ipv4Addr)
         let range = peer.ip_block.as_ref().and_then(|block| block.cidr.parse::<IpNet>().ok());
         range.is_some_and(|range| range.contains(&IpAddr::from(dns_address)))
     };
-    let namespaces = [(NAMESPACE.to_owned(), namespace.labels().clone())].into();
+    let namespaces = [(NAMESPACE.to_owned(), namespace.metadata.labels.clone().unwrap_or_default())].into();
     let mut all = Vec::new();
     for rule in Rules::new(policy, &[stand_in], &namespaces).egress {
         let (peers, ports) = (rule.to.unwrap_or_default(), rule.ports.unwrap_or_default());

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
-use kube::ResourceExt;
+use kubus_client::HasMetadata;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -61,14 +61,14 @@ impl Mesh {
     pub fn plan<'a>(nodes: impl Iterator<Item = &'a Node>, config: &NetworkConfig, links: &Links) -> Self {
         let mut nodes: Vec<&Node> = nodes.collect();
         // A node that copies an older one's key does not get its traffic.
-        nodes.sort_by_key(|node| (node.creation_timestamp(), node.name_any()));
-        let Some(this) = nodes.iter().find(|node| node.name_any() == config.node) else { return Self::default() };
+        nodes.sort_by_key(|node| (node.metadata.creation_timestamp.clone(), node.name().to_owned()));
+        let Some(this) = nodes.iter().find(|node| node.name() == config.node) else { return Self::default() };
         let is_behind_nat = Exposure::from_node(this) == Exposure::BehindNat;
         let keepalive_s = if is_behind_nat { NAT_KEEPALIVE_S } else { KEEPALIVE_S };
-        let others = || nodes.iter().copied().filter(|node| node.name_any() != config.node);
+        let others = || nodes.iter().copied().filter(|node| node.name() != config.node);
         let mut mesh = Self {
-            own_key: public_key(this).cloned(),
-            created: this.annotations().get(CREATED).and_then(|time| time.parse().ok()),
+            own_key: public_key(this).map(str::to_owned),
+            created: this.annotation(CREATED).and_then(|time| time.parse().ok()),
             own_mtu: mtu(this),
             peer_mtu: others().filter_map(mtu).min(),
             ..Self::default()
@@ -82,11 +82,11 @@ impl Mesh {
             mesh.hosts.extend(host);
             allowed.extend(host.map(IpNet::from));
             let endpoint = endpoint(node);
-            let peer = Peer { node: node.name_any(), is_ready: is_ready(node), endpoint, keepalive_s, allowed };
+            let peer = Peer { node: node.name().to_owned(), is_ready: is_ready(node), endpoint, keepalive_s, allowed };
             if is_behind_nat && endpoint.is_none() {
                 relayed.push(peer);
             } else {
-                mesh.peers.entry(key.clone()).or_insert(peer);
+                mesh.peers.entry(key.to_owned()).or_insert(peer);
             }
         }
         let relays = || others().filter(|node| endpoint(node).is_some());
@@ -107,12 +107,12 @@ impl Mesh {
 }
 
 /// The text goes into a configuration file, so it must be a key and nothing else.
-fn public_key(node: &Node) -> Option<&String> {
-    node.annotations().get(KEY).filter(|key| STANDARD.decode(key).is_ok_and(|key| key.len() == 32))
+fn public_key(node: &Node) -> Option<&str> {
+    node.annotation(KEY).filter(|key| STANDARD.decode(key).is_ok_and(|key| key.len() == 32))
 }
 
 fn mtu(node: &Node) -> Option<u32> {
-    node.annotations().get(MTU)?.parse().ok()
+    node.annotation(MTU)?.parse().ok()
 }
 
 fn is_ready(node: &Node) -> bool {
@@ -183,8 +183,12 @@ mod tests {
     #[test]
     fn only_valid_and_unique_keys_become_peers() {
         let mut nodes = [3, 2, 4, 1].map(|number| node(number, &format!("192.0.2.{number}"), ""));
-        nodes[0].annotations_mut().insert(KEY.to_owned(), key(2));
-        nodes[2].annotations_mut().insert(KEY.to_owned(), "x\nAllowedIPs = 0.0.0.0/0".to_owned());
+        nodes[0].metadata.annotations.get_or_insert_default().insert(KEY.to_owned(), key(2));
+        nodes[2]
+            .metadata
+            .annotations
+            .get_or_insert_default()
+            .insert(KEY.to_owned(), "x\nAllowedIPs = 0.0.0.0/0".to_owned());
         let mesh = plan(&nodes, "n1");
         let expected = format!(
             "[Peer]\nPublicKey = {}\nEndpoint = 192.0.2.2:{PORT}\nPersistentKeepalive = 25\nAllowedIPs = 10.244.2.0/24\n",

@@ -8,7 +8,7 @@ mod snapshot_set;
 mod snapshots;
 mod upkeep;
 
-use crate::api::{Change, NodeApi};
+use crate::api::NodeApi;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kubus_proto::sized_volumes::is_sized;
@@ -41,11 +41,7 @@ pub(crate) async fn run(api: Arc<dyn NodeApi>, data_dir: PathBuf) {
     let (node_sender, node) = watch::channel(None);
     let (volume_sender, volumes) = watch::channel(None);
     let follow_node = api.watch_node().for_each(|change| {
-        node_sender.send_replace(match change {
-            Change::All(mut own) => own.pop(),
-            Change::Applied(node) => Some(node),
-            Change::Deleted(_) => None,
-        });
+        node_sender.send_replace(change.into_only());
         std::future::ready(())
     });
     let follow_volumes = api.watch_volumes().for_each(|change| {
