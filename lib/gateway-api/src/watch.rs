@@ -2,19 +2,19 @@
 
 use super::resources::{Cache, Key, Resources, key_of};
 use super::types::Object;
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubus_client::watch::{Event, Progress, WatchError, objects};
-use kubus_client::{Bus, BusError};
+use kubus_client::watch::{Change, WatchError, changes};
+use kubus_client::{Api, Bus, BusError};
 use kubus_proto::gateway_api::GROUP;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
+const DEFINITIONS_PATH: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 /// The versions that have the fields of `types`, the preferred one first.
 const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 /// The annotation of a CRD that names its release channel.
@@ -69,19 +69,18 @@ async fn follow_all(bus: &Bus, resources: &watch::Sender<Resources>) {
 }
 
 /// While the CRD of `resource` exists, follows its objects, or those at `other_path`.
-async fn follow_one<S: DeserializeOwned + Default + Send + 'static>(
+async fn follow_one<S: DeserializeOwned + Default + Send + Sync + 'static>(
     bus: &Bus,
     resource: &str,
     other_path: Option<&str>,
     resources: &watch::Sender<Resources>,
     cache: fn(&mut Resources) -> &mut Cache<S>,
 ) {
-    let path = format!(
-        "/apis/apiextensions.k8s.io/v1/customresourcedefinitions?fieldSelector=metadata.name%3D{resource}.{GROUP}"
-    );
-    let mut definitions = objects::<Object<Definition>>(bus, &path, Progress::default()).boxed();
-    let mut changes: BoxStream<'static, Result<Event<Object<S>>, WatchError>> = stream::pending().boxed();
-    let (mut version, mut listed_version, mut listed, mut last_error) = (None, None, BTreeMap::new(), String::new());
+    let by_name = format!("metadata.name={resource}.{GROUP}");
+    let mut definitions = changes(Api::<Object<Definition>>::at(bus, DEFINITIONS_PATH).fields(&by_name).watch());
+    let mut objects: BoxStream<'static, Result<Change<Entry<S>>, WatchError>> = stream::pending().boxed();
+    let mut version = None;
+    let mut last_error = String::new();
     let update = |change: &mut dyn FnMut(&mut Cache<S>)| resources.send_modify(|all| change(cache(all)));
     let mut fail = |error: WatchError| {
         if error.to_string() != last_error {
@@ -95,44 +94,34 @@ async fn follow_one<S: DeserializeOwned + Default + Send + 'static>(
     };
     loop {
         tokio::select! {
-            Some(event) = definitions.next() => {
-                if let Ok(Event::InitApply(definition) | Event::Apply(definition)) = &event {
+            Some(change) = definitions.next() => {
+                let definition = match change {
+                    Ok(change) => change.into_only(),
+                    Err(error) => {
+                        fail(error);
+                        continue;
+                    }
+                };
+                if let Some(definition) = &definition {
                     let channel = definition.metadata.annotations.as_ref().and_then(|all| all.get(CHANNEL));
                     update(&mut |cache| cache.is_experimental = channel.is_some_and(|name| name == "experimental"));
                 }
-                let served = match event {
-                    Ok(Event::Init) => { listed_version = None; continue }
-                    Ok(Event::InitApply(definition)) => { listed_version = definition.spec.version(); continue }
-                    Ok(Event::InitDone) => listed_version,
-                    Ok(Event::Apply(definition)) => definition.spec.version(),
-                    Ok(Event::Delete(_)) => None,
-                    Err(error) => { fail(error); continue }
-                };
+                let served = definition.and_then(|definition| definition.spec.version());
                 match served {
                     None => {
-                        changes = stream::pending().boxed();
+                        objects = stream::pending().boxed();
                         update(&mut |cache| *cache = Cache { is_synced: true, ..Cache::default() });
                     }
                     Some(name) if served != version => {
                         let path = other_path.map_or_else(|| format!("/apis/{GROUP}/{name}/{resource}"), str::to_owned);
-                        changes = objects(bus, &path, Progress::default()).boxed();
+                        objects = entries(bus, path);
                     }
                     Some(_) => {}
                 }
                 version = served;
             }
-            Some(event) = changes.next() => match event {
-                Ok(Event::Init) => listed.clear(),
-                Ok(Event::InitApply(object)) => listed.extend([entry(object)]),
-                Ok(Event::InitDone) => update(&mut |cache| {
-                    let objects = std::mem::take(&mut listed);
-                    *cache = Cache { version: version.map(str::to_owned), is_synced: true, objects, ..*cache };
-                }),
-                Ok(Event::Apply(object)) => {
-                    let mut new = Some(entry(object));
-                    update(&mut |cache| cache.objects.extend(new.take()));
-                }
-                Ok(Event::Delete(object)) => update(&mut |cache| drop(cache.objects.remove(&key_of(&object.metadata)))),
+            Some(change) = objects.next() => match change {
+                Ok(change) => resources.send_modify(|all| apply(cache(all), change, version)),
                 Err(error) => fail(error),
             },
             else => return,
@@ -140,9 +129,29 @@ async fn follow_one<S: DeserializeOwned + Default + Send + 'static>(
     }
 }
 
-fn entry<S>(mut object: Object<S>) -> (Key, Arc<Object<S>>) {
-    // They are most of an object's size.
-    object.metadata.managed_fields = None;
+fn apply<S>(cache: &mut Cache<S>, change: Change<Entry<S>>, version: Option<&str>) {
+    match change {
+        Change::All(entries) => {
+            cache.objects = entries.into_iter().collect();
+            cache.version = version.map(str::to_owned);
+            cache.is_synced = true;
+        }
+        Change::Applied((key, object)) => _ = cache.objects.insert(key, object),
+        Change::Deleted((key, _)) => _ = cache.objects.remove(&key),
+    }
+}
+
+/// An object as the cache holds it.
+type Entry<S> = (Key, Arc<Object<S>>);
+
+fn entries<S: DeserializeOwned + Default + Send + Sync + 'static>(
+    bus: &Bus,
+    path: String,
+) -> BoxStream<'static, Result<Change<Entry<S>>, WatchError>> {
+    changes(Api::<Object<S>>::at(bus, path).watch().map_ok(|event| event.map(entry)).boxed())
+}
+
+fn entry<S>(mut object: Object<S>) -> Entry<S> {
     if let Some(annotations) = &mut object.metadata.annotations {
         annotations.retain(|key, _| key.starts_with(CERT_MANAGER_PREFIX));
     }

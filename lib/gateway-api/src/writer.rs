@@ -3,10 +3,10 @@
 
 use futures::future::BoxFuture;
 use kubus_client::election::{self, ElectionConfig};
-use kubus_client::{Bus, BusError};
+use kubus_client::{Api, Bus, BusError, Patch};
+use kubus_proto::Reason;
 use kubus_proto::gateway_api::STATUS_LEASE;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -14,11 +14,11 @@ use tokio::sync::watch;
 /// How soon outstanding writes are tried again, after a failure or while another controller leads.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A request to the API.
+/// A request to the API. `path` is that of the collection.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Write {
     Create { path: String, object: Value },
-    Patch { path: String, patch: Value },
+    PatchStatus { path: String, name: String, patch: Value },
 }
 
 /// Sends the writes that are `pending`. Boxed, so that the caller's crate does not compile it.
@@ -34,19 +34,17 @@ async fn run(bus: Bus, mut pending: watch::Receiver<Vec<Write>>) {
     loop {
         let writes = pending.borrow_and_update().clone();
         for write in &writes {
-            let (request, body) = match write {
-                Write::Create { path, object } => (ApiRequest::new(Method::Post, path), object),
-                Write::Patch { path, patch } => {
+            let written = match write {
+                Write::Create { path, object } => Api::<IgnoredAny>::at(&bus, path).create(object).await,
+                Write::PatchStatus { path, name, patch } => {
                     let start = || election::run(&bus, ElectionConfig::new(STATUS_LEASE, bus.identity()));
                     if !*election.get_or_insert_with(start).borrow_and_update() {
                         break;
                     }
-                    let content_type = "application/merge-patch+json".to_owned();
-                    (ApiRequest { content_type, ..ApiRequest::new(Method::Patch, path) }, patch)
+                    Api::<IgnoredAny>::at(&bus, path).patch_status(name, Patch::Merge(patch)).await
                 }
             };
-            let Ok(body) = codec::encode(body) else { continue };
-            match bus.request_ok(ApiRequest { body: body.into(), ..request }).await {
+            match written {
                 // The watch will deliver the newer state.
                 Err(BusError::Api(error))
                     if matches!(error.reason, Reason::Conflict | Reason::AlreadyExists | Reason::NotFound) => {}

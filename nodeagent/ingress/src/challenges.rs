@@ -2,23 +2,17 @@
 
 use futures::StreamExt;
 use kubus_api::acme::{AcmeChallengeSet, CHALLENGE_SET, Challenge};
-use kubus_client::Bus;
-use kubus_client::watch::{Event, Progress, objects};
+use kubus_client::watch::changes;
+use kubus_client::{Api, Bus};
 use tokio::sync::watch;
 
 pub async fn follow(bus: &Bus, challenges: &watch::Sender<Vec<Challenge>>) {
-    let path = format!("{}?fieldSelector=metadata.name%3D{CHALLENGE_SET}", AcmeChallengeSet::collection_path(""));
-    let mut events = objects::<AcmeChallengeSet>(bus, &path, Progress::default()).boxed();
+    let mut sets = changes(Api::<AcmeChallengeSet>::all(bus).fields(&format!("metadata.name={CHALLENGE_SET}")).watch());
     let publish = |new: Vec<Challenge>| _ = challenges.send_if_modified(|old| std::mem::replace(old, new) != *old);
-    let mut listed = Vec::new();
     let mut last_error = String::new();
-    while let Some(event) = events.next().await {
-        match event {
-            Ok(Event::Init) => listed.clear(),
-            Ok(Event::InitApply(set)) => listed = set.status.challenges,
-            Ok(Event::InitDone) => publish(std::mem::take(&mut listed)),
-            Ok(Event::Apply(set)) => publish(set.status.challenges),
-            Ok(Event::Delete(_)) => publish(Vec::new()),
+    while let Some(change) = sets.next().await {
+        match change {
+            Ok(change) => publish(change.into_only().map(|set| set.status.challenges).unwrap_or_default()),
             Err(error) if error.to_string() == last_error => {}
             Err(error) => {
                 tracing::info!(%error, "cannot watch the ACME challenges yet; retrying");

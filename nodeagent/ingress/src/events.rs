@@ -3,10 +3,10 @@
 use crate::rules::Problem;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use kubus_client::events::{Limits, OnFailure, SERIES_WINDOW_SECONDS, Series, Sink, WriteError, write_all};
-use kubus_client::{Bus, BusError};
+use kubus_client::{Api, Bus, Patch};
+use kubus_proto::Reason;
 use kubus_proto::ingress::{HOST_SHARED, REASONS, RESOLVED};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use serde::de::IgnoredAny;
 use std::collections::BTreeSet;
 use tokio::sync::mpsc;
 
@@ -65,7 +65,7 @@ impl Sink for Writer {
         if is_warning && !series.is_repeat() {
             tracing::warn!(namespace, ingress = name, reason, "{message}");
         }
-        let path = format!("/api/v1/namespaces/{namespace}/events");
+        let events = Api::<Event>::namespaced(&self.0, &namespace).cast::<IgnoredAny>();
         let group = if subject.kind == "Ingress" { "networking.k8s.io" } else { kubus_proto::gateway_api::GROUP };
         let about = ObjectReference {
             api_version: Some(format!("{group}/v1")),
@@ -75,12 +75,8 @@ impl Sink for Writer {
             uid: subject.uid.clone(),
             ..Default::default()
         };
-        let (request, body) = if series.is_repeat() {
-            let request = ApiRequest::new(Method::Patch, format!("{path}/{}", series.name));
-            (
-                ApiRequest { content_type: "application/merge-patch+json".to_owned(), ..request },
-                codec::encode(&series.patch()),
-            )
+        let written = if series.is_repeat() {
+            events.patch(&series.name, Patch::Merge(&series.patch())).await
         } else {
             let event = Event {
                 type_: Some(if is_warning { "Warning" } else { "Normal" }.to_owned()),
@@ -89,12 +85,11 @@ impl Sink for Writer {
                 source: Some(EventSource { component: Some("ingress-controller".to_owned()), host: None }),
                 ..series.event(about)
             };
-            (ApiRequest::new(Method::Post, path), codec::encode(&event))
+            events.create(&event).await
         };
-        let body = body.map_err(|error| WriteError::Failed(error.to_string()))?.into();
-        match self.0.request_ok(ApiRequest { body, ..request }).await {
+        match written {
             Ok(_) => Ok(()),
-            Err(BusError::Api(error)) if error.reason == Reason::NotFound => Err(WriteError::NotFound),
+            Err(error) if error.reason() == Some(Reason::NotFound) => Err(WriteError::NotFound),
             Err(error) => Err(WriteError::Failed(error.to_string())),
         }
     }

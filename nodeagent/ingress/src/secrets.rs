@@ -9,8 +9,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use kube::Api;
-use kubus_client::{Bus, invalidation};
+use kubus_client::{Api, Bus, BusError, invalidation};
 use rustls::sign::CertifiedKey;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -133,11 +132,11 @@ pub(crate) async fn follow(
 /// A Secret's UID and its change notifications.
 type Notifications = (String, BoxStream<'static, ()>);
 
-async fn read(client: &kube::Client, (namespace, name): &Key) -> kube::Result<Option<Secret>> {
+async fn read(bus: &Bus, (namespace, name): &Key) -> Result<Option<Secret>, BusError> {
     let Some(name) = name.strip_prefix(CONFIG_MAP_PREFIX) else {
-        return Api::namespaced(client.clone(), namespace).get_opt(name).await;
+        return Api::<Secret>::namespaced(bus, namespace).get_opt(name).await;
     };
-    let found: Option<ConfigMap> = Api::namespaced(client.clone(), namespace).get_opt(name).await?;
+    let found = Api::<ConfigMap>::namespaced(bus, namespace).get_opt(name).await?;
     Ok(found.map(|ConfigMap { metadata, data, .. }| {
         let ca = data.into_iter().flatten().filter(|(key, _)| key == "ca.crt");
         let data = Some(ca.map(|(key, text)| (key, ByteString(text.into()))).collect());
@@ -146,10 +145,9 @@ async fn read(client: &kube::Client, (namespace, name): &Key) -> kube::Result<Op
 }
 
 async fn follow_one(bus: Bus, key: Key, stores: Stores) {
-    let client = bus.kube();
     let (mut notifications, mut last_error): (Option<Notifications>, _) = (None, String::new());
     loop {
-        let (pause, problem) = match read(&client, &key).await {
+        let (pause, problem) = match read(&bus, &key).await {
             Ok(Some(secret)) => {
                 let uid = secret.metadata.uid.clone().unwrap_or_default();
                 if notifications.as_ref().is_none_or(|(known, _)| *known != uid)

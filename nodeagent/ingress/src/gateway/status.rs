@@ -92,10 +92,11 @@ fn patch<S>(cache: &Cache<S>, resource: &str, object: &Object<S>, status: Value)
     let metadata = &object.metadata;
     let scope = metadata.namespace.as_ref().filter(|name| !name.is_empty()).map(|name| format!("/namespaces/{name}"));
     let (version, name) = (cache.version.as_ref()?, metadata.name.as_ref()?);
-    let path = format!("/apis/{GROUP}/{version}{}/{resource}/{name}/status", scope.unwrap_or_default());
+    let path = format!("/apis/{GROUP}/{version}{}/{resource}", scope.unwrap_or_default());
     // The version protects the entries of other controllers.
-    Some(Write::Patch {
+    Some(Write::PatchStatus {
         path,
+        name: name.clone(),
         patch: json!({"metadata": {"resourceVersion": metadata.resource_version}, "status": status}),
     })
 }

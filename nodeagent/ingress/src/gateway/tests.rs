@@ -63,7 +63,7 @@ fn compile_at(address: IpAddr, gateways: &[Value], routes: &[Value], now_s: i64)
     let now = jiff::Timestamp::from_second(now_s).expect("a time");
     let all = writes(&resources, &outcome, &Context { endpoint: &endpoint, unavailable: &BTreeMap::new(), now });
     let statuses = all.into_iter().filter_map(|write| match write {
-        Write::Patch { path, mut patch } => Some((path.rsplit('/').nth(1)?.to_owned(), patch["status"].take())),
+        Write::PatchStatus { name, mut patch, .. } => Some((name, patch["status"].take())),
         Write::Create { .. } => None,
     });
     (compiler.compiled.table, statuses.collect())
