@@ -2,8 +2,8 @@
 //! revisions only grow, and writes go on within 2 s.
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, ListParams, ObjectMeta, PostParams};
-use kubus_client::Bus;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubus_client::{Api, Bus};
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{STATUS_PATH, ServerStatus};
 use kubus_proto::{ApiRequest, codec};
@@ -42,8 +42,9 @@ async fn create_many(bus: &Bus, prefix: &str, count: usize, done: Arc<AtomicUsiz
     let next = Arc::new(AtomicUsize::new(0));
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..WRITERS {
-        let (api, next, done): (Api<ConfigMap>, _, _) =
-            (Api::namespaced(bus.kube(), "default"), next.clone(), done.clone());
+        let api = Api::<ConfigMap>::namespaced(bus, "default");
+        let next = next.clone();
+        let done = done.clone();
         let prefix = prefix.to_owned();
         writers.spawn(async move {
             let mut mine = Vec::new();
@@ -59,7 +60,7 @@ async fn create_many(bus: &Bus, prefix: &str, count: usize, done: Arc<AtomicUsiz
                     data: Some(data),
                     ..ConfigMap::default()
                 };
-                let answer = tokio::time::timeout(LIMIT, api.create(&PostParams::default(), &object)).await;
+                let answer = tokio::time::timeout(LIMIT, api.create(&object)).await;
                 // A name is written once, so even a write that was tried again by the client must not be refused as
                 // already there: its first answer is repeated.
                 let created = answer.expect("an answer in time").expect("a write is acknowledged");
@@ -76,19 +77,18 @@ async fn create_many(bus: &Bus, prefix: &str, count: usize, done: Arc<AtomicUsiz
     Load { acknowledged: all.into_iter().map(|(name, revision, _)| (name, revision)).collect(), longest_gap }
 }
 
-/// A list as the apiserver that answers has it, without asking the leader.
-fn any_revision() -> ListParams {
-    ListParams::default().at("0")
-}
+/// The query for a list as the apiserver that answers has it, without asking the leader.
+const ANY_REVISION: &str = "resourceVersion=0";
 
 /// Every acknowledged write is there once with its revision, as `bus` sees it.
 async fn check(bus: &Bus, prefix: &str, acknowledged: &Acknowledged) {
-    check_at(bus, &ListParams::default(), prefix, acknowledged).await;
+    check_at(bus, "", prefix, acknowledged).await;
 }
 
-async fn check_at(bus: &Bus, how: &ListParams, prefix: &str, acknowledged: &Acknowledged) {
-    let api: Api<ConfigMap> = Api::namespaced(bus.kube(), "default");
-    let list = api.list(how).await.expect("a list");
+async fn check_at(bus: &Bus, query: &str, prefix: &str, acknowledged: &Acknowledged) {
+    let request = ApiRequest::new(Method::Get, "/api/v1/namespaces/default/configmaps");
+    let list = bus.request_ok(ApiRequest { query: query.to_owned(), ..request }).await.expect("a list");
+    let list: k8s_openapi::List<ConfigMap> = codec::decode(&list).expect("ConfigMaps");
     let stored: Vec<(String, u64)> = list
         .items
         .into_iter()
@@ -202,7 +202,7 @@ async fn leaders_die_and_no_acknowledged_write_is_lost() {
         for id in (1..=3).filter(|id| *id != alone) {
             cluster.signal(&format!("apiserver-{id}"), Signal::SIGKILL);
         }
-        check_at(&bus, &any_revision(), "first", &load.acknowledged).await;
+        check_at(&bus, ANY_REVISION, "first", &load.acknowledged).await;
         restart(&cluster);
         agreed(&cluster, &bus).await;
     }

@@ -2,7 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, ObjectMeta, PostParams};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubus_client::Api;
 use kubus_tests::Cluster;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -107,12 +108,12 @@ fn while_counting(cluster: &Cluster, work: impl FnOnce()) -> (usize, usize) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             tokio::runtime::Runtime::new().unwrap().block_on(async {
-                let objects: Api<ConfigMap> = Api::namespaced(cluster.bus().await.kube(), "default");
+                let objects = Api::<ConfigMap>::namespaced(&cluster.bus().await, "default");
                 while !stop.load(Ordering::SeqCst) {
                     let name = Some(format!("number-{}", count.load(Ordering::SeqCst)));
                     let object =
                         ConfigMap { metadata: ObjectMeta { name, ..ObjectMeta::default() }, ..ConfigMap::default() };
-                    objects.create(&PostParams::default(), &object).await.unwrap();
+                    objects.create(&object).await.unwrap();
                     count.fetch_add(1, Ordering::SeqCst);
                 }
             });

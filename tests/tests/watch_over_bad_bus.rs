@@ -1,10 +1,11 @@
 //! An informer whose bus loses, repeats, delays and drops: it ends with exactly the server's state.
 
-use futures::TryStreamExt;
+use futures::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
-use kube::runtime::{WatchStreamExt, reflector, watcher};
-use kubus_client::{Bus, Credentials};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubus_client::api::DeleteOptions;
+use kubus_client::cache::Watches;
+use kubus_client::{Api, Bus, Credentials, Patch};
 use kubus_tests::Cluster;
 use kubus_tests::relay::{Faults, Relay};
 use rand::rngs::StdRng;
@@ -28,34 +29,34 @@ async fn an_informer_over_a_bad_bus_ends_with_the_servers_state() {
     let mut credentials = Credentials::load(&cluster.home().join("credentials/admin.json")).expect("credentials");
     credentials.servers = vec![relay.url().to_owned()];
     let bad = Bus::connect_retrying(&credentials).await;
-    let (store, writer) = reflector::store::<ConfigMap>();
-    let api: Api<ConfigMap> = Api::namespaced(bad.kube(), "default");
+    let mut watches = Watches::default();
+    let events = Api::<ConfigMap>::namespaced(&bad, "default").watch();
+    // An error ends the informer: the watch must recover from these faults without a new list.
+    let store = watches.add(events.take_while(|event| std::future::ready(event.is_ok())).boxed());
     let informer = tokio::spawn(async move {
-        let stream = watcher(api, watcher::Config::default()).default_backoff().reflect(writer).applied_objects();
-        // Errors end with a new list, as in every informer.
-        let _ = stream.try_for_each(|_| async { Ok(()) }).await;
+        loop {
+            watches.changed().await;
+        }
     });
 
-    let api: Api<ConfigMap> = Api::namespaced(good.kube(), "default");
+    let api = Api::<ConfigMap>::namespaced(&good, "default");
     let mut names: Vec<String> = Vec::new();
     for i in 0..CHANGES {
         match random.random_range(0..10) {
             0..5 => {
                 let name = format!("c{i}");
                 let metadata = ObjectMeta { name: Some(name.clone()), ..ObjectMeta::default() };
-                api.create(&PostParams::default(), &ConfigMap { metadata, ..ConfigMap::default() })
-                    .await
-                    .expect("created");
+                api.create(&ConfigMap { metadata, ..ConfigMap::default() }).await.expect("created");
                 names.push(name);
             }
             5..8 if !names.is_empty() => {
                 let name = names.choose(&mut random).expect("a name").clone();
                 let patch = serde_json::json!({"data": {"i": i.to_string()}});
-                api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await.expect("patched");
+                api.patch(&name, Patch::Merge(&patch)).await.expect("patched");
             }
             _ if !names.is_empty() => {
                 let name = names.swap_remove(random.random_range(0..names.len()));
-                api.delete(&name, &DeleteParams::default()).await.expect("deleted");
+                api.delete(&name, &DeleteOptions::default()).await.expect("deleted");
             }
             _ => {}
         }
@@ -64,14 +65,14 @@ async fn an_informer_over_a_bad_bus_ends_with_the_servers_state() {
         }
     }
 
-    let list = api.list(&ListParams::default()).await.expect("a list");
+    let list = api.list().await.expect("a list");
     let versions = |objects: Vec<ConfigMap>| -> BTreeMap<String, String> {
         objects.into_iter().filter_map(|o| Some((o.metadata.name?, o.metadata.resource_version?))).collect()
     };
-    let expected = versions(list.items);
+    let expected = versions(list);
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
-        let seen = versions(store.state().iter().map(|o| (**o).clone()).collect());
+        let seen = versions(store.borrow().iter().map(|o| (**o).clone()).collect());
         if seen == expected {
             break;
         }

@@ -4,7 +4,6 @@ mod api;
 mod election;
 mod failover;
 mod full_packet;
-mod kube;
 mod refresh;
 mod requests;
 mod slow_responses;

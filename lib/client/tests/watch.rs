@@ -2,10 +2,13 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::support::apiserver::Apiserver;
-use crate::support::{Nats, soon};
+use crate::support::{Nats, eventually, soon};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_client::watch::{Event, EventType, Progress, WatchError, WatchEvent, objects, watch};
+use kubus_client::cache::Watches;
+use kubus_client::watch::{Event, EventType, Requester, WatchError, WatchEvent, open, watch};
+use kubus_client::{Api, BusError, HasMetadata};
+use kubus_proto::{Reason, codec};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -216,7 +219,7 @@ async fn objects_are_told_page_by_page_then_as_they_change_and_anew_after_an_err
         server.put(&path(&format!("p{i:03}")), pod.clone()).await;
     }
     let bus = nats.connect("admin").await;
-    let mut events = std::pin::pin!(objects::<Pod>(&bus, "/api/v1/pods", Progress::default()));
+    let mut events = Api::<Pod>::all(&bus).watch();
     let mut heard = Vec::new();
     while heard.last().is_none_or(|last| last != "done") {
         heard.push(told(soon("the next pod", events.next()).await));
@@ -238,4 +241,98 @@ async fn objects_are_told_page_by_page_then_as_they_change_and_anew_after_an_err
         heard.push(told(soon("everything anew", events.next()).await));
     }
     assert!(heard[0] == "init" && heard.contains(&"lost".to_owned()) && !heard.contains(&"p000".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watch_selects_by_namespace_and_label_and_reports_an_old_revision() {
+    let nats = Nats::start();
+    let server = Apiserver::start(nats.port).await;
+    server.bookmark_every(50);
+    let bus = nats.connect("admin").await;
+    let pod = |name: &str, value: &str| json!({"metadata": {"name": name, "labels": {"v": value}}});
+    let pods = "/api/v1/namespaces/default/pods";
+    server.put(&path("a"), pod("a", "1")).await;
+    let query = "labelSelector=v%3D1&resourceVersion=1";
+    let mut events = open(&bus, pods, query, Requester::default()).await.unwrap().events;
+    server.put(&path("b"), pod("b", "1")).await;
+    server.put("/api/v1/namespaces/other/pods/b", pod("b", "1")).await;
+    server.put(&path("b"), pod("b", "2")).await;
+    server.delete(&path("a")).await;
+    for (expected, name) in [(EventType::Added, "b"), (EventType::Deleted, "b"), (EventType::Deleted, "a")] {
+        let event = soon("an event", events.next()).await.unwrap().unwrap();
+        let object: Value = codec::decode(&event.object).unwrap();
+        assert_eq!((event.event, object["metadata"]["name"].as_str()), (expected, Some(name)));
+    }
+
+    server.compact();
+    let mut events = open(&bus, pods, "resourceVersion=1", Requester::default()).await.unwrap().events;
+    let error = soon("the error", events.next()).await.unwrap().unwrap_err();
+    assert!(matches!(&error, WatchError::Expired(error) if error.code() == 410), "{error}");
+    assert!(soon("the end", events.next()).await.is_none());
+    server.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watch_ends_after_its_timeout_and_a_bad_selector_is_refused() {
+    let nats = Nats::start();
+    let server = Apiserver::start(nats.port).await;
+    let bus = nats.connect("admin").await;
+    server.put("/api/v1/namespaces/default/configmaps/a", json!({"metadata": {"name": "a"}})).await;
+    let mut events = watch(&bus, "/api/v1/configmaps", "timeoutSeconds=1&allowWatchBookmarks=true", Some("0"));
+    assert_eq!(soon("the object", events.next()).await.unwrap().unwrap().r#type, EventType::Added);
+    server.put(&path("other"), json!({"metadata": {}})).await;
+    server.bookmark().await;
+    let bookmark = soon("the bookmark", events.next()).await.unwrap().unwrap();
+    assert_eq!((bookmark.r#type, version(&bookmark.object)), (EventType::Bookmark, 2));
+    assert!(soon("the end", events.next()).await.is_none());
+
+    let mut events = watch(&bus, "/api/v1/configmaps", "fieldSelector=spec.image%3Dx", Some("0"));
+    let error = soon("the refusal", events.next()).await.unwrap().unwrap_err();
+    assert!(matches!(&error, WatchError::Bus(BusError::Api(error)) if error.reason == Reason::BadRequest), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listed_and_streamed_pods_of_a_node_stay_current_across_a_reconnect() {
+    let mut nats = Nats::start();
+    let server = Apiserver::start(nats.port).await;
+    server.bookmark_every(50);
+    let bus = nats.connect("node:n1").await;
+    let pod =
+        |name: &str, node: &str| json!({"metadata": {"name": name}, "spec": {"nodeName": node, "containers": []}});
+    server.put(&path("a"), pod("a", "n1")).await;
+    server.put(&path("b"), pod("b", "n2")).await;
+
+    let mut followers = tokio::task::JoinSet::<()>::new();
+    let mut watches = Watches::default();
+    let listed = watches.add(Api::<Pod>::all(&bus).fields("spec.nodeName=n1").watch());
+    followers.spawn(async move {
+        loop {
+            watches.changed().await;
+        }
+    });
+    let query = "fieldSelector=spec.nodeName%3Dn1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
+    let mut events = watch(&bus, "/api/v1/pods", query, None);
+    let (sender, streamed) = tokio::sync::watch::channel(Believer::default());
+    followers.spawn(async move {
+        while let Some(event) = events.next().await {
+            sender.send_modify(|believer| believer.take(event.unwrap()));
+        }
+    });
+    let both_have = |names: &[&str]| {
+        listed.borrow().iter().map(|pod| pod.name()).eq(names.iter().copied())
+            && streamed.borrow().state.keys().map(String::as_str).eq(names.iter().copied())
+    };
+
+    eventually("the list", || both_have(&["a"])).await;
+    server.put(&path("c"), pod("c", "")).await;
+    server.put(&path("c"), pod("c", "n1")).await;
+    server.put(&path("d"), pod("d", "n2")).await;
+    eventually("a pod is bound", || both_have(&["a", "c"])).await;
+    nats.kill();
+    server.put(&path("e"), pod("e", "n1")).await;
+    server.delete(&path("a")).await;
+    nats.restart();
+    eventually("what happened meanwhile", || both_have(&["c", "e"])).await;
+    followers.shutdown().await;
+    server.stop();
 }

@@ -5,14 +5,13 @@ use crate::history::History;
 use crate::runtime::random;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::{Api, ResourceExt};
-use kubus_client::watch::{Event, Progress, objects};
-use kubus_client::{Bus, connection, heartbeat};
+use kubus_client::api::{DeleteOptions, Preconditions};
+use kubus_client::watch::{self, Change, Progress};
+use kubus_client::{Api, Bus, BusError, HasMetadata, Patch, connection, heartbeat};
 use kubus_proto::heartbeat::{HEARTBEAT_INTERVAL_MS, Heartbeat};
 use kubus_proto::{clock, rng};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -38,9 +37,9 @@ impl Containers {
     }
 
     fn start(&self, node: &str, pod: &Pod, history: &History) {
-        let uid = pod.uid().unwrap_or_default();
-        let name = format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
-        let is_unique = pod.owner_references().iter().any(|owner| owner.kind == "StatefulSet");
+        let uid = pod.uid().to_owned();
+        let name = format!("{}/{}", pod.namespace(), pod.name());
+        let is_unique = pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "StatefulSet");
         let mut running = self.running();
         for ((elsewhere, other), (its_name, _)) in running.iter() {
             if *other == uid || is_unique && *its_name == name {
@@ -85,7 +84,7 @@ async fn send_heartbeats(bus: &Bus, node: &str, progress: &Progress) {
 
 /// Creates the Node if it is missing. From then on, only the controller manager writes its Ready condition.
 async fn register(bus: &Bus, node: &str) {
-    let nodes: Api<Node> = Api::all(bus.kube());
+    let nodes = Api::<Node>::all(bus);
     loop {
         let known = nodes.get_opt(node).await;
         let now = clock::now().to_string();
@@ -96,9 +95,9 @@ async fn register(bus: &Bus, node: &str) {
         match known {
             Ok(None) => {
                 let labels = json!({"kubernetes.io/hostname": node});
-                let object = json!({"metadata": {"name": node, "labels": labels}, "status": status});
-                let object = serde_json::from_value(object).expect("a node");
-                _ = nodes.create(&PostParams::default(), &object).await;
+                let object = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": node, "labels": labels},
+                    "status": status});
+                _ = nodes.create(&object).await;
             }
             Ok(Some(_)) => return,
             Err(_) => {}
@@ -114,10 +113,9 @@ fn is_ready_pod(pod: &Pod) -> bool {
 
 /// Watches the node's pods and syncs them one step at a time.
 async fn sync_pods(bus: &Bus, node: &str, progress: &Progress, containers: &Containers, history: &History) {
-    let client = bus.kube();
-    let events = objects::<Pod>(bus, &format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}"), progress.clone());
-    let mut events = std::pin::pin!(events);
-    let (mut pods, mut listed) = (BTreeMap::<String, Pod>::new(), BTreeSet::new());
+    let own = Api::<Pod>::all(bus).fields(&format!("spec.nodeName={node}"));
+    let mut changes = watch::changes(own.watch_with(progress.clone()));
+    let mut pods = BTreeMap::<String, Pod>::new();
     let mut due = BTreeMap::<String, Instant>::new();
     let soon = || Instant::now() + Duration::from_millis(random() % WORK_MS);
     loop {
@@ -125,27 +123,32 @@ async fn sync_pods(bus: &Bus, node: &str, progress: &Progress, containers: &Cont
         let at = next.as_ref().map_or_else(|| Instant::now() + Duration::from_secs(60), |(_, at)| *at);
         tokio::select! {
             biased;
-            event = events.next() => match event {
-                Some(Ok(Event::Init)) => listed.clear(),
-                Some(Ok(Event::InitApply(pod) | Event::Apply(pod))) => {
-                    let uid = pod.uid().unwrap_or_default();
-                    listed.insert(uid.clone());
-                    due.entry(uid.clone()).or_insert_with(soon);
-                    pods.insert(uid, pod);
+            change = changes.next() => {
+                let (seen, gone) = match change {
+                    Some(Ok(Change::All(all))) => {
+                        let is_gone = |uid: &&String| all.iter().all(|pod| pod.uid() != uid.as_str());
+                        let gone: Vec<String> = pods.keys().filter(is_gone).cloned().collect();
+                        (all, gone)
+                    }
+                    Some(Ok(Change::Applied(pod))) => (vec![pod], Vec::new()),
+                    Some(Ok(Change::Deleted(pod))) => (Vec::new(), vec![pod.uid().to_owned()]),
+                    Some(Err(_)) => continue,
+                    None => return,
+                };
+                for uid in gone {
+                    pods.remove(&uid);
+                    containers.end(node, &uid);
                 }
-                Some(Ok(Event::Delete(pod))) => forget(node, &pod.uid().unwrap_or_default(), &mut pods, containers),
-                Some(Ok(Event::InitDone)) => {
-                    let gone: Vec<String> = pods.keys().filter(|uid| !listed.contains(*uid)).cloned().collect();
-                    gone.iter().for_each(|uid| forget(node, uid, &mut pods, containers));
+                for pod in seen {
+                    due.entry(pod.uid().to_owned()).or_insert_with(soon);
+                    pods.insert(pod.uid().to_owned(), pod);
                 }
-                Some(Err(_)) => {}
-                None => return,
-            },
+            }
             () = tokio::time::sleep_until(at) => {
                 let Some((uid, _)) = next else { continue };
                 due.remove(&uid);
                 let Some(pod) = pods.get(&uid) else { continue };
-                let api = Api::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
+                let api = Api::<Pod>::namespaced(bus, pod.namespace());
                 match step(&api, node, pod, containers, history).await {
                     Ok(true) => _ = due.insert(uid, soon()),
                     Ok(false) => {}
@@ -156,9 +159,12 @@ async fn sync_pods(bus: &Bus, node: &str, progress: &Progress, containers: &Cont
     }
 }
 
-fn forget(node: &str, uid: &str, pods: &mut BTreeMap<String, Pod>, containers: &Containers) {
-    pods.remove(uid);
-    containers.end(node, uid);
+/// Succeeds also if the pod has been deleted or replaced.
+fn unless_gone<T>(result: Result<T, BusError>) -> Result<(), BusError> {
+    match result {
+        Err(BusError::Api(error)) if matches!(error.code(), 404 | 409) => Ok(()),
+        other => other.map(drop),
+    }
 }
 
 /// Takes the next step for a pod. Returns whether another step is needed.
@@ -168,24 +174,21 @@ async fn step(
     pod: &Pod,
     containers: &Containers,
     history: &History,
-) -> Result<bool, kube::Error> {
-    let (uid, name) = (pod.uid().unwrap_or_default(), pod.name_any());
+) -> Result<bool, BusError> {
+    let uid = pod.uid();
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
     let is_over = matches!(phase, "Succeeded" | "Failed");
     if pod.metadata.deletion_timestamp.is_some() {
-        containers.end(node, &uid);
-        let preconditions = Some(Preconditions { uid: Some(uid), resource_version: None });
-        let how = DeleteParams { grace_period_seconds: Some(0), preconditions, ..DeleteParams::default() };
-        return match api.delete(&name, &how).await {
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(false),
-            other => other.map(|_| false),
-        };
+        containers.end(node, uid);
+        let preconditions = Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None });
+        let options = DeleteOptions { grace_period_seconds: Some(0), preconditions, ..DeleteOptions::default() };
+        return unless_gone(api.delete(pod.name(), &options).await).map(|()| false);
     }
     if is_over {
         return Ok(false);
     }
-    let ends = pod.labels().contains_key("job-name");
-    if !containers.runs(node, &uid) {
+    let ends = pod.label("job-name").is_some();
+    if !containers.runs(node, uid) {
         containers.start(node, pod, history);
         report_status(api, pod, "Running", json!({"running": {"startedAt": clock::now().to_string()}})).await?;
         return Ok(ends);
@@ -194,7 +197,7 @@ async fn step(
         let now = clock::now().to_string();
         let ended = json!({"terminated": {"exitCode": 0, "reason": "Completed", "startedAt": now, "finishedAt": now}});
         report_status(api, pod, "Succeeded", ended).await?;
-        containers.end(node, &uid);
+        containers.end(node, uid);
     } else if phase != "Running" || !is_ready_pod(pod) {
         // The status update was lost, or the pod was marked not ready while the node was unreachable.
         report_status(api, pod, "Running", json!({"running": {"startedAt": clock::now().to_string()}})).await?;
@@ -202,7 +205,7 @@ async fn step(
     Ok(false)
 }
 
-async fn report_status(api: &Api<Pod>, pod: &Pod, phase: &str, state: Value) -> Result<(), kube::Error> {
+async fn report_status(api: &Api<Pod>, pod: &Pod, phase: &str, state: Value) -> Result<(), BusError> {
     let (now, is_ready) = (clock::now().to_string(), phase == "Running");
     let condition = |kind: &str, holds: bool| json!({"type": kind, "status": if holds { "True" } else { "False" }, "lastTransitionTime": now});
     let status = json!({
@@ -210,9 +213,6 @@ async fn report_status(api: &Api<Pod>, pod: &Pod, phase: &str, state: Value) -> 
         "conditions": [condition("Initialized", true), condition("ContainersReady", is_ready), condition("Ready", is_ready)],
         "containerStatuses": [{"name": "c", "image": "i", "imageID": "", "ready": is_ready, "restartCount": 0, "state": state}],
     });
-    let patch = Patch::Strategic(json!({"metadata": {"uid": pod.uid()}, "status": status}));
-    match api.patch_status(&pod.name_any(), &PatchParams::default(), &patch).await {
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
-        other => other.map(|_| ()),
-    }
+    let patch = json!({"metadata": {"uid": pod.uid()}, "status": status});
+    unless_gone(api.patch_status(pod.name(), Patch::Strategic(&patch)).await)
 }
