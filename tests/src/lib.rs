@@ -7,7 +7,6 @@ pub mod https;
 pub mod isolated;
 pub mod levels;
 pub mod lookup;
-pub mod operator;
 pub mod relay;
 pub mod story;
 pub mod tools;

@@ -2,36 +2,52 @@
 //! `kubus` and to `kubectl`.
 #![allow(clippy::unwrap_used)]
 
+mod website;
+
+use kube::config::{KubeConfigOptions, Kubeconfig};
 use kubus_tests::cluster::text;
-use kubus_tests::operator::INDEX;
 use kubus_tests::{Cluster, tools};
 use serde_json::{Value, json};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
+use std::thread::JoinHandle;
 use std::time::Duration;
+use tokio::sync::oneshot;
+use website::INDEX;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The operator as a process of its own, which is killed like any other.
-struct Operator(Child);
+/// The operator, with a runtime of its own.
+struct Operator {
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
 
 impl Operator {
     fn start(cluster: &Cluster) -> Self {
-        let log = std::fs::File::options().create(true).append(true).open(cluster.home().join("logs/operator.log"));
-        let child = Command::new(env!("CARGO_BIN_EXE_website-operator"))
-            .env("KUBECONFIG", cluster.kubeconfig())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log.unwrap())
-            .spawn();
-        Self(child.unwrap())
+        let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig()).unwrap();
+        let (stop, stopped) = oneshot::channel();
+        let thread = std::thread::spawn(move || {
+            tokio::runtime::Runtime::new().unwrap().block_on(async {
+                tokio::select! {
+                    () = Self::run(kubeconfig) => {}
+                    _ = stopped => {}
+                }
+            });
+        });
+        Self { stop, thread }
     }
-}
 
-impl Drop for Operator {
-    fn drop(&mut self) {
-        // SIGKILL: it has no time to tidy up.
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
+    async fn run(kubeconfig: Kubeconfig) {
+        let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.unwrap();
+        let client = kube::Client::try_from(config).unwrap();
+        website::install(&client).await.unwrap();
+        website::run(client).await;
+    }
+
+    /// Drops its tasks and connections. As in a crash, it has no time to tidy up.
+    fn kill(self) {
+        drop(self.stop);
+        self.thread.join().unwrap();
     }
 }
 
@@ -96,7 +112,7 @@ fn an_operator_looks_after_its_kind() {
     let old = cluster.manifest("old.json", &website("old", &json!({"title": "Old"})));
     cluster.run(&format!("kubus apply -f {old}"));
     until(&cluster, &format!("configmap/{INDEX}"), "/data", &json!({"board": "Board", "old": "Old"}));
-    drop(operator);
+    operator.kill();
     cluster.run("kubus delete website old --wait=false");
     change(&cluster, "/apis/extensions.example.com/v1/namespaces/default/websites/board", &json!({"title": "Board 2"}));
     let new = cluster.manifest("new.json", &website("new", &json!({"title": "New"})));
@@ -126,7 +142,7 @@ fn an_operator_looks_after_its_kind() {
     let index = cluster.json(&format!("kubus get configmap {INDEX}"));
     assert!(index["data"].as_object().is_none_or(serde_json::Map::is_empty), "{index}");
     assert!(cluster.fails("kubus get ws").contains("the server could not find the requested resource"));
-    drop(operator);
+    operator.kill();
 }
 
 /// A kind in one version, or in two of which the second is stored and has a field more.

@@ -105,7 +105,7 @@ pub async fn install(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Sees to all Websites until the process ends.
+/// Sees to all Websites until it is dropped.
 pub async fn run(client: Client) {
     let reporter = Reporter { controller: MANAGER.to_owned(), instance: None };
     let context = Arc::new(Context { client: client.clone(), recorder: Recorder::new(client.clone(), reporter) });
