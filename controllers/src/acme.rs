@@ -4,11 +4,12 @@ use crate::plan::{EventDraft, Severity};
 use crate::recorder::Recorder;
 use kubus_acme::{EventSink, Source};
 use kubus_api::acme::Report;
+use std::sync::Arc;
 
-pub use kubus_acme::{Config, run, run_turned_off};
+pub use kubus_acme::{Config, run};
 
 pub fn event_sink(recorder: Recorder) -> EventSink {
-    Box::new(move |source: Source, report: Report| {
+    Arc::new(move |source: Source, report: Report| {
         recorder.record(EventDraft {
             component: "acme-controller",
             api_version: source.api_version.to_owned(),

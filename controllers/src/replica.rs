@@ -114,12 +114,8 @@ impl Replica<'_> {
         }
         tasks.spawn(runtime.clone().inquire(bus.clone()));
         tasks.spawn(write_events(Arc::new(BusApi::new(bus.clone())), events));
-        let fenced = bus.with_fencing_token(election.fencing_token());
-        if let Some(config) = self.acme.clone() {
-            tasks.spawn(acme::run(fenced, config, election.leads(), acme::event_sink(recorder)));
-        } else {
-            tasks.spawn(acme::run_turned_off(fenced, election.leads()));
-        }
+        let acme_events = acme::event_sink(recorder);
+        tasks.spawn(acme::run(bus.clone(), election.fencing_token(), self.acme.clone(), election.leads(), acme_events));
         let agenda = self.problems.is_some().then(Arc::default);
         let observer = Arc::new(Observer { next: runtime.clone(), caches: caches.clone(), agenda: agenda.clone() });
         if let Some((config, agenda)) = self.problems.clone().zip(agenda) {

@@ -1,15 +1,18 @@
 //! Executes plans while this replica leads: saves the state, then records the events and starts the tasks.
 
+use crate::observe;
 use crate::plan::{Memory, Observed, Statuses};
+use crate::publish::Publisher;
 use crate::requests::Source;
 use crate::stall::Stall;
 use crate::store::{self, Store};
 use crate::tasks::Context;
-use crate::{observe, publish};
-use futures::future::BoxFuture;
 use kubus_api::acme::{Report, Settings};
 use kubus_client::Bus;
+use kubus_client::controller::{next_term, run_elected};
 use kubus_proto::clock;
+use kubus_proto::request::FencingToken;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,26 +29,36 @@ pub struct Config {
 }
 
 /// Records an event.
-pub type EventSink = Box<dyn Fn(Source, Report) + Send + Sync>;
+pub type EventSink = Arc<dyn Fn(Source, Report) + Send + Sync>;
 
-/// Runs until the election ends. `bus` must carry the leader's fencing token.
-#[inline(never)]
-pub fn run(bus: Bus, config: Config, mut leads: watch::Receiver<bool>, events: EventSink) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        while leads.wait_for(|leads| *leads).await.is_ok() {
-            let context = Arc::new(Context::new(bus.clone(), config.clone()));
-            let (sender, observed) = watch::channel(Observed::default());
-            let (statuses, wanted) = watch::channel(None);
-            tokio::select! {
-                biased;
-                // Even after a brief loss, another leader may have changed the state.
-                changed = leads.changed() => if changed.is_err() { return },
-                () = observe::follow(&bus, &sender) => return,
-                () = lead(context, observed, &statuses, &events) => return,
-                () = publish::follow(&bus, wanted, &events) => return,
-            }
-        }
-    })
+/// Runs until the election ends. Without a `config`, automatic certificates are off.
+pub async fn run(
+    bus: Bus,
+    token: FencingToken,
+    config: Option<Config>,
+    mut leads: watch::Receiver<bool>,
+    events: EventSink,
+) {
+    let bus = bus.with_fencing_token(token.clone());
+    while next_term(&mut leads, term(&bus, &token, config.clone(), &events)).await.is_continue() {}
+}
+
+async fn term(bus: &Bus, token: &FencingToken, config: Option<Config>, events: &EventSink) {
+    let (statuses, wanted) = watch::channel(None);
+    let publishing = run_elected(bus, token, Publisher { wanted, events: events.clone() });
+    let Some(config) = config else {
+        // The AutoCertificates would show a state that nothing updates. The Secrets and the ledgers stay.
+        statuses.send_replace(Some(Statuses::Known(BTreeMap::new())));
+        return publishing.await;
+    };
+    let context = Arc::new(Context::new(bus.clone(), config));
+    let (sender, observed) = watch::channel(Observed::default());
+    tokio::select! {
+        biased;
+        () = observe::follow(bus, &sender) => {}
+        () = lead(context, observed, &statuses, events) => {}
+        () = publishing => {}
+    }
 }
 
 async fn lead(

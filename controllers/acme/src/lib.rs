@@ -4,7 +4,6 @@
 //! `executor` saves the plan's state and only then starts its `tasks`, so that no crash can hide an order from the limits.
 //! `store` has that state, and `publish` shows it to tenants.
 
-mod api;
 mod certificate;
 mod executor;
 mod observe;
@@ -14,11 +13,12 @@ mod requests;
 mod stall;
 mod store;
 mod tasks;
-mod turned_off;
 
 pub use executor::{Config, EventSink, run};
 pub use requests::Source;
-pub use turned_off::run_turned_off;
+
+/// The field manager of the controller's writes.
+const MANAGER: &str = "kubus-acme";
 
 /// The namespace and the name of an object. That of its Secret identifies a certificate.
 type Key = (String, String);

@@ -1,66 +1,96 @@
 //! Writes the AutoCertificates and their events. It runs beside the executor, so that no order waits for it.
 
 use crate::executor::EventSink;
-use crate::observe::{Cache, DEBOUNCE, follow_kind};
-use crate::plan::Statuses;
+use crate::plan::{Change, Statuses};
 use crate::requests::Source;
-use crate::{Key, api};
+use crate::{Key, MANAGER};
+use jiff::Timestamp;
 use kubus_api::acme::{AutoCertificate, AutoCertificateSpec, AutoCertificateStatus, Reason, Report, UP_TO_DATE};
 use kubus_api::{API_VERSION, Kind, condition};
-use kubus_client::{Bus, BusError};
-use kubus_os::retry::Backoff;
-use std::time::Duration;
+use kubus_client::cache::{Store, Watches};
+use kubus_client::controller::{Controller, Job, Plan};
+use kubus_client::{Api, Bus, Unless};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::sync::watch;
 
-const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-
-/// `wanted` is `None` until every host is upgraded: after a rollback, nothing would update the objects.
-pub async fn follow(bus: &Bus, mut wanted: watch::Receiver<Option<Statuses>>, events: &EventSink) {
-    _ = wanted.wait_for(Option::is_some).await;
-    let cache = Cache::<AutoCertificateStatus>::default();
-    let mut cached = cache.subscribe();
-    let reconcile = async {
-        let mut failures = 0u32;
-        loop {
-            tokio::select! {
-                biased;
-                _ = cached.changed() => {}
-                _ = wanted.changed() => {}
-                () = tokio::time::sleep(RETRY.delay(failures)), if failures > 0 => {}
-            }
-            tokio::time::sleep(DEBOUNCE).await;
-            let Some(existing) = cached.borrow_and_update().clone() else { continue };
-            let changes = wanted.borrow_and_update().as_ref().map(|wanted| wanted.changes(&existing));
-            let mut has_failed = false;
-            for (key, status) in changes.unwrap_or_default() {
-                if let Err(error) = write(bus, &key, existing.get(&key), status, events).await {
-                    tracing::warn!(%error, namespace = key.0, name = key.1, "cannot write an AutoCertificate");
-                    has_failed = true;
-                }
-            }
-            failures = if has_failed { failures.saturating_add(1) } else { 0 };
-        }
-    };
-    let path = AutoCertificate::collection_path("");
-    tokio::join!(follow_kind(bus, &path, |object: AutoCertificate| object.status, &cache), reconcile);
+/// A job is one AutoCertificate, and its key is `NAMESPACE/NAME`.
+pub struct Publisher {
+    /// `None` until the executor has made its first plan.
+    pub wanted: watch::Receiver<Option<Statuses>>,
+    pub events: EventSink,
 }
 
-async fn write(
-    bus: &Bus,
-    (namespace, name): &Key,
-    before: Option<&AutoCertificateStatus>,
-    status: Option<AutoCertificateStatus>,
-    events: &EventSink,
-) -> Result<(), BusError> {
-    let mut object = AutoCertificate::new(namespace, name, AutoCertificateSpec {});
-    let Some(status) = status else { return api::delete(bus, &object.path()).await };
-    object.status = status;
-    let uid = api::write_status(bus, &object).await?;
-    if let Some(news) = report(&object.status).filter(|news| Some(news) != before.and_then(report).as_ref()) {
-        let kind = AutoCertificateSpec::KIND;
-        events(Source { api_version: API_VERSION, kind, namespace: namespace.clone(), name: name.clone(), uid }, news);
+impl Controller for Publisher {
+    type Caches = Store<AutoCertificate>;
+    const LEASE: &'static str = "kube-controller-manager";
+    const JOB_LIMIT: usize = 4;
+
+    fn watch(&self, bus: &Bus, watches: &mut Watches) -> Store<AutoCertificate> {
+        watches.add_input(self.wanted.clone());
+        watches.add(Api::<AutoCertificate>::all(bus).watch())
     }
-    Ok(())
+
+    fn plan(&self, objects: &Store<AutoCertificate>, _: Timestamp) -> Plan {
+        let wanted = self.wanted.borrow();
+        let Some(wanted) = wanted.as_ref() else { return Plan::default() };
+        let objects = objects.borrow();
+        let mut existing = BTreeMap::new();
+        for object in objects.iter() {
+            existing.insert((object.namespace().to_owned(), object.name().to_owned()), &object.status);
+        }
+        let mut outdated = wanted.outdated(&existing);
+        // A finalizer would have the deletion repeated without end.
+        outdated.retain(|(namespace, name)| objects.get(namespace, name).is_none_or(|object| !object.is_deleted()));
+        let jobs = outdated.iter().map(|(namespace, name)| format!("{namespace}/{name}")).collect();
+        Plan { jobs, ..Plan::default() }
+    }
+
+    async fn execute(self: Arc<Self>, job: Job, key: String) -> anyhow::Result<()> {
+        let (namespace, name) = key.split_once('/').unwrap_or_default();
+        let key: Key = (namespace.to_owned(), name.to_owned());
+        let objects = Api::<AutoCertificate>::namespaced(&job.bus, namespace).parameter("fieldManager", MANAGER);
+        let existing = objects.get_opt(name).await?;
+        let before = existing.as_ref().map(|object| &object.status);
+        match self.change(&key, before) {
+            None => {}
+            Some(Change::Delete) => {
+                objects.delete(name, &Default::default()).await.unless(kubus_proto::Reason::NotFound)?;
+            }
+            Some(Change::Write(status)) => {
+                let object =
+                    AutoCertificate { status, ..AutoCertificate::new(namespace, name, AutoCertificateSpec {}) };
+                let uid = objects.put_status(&object).await?;
+                self.record_news(key, uid, before, &object.status);
+            }
+        }
+        Ok(())
+    }
+
+    fn report_failure(&self, key: &str, error: &anyhow::Error) {
+        tracing::warn!(key, "cannot write an AutoCertificate: {error:#}");
+    }
+}
+
+impl Publisher {
+    fn change(&self, key: &Key, before: Option<&AutoCertificateStatus>) -> Option<Change> {
+        self.wanted.borrow().as_ref()?.change(key, before)
+    }
+
+    fn record_news(
+        &self,
+        key: Key,
+        uid: String,
+        before: Option<&AutoCertificateStatus>,
+        after: &AutoCertificateStatus,
+    ) {
+        let Some(news) = report(after) else { return };
+        if before.and_then(report).as_ref() != Some(&news) {
+            let (namespace, name) = key;
+            let source = Source { api_version: API_VERSION, kind: AutoCertificateSpec::KIND, namespace, name, uid };
+            (self.events)(source, news);
+        }
+    }
 }
 
 fn report(status: &AutoCertificateStatus) -> Option<Report> {

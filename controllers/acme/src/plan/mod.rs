@@ -13,7 +13,7 @@ mod tests;
 pub use admission::{Validation, challenge_name};
 pub use outcome::{Outcome, Problems};
 pub use renewal::Window;
-pub use status::{Statuses, unknown_since};
+pub use status::{Change, Statuses, unknown_since};
 
 use crate::certificate::Certificate;
 use crate::requests::{NAMES_LIMIT, Request, Requests, Source};

@@ -6,7 +6,7 @@ use crate::requests::NAMES_LIMIT;
 use jiff::Timestamp;
 use kubus_api::acme::{AutoCertificateStatus, READY, Reason, Record, Report, UP_TO_DATE};
 use kubus_api::{Condition, ConditionStatus, condition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What the AutoCertificates should show.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +14,12 @@ pub enum Statuses {
     Known(BTreeMap<Key, AutoCertificateStatus>),
     /// The controller has not been able to read or save its state since this time.
     UnknownSince(Timestamp),
+}
+
+/// What to do with one AutoCertificate.
+pub enum Change {
+    Write(AutoCertificateStatus),
+    Delete,
 }
 
 /// Tenants read it, so the cause, which may name another namespace, is only in the log.
@@ -53,37 +59,34 @@ impl Statuses {
         Self::Known(all)
     }
 
-    /// The statuses to write, and `None` for each object to delete.
-    pub fn changes(
-        &self,
-        existing: &BTreeMap<Key, AutoCertificateStatus>,
-    ) -> Vec<(Key, Option<AutoCertificateStatus>)> {
-        let wanted = match self {
-            Self::Known(all) => all.clone(),
+    /// The objects that need a [`Self::change`].
+    pub fn outdated(&self, existing: &BTreeMap<Key, &AutoCertificateStatus>) -> Vec<Key> {
+        let mut keys: BTreeSet<&Key> = existing.keys().collect();
+        if let Self::Known(all) = self {
+            keys.extend(all.keys());
+        }
+        keys.into_iter().filter(|key| self.change(key, existing.get(*key).copied()).is_some()).cloned().collect()
+    }
+
+    /// `None` if the object is as it should be. `before` is its status, if it exists.
+    pub fn change(&self, key: &Key, before: Option<&AutoCertificateStatus>) -> Option<Change> {
+        let mut status = match self {
+            Self::Known(all) => match all.get(key) {
+                Some(status) => status.clone(),
+                None => return before.map(|_| Change::Delete),
+            },
             Self::UnknownSince(time) => {
                 let Report { reason, message } = unknown_since(*time);
                 let unknown = |kind| Condition::new(kind, ConditionStatus::Unknown, reason.as_str(), &message, *time);
-                let mut all = existing.clone();
-                for status in all.values_mut() {
-                    status.conditions = vec![unknown(READY), unknown(UP_TO_DATE)];
-                }
-                all
+                AutoCertificateStatus { conditions: vec![unknown(READY), unknown(UP_TO_DATE)], ..before?.clone() }
             }
         };
-        let unwanted = existing.keys().filter(|key| !wanted.contains_key(*key));
-        let mut changes = Vec::from_iter(unwanted.map(|key| (key.clone(), None)));
-        for (key, mut status) in wanted {
-            let before = existing.get(&key);
-            // A condition keeps its time while it holds, so an idle controller writes nothing.
-            let earlier = before.map(|before| before.conditions.clone()).unwrap_or_default();
-            for new in std::mem::replace(&mut status.conditions, earlier) {
-                condition::set(&mut status.conditions, new);
-            }
-            if before != Some(&status) {
-                changes.push((key, Some(status)));
-            }
+        // A condition keeps its time while it holds, so an idle controller writes nothing.
+        let earlier = before.map(|before| before.conditions.clone()).unwrap_or_default();
+        for new in std::mem::replace(&mut status.conditions, earlier) {
+            condition::set(&mut status.conditions, new);
         }
-        changes
+        if before == Some(&status) { None } else { Some(Change::Write(status)) }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::Attempt;
 use super::ca::{explain, problem_kind, request_failed};
 use super::order::{ATTEMPTS, RETRY_INTERVAL, failed};
-use crate::api::{self, Mode};
+use super::secrets::Mode;
 use crate::hash;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use instant_acme::{Account, AccountBuilder, Error, ExternalAccountKey, Key, NewAccount};
@@ -119,6 +119,6 @@ impl Attempt<'_> {
         secret.metadata.namespace = Some("kube-system".to_owned());
         secret.metadata.name = Some(self.account_secret());
         secret.data = Some([(ACCOUNT_KEY.to_owned(), ByteString(der.to_vec()))].into());
-        api::put_secret(&self.context.bus, &secret, mode).await.map_err(|error| self.unusable_key(error))
+        self.context.put_secret(&secret, mode).await.map_err(|error| self.unusable_key(error))
     }
 }

@@ -9,10 +9,10 @@ mod dns01;
 mod http01;
 mod lego;
 mod order;
+mod secrets;
 mod transport;
 
 use crate::Key;
-use crate::api::{self, Mode};
 use crate::certificate::{Certificate, to_secret};
 use crate::executor::Config;
 use crate::plan::{Outcome, Problems, Step, Task};
@@ -22,6 +22,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
 use kubus_api::acme::{Challenge, Reason, Report, Settings};
 use kubus_client::{Bus, BusError};
+use secrets::Mode;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -119,7 +120,7 @@ impl Attempt<'_> {
             return Ok(Outcome::Stale);
         }
         let secret = to_secret(existing, &task.key, "", "", self.settings.directory());
-        api::put_secret(&self.context.bus, &secret, Mode::DryRun).await.map_err(not_writable)?;
+        self.context.put_secret(&secret, Mode::DryRun).await.map_err(not_writable)?;
         let random = || kubus_proto::rng::uuid().simple().to_string();
         let mut challenges = Vec::new();
         self.choose_solvers().await;
@@ -175,13 +176,14 @@ impl Attempt<'_> {
     }
 
     async fn system_secret(&self, name: &str) -> Result<Option<Secret>, Report> {
-        let secret = api::get_secret(&self.context.bus, &("kube-system".to_owned(), name.to_owned())).await;
+        let secret = self.context.get_secret("kube-system", name).await;
         secret.map_err(|error| order::failed(format!("cannot read the Secret kube-system/{name}: {error}")))
     }
 
     /// The task's Secret, if it exists. Fails unless Kubus manages it.
     async fn managed_secret(&self) -> Result<Option<Secret>, Report> {
-        let secret = api::get_secret(&self.context.bus, &self.task.key).await.map_err(not_writable)?;
+        let (namespace, name) = &self.task.key;
+        let secret = self.context.get_secret(namespace, name).await.map_err(not_writable)?;
         if secret.as_ref().is_some_and(|secret| Certificate::from_secret(secret).is_none()) {
             let message = "the Secret exists, and Kubus did not write its content; delete it or name another Secret";
             return Err(Report::new(Reason::SecretNotManaged, message));

@@ -2,8 +2,8 @@
 
 use super::ca::explain;
 use super::delegation::Solver;
+use super::secrets::Mode;
 use super::{Attempt, not_writable};
-use crate::api::{self, Mode};
 use crate::certificate::{Certificate, to_secret};
 use crate::plan::Outcome;
 use instant_acme::{
@@ -203,7 +203,7 @@ impl Attempt<'_> {
     async fn store(&self, chain: &str, private_key: &str) -> Result<Outcome, Report> {
         let existing = self.managed_secret().await?;
         let secret = to_secret(existing, &self.task.key, chain, private_key, self.settings.directory());
-        api::put_secret(&self.context.bus, &secret, Mode::Write).await.map_err(not_writable)?;
+        self.context.put_secret(&secret, Mode::Write).await.map_err(not_writable)?;
         Ok(Outcome::Issued)
     }
 }

@@ -6,10 +6,13 @@ use kubus_api::acme::{AutoCertificateStatus, Saved};
 /// Applies the changes, and returns the reasons in those that it wrote.
 fn publish(statuses: &Statuses, objects: &mut BTreeMap<Key, AutoCertificateStatus>) -> Vec<String> {
     let mut reasons = Vec::new();
-    for (key, status) in statuses.changes(objects) {
-        objects.remove(&key);
-        reasons.extend(status.iter().flat_map(|status| &status.conditions).map(|condition| condition.reason.clone()));
-        objects.extend(status.map(|status| (key, status)));
+    let existing = objects.iter().map(|(key, status)| (key.clone(), status)).collect();
+    for key in statuses.outdated(&existing) {
+        let before = objects.remove(&key);
+        if let Some(crate::plan::Change::Write(status)) = statuses.change(&key, before.as_ref()) {
+            reasons.extend(status.conditions.iter().map(|condition| condition.reason.clone()));
+            objects.insert(key, status);
+        }
     }
     reasons
 }
