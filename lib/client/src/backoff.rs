@@ -1,6 +1,5 @@
 //! The backoff before a failed watch is restarted.
 
-use kube::runtime::utils::Backoff;
 use kubus_os::retry;
 use kubus_proto::rng;
 use std::time::Duration;
@@ -30,22 +29,15 @@ impl Iterator for WatchBackoff {
     }
 }
 
-impl Backoff for WatchBackoff {
-    fn reset(&mut self) {
-        *self = Self::default();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_a_bound_and_start_over() {
+    fn delays_start_short_and_grow_to_a_limit() {
         let mut backoff = WatchBackoff::default();
         assert!(backoff.by_ref().take(20).all(|delay| delay <= MAX_DELAY));
         assert!(backoff.next().is_some_and(|delay| delay >= MAX_DELAY / 2));
-        backoff.reset();
-        assert!(backoff.next().is_some_and(|delay| delay <= FIRST_DELAY));
+        assert!(WatchBackoff::default().next().is_some_and(|delay| delay <= FIRST_DELAY));
     }
 }

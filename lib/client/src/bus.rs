@@ -203,11 +203,6 @@ impl Bus {
         Err(BusError::Api(api_error(&response)))
     }
 
-    /// Returns a kube-rs client over this connection. Must be called inside a Tokio runtime.
-    pub fn kube(&self) -> kube::Client {
-        kube::Client::new(crate::kube_service::KubeService::new(self.clone()), "default")
-    }
-
     /// Binds many pods in one request.
     pub async fn bind(&self, batch: BindingBatch) -> Result<BindingResults, BusError> {
         let mut request = ApiRequest::new(Method::Post, BINDINGS_PATH);

@@ -45,7 +45,6 @@ pub mod heartbeat;
 pub mod https;
 pub mod identity;
 pub mod invalidation;
-mod kube_service;
 pub mod metrics;
 mod object;
 pub mod pieces;

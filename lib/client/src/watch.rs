@@ -6,7 +6,6 @@ mod bookmarks;
 mod changes;
 mod hub;
 mod initial;
-mod lines;
 mod objects;
 mod plan;
 mod progress;
@@ -33,8 +32,7 @@ pub(crate) use bookmarks::Bookmarks;
 pub(crate) use changes::gather;
 pub use changes::{Change, changes};
 pub(crate) use hub::Hubs;
-pub(crate) use lines::lines;
-pub use objects::{Event, Events, objects, objects_without_managed_fields};
+pub use objects::{Event, Events};
 pub(crate) use objects::{PAGE_COUNT, objects_of, split};
 pub use progress::Progress;
 

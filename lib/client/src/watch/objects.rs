@@ -3,7 +3,7 @@
 use super::{Departures, EventType, Progress, Raw, Requester, WatchError, WatchEvent};
 use crate::backoff::WatchBackoff;
 use crate::bus::parts::{Parts, request_ok_in_parts};
-use crate::{Bus, BusError, Server, https, stored};
+use crate::{BusError, Server, https, stored};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
@@ -49,28 +49,8 @@ impl<K> Event<K> {
 /// The stream of [`crate::Api::watch`].
 pub type Events<K> = BoxStream<'static, Result<Event<K>, WatchError>>;
 
-/// Lists and then watches the collection at `path`, decoding only the fields of `T`. After an error it backs off and
-/// relists, starting with [`Event::Init`].
-///
-/// `path` may end in a query with selectors. `progress` tracks the revision that the consumer has reached.
-pub fn objects<T: DeserializeOwned + Send + 'static>(
-    bus: &Bus,
-    path: &str,
-    progress: Progress,
-) -> impl Stream<Item = Result<Event<T>, WatchError>> + Send + use<T> {
-    objects_of::<T>(Server::Nats(bus.clone()), path, progress, true)
-}
-
-/// Like [`objects`], without `metadata.managedFields`, which take about as long to decode as the rest of a pod.
-pub fn objects_without_managed_fields<T: DeserializeOwned + Send + 'static>(
-    bus: &Bus,
-    path: &str,
-    progress: Progress,
-) -> impl Stream<Item = Result<Event<T>, WatchError>> + Send + use<T> {
-    objects_of::<T>(Server::Nats(bus.clone()), path, progress, false)
-}
-
-/// `progress` is reported only over NATS.
+/// Lists and then watches the collection at `path`, which may end in a query with selectors. `progress` is reported only
+/// over NATS. Managed fields take about as long to decode as the rest of a pod.
 pub(crate) fn objects_of<T: DeserializeOwned + Send + 'static>(
     server: Server,
     path: &str,
