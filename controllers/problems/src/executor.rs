@@ -9,8 +9,8 @@ use crate::store::{self, EVENTS_LIMIT, EventSink, Saved, Transition};
 use crate::symptom::Symptom;
 use crate::tracker::Tracker;
 use crate::{lock, retention, text, transport};
-use futures::future::BoxFuture;
 use kubus_api::problems::{NAMESPACE, SETTINGS_NAME, Settings, Subject};
+use kubus_client::controller::next_term;
 use kubus_client::{Bus, BusError};
 use kubus_proto::clock;
 use kubus_proto::kinds::secret;
@@ -33,24 +33,14 @@ pub struct Config {
 }
 
 /// Runs until the election ends. `bus` must carry the leader's fencing token, and `leads` wait for the caches.
-#[inline(never)]
-pub fn run(
+pub async fn run(
     bus: Bus,
     config: Config,
     cluster: Arc<dyn Cluster>,
     agenda: Arc<Mutex<Agenda>>,
     mut leads: watch::Receiver<bool>,
-) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        while leads.wait_for(|leads| *leads).await.is_ok() {
-            tokio::select! {
-                biased;
-                // Even after a brief loss, another leader may have changed the state.
-                changed = leads.changed() => if changed.is_err() { return },
-                () = lead(&bus, &config, cluster.as_ref(), &agenda) => return,
-            }
-        }
-    })
+) {
+    while next_term(&mut leads, lead(&bus, &config, cluster.as_ref(), &agenda)).await.is_continue() {}
 }
 
 async fn lead(bus: &Bus, config: &Config, cluster: &dyn Cluster, agenda: &Mutex<Agenda>) {

@@ -5,10 +5,8 @@ use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use kubus_api::problems::{Problem, ProblemSpec, Severity};
 use kubus_api::{API_VERSION, Kind};
 use kubus_client::events::{self, Limits, OnFailure, Series, Sink, WriteError};
-use kubus_client::{Bus, BusError};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
-use serde_json::json;
+use kubus_client::{Api, Bus, BusError};
+use serde::de::IgnoredAny;
 
 /// The most Events that wait to be written. More are dropped, because a notification must not wait for them.
 pub const EVENTS_LIMIT: usize = 512;
@@ -66,10 +64,8 @@ impl Sink for EventSink {
     }
 
     async fn write(&self, draft: &Transition, series: &Series) -> Result<(), WriteError> {
-        let body =
-            codec::encode(&json!(draft.to_event(series))).map_err(|error| WriteError::Failed(error.to_string()))?;
-        let path = format!("/api/v1/namespaces/{}/events", events::namespace(""));
-        match self.0.request_ok(ApiRequest { body: body.into(), ..ApiRequest::new(Method::Post, path) }).await {
+        let api = Api::<Event>::namespaced(&self.0, events::namespace("")).cast::<IgnoredAny>();
+        match api.create(&draft.to_event(series)).await {
             Ok(_) => Ok(()),
             Err(BusError::Api(error)) => Err(WriteError::Failed(error.to_string())),
             Err(error) => Err(WriteError::Unavailable(error.to_string())),

@@ -7,69 +7,55 @@ pub use events::{EVENTS_LIMIT, EventSink, Transition};
 pub use saved::Saved;
 
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::Secret;
 use kubus_api::host::{ClusterHostSpec, FailedCheck};
 use kubus_api::problems::{NAMESPACE, SETTINGS_NAME, Settings, SettingsError};
 use kubus_api::{Kind, Object};
-use kubus_client::{Bus, BusError};
-use kubus_proto::json::{items, text};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use kubus_client::api::DeleteOptions;
+use kubus_client::{Api, Bus, BusError, Unless};
+use kubus_proto::Reason;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The API servers, or a model of them.
-pub trait Api: Sync {
-    fn send(&self, request: ApiRequest) -> BoxFuture<'_, Result<Value, BusError>>;
+/// A kind that the checker reads or writes.
+pub trait Record: Kind<Status: Send + Sync> + Send + Sync + 'static {}
+
+impl<K: Kind<Status: Send + Sync> + Send + Sync + 'static> Record for K {}
+
+/// The API servers, or in tests a model whose writes fail.
+pub trait Store: Sync {
+    /// A damaged object is left out, so that it does not hide the others.
+    fn list<K: Record>(&self) -> BoxFuture<'_, Result<Vec<Object<K>>, BusError>>;
+    /// See [`Api::put_status`].
+    fn put<K: Record>(&self, object: Object<K>) -> BoxFuture<'_, Result<String, BusError>>;
+    /// Also succeeds if the object does not exist.
+    fn delete<K: Record>(&self, name: String) -> BoxFuture<'_, Result<(), BusError>>;
 }
 
-impl Api for Bus {
-    fn send(&self, request: ApiRequest) -> BoxFuture<'_, Result<Value, BusError>> {
-        Box::pin(async move { Ok(codec::decode(&self.request_ok(request).await?)?) })
+impl Store for Bus {
+    fn list<K: Record>(&self) -> BoxFuture<'_, Result<Vec<Object<K>>, BusError>> {
+        let api = Api::<Object<K>>::all(self).cast::<Value>();
+        Box::pin(async move {
+            let items = api.list().await?;
+            Ok(items.iter().filter_map(|item| Object::<K>::deserialize(item).ok()).collect())
+        })
     }
-}
 
-/// Null if the object does not exist.
-async fn request(api: &dyn Api, request: ApiRequest) -> Result<Value, BusError> {
-    match api.send(request).await {
-        Err(BusError::Api(error)) if error.reason == Reason::NotFound => Ok(Value::Null),
-        other => other,
+    fn put<K: Record>(&self, object: Object<K>) -> BoxFuture<'_, Result<String, BusError>> {
+        let api = Api::<Object<K>>::all(self);
+        Box::pin(async move { api.put_status(&object).await })
     }
-}
 
-async fn get(api: &dyn Api, path: &str) -> Result<Value, BusError> {
-    request(api, ApiRequest::new(Method::Get, path)).await
-}
-
-async fn delete(api: &dyn Api, path: &str) -> Result<(), BusError> {
-    request(api, ApiRequest::new(Method::Delete, path)).await.map(drop)
-}
-
-/// A damaged object is left out, so that it does not hide the others.
-async fn list<K: Kind>(api: &dyn Api) -> Result<Vec<Object<K>>, BusError> {
-    let list = api.send(ApiRequest::new(Method::Get, Object::<K>::collection_path(""))).await?;
-    Ok(items(&list["items"]).filter_map(|item| Object::deserialize(item).ok()).collect())
-}
-
-/// Replaces an object's status, or creates the object with it. Either is one write. Returns its UID.
-async fn put<K: Kind>(api: &dyn Api, object: &Object<K>) -> Result<String, BusError> {
-    let patch = ApiRequest {
-        content_type: "application/json-patch+json".to_owned(),
-        body: codec::encode(&json!([{"op": "add", "path": "/status", "value": object.status}]))?.into(),
-        ..ApiRequest::new(Method::Patch, object.status_path())
-    };
-    let mut written = request(api, patch).await?;
-    if written.is_null() {
-        let body = codec::encode(&json!(object))?.into();
-        written =
-            api.send(ApiRequest { body, ..ApiRequest::new(Method::Post, Object::<K>::collection_path("")) }).await?;
+    fn delete<K: Record>(&self, name: String) -> BoxFuture<'_, Result<(), BusError>> {
+        let api = Api::<Object<K>>::all(self);
+        Box::pin(async move { api.delete(&name, &DeleteOptions::default()).await.unless(Reason::NotFound).map(drop) })
     }
-    Ok(text(&written["metadata"]["uid"]).to_owned())
 }
 
 /// The findings of the control planes' supervisors, each once.
-pub async fn failed_checks(api: &dyn Api) -> Result<Vec<FailedCheck>, BusError> {
-    let hosts = list::<ClusterHostSpec>(api).await?;
+pub async fn failed_checks(bus: &Bus) -> Result<Vec<FailedCheck>, BusError> {
+    let hosts = Store::list::<ClusterHostSpec>(bus).await?;
     // A worker can write anything into its own status.
     let control_planes = hosts.into_iter().filter(|host| host.member().is_some());
     let published = control_planes.flat_map(|host| [host.status.failed_checks, host.status.failed_cluster_checks]);
@@ -82,8 +68,8 @@ pub async fn claim_settings(
     bus: &Bus,
     cluster_id: &str,
 ) -> Result<Result<(Settings, Vec<String>), SettingsError>, BusError> {
-    let path = format!("/api/v1/namespaces/{NAMESPACE}/secrets/{SETTINGS_NAME}");
-    let secret = get(bus, &path).await?;
+    let secrets = Api::<Secret>::namespaced(bus, NAMESPACE).cast::<Value>();
+    let secret = secrets.get_opt(SETTINGS_NAME).await?.unwrap_or_default();
     let mut settings = match Settings::from_secret(&secret) {
         Ok(settings) => settings,
         Err(error) => return Ok(Err(error)),
@@ -94,8 +80,7 @@ pub async fn claim_settings(
         claimed.push(name.clone());
     }
     if !claimed.is_empty() {
-        let body = codec::encode(&settings.to_secret(&secret))?.into();
-        bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Put, path) }).await?;
+        secrets.replace(SETTINGS_NAME, &settings.to_secret(&secret)).await?;
     }
     Ok(Ok((settings, claimed)))
 }

@@ -1,7 +1,7 @@
 //! The problems and the receivers' status as the store has them. Only differences are written, so an idle cluster writes
 //! nothing.
 
-use super::{Api, Transition, delete, list, put};
+use super::{Store, Transition};
 use kubus_api::problems::*;
 use kubus_client::BusError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,9 +24,9 @@ pub struct Saved {
 }
 
 impl Saved {
-    pub async fn load(api: &dyn Api) -> Result<Self, BusError> {
-        let problems = list::<ProblemSpec>(api).await?;
-        let receivers = list::<ProblemReceiverSpec>(api).await?;
+    pub async fn load(store: &impl Store) -> Result<Self, BusError> {
+        let problems = store.list::<ProblemSpec>().await?;
+        let receivers = store.list::<ProblemReceiverSpec>().await?;
         Ok(Self {
             problems: problems.into_iter().filter_map(Problem::from_object).collect(),
             statuses: receivers.into_iter().map(|receiver| (receiver.name().to_owned(), receiver.status)).collect(),
@@ -53,15 +53,20 @@ impl Saved {
     }
 
     /// After a success, a reader of the store gets `problems` and `statuses`.
-    pub async fn save(&mut self, api: &dyn Api, problems: Vec<Problem>, statuses: &Statuses) -> Result<(), BusError> {
-        let result = self.save_problems(api, &problems).await;
-        result.and(self.save_statuses(api, statuses).await)?;
+    pub async fn save(
+        &mut self,
+        store: &impl Store,
+        problems: Vec<Problem>,
+        statuses: &Statuses,
+    ) -> Result<(), BusError> {
+        let result = self.save_problems(store, &problems).await;
+        result.and(self.save_statuses(store, statuses).await)?;
         self.problems = problems;
         self.statuses.clone_from(statuses);
         Ok(())
     }
 
-    async fn save_problems(&mut self, api: &dyn Api, problems: &[Problem]) -> Result<(), BusError> {
+    async fn save_problems(&mut self, store: &impl Store, problems: &[Problem]) -> Result<(), BusError> {
         let mut result = Ok(());
         let mut refused_roots = BTreeSet::new();
         for (id, problem) in plan(&self.problems, &self.stale_problems, problems) {
@@ -72,8 +77,8 @@ impl Saved {
             // A write that fails may still have been committed.
             self.stale_problems.insert(id.clone());
             let written = match problem {
-                Some(problem) => put(api, &problem.to_object()).await,
-                None => delete(api, &ProblemObject::path_of("", &id)).await.map(|()| String::new()),
+                Some(problem) => store.put(problem.to_object()).await,
+                None => store.delete::<ProblemSpec>(id.clone()).await.map(|()| String::new()),
             };
             match written {
                 // The refusal of one problem must not hold up the others.
@@ -94,15 +99,15 @@ impl Saved {
         result
     }
 
-    async fn save_statuses(&mut self, api: &dyn Api, statuses: &Statuses) -> Result<(), BusError> {
+    async fn save_statuses(&mut self, store: &impl Store, statuses: &Statuses) -> Result<(), BusError> {
         let names = self.statuses.keys().chain(statuses.keys());
         self.stale_statuses.extend(names.filter(|name| self.statuses.get(*name) != statuses.get(*name)).cloned());
         self.statuses.clone_from(statuses);
         while let Some(name) = self.stale_statuses.first() {
             let receiver = ProblemReceiver::new("", name, ProblemReceiverSpec {});
             match statuses.get(name).cloned() {
-                Some(status) => _ = put(api, &ProblemReceiver { status, ..receiver }).await?,
-                None => delete(api, &receiver.path()).await?,
+                Some(status) => _ = store.put(ProblemReceiver { status, ..receiver }).await?,
+                None => store.delete::<ProblemReceiverSpec>(name.clone()).await?,
             }
             self.stale_statuses.pop_first();
         }

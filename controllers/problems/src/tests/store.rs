@@ -2,21 +2,23 @@
 
 use super::*;
 use crate::lock;
-use crate::store::{Api, Saved};
+use crate::store::{Record, Saved};
 use futures::executor::block_on;
 use futures::future::BoxFuture;
+use kubus_api::Object;
 use kubus_client::BusError;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiRequest, Reason, codec};
+use kubus_proto::{ApiError, Reason};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+type Key = (&'static str, String);
+
 pub struct Store {
-    /// By path.
-    objects: Mutex<BTreeMap<String, Value>>,
+    /// By plural and name.
+    objects: Mutex<BTreeMap<Key, Value>>,
     random: Mutex<StdRng>,
     /// The share of writes that fail.
     pub failure_rate: f64,
@@ -28,7 +30,7 @@ impl Store {
     }
 
     pub fn count(&self, plural: &str) -> usize {
-        lock(&self.objects).keys().filter(|path| path.contains(&format!("/{plural}/"))).count()
+        lock(&self.objects).keys().filter(|key| key.0 == plural).count()
     }
 
     pub fn load(&self) -> Saved {
@@ -52,39 +54,38 @@ impl Store {
         assert_eq!(stored.statuses, world.notifier.statuses);
     }
 
-    /// `None` if the object does not exist.
-    fn execute(&self, request: &ApiRequest) -> Option<Value> {
-        let mut objects = lock(&self.objects);
-        let path = &request.path;
-        let body: Value = codec::decode(&request.body).unwrap_or_default();
-        match (request.method, path.strip_suffix("/status")) {
-            (Method::Get, _) if ["/problems", "/problemreceivers"].iter().any(|end| path.ends_with(end)) => {
-                let items = objects.iter().filter(|(key, _)| key.starts_with(path)).map(|(_, object)| object);
-                return Some(json!({"items": Vec::from_iter(items)}));
-            }
-            (Method::Get, _) => return objects.get(path).cloned(),
-            (Method::Delete, _) => return objects.remove(path),
-            (Method::Post, _) => _ = objects.insert(format!("{path}/{}", body["metadata"]["name"].as_str()?), body),
-            (_, Some(path)) => objects.get_mut(path)?["status"] = body[0]["value"].clone(),
-            (_, None) => _ = objects.insert(path.clone(), body),
+    /// Deletes the object unless there is a new one.
+    fn write(&self, key: Key, object: Option<Value>) -> Result<(), BusError> {
+        let mut random = lock(&self.random);
+        let fails = random.random_bool(self.failure_rate);
+        if fails && random.random::<bool>() {
+            return Err(ApiError::new(Reason::Forbidden, "refused").into());
         }
-        Some(json!({}))
+        let mut objects = lock(&self.objects);
+        match object {
+            Some(object) => objects.insert(key, object),
+            None => objects.remove(&key),
+        };
+        if fails { Err(BusError::NoLeader { waited_ms: 0 }) } else { Ok(()) }
     }
 }
 
-impl Api for Store {
-    fn send(&self, request: ApiRequest) -> BoxFuture<'_, Result<Value, BusError>> {
-        let refusal = |reason| BusError::from(ApiError::new(reason, "refused"));
-        let mut random = lock(&self.random);
-        let result = if request.method == Method::Get || !random.random_bool(self.failure_rate) {
-            self.execute(&request).ok_or_else(|| refusal(Reason::NotFound))
-        } else if random.random() {
-            Err(refusal(Reason::Forbidden))
-        } else {
-            self.execute(&request);
-            Err(BusError::NoLeader { waited_ms: 0 })
-        };
-        Box::pin(std::future::ready(result))
+impl crate::store::Store for Store {
+    fn list<K: Record>(&self) -> BoxFuture<'_, Result<Vec<Object<K>>, BusError>> {
+        let objects = lock(&self.objects);
+        let stored = objects.iter().filter(|(key, _)| key.0 == K::PLURAL);
+        let listed: Vec<Object<K>> =
+            stored.map(|(_, object)| serde_json::from_value(object.clone()).expect("an object")).collect();
+        Box::pin(std::future::ready(Ok(listed)))
+    }
+
+    fn put<K: Record>(&self, object: Object<K>) -> BoxFuture<'_, Result<String, BusError>> {
+        let result = self.write((K::PLURAL, object.name().to_owned()), Some(json!(object)));
+        Box::pin(std::future::ready(result.map(|()| String::new())))
+    }
+
+    fn delete<K: Record>(&self, name: String) -> BoxFuture<'_, Result<(), BusError>> {
+        Box::pin(std::future::ready(self.write((K::PLURAL, name), None)))
     }
 }
 
