@@ -6,8 +6,6 @@ use crate::report::{Cause, Health, ObjectRef, Report};
 use crate::text::{one_line, quoted};
 use jiff::Timestamp;
 
-pub const DOES_NOT_EXIST: &str = "does not exist";
-
 /// The container log that supports a finding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Log {
@@ -58,6 +56,8 @@ pub struct Finding {
     pub group: Option<ObjectRef>,
     /// Whether it is about a ready pod, and so explains no lack of ready pods.
     pub is_latent: bool,
+    /// Whether a pod of an earlier template holds up a rollout, so that a return to that template would not help.
+    pub is_of_outdated_pod: bool,
     pub phrases: Phrases,
     /// Whether it is for a notification, and so gets no lines of its log.
     pub is_redacted: bool,
@@ -109,7 +109,7 @@ impl Finding {
     pub fn hints(mut self, lines: impl IntoIterator<Item = Phrase>) -> Self {
         let lines = Vec::from_iter(lines);
         if let Some(first) = lines.iter().find(|line| line.public().is_some()) {
-            self.phrases.summary = phrase!("{}; {}", self.phrase(), first).with_full(&self.summary);
+            self.phrases.summary = self.phrase().with_clue(first).with_full(&self.summary);
         }
         self.evidence(lines)
     }
@@ -134,7 +134,7 @@ impl Finding {
     pub fn missing(summary: impl Into<Phrase>, object: ObjectRef) -> Self {
         let next = object.command_in_namespace(&format!("get {}", quoted(&object.kind.to_lowercase())));
         Self::unhealthy(&format!("{}NotFound", object.kind), summary)
-            .caused_by(object, phrase!("{}", DOES_NOT_EXIST))
+            .caused_by(object, phrase!("does not exist"))
             .next(next)
     }
 
@@ -148,7 +148,7 @@ impl Finding {
         self.phrases.predicate = predicate.into();
         self.phrases.instead = None;
         let message = format!("{object} {}", self.phrases.predicate);
-        let cause = Cause { object: object.clone(), reason: self.reason.clone(), message };
+        let cause = Cause { object: object.clone(), reason: self.reason.clone(), message, has_clue: false };
         Self { cause: Some(cause), path: vec![object], ..self }
     }
 
@@ -185,7 +185,7 @@ impl Finding {
         if self.cause.is_none() && !self.reason.is_empty() {
             self.phrases.predicate = self.phrases.summary.with_full(&self.summary);
             let message = format!("{object} {}", self.summary);
-            self.cause = Some(Cause { object: object.clone(), reason: self.reason.clone(), message });
+            self.cause = Some(Cause { object: object.clone(), reason: self.reason.clone(), message, has_clue: false });
         }
         if self.next.is_none() && self.cause.is_some() {
             self.next = Some(object.command("describe"));
@@ -242,7 +242,7 @@ impl Finding {
             cause: self.cause.map(|cause| Cause {
                 reason: one_line(&cause.reason),
                 message: one_line(&cause.message),
-                object: cause.object,
+                ..cause
             }),
             path: self.path,
             evidence: lines(self.evidence),

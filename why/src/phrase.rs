@@ -21,6 +21,8 @@ pub struct Phrase {
     pub full: String,
     /// `None` for free text.
     public: Option<String>,
+    /// Whether a part of it was added by [`Self::with_clue`].
+    has_clue: bool,
 }
 
 /// What a template may be filled with.
@@ -48,7 +50,16 @@ impl Phrase {
                 public += part.public().unwrap_or("…");
             }
         }
-        Self { full, public: Some(public) }
+        Self { full, public: Some(public), has_clue: parts.iter().any(Self::has_clue) }
+    }
+
+    /// Appends what explains this symptom, such as a wrong setting.
+    pub fn with_clue(&self, clue: impl Part) -> Self {
+        Self { has_clue: true, ..Self::fill("{}; {}", &[self.clone(), clue.phrase()]) }
+    }
+
+    pub fn has_clue(&self) -> bool {
+        self.has_clue
     }
 
     pub fn public(&self) -> Option<&str> {
@@ -57,11 +68,11 @@ impl Phrase {
 
     /// The same in public, with another text for the user who asks.
     pub fn with_full(&self, full: &str) -> Self {
-        Self { full: full.to_owned(), public: self.public.clone() }
+        Self { full: full.to_owned(), public: self.public.clone(), has_clue: self.has_clue }
     }
 
     fn open(text: &dyn Display) -> Self {
-        Self { full: text.to_string(), public: Some(text.to_string()) }
+        Self { full: text.to_string(), public: Some(text.to_string()), has_clue: false }
     }
 }
 
@@ -102,7 +113,7 @@ impl<T: Display> Part for Name<T> {
 
 impl<T: Display> Part for Private<T> {
     fn phrase(&self) -> Phrase {
-        Phrase { full: self.0.to_string(), public: Some(self.1.to_owned()) }
+        Phrase { full: self.0.to_string(), public: Some(self.1.to_owned()), has_clue: false }
     }
 }
 
@@ -114,7 +125,7 @@ impl<T: Display> Part for Quote<T> {
 
 impl From<String> for Phrase {
     fn from(full: String) -> Self {
-        Self { full, public: None }
+        Self { full, public: None, has_clue: false }
     }
 }
 

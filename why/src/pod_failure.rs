@@ -71,7 +71,7 @@ impl PodFailure {
             crashes.count > 0 && (crashes.is_down || crashes.at.is_some_and(|at| at + CRASH_AGE_LIMIT > now))
         };
         let worst = standing.crashes.iter().filter(is_current).max_by_key(|crashes| (crashes.count, &crashes.key));
-        let describe = |crashes: &Crashes| format!("{} (crash {})", crashes.last, crashes.count);
+        let describe = |crashes: &Crashes| format!("{}{} (crash {})", crashes.last, crashes.last_words, crashes.count);
         let cause = standing.report.cause.as_ref().filter(|_| standing.report.health == Health::Unhealthy);
         let (kind, message) = match (worst, &standing.lost_pod, cause) {
             (Some(crashes), ..) if crashes.count >= CRASHES_LIMIT => (FailureKind::CrashLoop, describe(crashes)),
@@ -108,7 +108,7 @@ impl PodFailure {
             count: if is_loop { CRASHES_LIMIT } else { 1 },
             is_down: is_loop,
             last: self.message.clone(),
-            at: None,
+            ..Crashes::default()
         })
     }
 }

@@ -55,6 +55,7 @@ impl Finding {
         if !is_word || reason.len() > REASON_LIMIT_BYTES {
             "NotReady".clone_into(reason);
         }
+        cause.has_clue = predicate.has_clue();
         cause.message = match predicate.public() {
             Some(predicate) => format!("{} {predicate}", cause.object),
             None => format!("{} reports {}", cause.object, cause.reason),

@@ -88,6 +88,16 @@ pub struct Cause {
     pub reason: String,
     /// A sentence that starts with the object: `secret/db does not exist`.
     pub message: String,
+    /// Whether `message` also has what explains the failure, such as a wrong setting. Set only in redacted reports.
+    #[serde(skip)]
+    pub has_clue: bool,
+}
+
+impl Cause {
+    /// Whether its object does not exist.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.reason.strip_suffix("NotFound") == Some(self.object.kind.as_str())
+    }
 }
 
 /// The diagnosis of one object.

@@ -48,6 +48,8 @@ pub struct Crashes {
     pub is_down: bool,
     /// A sentence about the last.
     pub last: String,
+    /// The end of that sentence, which quotes the container. Empty if the source is unattended.
+    pub last_words: String,
     /// When the last ended.
     pub at: Option<Timestamp>,
 }
@@ -129,8 +131,8 @@ pub fn assess<'a>(source: &'a dyn Source, objects: &'a [&'a Value]) -> BoxFuture
             // A controller stores these texts where other users read them.
             if source.is_unattended() {
                 finding = finding.redacted();
-                for Crashes { last, .. } in &mut standing.crashes {
-                    last.truncate(last.find(": ").unwrap_or(last.len()));
+                for crashes in &mut standing.crashes {
+                    crashes.last_words.clear();
                 }
             }
             completed.push(Standing { report: finding.into_report(), ..standing });
@@ -230,6 +232,7 @@ impl Monitor {
         let excused = self.excused.as_ref()?;
         let is_new = |crashes: &&Crashes| crashes.count > excused.get(&crashes.key).copied().unwrap_or(0);
         let is_certain = |crashes: &&Crashes| self.was_healthy || crashes.is_down && crashes.count >= CRASHES_LIMIT;
-        standing.crashes.iter().filter(is_new).find(is_certain).map(|crashes| crashes.last.clone())
+        let crashes = standing.crashes.iter().filter(is_new).find(is_certain)?;
+        Some(format!("{}{}", crashes.last, crashes.last_words))
     }
 }

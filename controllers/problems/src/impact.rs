@@ -7,7 +7,7 @@ use crate::symptom::{Symptom, is_route};
 use crate::withdrawal::Withdrawal;
 use crate::{elapsed, retention};
 use jiff::Timestamp;
-use kubus_api::problems::{Finding, Problem, Severity, Subject, Update, UpdateKind};
+use kubus_api::problems::{Problem, Severity, Subject, Update, UpdateKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -31,14 +31,7 @@ const UPDATES_LIMIT_BYTES: usize = 12 << 10;
 #[derive(Clone, PartialEq)]
 struct Explanation {
     reason: String,
-    /// `why` appends the setting that it has found after a semicolon.
     has_clue: bool,
-}
-
-impl Explanation {
-    fn from_finding(finding: &Finding) -> Self {
-        Self { reason: finding.reason.clone(), has_clue: finding.cause.contains("; ") }
-    }
 }
 
 /// An object that an open problem has affected.
@@ -187,7 +180,7 @@ impl Affected {
 
     /// Whether the symptom's explanation is new, and has lasted. `is_sent` if the receivers get it anyway.
     fn take_explanation(&mut self, symptom: &Symptom, is_sent: bool, now: Timestamp) -> bool {
-        let explanation = Explanation::from_finding(&symptom.finding);
+        let explanation = Explanation { reason: symptom.finding.reason.clone(), has_clue: symptom.has_clue };
         self.latest.take_if(|(latest, _)| *latest != explanation);
         let since = self.latest.get_or_insert_with(|| (explanation.clone(), now)).1;
         let covers = |known: &Explanation| known.reason == explanation.reason && known.has_clue >= explanation.has_clue;

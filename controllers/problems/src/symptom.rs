@@ -103,6 +103,8 @@ pub struct Symptom {
     pub delay: Duration,
     /// Whether the pod is pending while a node has failed.
     pub lacks_node: bool,
+    /// See [`Cause::has_clue`].
+    pub has_clue: bool,
     pub finding: Finding,
 }
 
@@ -182,7 +184,7 @@ impl Symptom {
             _ if delay > FAILURE_DELAY => cause.object.name.clone(),
             _ => String::new(),
         };
-        Self { root, instance, severity, delay, lacks_node, finding }
+        Self { root, instance, severity, delay, lacks_node, has_clue: cause.has_clue, finding }
     }
 
     pub fn from_check(check: &FailedCheck) -> Self {
@@ -235,6 +237,7 @@ impl Symptom {
             severity: Severity::Warning,
             delay: CHECK_DELAY,
             lacks_node: false,
+            has_clue: false,
             finding,
         }
     }

@@ -1,7 +1,7 @@
 //! Looks for what a dangling reference probably means: a similar name, another kind, or another namespace.
 
 use crate::cache::Filter;
-use crate::finding::{DOES_NOT_EXIST, Finding};
+use crate::finding::Finding;
 use crate::report::ObjectRef;
 use crate::text::{enumerate, is_similar};
 use crate::typed::OrEmpty;
@@ -14,7 +14,7 @@ pub fn add(view: &View, finding: Finding) -> Finding {
     let lines = view.optional(|| match &finding.cause {
         // These lists are too large to read at each evaluation of the cluster, and name other tenants' objects.
         _ if view.cache.is_routine => Vec::new(),
-        Some(cause) if cause.message.ends_with(DOES_NOT_EXIST) => of_missing(view, &cause.object),
+        Some(cause) if cause.is_missing() => of_missing(view, &cause.object),
         Some(cause) if cause.reason == "SelectorMatchesNoPods" && cause.object.kind == "Service" => {
             Vec::from_iter(of_selector(view, &cause.object))
         }

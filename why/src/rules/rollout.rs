@@ -248,7 +248,8 @@ fn crashes(pod: Pod, status: Status) -> Crashes {
         count: if is_planned_stop(last_run.reason.or_empty()) { 0 } else { status.restarts + usize::from(is_down) },
         is_down,
         at: time(&last_run.finished_at),
-        last: format!("container {} of {} {}", status.name, pod.reference(), status.termination(pod, last_run)),
+        last: format!("container {} of {} {}", status.name, pod.reference(), status.exit(pod, last_run)),
+        last_words: status.last_words(pod, last_run),
     }
 }
 

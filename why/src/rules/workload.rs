@@ -45,9 +45,7 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
         if deadline.is_some() {
             finding.health = Health::Unhealthy;
         }
-        // The previous template is the broken one where an old pod holds up the rollout.
-        let is_old_pod = finding.next.as_ref().is_some_and(|next| next.starts_with("kubus delete pod/"));
-        let can_undo = is_rolling && !is_old_pod && finding.is_unhealthy() && !is_paused;
+        let can_undo = is_rolling && !finding.is_of_outdated_pod && finding.is_unhealthy() && !is_paused;
         let undo = can_undo.then(|| format!("to return to the previous template: {}", own.command("rollout undo")));
         return finding.evidence(deadline.map(|found| found.message)).evidence(undo);
     }
@@ -113,7 +111,7 @@ fn refusal(view: &View, workload: &Workload, lacks_pods: bool, summary: &Phrase)
 }
 
 /// A StatefulSet does not replace a pod that is not ready, even once its template is fixed.
-fn outdated_pod(workload: &Workload, pods: &[Pod], finding: Finding) -> Finding {
+fn outdated_pod(workload: &Workload, pods: &[Pod], mut finding: Finding) -> Finding {
     let Some(revision) = workload.update_revision.filter(|_| finding.is_unhealthy()) else {
         return finding;
     };
@@ -124,6 +122,7 @@ fn outdated_pod(workload: &Workload, pods: &[Pod], finding: Finding) -> Finding 
     match pods.iter().find(is_stuck).map(|pod| pod.reference()) {
         Some(pod) => {
             let line = format!("{pod} has an older template, and is not replaced while it is not ready");
+            finding.is_of_outdated_pod = true;
             finding.evidence([line]).next(pod.command("delete"))
         }
         None => finding,

@@ -13,8 +13,13 @@ async fn stage(objects: impl IntoIterator<Item = Value>) -> Stage {
 }
 
 fn workload(stage: Stage, count: usize) -> Standing {
-    let crashes =
-        Crashes { key: "pod/c".into(), count, is_down: stage != Stage::Done, last: "crashed".into(), at: None };
+    let crashes = Crashes {
+        key: "pod/c".into(),
+        count,
+        is_down: stage != Stage::Done,
+        last: "crashed".into(),
+        ..Crashes::default()
+    };
     Standing { stage, is_provider: true, crashes: vec![crashes], ..Standing::default() }
 }
 

@@ -118,6 +118,7 @@ fn late_clue_is_sent_once() {
     let mut world = chat();
     let mut explained = web_down("CrashLoopBackOff");
     explained.finding.cause += "; DB_HOST points to localhost";
+    explained.has_clue = true;
     for _ in 0..5 {
         world.run(120, &[web_down("CrashLoopBackOff")]);
         world.run(120, std::slice::from_ref(&explained));

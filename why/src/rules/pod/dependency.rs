@@ -191,8 +191,11 @@ fn first_broken(view: &View, settings: &Settings, hosts: &[Host], symptom: &str)
             && !host_names::is_public(settings, host)
             && view.changes(service).is_empty()
         {
-            let origin = settings.origin(host.service).map(|origin| phrase!("; that name comes from {}", origin));
-            broken.phrases.instead = Some(phrase!("looks up a host name that no Service has{}", origin));
+            let lookup = phrase!("looks up a host name that no Service has");
+            broken.phrases.instead = Some(match settings.origin(host.service) {
+                Some(origin) => lookup.with_clue(phrase!("that name comes from {}", origin)),
+                None => lookup,
+            });
         }
         let Some(origin) = settings.origin(host.service) else { return Some(broken) };
         let is_misnamed = broken.path.len() == 1 && broken.cause.as_ref()?.reason.ends_with("NotFound");
@@ -200,7 +203,7 @@ fn first_broken(view: &View, settings: &Settings, hosts: &[Host], symptom: &str)
         let overridden = overridden.map(|other| phrase!(", which overrides the earlier {}", other));
         let line = phrase!("that name comes from {}{}", origin, overridden);
         if is_misnamed {
-            broken.phrases.predicate = phrase!("{}; {}", broken.phrases.predicate, line);
+            broken.phrases.predicate = broken.phrases.predicate.with_clue(&line);
         }
         let broken = broken.evidence([line]);
         Some(match origin.source.as_ref().filter(|_| is_misnamed) {

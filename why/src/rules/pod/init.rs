@@ -30,7 +30,7 @@ pub fn judge(view: &View, pod: Pod, container: &Container, age_s: i64, waiting: 
     let settings = Settings::read(view, pod, container);
     let script = Script::read(&settings);
     let verdict = |health: Health, text: Phrase| {
-        let mut finding = waiting.clone().restated(phrase!("{}; {}", waiting.phrase(), text));
+        let mut finding = waiting.clone().restated(waiting.phrase().with_clue(text));
         finding.health = health;
         Some(if finding.is_unhealthy() { finding.next(pod.edit_command()) } else { finding })
     };

@@ -61,7 +61,7 @@ pub fn diagnose(view: &View, pod: Pod) -> Finding {
         if finding.cause.is_none() {
             finding.group = Some(workload.clone());
             if let Some(unit) = containers(pod.spec).find_map(clues::resources::wrong_unit) {
-                let summary = phrase!("{}; {}", finding.phrase(), unit);
+                let summary = finding.phrase().with_clue(unit);
                 finding = finding.restated(summary);
             }
         }

@@ -70,17 +70,29 @@ impl<'a> Status<'a> {
 
     /// How a run ended: `exited with code 1`.
     pub fn termination(self, pod: Pod, ended: &Run) -> String {
+        format!("{}{}", self.exit(pod, ended), self.last_words(pod, ended))
+    }
+
+    /// How a run ended, without anything that the container wrote.
+    pub fn exit(self, pod: Pod, ended: &Run) -> String {
         if ended.reason.or_empty() == "OOMKilled" {
             let own = containers(pod.spec).filter(|spec| spec.name == self.name).flat_map(|spec| &spec.resources);
             let limit = own.chain(&pod.spec.resources).find_map(|resources| resources.limits.as_ref()?.get("memory"));
             return format!("was OOM-killed{}", limit.map(|limit| format!(" (memory limit {})", limit.0)).or_empty());
+        }
+        format!("exited with code {}", ended.exit_code)
+    }
+
+    /// The last line of a run's message after a colon, or empty.
+    pub fn last_words(self, pod: Pod, ended: &Run) -> String {
+        if ended.reason.or_empty() == "OOMKilled" {
+            return String::new();
         }
         let spec = containers(pod.spec).find(|spec| spec.name == self.name);
         let message = match spec.filter(|_| is_start_error(ended)) {
             Some(spec) => without_values(ended.message.or_empty(), spec),
             None => ended.message.or_empty().to_owned(),
         };
-        let last_line = message.trim().lines().last().map(|line| format!(": {line}"));
-        format!("exited with code {}{}", ended.exit_code, last_line.or_empty())
+        message.trim().lines().last().map(|line| format!(": {line}")).unwrap_or_default()
     }
 }

@@ -57,7 +57,7 @@ impl Clue {
 
     /// The reason stays, so that a problem keeps its identity while its log cannot be read.
     pub fn add_to(self, finding: Finding, pod: Pod) -> Finding {
-        let summary = phrase!("{}; {}", finding.phrase(), self.text);
+        let summary = finding.phrase().with_clue(self.text);
         finding.restated(summary).next(self.source.map_or_else(|| pod.edit_command(), |source| source.command("edit")))
     }
 }

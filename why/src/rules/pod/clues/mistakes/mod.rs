@@ -82,7 +82,7 @@ pub fn add(view: &View, settings: &Settings, mut finding: Finding, clue: &str) -
         mistakes.retain(|mistake| mistake.confidence == Confidence::Proven || mistake.signs != [volumes::NOT_SERVED]);
     }
     if let Some(mistake) = confirmed {
-        let summary = phrase!("{}; {}", finding.phrase(), mistake.text);
+        let summary = finding.phrase().with_clue(mistake.text);
         finding = finding.restated(summary);
     }
     finding.hints(mistakes.iter().take(MISTAKES_LIMIT).map(line))
