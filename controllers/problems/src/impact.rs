@@ -4,7 +4,6 @@
 //! with other rules sends anything.
 
 use crate::symptom::{Symptom, is_route};
-use crate::withdrawal::Withdrawal;
 use crate::{elapsed, retention};
 use jiff::Timestamp;
 use kubus_api::problems::{Problem, Severity, Subject, Update, UpdateKind};
@@ -62,7 +61,7 @@ impl Impact {
     pub fn new(problems: &[Problem], now: Timestamp) -> Self {
         let mut objects = BTreeMap::new();
         for problem in problems.iter().filter(|problem| problem.is_open() && problem.severity > Severity::Info) {
-            let recovered = problem.ended.filter(|_| Withdrawal::from_finding(&problem.finding).is_none());
+            let recovered = problem.ended.filter(|_| problem.finding.withdrawal.is_none());
             for subject in &problem.affected {
                 let affected = Affected {
                     problem_id: problem.id.clone(),

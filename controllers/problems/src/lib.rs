@@ -25,7 +25,6 @@ mod symptom;
 mod text;
 mod tracker;
 mod transport;
-mod withdrawal;
 
 pub use agenda::{Agenda, Urgency};
 pub use executor::{Config, run};

@@ -1,7 +1,6 @@
 //! What one receiver is owed about one problem, and which of its fields may leave the cluster. Pure.
 
 use crate::elapsed;
-use crate::withdrawal::Withdrawal;
 use jiff::Timestamp;
 use kubus_api::problems::*;
 use serde::Serialize;
@@ -95,7 +94,9 @@ impl Notice {
             receipt.alerts = alerts(problem, &outgoing.updates, occasion, name);
         }
         // A tenant's objects may have recovered while another one was deleted.
-        let closed = Withdrawal::from_finding(&problem.finding)
+        let closed = problem
+            .finding
+            .withdrawal
             .filter(|_| !problem.is_open() && outgoing.finding.subject == problem.finding.subject);
         Self { url: link(&outgoing, receiver), problem: outgoing, occasion, closed, receipt }
     }

@@ -1,10 +1,9 @@
 //! Rates a diagnosis: how severe it is, and how long it must last to be a problem. Pure.
 
 use crate::text::line;
-use crate::withdrawal::Withdrawal;
 use k8s_openapi::api::batch::v1::Job;
 use kubus_api::host::FailedCheck;
-use kubus_api::problems::{Finding, Severity, Subject};
+use kubus_api::problems::{Finding, Severity, Subject, Withdrawal};
 use kubus_proto::history::{Change, FieldChange, Operation};
 use kubus_why::health::WARNINGS;
 use kubus_why::{Cause, Health, ObjectRef, Report};

@@ -3,9 +3,8 @@
 use crate::elapsed;
 use crate::impact::{Impact, add_update};
 use crate::symptom::{NODE_FAILURES, Symptom, Verdict};
-use crate::withdrawal::Withdrawal;
 use jiff::Timestamp;
-use kubus_api::problems::{Problem, Severity, Subject, UpdateKind};
+use kubus_api::problems::{Problem, Severity, Subject, UpdateKind, Withdrawal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -116,7 +115,7 @@ impl Tracker {
             for problem in
                 self.problems.iter_mut().filter(|problem| problem.is_open() && problem.finding.subject == *subject)
             {
-                Withdrawal::mark(&mut problem.finding, withdrawal);
+                problem.finding.set_withdrawal(withdrawal);
             }
         }
     }
@@ -257,7 +256,7 @@ impl Tracker {
         let has_recovered = old.subject != *subject && !self.suspects.contains_key(&old.subject);
         let is_over = is_back || problem.superseded_by.is_some() || has_recovered;
         let is_outdated = is_over && finding.reason != old.reason || is_back && finding.subject == old.subject;
-        if is_revised || is_outdated || Withdrawal::from_finding(old).is_some() || severity > problem.severity {
+        if is_revised || is_outdated || old.withdrawal.is_some() || severity > problem.severity {
             // Later changes are attempts to fix it, unless the reason or the outage is new.
             if finding.reason == old.reason && update != Some(UpdateKind::Outage) {
                 finding.change = old.change.clone().or(finding.change);

@@ -127,6 +127,10 @@ spec:
                     type: array
                     items:
                       type: string
+                  withdrawal:
+                    description: Set if the failure has ended without a recovery.
+                    type: string
+                    enum: [deleted, scaledToZero, suspended]
               diagnosed:
                 description: When the finding was made.
                 type: string

@@ -1,7 +1,6 @@
 //! Updates, reminders, links, and what counts as resolved.
 
 use super::*;
-use crate::withdrawal::Withdrawal;
 use kubus_proto::history::{Change, FieldChange};
 use serde_json::Value;
 

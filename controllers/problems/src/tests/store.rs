@@ -125,3 +125,13 @@ fn failover_keeps_every_problem_and_repeats_no_notification() {
     store.failure_rate = 1.0;
     store.save(&mut store.load(), &world).expect("an idle leader writes nothing");
 }
+
+#[test]
+fn withdrawal_that_an_earlier_release_stored_is_read_and_removed() {
+    let finding = Finding { summary: "it fails; then it was scaled to zero".into(), ..Finding::default() };
+    let stored = Problem { id: "1".into(), finding, ..Problem::default() }.to_object();
+    let mut finding = Problem::from_object(stored).expect("a problem").finding;
+    assert_eq!(finding.withdrawal, Some(Withdrawal::ScaledToZero));
+    finding.set_withdrawal(None);
+    assert_eq!(finding.summary, "it fails");
+}

@@ -2,7 +2,7 @@
 //! objects of several tenants.
 
 use crate::problems::news::{Receipt, Update};
-use crate::problems::problem::{Delivery, Finding, Problem, Severity, Subject};
+use crate::problems::problem::{Delivery, Finding, Problem, Severity, Subject, Withdrawal};
 use crate::problems::settings::ReceiverStatus;
 use crate::{ClusterResourceScope, Condition, Kind, Object};
 use jiff::Timestamp;
@@ -98,7 +98,10 @@ impl Problem {
 
     /// `None` for an object that a user created, which has no status.
     pub fn from_object(object: ProblemObject) -> Option<Self> {
-        let Object { metadata, spec, status } = object;
+        let Object { metadata, spec, mut status } = object;
+        if status.finding.withdrawal.is_none() {
+            status.finding.withdrawal = withdrawal_of_0_5(&status.finding.summary);
+        }
         Some(Self {
             id: metadata.name.filter(|_| !status.state.is_empty())?,
             object: spec.object,
@@ -116,6 +119,16 @@ impl Problem {
             updates: status.updates,
             superseded_by: status.superseded_by,
         })
+    }
+}
+
+/// Release 0.5.0 stored a withdrawal only as the end of the summary, and its schema drops the field.
+fn withdrawal_of_0_5(summary: &str) -> Option<Withdrawal> {
+    match summary.rsplit_once("; then it was ")?.1 {
+        "deleted" => Some(Withdrawal::Deleted),
+        "scaled to zero" => Some(Withdrawal::ScaledToZero),
+        "suspended" => Some(Withdrawal::Suspended),
+        _ => None,
     }
 }
 

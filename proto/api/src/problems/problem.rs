@@ -95,6 +95,41 @@ pub struct Finding {
     /// The cause's warning Events, which expire long before the problem does. No notification has them either.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<String>,
+    /// Set if the failure has ended without a recovery. The summary then says so too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub withdrawal: Option<Withdrawal>,
+}
+
+/// How a failing object stopped failing without working again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Withdrawal {
+    Deleted,
+    ScaledToZero,
+    Suspended,
+}
+
+impl Withdrawal {
+    /// What follows the object's name in a sentence.
+    pub fn predicate(self) -> &'static str {
+        match self {
+            Self::Deleted => "was deleted",
+            Self::ScaledToZero => "was scaled to zero",
+            Self::Suspended => "was suspended",
+        }
+    }
+}
+
+impl Finding {
+    /// Replaces or removes the withdrawal, also in the summary.
+    pub fn set_withdrawal(&mut self, withdrawal: Option<Withdrawal>) {
+        let suffix = |withdrawal: Option<Withdrawal>| {
+            withdrawal.map(|withdrawal| format!("; then it {}", withdrawal.predicate())).unwrap_or_default()
+        };
+        let summary = self.summary.strip_suffix(&suffix(self.withdrawal)).unwrap_or(&self.summary);
+        self.summary = format!("{summary}{}", suffix(withdrawal));
+        self.withdrawal = withdrawal;
+    }
 }
 
 /// What a receiver has accepted about a problem.
