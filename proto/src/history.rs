@@ -1,5 +1,7 @@
 //! The routes and messages of object history.
 
+use crate::status::Cause;
+use crate::{ApiError, Reason};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -12,6 +14,16 @@ pub const HISTORY_OBJECT_PATH: &str = "/kubus/v1/history/object";
 /// `POST`: reverts an object and returns the result. Parameters: `namespace`, `group`, `resource`, `name`, `to`,
 /// `dryRun`.
 pub const UNDO_PATH: &str = "/kubus/v1/undo";
+/// `POST`: takes back a change set. `docs/workloads/history.md` lists the parameters.
+pub const UNDO_SET_PATH: &str = "/kubus/v1/undo/set";
+/// The reason of the cause in [`needs_force`].
+pub const NEEDS_FORCE: &str = "NeedsForce";
+
+/// The refusal of an undo that the parameter `force` would override.
+pub fn needs_force(message: String) -> ApiError {
+    let cause = Cause { reason: NEEDS_FORCE.to_owned(), message: "must be true".to_owned(), field: "force".to_owned() };
+    ApiError { causes: vec![cause], ..ApiError::new(Reason::Conflict, message) }
+}
 
 /// One page of changes, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

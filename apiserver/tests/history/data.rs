@@ -76,6 +76,7 @@ async fn keep_data_spares_a_claim_and_its_owner_and_undoes_the_rest() {
     let undone = cluster.undo_set(&format!("{since}&keepData=true")).await.ok(200);
     let names: Vec<&Value> = undone["items"].as_array().expect("changes").iter().map(|item| &item["name"]).collect();
     assert_eq!(names, ["c"]);
+    assert!(undone["kept"].as_array().is_some_and(|kept| !kept.is_empty()), "{undone}");
 }
 
 #[tokio::test]

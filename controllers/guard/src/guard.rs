@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use jiff::{SignedDuration, Timestamp};
 use kubus_api::release_guard::{Outcome, ReleaseGuard, Step};
-use kubus_proto::Reason;
+use kubus_proto::history::NEEDS_FORCE;
 use kubus_why::Source;
 use serde_json::Value;
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl Guard {
             };
             let mut message = format!("{what}: {}", error.message);
             // The API server names a flag, but not the command that it belongs to.
-            if outcome == Outcome::Kept && error.reason == Reason::Conflict && error.message.contains("--force") {
+            if outcome == Outcome::Kept && error.causes.iter().any(|cause| cause.reason == NEEDS_FORCE) {
                 message = format!("{message}; the undo is: kubus undo --commit {} --keep-data", guard.status.commit);
             }
             guard.status.finish(outcome, &message, now);

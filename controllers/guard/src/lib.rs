@@ -17,7 +17,6 @@ pub use api::read_member;
 pub use controller::run;
 pub use guard::{Guard, POLL_INTERVAL};
 pub use status::WARNING;
-pub use take_back::UNDO_SET_PATH;
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use crate::api::{self, Result};
 use crate::status::Status;
 use jiff::Timestamp;
 use kubus_api::release_guard::{Member, Outcome, ReleaseGuard, Step};
-use kubus_proto::history::{Change, Operation};
+use kubus_proto::history::{Change, Operation, UNDO_SET_PATH};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::status::qualified;
@@ -15,13 +15,28 @@ use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-pub const UNDO_SET_PATH: &str = "/kubus/v1/undo/set";
-
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Undone {
     items: Vec<Change>,
     resource_version: String,
+    /// The objects that stay for the sake of their data. An API server of 0.5.0 only warns of them.
+    kept: Option<Vec<String>>,
+}
+
+impl Undone {
+    /// Why nothing was taken back although the release is still in place.
+    fn obstacle(&self, warnings: &[String]) -> Option<String> {
+        if !self.items.is_empty() {
+            return None;
+        }
+        match &self.kept {
+            Some(kept) => kept.first().map(|object| format!("{object} stays, because data would go with it")),
+            // Any warning may be about such an object, and the guard must not report an undo that did not happen.
+            None if warnings.is_empty() => None,
+            None => Some(warnings.join("; ")),
+        }
+    }
 }
 
 pub async fn undo(source: &dyn Source, guard: &mut ReleaseGuard, now: Timestamp) -> Result<()> {
@@ -36,9 +51,8 @@ pub async fn undo(source: &dyn Source, guard: &mut ReleaseGuard, now: Timestamp)
         response.warnings.iter().for_each(|warning| guard.status.warn(warning));
     }
     // Waiting for a recovery would only take until the timeout.
-    let kept = response.warnings.iter().find(|warning| warning.ends_with("because data would go with it"));
-    if let Some(kept) = kept.filter(|_| undone.items.is_empty()) {
-        let message = format!("{}; nothing was taken back: {kept}", guard.status.failure);
+    if let Some(obstacle) = undone.obstacle(&response.warnings) {
+        let message = format!("{}; nothing was taken back: {obstacle}", guard.status.failure);
         guard.status.finish(Outcome::Kept, &message, now);
         return Ok(());
     }
@@ -152,6 +166,20 @@ mod tests {
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).expect("a time")
+    }
+
+    #[test]
+    fn empty_undo_keeps_the_release_if_data_is_or_may_be_in_the_way() {
+        let warnings = ["any words".to_owned()];
+        for (body, is_kept) in [
+            (json!({"items": [], "resourceVersion": "1", "kept": ["claim"]}), true),
+            (json!({"items": [], "resourceVersion": "1", "kept": []}), false),
+            (json!({"items": [{}], "resourceVersion": "1", "kept": ["claim"]}), false),
+            (json!({"items": [], "resourceVersion": "1"}), true),
+        ] {
+            let undone: Undone = from_value(body.clone()).expect("a response");
+            assert_eq!(undone.obstacle(&warnings).is_some(), is_kept, "{body}");
+        }
     }
 
     #[test]

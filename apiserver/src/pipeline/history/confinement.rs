@@ -3,9 +3,10 @@
 
 use crate::pipeline::options::Query;
 use k8s_openapi::api::rbac::v1::RoleBinding;
+use kubus_proto::history::needs_force;
 use kubus_proto::json::text;
 use kubus_proto::kinds::{namespace, role_binding};
-use kubus_proto::{ApiError, KindRow, Reason, typed};
+use kubus_proto::{ApiError, KindRow, typed};
 use kubus_storage::state::State;
 use kubus_validation::admission::confinement::CONFINED_LABEL;
 use serde_json::Value;
@@ -34,7 +35,7 @@ pub(super) fn check(
          kubeconfig of rolebinding/{} could then reach the hosts; delete that binding first, or add --force",
         binding.name
     );
-    Err(ApiError::new(Reason::Conflict, message))
+    Err(needs_force(message))
 }
 
 fn ends_confinement(current: &Value, wanted: &Value) -> bool {

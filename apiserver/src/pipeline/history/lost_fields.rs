@@ -7,7 +7,8 @@ use crate::pipeline::Api;
 use crate::pipeline::call::Call;
 use crate::pipeline::options::Query;
 use bytes::Bytes;
-use kubus_proto::{ApiError, Reason};
+use kubus_proto::ApiError;
+use kubus_proto::history::needs_force;
 use kubus_validation::custom::Custom;
 use serde_json::Value;
 
@@ -66,5 +67,5 @@ pub(super) fn require_force(subject: &str, fields: &[String], query: &Query) -> 
         "nothing was undone because the CRD no longer has these fields of {subject}: {names}; \
          put them back into the CRD, or add --force to undo without them"
     );
-    Err(ApiError::new(Reason::Conflict, message))
+    Err(needs_force(message))
 }

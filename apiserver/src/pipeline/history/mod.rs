@@ -29,13 +29,12 @@ use crate::authorize::components::Role;
 use crate::crd::registry;
 use crate::flow_control::{self, Seat};
 use crate::history::UNREADABLE;
-use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, UNDO_PATH};
+use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, UNDO_PATH, UNDO_SET_PATH};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, kinds};
 use kubus_storage::history::{Class, HistoryError, Reader, Record, is_recorded};
 use kubus_storage::state::{Key, State};
-use set::UNDO_SET_PATH;
 
 /// Whether `path` is a route of history.
 pub(super) fn serves(path: &str) -> bool {

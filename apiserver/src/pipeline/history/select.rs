@@ -10,6 +10,7 @@ use crate::history::set::{self, NAMESPACES, Step, Verdict};
 use crate::history::{data_loss, decode, managers, references, time};
 use kubus_api::release_guard;
 use kubus_proto::atomic::{ATOMIC_BYTES_LIMIT, ATOMIC_OBJECTS_LIMIT};
+use kubus_proto::history::needs_force;
 use kubus_proto::json::text;
 use kubus_proto::status::qualified;
 use kubus_proto::{ApiError, Reason};
@@ -43,6 +44,8 @@ pub(super) enum Scope {
 pub(super) struct Plan {
     pub steps: Vec<(Key, Step)>,
     pub warnings: Vec<String>,
+    /// The objects that stay for the sake of their data.
+    pub kept: Vec<String>,
 }
 
 /// Plans one set on one state.
@@ -95,11 +98,12 @@ impl Selector {
         let note =
             (derived > 0).then(|| format!("the changes to {derived} of the objects are left to their controllers"));
         let mut warnings = Vec::from_iter(note);
+        let mut kept: Vec<String> = Vec::new();
         if self.keeps_data {
-            let kept = data_loss::spare(&mut steps, self.reader.state())?;
-            warnings.extend(kept.iter().map(|key| format!("{} stays, because data would go with it", subject(key))));
+            kept.extend(data_loss::spare(&mut steps, self.reader.state())?.iter().map(subject));
+            warnings.extend(kept.iter().map(|object| format!("{object} stays, because data would go with it")));
         }
-        Ok(Plan { steps, warnings })
+        Ok(Plan { steps, warnings, kept })
     }
 
     /// Adds the objects that controllers deleted after `point` because an object of the set was deleted, such as the
@@ -405,7 +409,7 @@ fn being_deleted(key: &Key) -> ApiError {
 fn changed_later(key: &Key, how: &str) -> ApiError {
     let next = "check `kubus history`, and add --force to undo the commit anyway";
     let message = format!("nothing was undone because {} {how} after the commit; {next}", subject(key));
-    ApiError::new(Reason::Conflict, message)
+    needs_force(message)
 }
 
 fn reused(namespace: &str) -> ApiError {

@@ -22,8 +22,6 @@ use kubus_storage::state::{Key, Name, Object, Outcome, RequestId, State, Transac
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// `POST`: takes back a change set. `docs/workloads/history.md` lists the parameters.
-pub(super) const UNDO_SET_PATH: &str = "/kubus/v1/undo/set";
 /// The parameters of the undo of one object. A set would ignore them.
 const OBJECT_PARAMETERS: [&str; 4] = ["group", "resource", "name", "to"];
 
@@ -56,7 +54,7 @@ impl Effect {
 }
 
 impl Api {
-    /// Serves [`UNDO_SET_PATH`].
+    /// Serves [`kubus_proto::history::UNDO_SET_PATH`].
     pub(super) async fn undo_set(&self, path: &PathCall, query: &Query) -> Result<ApiResponse, ApiError> {
         let (scope, dry_run) = (scope(query)?, query.dry_run("UpdateOptions")?);
         if let Scope::After(namespace, _) | Scope::Deleted(namespace) = &scope {
@@ -80,7 +78,7 @@ impl Api {
             let unchanged_since = *unchanged_since.get_or_insert(base.revision());
             let (caller, access, planned) = (path.caller.clone(), path.access.clone(), scope.clone());
             let selector = Selector { reader, caller, access, unchanged_since, keeps_data, bytes: 0 };
-            let Plan { steps, warnings } = run_blocking(UNREADABLE, move || selector.plan(&planned)).await??;
+            let Plan { steps, warnings, kept } = run_blocking(UNREADABLE, move || selector.plan(&planned)).await??;
             let steps = set::order(steps, atomic::rank)?;
             let keys: Vec<Key> = steps.iter().map(|(key, _)| key.clone()).collect();
 
@@ -120,7 +118,10 @@ impl Api {
                 let tools = progress.tools.iter().map(|(tool, count)| tool.warning(&format!("{count} of the objects")));
                 let warnings = data_loss::warning(&losses).into_iter().chain(progress.warnings).chain(tools);
                 let warnings = warnings.chain(self.quota_warning()).collect();
-                return Ok(ApiResponse { warnings, ..self.report(&scope, effects, &losses, &committed, &base)? });
+                return Ok(ApiResponse {
+                    warnings,
+                    ..self.report(&scope, effects, &losses, &kept, &committed, &base)?
+                });
             }
             // As in an atomic apply, the locks keep frequent status updates from starving a large set.
             guards.clear();
@@ -157,7 +158,7 @@ impl Api {
             }
             Ok::<_, ApiError>(effects)
         });
-        self.report(scope, effects.await??, &[], committed, &state)
+        self.report(scope, effects.await??, &[], &[], committed, &state)
     }
 
     /// The response. `committed` is empty for a preview, whose changes have no resourceVersion or time.
@@ -166,6 +167,7 @@ impl Api {
         scope: &Scope,
         effects: Vec<Effect>,
         losses: &[String],
+        kept: &[String],
         committed: &[(Key, u64)],
         base: &State,
     ) -> Result<ApiResponse, ApiError> {
@@ -195,6 +197,7 @@ impl Api {
             }
         }
         body["items"] = json!(items);
+        body["kept"] = json!(kept);
         if !losses.is_empty() {
             body["dataLoss"] = json!(losses);
         }
