@@ -1,13 +1,14 @@
-//! Requests through a [`Source`], which decides whose rights they have.
+//! Requests through a [`Source`], which decides whose rights they have. Most are for history and counts, not objects.
 
 use kubus_api::release_guard::Member;
+use kubus_client::api::collection_path;
 use kubus_proto::history::{Change, HISTORY_OBJECT_PATH};
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec, typed};
 use kubus_why::{ObjectRef, Source};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub const READS_IN_FLIGHT: usize = 16;
 
@@ -34,10 +35,11 @@ pub async fn get<T: DeserializeOwned>(source: &dyn Source, path: &str, parameter
     body(&send(source, request(Method::Get, path, parameters)).await?)
 }
 
-pub async fn write(source: &dyn Source, method: Method, path: &str, body: &Value) -> Result<()> {
-    let mut request = request(method, path, &[]);
-    request.content_type = codec::JSON.to_owned();
-    request.body = codec::encode(body).map_err(|error| ApiError::new(Reason::BadRequest, error.to_string()))?.into();
+/// Fails with [`Reason::Conflict`] if another object has taken the name.
+pub async fn delete_with_uid(source: &dyn Source, path: &str, uid: &str) -> Result<()> {
+    let options = codec::encode(&json!({"preconditions": {"uid": uid}}));
+    let body = options.map_err(|error| ApiError::new(Reason::BadRequest, error.to_string()))?.into();
+    let request = ApiRequest { content_type: codec::JSON.to_owned(), body, ..request(Method::Delete, path, &[]) };
     send(source, request).await.map(drop)
 }
 
@@ -53,12 +55,15 @@ pub fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
+/// The path of the collection that has the object.
+pub fn collection_of(member: &Member) -> String {
+    let namespace = Some(member.namespace.as_str()).filter(|namespace| !namespace.is_empty());
+    collection_path(&member.api_version, namespace, &encode(&member.resource))
+}
+
 /// The live object, if there is one.
 pub async fn read_member(source: &dyn Source, member: &Member) -> Result<Option<Value>> {
-    let root = if member.group().is_empty() { "api" } else { "apis" };
-    let scope =
-        if member.namespace.is_empty() { String::new() } else { format!("/namespaces/{}", encode(&member.namespace)) };
-    let path = format!("/{root}/{}{scope}/{}/{}", member.api_version, encode(&member.resource), encode(&member.name));
+    let path = format!("{}/{}", collection_of(member), encode(&member.name));
     match get(source, &path, &[]).await {
         Err(error) if error.reason == Reason::NotFound => Ok(None),
         result => result.map(Some),

@@ -12,7 +12,6 @@ use kubus_proto::{Reason, kinds};
 use kubus_why::rollout::{BlockingPod, Standing};
 use kubus_why::{ObjectRef, Source};
 use serde::Deserialize;
-use serde_json::json;
 use std::collections::BTreeSet;
 
 #[derive(Deserialize)]
@@ -150,7 +149,7 @@ pub async fn delete_blocking_pods(source: &dyn Source, guard: &mut ReleaseGuard,
     for standing in standings {
         for BlockingPod { name, uid } in &standing.blocking_pods {
             let path = ResourcePath::of(&kinds::pod::ROW, &standing.report.object.namespace, name, "");
-            match api::write(source, Method::Delete, &path, &json!({"preconditions": {"uid": uid}})).await {
+            match api::delete_with_uid(source, &path, uid).await {
                 Ok(()) => guard.status.report(&format!("pod/{name} deleted, because it has the failed template")),
                 Err(error) if matches!(error.reason, Reason::NotFound | Reason::Conflict) => {}
                 Err(error) => guard.status.warn(&format!("cannot replace pod/{name}: {}", error.message)),
@@ -162,7 +161,7 @@ pub async fn delete_blocking_pods(source: &dyn Source, guard: &mut ReleaseGuard,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::from_value;
+    use serde_json::{from_value, json};
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).expect("a time")

@@ -102,13 +102,20 @@ async fn serve(job: &Job, controllers: &Bus, namespace: &str) -> anyhow::Result<
             }
         });
         let results: Vec<_> = futures::stream::iter(steps).buffer_unordered(GUARDS_IN_FLIGHT).collect().await;
-        if let [(_, Err(error)), ..] = &results[..]
-            && results.iter().all(|(_, result)| result.is_err())
-        {
-            return Err(error.clone().into());
+        memories.clear();
+        let mut failure = None;
+        for (uid, result) in results {
+            match result {
+                Ok(memory) => _ = memories.insert(uid, memory),
+                // Its memory is dropped, since that is ahead of the status that could not be stored.
+                Err(error) => failure = Some(error),
+            }
         }
-        // A memory is ahead of a status that could not be stored.
-        memories = results.into_iter().filter_map(|(uid, result)| Some((uid, result.ok()?))).collect();
+        if let Some(error) = failure
+            && memories.is_empty()
+        {
+            return Err(error.into());
+        }
         job.sleep(POLL_INTERVAL.max(round_began.elapsed())).await?;
     }
     Ok(())

@@ -1,18 +1,17 @@
 //! One step of a stored guard: it runs with the author's rights, and its status and Events are written with the controller's.
 
 use super::{Client, NAME, commit};
-use crate::api::{self, Result};
+use crate::api;
 use crate::guard::Guard;
 use crate::judge::overtime;
 use crate::status::Status;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kubus_api::Phase;
 use kubus_api::release_guard::{Outcome, ReleaseGuard, Step};
-use kubus_client::Bus;
-use kubus_proto::request::Method;
-use kubus_proto::time::timestamp;
-use kubus_why::Source;
-use serde_json::json;
+use kubus_client::{Api, Bus, BusError, DynamicObject};
+use serde::de::IgnoredAny;
 use std::time::Duration;
 
 /// The time for a command to explain a failure before the undo removes its pods. Log lines must not go into a status.
@@ -20,7 +19,7 @@ const EXPLANATION_TIME: Duration = Duration::from_secs(3);
 /// A guard that is this far past its timeout was not running. What fails by then, say after a power cut, is not the release.
 const OVERTIME_LIMIT: Duration = Duration::from_secs(600);
 
-pub async fn step(admin: &Bus, controller: &Bus, memory: &mut Guard, mut guard: ReleaseGuard) -> Result<()> {
+pub async fn step(admin: &Bus, controller: &Bus, memory: &mut Guard, mut guard: ReleaseGuard) -> Result<(), BusError> {
     let stored = guard.status.clone();
     let now = Timestamp::now();
     let author = Client { bus: admin, author: guard.spec.author.clone() };
@@ -50,35 +49,58 @@ pub async fn step(admin: &Bus, controller: &Bus, memory: &mut Guard, mut guard: 
     if guard.status == stored {
         return Ok(());
     }
-    let controller = Client { bus: controller, author: None };
-    api::write(&controller, Method::Put, &guard.status_path(), &json!(guard)).await?;
+    let guards = Api::<ReleaseGuard>::namespaced(controller, guard.namespace()).user_agent(NAME).cast::<IgnoredAny>();
+    guards.replace_status(guard.name(), &guard).await?;
     if guard.status.step == Step::Recovering && stored.step != Step::Recovering {
         let message = format!("the release was taken back: {}", guard.status.failure);
-        record_event(&controller, &guard, Outcome::Undone, &message).await;
+        record_event(controller, &guard, Outcome::Undone, &message).await;
     } else if let Some(outcome) = guard.status.outcome.filter(|outcome| *outcome != Outcome::Undone) {
-        record_event(&controller, &guard, outcome, &guard.status.message).await;
+        record_event(controller, &guard, outcome, &guard.status.message).await;
     }
     Ok(())
 }
 
-/// The Event is about an annotated workload, whose user may not know of the guard, and otherwise about the guard.
-async fn record_event(controller: &dyn Source, guard: &ReleaseGuard, outcome: Outcome, message: &str) {
-    let mut about = json!(guard.reference());
-    if let [member] = &guard.spec.objects[..]
-        && !guard.spec.template_hash.is_empty()
-        && !guard.status.commit.is_empty()
-        && member.namespace == guard.namespace()
-        && let Ok(Some(workload)) = api::read_member(controller, member).await
-    {
-        about = json!(api::reference(member));
-        about["uid"] = workload["metadata"]["uid"].clone();
-    }
+async fn record_event(controller: &Bus, guard: &ReleaseGuard, outcome: Outcome, message: &str) {
+    // The user of an annotated workload may not know of the guard.
+    let about = annotated_workload(controller, guard).await.unwrap_or_else(|| guard.reference());
     let reason = format!("Release{outcome:?}");
     let severity = if matches!(outcome, Outcome::Healthy | Outcome::Superseded) { "Normal" } else { "Warning" };
-    let now = timestamp(Timestamp::now());
-    let event = json!({"metadata": {"name": format!("{}.{}", guard.uid(), reason.to_lowercase())},
-        "involvedObject": about, "related": guard.reference(), "type": severity, "reason": reason, "message": message,
-        "source": {"component": NAME}, "firstTimestamp": now, "lastTimestamp": now, "count": 1});
+    let now = Time(Timestamp::now());
+    let event = Event {
+        metadata: ObjectMeta {
+            name: Some(format!("{}.{}", guard.uid(), reason.to_lowercase())),
+            ..ObjectMeta::default()
+        },
+        involved_object: about,
+        related: Some(guard.reference()),
+        type_: Some(severity.to_owned()),
+        reason: Some(reason),
+        message: Some(message.to_owned()),
+        source: Some(EventSource { component: Some(NAME.to_owned()), host: None }),
+        first_timestamp: Some(now.clone()),
+        last_timestamp: Some(now),
+        count: Some(1),
+        ..Event::default()
+    };
+    let events = Api::<Event>::namespaced(controller, guard.namespace()).user_agent(NAME).cast::<IgnoredAny>();
     // A namespace that is being deleted takes no Events. The status has the same facts.
-    _ = api::write(controller, Method::Post, &format!("/api/v1/namespaces/{}/events", guard.namespace()), &event).await;
+    _ = events.create(&event).await;
+}
+
+/// The workload whose annotation has created the guard.
+async fn annotated_workload(controller: &Bus, guard: &ReleaseGuard) -> Option<ObjectReference> {
+    let [member] = &guard.spec.objects[..] else { return None };
+    if guard.spec.template_hash.is_empty() || guard.status.commit.is_empty() || member.namespace != guard.namespace() {
+        return None;
+    }
+    let workloads = Api::<DynamicObject>::at(controller, api::collection_of(member)).user_agent(NAME);
+    let workload = workloads.get(&member.name).await.ok()?;
+    Some(ObjectReference {
+        api_version: Some(member.api_version.clone()),
+        kind: Some(member.kind.clone()),
+        namespace: Some(member.namespace.clone()),
+        name: Some(member.name.clone()),
+        uid: workload.metadata.uid,
+        ..ObjectReference::default()
+    })
 }
