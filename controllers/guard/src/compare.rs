@@ -1,6 +1,7 @@
 //! Compares a release with the state before it. Pure.
 
-use crate::routes::{leads_to, sentence};
+use crate::decision::Keep;
+use crate::routes::leads_to;
 use kubus_api::release_guard::{ObjectResult, ReleaseGuard, RouteResult};
 use kubus_why::rollout::Standing;
 
@@ -106,18 +107,18 @@ impl Comparison<'_> {
     }
 
     /// The earlier failure that an undo would bring back, if that is larger than `least_loss` and than all that the release broke.
-    pub fn worse_before(&self, least_loss: f64) -> Option<String> {
+    pub fn worse_before(&self, least_loss: f64) -> Option<Keep> {
         let lost_replicas = (0..self.standings.len()).map(|index| self.lost_replicas_percent(index) as f64);
         let lost_requests = self.failing_routes().map(|(_, route)| self.route_loss(route));
         let loss = lost_replicas.chain(lost_requests).fold(least_loss, f64::max);
         let mended_object = self.guard.status.objects_before.iter().find_map(|before| {
             let standing = self.standings.get(before.index)?;
             let gain = before.failing_percent.saturating_sub(standing.damage.failing_percent);
-            (gain as f64 >= loss.max(1.0)).then(|| format!("{} was failing", standing.report.object))
+            (gain as f64 >= loss.max(1.0)).then(|| Keep::MendsObject(standing.report.object.clone()))
         });
         mended_object.or_else(|| {
             let (_, mended) = self.own_routes().find(|(_, route)| -self.route_loss(route) > loss)?;
-            self.route_before(mended).map(sentence)
+            self.route_before(mended).cloned().map(Keep::MendsRoute)
         })
     }
 }

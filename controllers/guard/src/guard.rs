@@ -5,7 +5,7 @@ use crate::judge::{Judge, Observation, RECOVERY_WATCH, is_awaited, overtime};
 use crate::poll::{self, Followed, WithoutRequests};
 use crate::routes::Traffic;
 use crate::status::Status;
-use crate::{baseline, helm, take_back};
+use crate::{baseline, helm, take_back, wording};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use jiff::{SignedDuration, Timestamp};
@@ -26,6 +26,8 @@ pub struct Guard {
     /// Empty until it is read from history.
     followed: Vec<Followed>,
     judge: Option<Judge>,
+    /// The last line of progress about each object.
+    reported: Vec<String>,
     /// Whether this process has decided on the undo, and has not sent it yet.
     is_undo_new: bool,
 }
@@ -89,6 +91,15 @@ impl Guard {
         })
     }
 
+    /// Records the progress that one poll shows, and the decision on it.
+    pub(crate) fn judge(&mut self, guard: &mut ReleaseGuard, seen: &Observation) {
+        wording::report_progress(guard, &seen.standings, &mut self.reported);
+        let judge = self.judge.get_or_insert_with(|| Judge::new(guard, seen));
+        if let Some(decision) = judge.decide(guard, seen) {
+            wording::record(guard, decision, seen);
+        }
+    }
+
     async fn poll(&mut self, source: &dyn Source, guard: &mut ReleaseGuard, now: Timestamp) -> Result<()> {
         if self.followed.is_empty() {
             let reads: Vec<_> = guard
@@ -114,7 +125,7 @@ impl Guard {
         let counted = count_requests(source, guard, &mut seen).await;
         let before = guard.status.clone();
         let may_wait_for_helm = !guard.spec.template_hash.is_empty() && overtime(guard, now).is_none();
-        self.judge.get_or_insert_with(|| Judge::new(guard, &seen)).step(guard, &seen);
+        self.judge(guard, &seen);
         if counted.is_err() && (guard.status.phase.is_finished() || !before.routes_before.is_empty()) {
             guard.status = before;
             return counted;

@@ -5,6 +5,7 @@ mod api;
 mod baseline;
 mod compare;
 mod controller;
+mod decision;
 mod guard;
 mod helm;
 mod judge;
@@ -12,6 +13,7 @@ mod poll;
 mod routes;
 mod status;
 mod take_back;
+mod wording;
 
 pub use api::read_member;
 pub use controller::run;

@@ -77,7 +77,3 @@ pub fn leads_to(route: &RouteResult, standing: &Standing) -> bool {
     object.namespace == route.namespace
         && (standing.services.contains(&route.service) || object.to_string() == route.route)
 }
-
-pub fn sentence(RouteResult { route, service, requests, failed, .. }: &RouteResult) -> String {
-    format!("{failed} of {requests} requests through {route} to service/{service} failed")
-}

@@ -1,6 +1,7 @@
 //! Takes a failed release back, and finds what keeps the earlier one from serving again.
 
 use crate::api::{self, Result};
+use crate::decision::Leftover;
 use crate::status::Status;
 use jiff::Timestamp;
 use kubus_api::release_guard::{Member, Outcome, ReleaseGuard, Step};
@@ -120,28 +121,21 @@ pub fn with_undone_values<'a>(
 }
 
 /// What of the release may still be in effect in a federation's members, whose pods the hub does not see.
-pub fn left_in_members(guard: &ReleaseGuard, standings: &[Standing]) -> Option<String> {
+pub fn left_in_members(guard: &ReleaseGuard, standings: &[Standing]) -> Option<Leftover> {
     let status = &guard.status;
     let reverted = || status.reverted_objects.iter().filter_map(|index| Some((index, guard.spec.objects.get(*index)?)));
     let is_deleted = |index: &usize| !status.awaited_objects.contains(index);
     let has_reverted_workload = reverted().any(|(index, member)| member.group() == "apps" && !is_deleted(index));
     let policy = reverted().find(|(index, member)| member.kind == "PlacementPolicy" && is_deleted(index));
     if let Some((_, policy)) = policy.filter(|_| has_reverted_workload) {
-        return Some(format!(
-            "members may keep the failed copies of the deleted policy {}; see: kubus federation status",
-            policy.name
-        ));
+        return Some(Leftover::CopiesInMembers(policy.name.clone()));
     }
     let is_configuration = |member: &Member| matches!(&*member.kind, "ConfigMap" | "Secret");
     let (_, source) = reverted().find(|(index, member)| is_configuration(member) && !is_deleted(index))?;
     // A workload whose own template was reverted has new pods.
     let mut unchanged = standings.iter().enumerate().filter(|(index, _)| !status.reverted_objects.contains(index));
     let workload = &unchanged.find(|(_, standing)| standing.is_placed)?.1.report.object;
-    Some(format!(
-        "{workload} may still run with its values from {} in the members; run: kubus rollout restart {workload} -n {}",
-        api::reference(source),
-        workload.namespace
-    ))
+    Some(Leftover::ValuesInMembers { workload: workload.clone(), source: api::reference(source) })
 }
 
 /// A StatefulSet waits for a pod of the failed template to become ready, even once that template is gone.
@@ -217,6 +211,7 @@ mod tests {
             record(&mut guard, &changes, at(20));
             let left =
                 left_in_members(&guard, &[Standing { is_placed: true, ..Standing::default() }, Standing::default()]);
+            let left = left.as_ref().map(crate::wording::describe_leftover);
             assert_eq!(left.is_some(), expected.is_some(), "{kind} {left:?}");
             assert!(left.unwrap_or_default().contains(expected.unwrap_or_default()));
         }

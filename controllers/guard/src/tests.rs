@@ -1,7 +1,8 @@
 //! What becomes of a release, given the state before it and after it.
 
 use crate::baseline::last_requests;
-use crate::judge::{Judge, Observation};
+use crate::guard::Guard;
+use crate::judge::Observation;
 use crate::poll::forget_earlier_deadline;
 use crate::status::Status;
 use jiff::Timestamp;
@@ -43,10 +44,10 @@ fn outcome(mut guard: ReleaseGuard, standings: Vec<Standing>, failed_requests: u
     guard.spec.objects = vec![Member::default(); standings.len()];
     let routes = vec![route(failed_requests)];
     let mut seen = Observation { now: at(0), standings, late_routes: routes.clone(), routes };
-    let mut judge = Judge::new(&guard, &seen);
+    let mut memory = Guard::default();
     let decided = (0..1_000).find_map(|second| {
         seen.now = at(second);
-        judge.step(&mut guard, &seen);
+        memory.judge(&mut guard, &seen);
         guard.status.outcome.or((guard.status.step == Step::Undoing).then_some(Outcome::Undone))
     });
     decided.expect("an outcome")
@@ -109,10 +110,10 @@ fn only_enough_requests_after_the_undo_show_that_an_outage_has_ended() {
         guard.status.routes_before.push(route(20));
         let routes = vec![RouteResult { requests, ..route(0) }];
         let mut seen = Observation { standings: vec![workload(0, 0)], routes, ..Observation::default() };
-        let mut judge = Judge::new(&guard, &seen);
+        let mut memory = Guard::default();
         let decided_at = (0..100).find(|second| {
             seen.now = at(*second);
-            judge.step(&mut guard, &seen);
+            memory.judge(&mut guard, &seen);
             guard.status.outcome.is_some()
         });
         assert!(decided_at >= Some(30), "earlier requests may be those of the undone release");
