@@ -33,6 +33,7 @@ pub mod kinds;
 pub mod list_cache;
 pub mod local_data;
 pub mod local_snapshots;
+pub mod marker;
 pub mod merge_keys;
 pub mod msgpack;
 pub mod names;

@@ -15,6 +15,7 @@ use kubus_proto::history::{Change, History};
 use kubus_proto::json::text;
 use kubus_proto::kinds::custom::{DEFINITIONS_PATH, Definition};
 use kubus_proto::kinds::pod;
+use kubus_proto::marker::DIAL_FAILED;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::stream::STREAM_ACCEPT;
@@ -324,7 +325,7 @@ async fn connect(source: &dyn Source, (pod, port): &Port) -> Connection {
     let request = request(Method::Post, path, &[("ports", &port.to_string())], STREAM_ACCEPT);
     match stream(source, request, 0).await {
         Ok(_) => Connection::Accepted,
-        Err(error) if error.contains("inside the pod: Connection refused") => Connection::Refused,
+        Err(error) if error.contains(&format!("{DIAL_FAILED}Connection refused")) => Connection::Refused,
         Err(error) => Connection::Unknown(error),
     }
 }

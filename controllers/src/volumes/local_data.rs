@@ -17,6 +17,7 @@ use kubus_api::backups::{newest_backup, volumes_ledger_path};
 use kubus_api::kept_data::EPHEMERAL;
 use kubus_proto::json::items;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, pod};
+use kubus_proto::marker::{NEXT_STEP, NODE_NOT_READY, ON_NODE, claim_data};
 use kubus_proto::pod::{containers, statuses};
 use kubus_proto::sized_volumes::is_sized;
 use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER, directory_of};
@@ -207,15 +208,17 @@ fn outage(
     if nodes.iter().any(|node| is_ready(node) && reaches(volume, node)) {
         return None;
     }
-    let state = if nodes.iter().any(|node| reaches(volume, node)) { "is not ready" } else { "no longer exists" };
+    let state =
+        if nodes.iter().any(|node| reaches(volume, node)) { NODE_NOT_READY } else { ", which no longer exists" };
+    let subject = claim_data(object::namespace(&claim.metadata), object::name(&claim.metadata));
     let claim = format!("{}/{}", object::namespace(&claim.metadata), object::name(&claim.metadata));
     let path = directory_of(volume)?;
     let advice = match newest_backup(ledger, object::name(&volume.metadata)) {
         Some(backup) => format!(
-            "the newest backup with it is {backup}; bring the host back, or restore it on another; \
-             next: kubus backup restore --key FILE --claim {claim} --to-node NODE"
+            "the newest backup with it is {backup}; bring the host back, or restore it on another\
+             {NEXT_STEP}kubus backup restore --key FILE --claim {claim} --to-node NODE"
         ),
         None => "no backup of it is known; bring the host back, or delete the claim to give the data up".to_owned(),
     };
-    Some(format!("the data of claim {claim} is out of reach: it is in {path} on node {host}, which {state}; {advice}"))
+    Some(format!("{subject}is out of reach: it is in {path}{ON_NODE}{host}{state}; {advice}"))
 }

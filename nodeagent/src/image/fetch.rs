@@ -19,6 +19,7 @@ use crate::runtime::{ImageInfo, PullError, Runtime, RuntimeError};
 use crate::weak_map::WeakMap;
 use jiff::Timestamp;
 use kubus_images::Registries;
+use kubus_proto::marker::LOADED_IMAGE_FAILED;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -172,10 +173,7 @@ impl ImageFetcher {
         if let Some(loaded) = &self.loaded {
             let would_pull = local.is_none() || policy == "Always";
             let image = Box::pin(loaded.for_pod(&reference.text, would_pull, &self.pulled)).await.map_err(|error| {
-                ImageFailure {
-                    reason: "ErrImagePull",
-                    message: format!("cannot get the loaded image {name:?}: {error:#}"),
-                }
+                ImageFailure { reason: "ErrImagePull", message: format!("{LOADED_IMAGE_FAILED} {name:?}: {error:#}") }
             })?;
             if let Some(image) = image {
                 return Ok(Fetched {

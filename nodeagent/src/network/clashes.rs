@@ -1,6 +1,6 @@
 //! Finds the ports of Services that a process of the host has, and decides which events report them. No I/O.
 //!
-//! `kubus why` reads these events. It pairs them by the text before " is ", and ignores those that are not repeated.
+//! `kubus why` reads these events. It pairs them by the text before [`PORT_STATE`], and ignores those that are not repeated.
 
 use super::cache::{Cache, Key};
 use super::frontend::{Frontend, Port};
@@ -13,6 +13,7 @@ use crate::pod::state::spec;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kubus_client::HasMetadata;
 use kubus_proto::host_port::HostPort;
+use kubus_proto::marker::PORT_STATE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -98,8 +99,10 @@ fn event(about: &About, node: &str, (protocol, port): (Protocol, u16), listener:
     let subject = format!("port {port}/{} on the node {node}", protocol.to_string().to_uppercase());
     let remedy = "stop that process, bind it to another address, or change the Service's port";
     let (reason, message) = match listener {
-        Some(address) => ("PortInUse", format!("{subject} is taken by a host process at {address}:{port}; {remedy}")),
-        None => ("PortAvailable", format!("{subject} is no longer in conflict with a host process")),
+        Some(address) => {
+            ("PortInUse", format!("{subject}{PORT_STATE}taken by a host process at {address}:{port}; {remedy}"))
+        }
+        None => ("PortAvailable", format!("{subject}{PORT_STATE}no longer in conflict with a host process")),
     };
     News { about: about.clone(), warning: listener.is_some(), reason: reason.to_owned(), message }
 }

@@ -2,6 +2,7 @@
 
 use crate::snapshot::Snapshot;
 use crate::volume::Claim;
+use kubus_proto::marker::CAN_PURGE;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::rng::{HashMap, HashSet};
 use kubus_proto::sized_volumes::{Capacity, Format};
@@ -108,7 +109,7 @@ impl LocalSpace {
         let free = capacity.bytes.saturating_sub(*reserved_bytes);
         let mut amounts = format!("{} requested, {} free", shown(requested), shown(free));
         if needed <= capacity.bytes.saturating_add(capacity.deleted_bytes) {
-            amounts += &format!("; `kubus volume purge` can free {}", shown(capacity.deleted_bytes));
+            amounts += &format!("; {CAN_PURGE} {}", shown(capacity.deleted_bytes));
         }
         Some(format!("{} ({amounts})", super::volume_binding::NO_SPACE))
     }

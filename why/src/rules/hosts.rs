@@ -4,6 +4,7 @@ use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::typed::{Node, OrEmpty, Pod, Service};
 use crate::view::View;
+use kubus_proto::marker::PORT_STATE;
 use std::collections::BTreeMap;
 
 const PORT_IN_USE: &str = "PortInUse";
@@ -22,7 +23,7 @@ pub fn port_clash(view: &View, service: Service) -> Option<Finding> {
     let mut last_by_port = BTreeMap::new();
     for event in view.optional(|| view.events(&service)) {
         if [PORT_IN_USE, PORT_AVAILABLE].contains(&event.reason) && view.age(event.last_seen) < EVENT_LIFETIME_S {
-            last_by_port.insert(event.message.split(" is ").next(), event);
+            last_by_port.insert(event.message.split(PORT_STATE).next(), event);
         }
     }
     let clash = last_by_port.into_values().find(|event| event.is_warning)?;

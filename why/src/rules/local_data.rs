@@ -9,6 +9,7 @@ use crate::typed::{Claim, Event, OrEmpty, Pod};
 use crate::view::{CLAIM, Lookup, NODE, View};
 use k8s_openapi::api::core::v1;
 use kubus_api::backups::{VOLUMES_LEDGER, newest_backup};
+use kubus_proto::marker::{DATA_MISSING, NEXT_STEP, NODE_NOT_READY, ON_NODE, claim_data};
 use kubus_proto::selector::is_dns_label;
 use kubus_proto::storage::{HOSTNAME, LOCAL_FINALIZER, directory_of};
 
@@ -108,7 +109,7 @@ fn reported(view: &View, pod: Pod, claim: &str) -> Option<Finding> {
     if pod.is_deleting() && node::of(view, pod).is_some_and(|node| node.has_condition("Ready")) {
         return None;
     }
-    let subject = format!("the data of claim {}/{claim} ", pod.namespace());
+    let subject = claim_data(pod.namespace(), claim);
     let parse = |message: &str| message.split_once(&subject).map(|(_, predicate)| finding(predicate));
     if let Some(finding) = pod.statuses().find_map(|status| parse(status.waiting?.message.or_empty())) {
         return Some(finding);
@@ -138,13 +139,13 @@ fn may_read_nodes(view: &View, claim: &str, pod: Pod) -> bool {
 
 /// `predicate` completes "the data of the claim", and may end with the next step.
 fn finding(predicate: &str) -> Finding {
-    let (problem, next) = predicate.split_once("; next: ").map_or((predicate, None), |(text, next)| (text, Some(next)));
-    let (reason, state) = match problem.starts_with("is missing") {
+    let (problem, next) = predicate.split_once(NEXT_STEP).map_or((predicate, None), |(text, next)| (text, Some(next)));
+    let (reason, state) = match problem.starts_with(DATA_MISSING) {
         true => ("VolumeLost", "is missing"),
         false => ("VolumeUnavailable", "is out of reach"),
     };
     let finding = Finding::unhealthy(reason, phrase!("has data that {}", Private(problem, state)));
-    let failed_node = problem.split_once(", which is not ready").and_then(|(place, _)| place.rsplit_once(" on node "));
+    let failed_node = problem.split_once(NODE_NOT_READY).and_then(|(place, _)| place.rsplit_once(ON_NODE));
     match (failed_node.filter(|(_, node)| node.split('.').all(is_dns_label)), next) {
         (Some((_, node)), _) => finding
             .caused_by(ObjectRef::new(NODE, "", node), phrase!("is not ready"))

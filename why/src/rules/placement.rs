@@ -8,6 +8,7 @@ use crate::pod_failure::{FailureKind, PodFailure};
 use crate::view::{Kind, Lookup, View};
 use kubus_proto::PLACEMENT;
 use kubus_proto::json::{items, text};
+use kubus_proto::marker::COPY_STAYS;
 
 /// How many further problems are quoted.
 const PROBLEMS_LIMIT: usize = 5;
@@ -55,7 +56,7 @@ pub fn refusal_by_member(view: &View, object: &Object) -> Option<Finding> {
     let problems = policies.into_iter().flat_map(|policy| items(&policy.json["status"]["problems"]));
     let mut own = problems.filter_map(|problem| text(problem).strip_prefix(&prefix));
     // Such a copy is applied, and waits to be removed.
-    let (member, why) = own.find(|problem| !problem.contains(": it stays"))?.split_once(": ")?;
+    let (member, why) = own.find(|problem| !problem.contains(&format!(": {COPY_STAYS}")))?.split_once(": ")?;
     let finding = Finding::unhealthy(REFUSED_BY_MEMBER, phrase!("is not applied in {}{}", Name(member), Quote(why)));
     Some(finding.next("kubus federation status").about(object.reference()))
 }

@@ -9,6 +9,7 @@ use crate::client::Propagation;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, in_namespace};
 use crate::views::Service;
+use kubus_proto::marker::COPY_STAYS;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -204,7 +205,7 @@ fn return_to_hub<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, source: &Object
         _ if on_hub::serves(source, copy) && !plan.view.queue.is_in_flight(HUB, &source.key()) => {
             workloads::retire(plan, cluster, &source.key(), copy)
         }
-        _ => Err(Blocked::Problem("it stays until the hub runs it".to_owned())),
+        _ => Err(Blocked::Problem(format!("{COPY_STAYS} until the hub runs it"))),
     }
 }
 
@@ -217,7 +218,7 @@ fn withdraw<'a>(
     is_busy: bool,
 ) -> Progress {
     let key = copy.key();
-    let stays = |until: &str| Err(Blocked::Problem(format!("it stays until {until}")));
+    let stays = |until: &str| Err(Blocked::Problem(format!("{COPY_STAYS} until {until}")));
     if is_busy {
         return stays("the old pods of its namespace have gone");
     }
@@ -225,7 +226,7 @@ fn withdraw<'a>(
     let may_move = policy.is_none_or(|policy| policy.spec.allow_stateful.contains(&Stateful::Move));
     if matches!(key.kind, Kind::Other(_)) && !copy.json["status"].is_null() && !may_move {
         return Err(Blocked::Problem(format!(
-            "it stays, because its controller may have state; {}",
+            "{COPY_STAYS}, because its controller may have state; {}",
             stateful::ALLOW_MOVE
         )));
     }

@@ -14,6 +14,7 @@ use crate::health::State;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use kubus_proto::json::items;
+use kubus_proto::marker::COPY_STAYS;
 use serde_json::json;
 
 /// One workload and its policy.
@@ -254,7 +255,7 @@ impl<'a> Placement<'_, 'a> {
         let Some(old) = share.copy else { return share };
         let progress = match self.awaited(plan, cluster.name, Some(old), shares, is_complete) {
             _ if old.is_deleting() => retire(plan, cluster, key, old),
-            Some(what) => Err(Blocked::Problem(format!("it stays until {what}"))),
+            Some(what) => Err(Blocked::Problem(format!("{COPY_STAYS} until {what}"))),
             None => retire(plan, cluster, key, old),
         };
         let why = progress.err().and_then(Blocked::problem);
@@ -287,7 +288,7 @@ pub fn retire<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, source: &Key, old:
         return Err(Blocked::Pending);
     }
     if items(&old.workload.status.active).next().is_some() {
-        return Err(Blocked::Problem("it stays until its Jobs have finished".to_owned()));
+        return Err(Blocked::Problem(format!("{COPY_STAYS} until its Jobs have finished")));
     }
     Err(plan.delete(cluster.name, old, Propagation::Foreground))
 }

@@ -9,6 +9,7 @@ use crate::pod::context::Context;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolume, PersistentVolumeClaim, Pod};
 use kubus_api::backups::{newest_backup, volumes_ledger_path};
 use kubus_proto::local_data::UNDELETE;
+use kubus_proto::marker::{DATA_MISSING, NEXT_STEP, claim_data};
 use kubus_proto::pod as rules;
 use kubus_proto::request::Method;
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
@@ -144,21 +145,23 @@ async fn lost_message(
     };
     let state = if path.is_dir() { "an empty mount point" } else { "not a directory" };
     let problem =
-        format!("the data of claim {namespace}/{name} is missing: {} is {state} on node {node}", path.display());
+        format!("{}{DATA_MISSING}: {} is {state} on node {node}", claim_data(namespace, name), path.display());
     let parent = path.parent().unwrap_or(path);
     let only_if_lost =
         if path.is_dir() { "only if it is lost, remove the directory and run" } else { "only if it is lost" };
     match missing_disk {
         Some(disk) => format!(
-            "{problem}; the disk at {0} is not mounted; {backups}; {only_if_lost}: {remedy}; next: mount {0}    # on {node}",
+            "{problem}; the disk at {0} is not mounted; {backups}; {only_if_lost}: {remedy}{NEXT_STEP}mount {0}    # on {node}",
             disk.display()
         ),
         // The record of the disks may be on the missing disk too.
         None if is_bare(parent) => format!(
-            "{problem}; no other volume is there, so mount its disk if it has one; {backups}; {only_if_lost}: {remedy}; \
-             next: findmnt --fstab    # on {node}: is each of these disks mounted?"
+            "{problem}; no other volume is there, so mount its disk if it has one; {backups}; {only_if_lost}: {remedy}\
+             {NEXT_STEP}findmnt --fstab    # on {node}: is each of these disks mounted?"
         ),
-        None => format!("{problem}; {backups}; mount its disk or put the directory back, if you can; next: {remedy}"),
+        None => {
+            format!("{problem}; {backups}; mount its disk or put the directory back, if you can{NEXT_STEP}{remedy}")
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use crate::view::View;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{self, ContainerStateTerminated as Run, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kubus_proto::marker::LOADED_IMAGE_FAILED;
 use kubus_proto::pod::{containers, is_sidecar, resolve_port};
 
 /// The exit codes after SIGKILL and SIGTERM.
@@ -288,7 +289,7 @@ impl Container<'_> {
         let (image, workload) = (self.spec.image.or_empty(), self.pod.workload());
         // During the backoff, an event has the last error in full.
         // A loaded image is not pulled, so such an event is from before it was loaded.
-        let event = self.last_message("Failed to pull image").filter(|_| !waiting.contains("the loaded image"));
+        let event = self.last_message("Failed to pull image").filter(|_| !waiting.contains(LOADED_IMAGE_FAILED));
         let error = event.map_or(waiting, |event| event.message);
         // An invalid name may be a URL with a login.
         let shown = if reason == "InvalidImageName" {

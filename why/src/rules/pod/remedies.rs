@@ -3,6 +3,7 @@
 use crate::finding::Finding;
 use crate::phrase::{Name, Private, phrase};
 use crate::text::has_any;
+use kubus_proto::marker::LOADED_IMAGE_FAILED;
 
 /// Lower-case parts of an error, what they mean, and the next command. `NODE` stands for the pod's node.
 type Remedy = (&'static [&'static str], &'static str, &'static str);
@@ -10,7 +11,7 @@ type Remedy = (&'static [&'static str], &'static str, &'static str);
 const SET_REGISTRIES: &str = "kubus registry set registries.yaml";
 
 const OF_PULLS: &[Remedy] = &[
-    (&["cannot get the loaded image"], "NODE cannot get that loaded image; load it again", "kubus image load IMAGE"),
+    (&[LOADED_IMAGE_FAILED], "NODE cannot get that loaded image; load it again", "kubus image load IMAGE"),
     (
         &["with pull policy of never"],
         "NODE does not have that image; load it, or correct its name or imagePullPolicy",

@@ -9,6 +9,7 @@ use crate::rules::{CONTROLLER_TIMEOUT_S, follow};
 use crate::text::{enumerate, labels_text};
 use crate::typed::{OrEmpty, Pod};
 use crate::view::*;
+use kubus_proto::marker::CAN_PURGE;
 use kubus_scheduler::explain::{CSI_KINDS, Explainer, NodeVerdict};
 use serde_json::Value;
 use std::sync::PoisonError;
@@ -156,7 +157,7 @@ fn unschedulable(view: &View, pod: Pod, message: &str, mut verdicts: Vec<NodeVer
         ];
         let reason =
             reasons.iter().find(|(marker, _)| against.contains(marker)).map_or("Unschedulable", |found| found.1);
-        if against.contains("kubus volume purge") {
+        if against.contains(CAN_PURGE) {
             (reason, "kubus volume deleted -A".to_owned())
         } else {
             (reason, ObjectRef::new(NODE, "", &nearest.node).command("describe"))
