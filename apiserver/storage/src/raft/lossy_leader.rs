@@ -10,7 +10,6 @@ use super::types::Raft;
 use super::{leadership_transfer, wire};
 use futures::future::{FutureExt, join_all, select_ok, try_join};
 use kubus_os::starvation::{self, stretch};
-use kubus_proto::rng;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -86,7 +85,7 @@ async fn find_successor(own: u64, peers: &Peers, stalls: &mut Stalls) -> Option<
 
 /// Returns `voter` if it can take over.
 async fn request_offer(own: u64, voter: u64, peers: &Peers) -> Result<u64, ()> {
-    let response = peers.send_hedged(voter, RPC, wire::frames(rng::random(), &own), REQUEST).await;
+    let response = peers.send_hedged(voter, RPC, wire::frame(&own), REQUEST).await;
     if response == Ok(true) { Ok(voter) } else { Err(()) }
 }
 

@@ -42,10 +42,10 @@ struct VoteMessage {
     is_transfer: bool,
 }
 
-pub(super) fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Result<Vec<Bytes>, WireError> {
+pub(super) fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Result<Bytes, WireError> {
     let VoteRequest { vote, last_log_id, leadership_transfer_from } = *request;
     let message = VoteMessage { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() };
-    wire::frames_with_trailer(kubus_proto::rng::random(), &message, leadership_transfer_from.as_ref())
+    wire::frame_with_trailer(&message, leadership_transfer_from.as_ref())
 }
 
 /// Release 0.2.0 does not say who authorized a transfer. It counts as authorized by the leader that this member
@@ -61,8 +61,8 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn received(frames: Result<Vec<Bytes>, WireError>) -> Message {
-        wire::Reassembler::default().push(&frames.expect("frames")[0]).expect("a frame").expect("a message")
+    fn received(frame: Result<Bytes, WireError>) -> Message {
+        Message(wire::Frame::parse(frame.expect("encodes")).expect("a frame").data)
     }
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
     fn a_transfer_from_a_release_overrides_only_the_lease_of_the_previous_term() {
         let own = Vote::new_committed(4, 1);
         for (term, is_transfer, expected) in [(5, true, Some(own)), (4, true, None), (5, false, None)] {
-            let message = received(wire::frames(1, &json!([[[term, 2], false], null, is_transfer])));
+            let message = received(wire::frame(&json!([[[term, 2], false], null, is_transfer])));
             assert_eq!(decode_vote_request(message, own).expect("decodes").leadership_transfer_from, expected);
         }
     }
@@ -91,7 +91,7 @@ mod tests {
             (AppendResponse::Conflict, json!("Conflict")),
             (AppendResponse::HigherVote(Vote::new(5, 2)), json!({"HigherVote": [[5, 2], false]})),
         ] {
-            assert_eq!(received(wire::frames(1, &response)).decode::<Value>().expect("decodes"), released);
+            assert_eq!(received(wire::frame(&response)).decode::<Value>().expect("decodes"), released);
         }
     }
 }

@@ -18,7 +18,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream};
-use kubus_proto::rng;
 use openraft::OptionalSend;
 use openraft::alias::SnapshotOf;
 use openraft::async_runtime::WatchReceiver;
@@ -108,7 +107,7 @@ impl Peers {
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        self.send(target, rpc, wire::frames(rng::random(), request), timeout).await
+        self.send(target, rpc, wire::frame(request), timeout).await
     }
 
     /// Sends a vote or pre-vote request.
@@ -126,10 +125,10 @@ impl Peers {
         &self,
         target: u64,
         rpc: &str,
-        frames: Result<Vec<Bytes>, wire::WireError>,
+        frame: Result<Bytes, wire::WireError>,
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        self.send_hedged(target, rpc, frames, Hedge::once(timeout)).await
+        self.send_hedged(target, rpc, frame, Hedge::once(timeout)).await
     }
 
     /// Sends an idempotent request.
@@ -137,11 +136,11 @@ impl Peers {
         &self,
         target: u64,
         rpc: &str,
-        frames: Result<Vec<Bytes>, wire::WireError>,
+        frame: Result<Bytes, wire::WireError>,
         hedge: Hedge,
     ) -> Result<Response, CallError> {
-        let frames = frames.map_err(|error| CallError::Refused(target, error.to_string()))?;
-        response_of(target, &bulk::send(self, target, rpc, frames, hedge).boxed().await?)
+        let frame = frame.map_err(|error| CallError::Refused(target, error.to_string()))?;
+        response_of(target, &bulk::send(self, target, rpc, frame, hedge).boxed().await?)
     }
 
     fn peer(&self, target: u64) -> Peer {
@@ -209,11 +208,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         // A leader that can send but not receive must fall silent, or its heartbeats prevent the next election.
         self.peers.router.ensure_responds(self.target).await.map_err(rpc_error)?;
         let hedge = if request.entries.is_empty() { HEARTBEAT } else { APPEND };
-        let frames = wire::frames(rng::random(), &request);
+        let frame = wire::frame(&request);
         // Read before the request is sent, so that a late conflict is not compared with a later acknowledgement.
         let acknowledged = self.peers.acknowledged.get().and_then(|read| read(self.target, request.vote));
         let sent = Instant::now();
-        let response = self.peers.send_hedged(self.target, rpc::APPEND, frames, hedge).await;
+        let response = self.peers.send_hedged(self.target, rpc::APPEND, frame, hedge).await;
         if request.entries.is_empty() && sent.elapsed() >= HEARTBEAT.interval {
             self.peers.late_heartbeat.notify_waiters();
         }

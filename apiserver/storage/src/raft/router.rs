@@ -108,7 +108,7 @@ impl Router {
 
     /// Sends an empty request without a relay, and waits for any response. The result changes no route.
     pub async fn ping_straight(&self, target: u64, rpc: &str, timeout: Duration) -> Result<(), CallError> {
-        let frame = wire::single_frame(&()).unwrap_or_default();
+        let frame = wire::frame(&()).unwrap_or_default();
         self.transport.ask(target, rpc, frame, timeout).await.map(drop)
     }
 
@@ -161,7 +161,7 @@ impl Router {
         // A relay that is absent or refuses must not make the target look so: that starts an early election.
         let failed = |cause: String| CallError::Bus(target, format!("apiserver {via} did not relay it: {cause}"));
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        let request = wire::single_frame(&Relay { target, rpc: rpc.to_owned(), frame, timeout_ms });
+        let request = wire::frame(&Relay { target, rpc: rpc.to_owned(), frame, timeout_ms });
         let request = request.map_err(|error| failed(error.to_string()))?;
         let response = self.transport.ask(via, rpc::RELAY, request, timeout).await.map_err(|error| match error {
             CallError::Timeout(_) => CallError::Timeout(target),
@@ -222,7 +222,7 @@ impl Router {
         if !others.contains(&target) {
             return Ok(None);
         }
-        let frame = &wire::single_frame(&()).unwrap_or_default();
+        let frame = &wire::frame(&()).unwrap_or_default();
         let mut pings = FuturesUnordered::new();
         for other in others {
             let via = Some(other).filter(|other| *other != target);

@@ -9,7 +9,7 @@ use super::network::Peers;
 use super::rollback::{self, RollbackGuard};
 use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::{Raft, Vote};
-use super::wire::{Message, Reassembler, rpc};
+use super::wire::{Message, rpc};
 use super::{barrier, lossy_leader, readiness, starved_leader};
 use crate::encryption::Keyring;
 use crate::quota::Budget;
@@ -20,7 +20,7 @@ use kubus_proto::subject;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::Serialize;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -34,8 +34,6 @@ const PADDING: [u8; FULL_PACKET_BYTES] = [0; FULL_PACKET_BYTES];
 pub struct Server {
     raft: Raft,
     snapshots: Arc<Receiver>,
-    /// Partly received multi-frame messages.
-    reassembler: Mutex<Reassembler>,
     /// Time of the last message from a leader.
     leader_contact: watch::Sender<Instant>,
     /// Vote requests are rejected until this time.
@@ -70,10 +68,9 @@ impl Server {
             early,
             reporter,
             peers,
-            pieces: Collector::default(),
+            pieces: Collector::new(),
             direct: OnceLock::new(),
             budget,
-            reassembler: Mutex::default(),
             leader_contact,
             no_votes_until: Instant::now() + vote_delay,
         }
@@ -116,18 +113,16 @@ impl Server {
         }
     }
 
-    /// Handles one frame and returns the response. Every frame but the last gets an empty response, which the sender
-    /// waits for before it sends the next.
+    /// Handles one frame and returns the response. It is empty if more frames of the message follow.
     pub async fn handle_frame(&self, rpc: &str, frame: &Bytes) -> Bytes {
-        let pushed = self.reassembler.lock().unwrap_or_else(PoisonError::into_inner).push(frame);
-        match pushed {
+        match self.pieces.receive(frame.clone()) {
             Ok(Some(message)) if rpc == rpc::ASSEMBLED => match self.pieces.assembled(message) {
                 Ok((rpc, message)) => self.handle(&rpc, message).await,
                 Err(error) => encode::<()>(Err(error)),
             },
             Ok(Some(message)) => self.handle(rpc, message).await,
             Ok(None) => Bytes::new(),
-            Err(error) => encode::<()>(Err(error.to_string())),
+            Err(error) => encode::<()>(Err(error)),
         }
     }
 

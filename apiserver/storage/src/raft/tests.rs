@@ -402,14 +402,9 @@ fn the_previous_release_reads_entries_and_snapshots_that_have_a_trailer() {
         assert_eq!(renewed.open_with_origin(&new).expect("decodes"), (command.clone(), origin));
     }
     for trailer in [None, Some("history".to_owned()), Some("x".repeat(3 << 20))] {
-        let receive = || {
-            let mut reassembler = wire::Reassembler::default();
-            let frames = wire::frames_with_trailer(1, &7, trailer.as_ref()).expect("frames");
-            frames.iter().find_map(|frame| reassembler.push(frame).expect("a frame")).expect("a message")
-        };
+        let frame = wire::frame_with_trailer(&7, trailer.as_ref()).expect("encodes");
+        let receive = || wire::Message(wire::Frame::parse(frame.clone()).expect("a frame").data);
         assert_eq!(receive().decode::<u8>().expect("decodes"), 7);
-        let mut reader = kubus_proto::typed::msgpack::Reader::from_stream(receive());
-        assert_eq!(reader.value::<u8>().expect("decodes"), 7);
-        assert!(reader.trailer::<String>().expect("decodes") == trailer);
+        assert!(receive().decode_with_trailer::<u8, String>().expect("decodes") == (7, trailer));
     }
 }

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum size of all messages, in bytes.
+/// The default for the maximum size of all messages, in bytes.
 const LIMIT_BYTES: usize = 128 << 20;
-/// Maximum size of one owner's messages, in bytes.
+/// The default for the maximum size of one owner's messages, in bytes.
 const OWNER_LIMIT_BYTES: usize = 32 << 20;
 /// What a message counts at least, which limits their number.
 const ENTRY_BYTES: usize = 16 << 10;
@@ -25,10 +25,22 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Default)]
 pub struct Store(Arc<Mutex<Entries>>);
 
-#[derive(Default)]
 struct Entries {
     by_key: BTreeMap<(String, u64), Entry>,
     is_swept: bool,
+    limit_bytes: usize,
+    owner_limit_bytes: usize,
+}
+
+impl Default for Entries {
+    fn default() -> Self {
+        Self {
+            by_key: BTreeMap::new(),
+            is_swept: false,
+            limit_bytes: LIMIT_BYTES,
+            owner_limit_bytes: OWNER_LIMIT_BYTES,
+        }
+    }
 }
 
 struct Entry {
@@ -56,7 +68,7 @@ impl Entries {
             let counted = self.by_key.iter().filter(|((other, _), _)| !only_owner || other == owner);
             counted.map(|(_, entry)| entry.total.max(ENTRY_BYTES)).sum()
         };
-        used(true).saturating_add(total) <= OWNER_LIMIT_BYTES && used(false) + total <= LIMIT_BYTES
+        used(true).saturating_add(total) <= self.owner_limit_bytes && used(false) + total <= self.limit_bytes
     }
 
     fn touch(&mut self, owner: &str, id: u64) -> Option<&mut Entry> {
@@ -67,6 +79,11 @@ impl Entries {
 }
 
 impl Store {
+    /// A store for trusted senders, any of which may use all of `limit_bytes`.
+    pub fn with_limit(limit_bytes: usize) -> Self {
+        Self(Arc::new(Mutex::new(Entries { limit_bytes, owner_limit_bytes: limit_bytes, ..Entries::default() })))
+    }
+
     /// Adds a piece. Pieces may repeat, overlap and come in any order. `None` if it is invalid or there is no room.
     pub fn put(&self, owner: &str, piece: &Piece) -> Option<()> {
         let Piece { id, total, offset, .. } = *piece;

@@ -3,31 +3,30 @@
 use crate::{Form, PLAIN, Target};
 use bytes::Bytes;
 use kubus_storage::raft::TypeConfig;
-use kubus_storage::raft::wire::{self, Reassembler};
+use kubus_storage::raft::wire::{self, Frame};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 fn assert_round_trip<T: Serialize + DeserializeOwned>(message: &[u8]) {
     let Ok(read) = wire::decode::<T>(message) else { return };
-    let frames = wire::frames(1, &read).expect("a message that was read can be sent");
-    let mut assembly = Reassembler::default();
-    let whole = frames.iter().find_map(|frame| assembly.push(frame).expect("a frame")).expect("a message");
-    let again = wire::frames(1, &whole.decode::<T>().expect("a message")).expect("frames");
-    assert!(again == frames, "a round trip changed the message");
+    let frame = wire::frame(&read).expect("a message that was read can be sent");
+    let received = Frame::parse(frame.clone()).expect("a frame");
+    let again = wire::frame(&wire::decode::<T>(&received.data).expect("a message")).expect("a frame");
+    assert!(again == frame, "a round trip changed the message");
 }
 
 pub static RAFT: Target = Target {
     name: "raft-messages",
     form: Form::Bytes,
-    parsers: &[("apiserver/storage/src/raft/wire.rs", "decode"), ("apiserver/storage/src/raft/wire.rs", "push")],
+    parsers: &[("apiserver/storage/src/raft/wire.rs", "decode"), ("apiserver/storage/src/raft/wire.rs", "parse")],
     words: &["\u{0}\u{0}\u{0}\u{0}", "\u{0}\u{0}\u{0}\u{1}", "\u{0}\u{0}\u{0}\u{2}"],
     memory_multiple: 400,
     run: |input| {
-        let (mut assembly, mut rest) = (Reassembler::default(), input);
+        let mut rest = input;
         while let Some((length, more)) = rest.split_first() {
             let (frame, more) = more.split_at(usize::from(*length).min(more.len()));
-            drop(assembly.push(&Bytes::copy_from_slice(frame)));
+            drop(Frame::parse(Bytes::copy_from_slice(frame)));
             rest = more;
         }
         assert_round_trip::<AppendEntriesRequest<TypeConfig>>(input);

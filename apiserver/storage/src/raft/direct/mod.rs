@@ -97,7 +97,7 @@ impl Direct {
         if self.link(leader).is_none() && !router.is_relayed(leader) {
             return None;
         }
-        let frame = wire::single_frame(&(identity, request)).ok()?;
+        let frame = wire::frame(&(identity, request)).ok()?;
         Some(
             async move { response_of(leader, &router.ask(leader, rpc::FORWARD, frame, FORWARD_TIMEOUT).await.ok()?).ok() },
         )

@@ -150,7 +150,7 @@ async fn snapshots_install_once_despite_lost_responses_and_share_unchanged_objec
         }
     }
     let late = Request { transfer: 7, index: 2, step: Step::Piece(abandoned_piece()) };
-    let frame = wire::frames(1, &late).expect("encodes").remove(0);
+    let frame = wire::frame(&late).expect("encodes");
     let response = connect(&cluster.nats).await.ask(2, SNAPSHOT_STEP, frame, Duration::from_secs(20)).await;
     assert!(wire::decode::<Result<Response, String>>(&response.expect("responds")).expect("decodes").is_err());
     drop(follower);
