@@ -400,6 +400,7 @@ fn store_error(error: StoreError) -> ApiError {
             let cause = Cause { reason: LEASE_LOST.to_owned(), message: error.to_string(), field: String::new() };
             ApiError { causes: vec![cause], ..ApiError::new(Reason::Conflict, error.to_string()) }
         }
+        StoreError::TooLarge => ApiError::new(Reason::RequestEntityTooLarge, error.to_string()),
         StoreError::Full(_) => ApiError::new(Reason::InsufficientStorage, error.to_string()),
     }
 }

@@ -150,6 +150,19 @@ async fn large_entry_is_sent_once_and_keeps_the_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn entry_over_the_limit_is_refused_and_fails_no_other_write() {
+    let network = Network::start(3).await;
+    let leader = network.replica(1);
+    let oversized = put_text(&config_map::ROW, 1, "large", &"x".repeat(propose::ENTRY_LIMIT_BYTES));
+    let (batched, refused) = tokio::join!(leader.propose(vec![put(2, "small")]), leader.propose(vec![oversized]));
+    assert!(matches!(refused, Err(StoreError::TooLarge)), "{refused:?}");
+    assert!(batched.err().is_none_or(|error| error.retryable()));
+    leader.propose(vec![put(2, "small")]).await.expect("commits");
+    sleep(RECOVERY).await;
+    assert!((1..=3).all(|id| network.replica(id).state().revision() == 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn leader_keeps_its_lease_at_a_round_trip_of_300_ms() {
     let network = Network::start(3).await;
     network.links().latency = Duration::from_millis(150);

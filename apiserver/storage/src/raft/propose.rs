@@ -33,6 +33,9 @@ const BATCH_BYTES: u64 = 256 << 10;
 /// A larger proposal is committed in parts, in bytes. The writer stores an entry's changes at once, and a full disk has
 /// room for only a few of this size.
 const PART_BYTES: u64 = 1 << 20;
+/// Maximum size of an entry, in bytes. A transaction is never split, and the ResourceQuotas that it charges have no limit in
+/// number. A member of release 0.5.0 refuses a message of over 32 MiB in pieces, and would never receive a later entry.
+pub(super) const ENTRY_LIMIT_BYTES: usize = 31 << 20;
 /// Maximum number of queued proposals.
 const QUEUE_COUNT: usize = 16_384;
 /// Maximum size of the objects that are queued or in flight, in bytes.
@@ -180,9 +183,14 @@ async fn run(
         let command = clock.command(transactions);
         tokio::spawn(async move {
             let mut outcomes = commit(&raft, &notices, &command, &origin, &keyring).await.map(Vec::into_iter);
-            for (count, response) in responses {
+            let last = responses.len() - 1;
+            for (position, (count, response)) in responses.into_iter().enumerate() {
                 let part = match &mut outcomes {
                     Ok(outcomes) => Ok(outcomes.by_ref().take(count).collect()),
+                    // A large proposal closes its batch, so those before it can be retried.
+                    Err(StoreError::TooLarge) if position < last => {
+                        Err(StoreError::Unavailable("the write was batched with one that is too large".to_owned()))
+                    }
                     Err(error) => Err(error.clone()),
                 };
                 drop(response.reservation);
@@ -203,6 +211,9 @@ async fn commit(
 ) -> Result<Vec<Outcome>, StoreError> {
     let proposal = Proposal::with_origin(command, Some(origin), keyring)
         .map_err(|error| StoreError::Unavailable(error.to_string()))?;
+    if proposal.0.len() > ENTRY_LIMIT_BYTES {
+        return Err(StoreError::TooLarge);
+    }
     let deadline = Instant::now() + stretch(LAPSE_TIMEOUT);
     loop {
         match raft.client_write(proposal.clone()).await {

@@ -65,6 +65,9 @@ pub enum StoreError {
     /// The quota is reached or the disk is full. Reads still work.
     #[error("the store is full: {0}")]
     Full(String),
+    /// The transaction does not fit into a log entry.
+    #[error("the write changes too much data at once, including the ResourceQuotas that it is charged to")]
+    TooLarge,
     /// The writer no longer holds the Lease that it relies on.
     #[error("{} no longer holds the lease {} ({})", holding.holder, holding.lease, held_by(now))]
     Superseded {
@@ -84,7 +87,7 @@ impl StoreError {
     pub fn retryable(&self) -> bool {
         match self {
             StoreError::NotLeader { .. } | StoreError::Unavailable(_) | StoreError::Timeout => true,
-            StoreError::Full(_) | StoreError::Superseded { .. } => false,
+            StoreError::Full(_) | StoreError::TooLarge | StoreError::Superseded { .. } => false,
         }
     }
 }
