@@ -5,7 +5,7 @@ use futures::StreamExt;
 use kubus_apiserver::bootstrap;
 use kubus_apiserver::pipeline::Api;
 use kubus_apiserver::server::Server;
-use kubus_client::{Bus, request_ok_in_parts};
+use kubus_client::{Bus, pieces, request_ok_in_parts};
 use kubus_proto::chunk::Joiner;
 use kubus_proto::parts::{self, Head};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, CHUNK_BYTES, Method};
@@ -141,14 +141,16 @@ async fn large_list_is_opened_once_and_ends_with_its_client_or_its_revision() {
     assert_eq!(count(&bus.request_ok(list.clone()).await.expect("the joined parts")), Some(COUNT));
 
     let send = async |subject: String, request: &ApiRequest| {
-        let inbox = format!("{}.{}", nats.new_inbox(), parts::INBOX_TOKEN);
+        let inbox = format!("{}.{}", nats.new_inbox(), pieces::INBOX_TOKEN);
         exchange(&nats, subject, inbox, request).await.expect("a response")
     };
     let first = send(subject::api("admin", Route::Read), &list).await;
     assert_eq!(send(subject::api("admin", Route::Read), &list).await.body, first.body, "a retry opens no second one");
     let head: Head = codec::decode(&first.body).expect("a head");
     let pull = async |method, index| {
-        send(parts::subject("admin", &head.server), &ApiRequest::new(method, head.path(index))).await
+        // With this inbox a part comes whole.
+        let request = ApiRequest::new(method, head.path(index));
+        exchange(&nats, parts::subject("admin", &head.server), nats.new_inbox(), &request).await.expect("a response")
     };
     let part = pull(Method::Get, 0).await.body;
     assert_eq!(count(&part), Some(2));

@@ -1,7 +1,8 @@
 //! Large responses, which a client pulls from one API server in parts.
 //!
-//! A client that can pull has [`INBOX_TOKEN`] in its reply subject. Instead of a large body it then receives a [`Head`],
-//! gets each part with a GET and releases the response with a DELETE. Other clients receive the [`Whole`] body.
+//! Instead of a large body, a client that can pull receives a [`Head`], gets each part with a GET and releases the
+//! response with a DELETE. Other clients receive the [`Whole`] body. Between processes, a part travels in pieces like any
+//! large response.
 
 use crate::msgpack::Reader;
 use crate::{ApiError, Reason, subject};
@@ -10,8 +11,6 @@ use serde::{Deserialize, Serialize};
 
 /// The content type of a response whose body is a [`Head`].
 pub const CONTENT_TYPE: &str = "application/vnd.kubus.parts";
-/// Marks the reply subjects of a client that can pull. No escaped name looks like it.
-pub const INBOX_TOKEN: &str = "%parts";
 /// The status code for the part after the last.
 pub const END: u16 = 204;
 /// The size at which a part is complete, in bytes. Its last item may exceed that.

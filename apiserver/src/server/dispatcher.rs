@@ -36,7 +36,7 @@ pub(super) enum Subscription {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
     Whole,
-    /// It pulls the parts of a long list.
+    /// It is in this process, and pulls the parts of a long list.
     Parts,
     /// It also fetches each large body in pieces.
     Pieces,

@@ -192,7 +192,6 @@ impl Server {
             if subject::node_of(&identity).is_some() { chunk::split_response_finely } else { chunk::split_response };
         let delivery = match &reply {
             Some(reply) if reply.contains(pieces::INBOX_TOKEN) => Delivery::Pieces,
-            Some(reply) if reply.contains(parts::INBOX_TOKEN) => Delivery::Parts,
             _ => Delivery::Whole,
         };
         let outcome = self.dispatcher.submit_for(identity, message.payload, route, delivery);

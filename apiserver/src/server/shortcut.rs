@@ -34,9 +34,8 @@ impl Server {
         let local = InProcess { dispatcher: self.dispatcher.clone(), replica, direct: direct.clone(), stop };
         _ = slot.set(Box::new(local.clone()));
         if let Some(direct) = direct {
-            direct.handle_forwarded(Box::new(move |identity, request, can_fetch| {
-                let delivery = if can_fetch { Delivery::Pieces } else { Delivery::Parts };
-                let response = local.submit(identity, Destination::Leader, request, delivery)?;
+            direct.handle_forwarded(Box::new(move |identity, request| {
+                let response = local.submit(identity, Destination::Leader, request, Delivery::Pieces)?;
                 Some(response.map(|response| codec::encode(&response).unwrap_or_default().into()).boxed())
             }));
         }

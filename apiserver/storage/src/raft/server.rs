@@ -180,7 +180,7 @@ impl Server {
 
     async fn forwarded(&self, message: Message) -> Result<Bytes, String> {
         let (identity, request): (String, Bytes) = message.decode().map_err(text)?;
-        let response = self.direct.get().and_then(|direct| direct.listener.forwarded.get()?(&identity, request, true));
+        let response = self.direct.get().and_then(|direct| direct.forwarded.get()?(&identity, request));
         Ok(response.ok_or("it accepts no writes")?.await)
     }
 

@@ -17,7 +17,6 @@ use async_nats::{ConnectErrorKind, ServerAddr, Subject};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use kubus_proto::parts::INBOX_TOKEN;
 use kubus_proto::{rng, subject};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -114,7 +113,7 @@ impl Connection {
 
 /// Creates a unique reply inbox for one connection of `identity`.
 fn replies_to(identity: &str) -> Arc<Replies> {
-    Replies::new(format!("{}.{}.{INBOX_TOKEN}", subject::inbox(identity), rng::uuid().simple()))
+    Replies::new(format!("{}.{}", subject::inbox(identity), rng::uuid().simple()))
 }
 
 /// Connects as `identity` over `transport`.

@@ -94,7 +94,7 @@ impl Upload {
         let put = |range| path.ask(subject.clone(), Step::Put(Piece::new(*id, request, range))).boxed();
         match pieces::paced(&mut Window::default(), remaining, put).await {
             Ok(_) => Step::Run(*id).to_payload().map_err(|_| StepError::Refused),
-            // The leader is of an earlier release, or has no room for the pieces.
+            // The leader has no room for the pieces.
             Err(StepError::Refused) => Ok(request.clone()),
             Err(error) => Err(error),
         }

@@ -17,11 +17,12 @@ use tokio::time::Instant;
 
 /// A larger API request or response goes in pieces, in bytes.
 pub const WHOLE_BYTES: usize = 64 << 10;
-/// Marks the reply subjects of a client that can fetch a response in pieces.
+/// Marks the reply subjects of a client that can pull parts, and fetch a response in pieces.
 pub const INBOX_TOKEN: &str = "%pieces";
 /// The content type of a response whose body is a [`Held`].
 pub const CONTENT_TYPE: &str = "application/vnd.kubus.pieces";
-/// The start of the error for a [`Step`] that an API server cannot execute. Earlier releases return it for every step.
+/// The start of the error for a [`Step`] that an API server cannot execute. Release 0.5.0 marks it in no other
+/// way, and its clients look for this text.
 pub const UNREADABLE: &str = "the request cannot be read";
 /// The first byte of a [`Step`]. MessagePack never uses it, so no request starts with it.
 const MARKER: u8 = 0xc1;

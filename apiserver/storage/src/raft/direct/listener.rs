@@ -1,7 +1,7 @@
 //! Accepts the connections of members that have introduced themselves, and handles their requests.
 
 use super::frames::{self, Budget, Frame};
-use super::{Endpoint, FORWARD, HANDSHAKE_TIMEOUT, PeerIdentity, lock};
+use super::{Endpoint, HANDSHAKE_TIMEOUT, PeerIdentity, lock};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
@@ -9,7 +9,7 @@ use kubus_os::starvation::stretch;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -24,9 +24,6 @@ const CONNECTION_LIMIT: usize = 64;
 /// The pause after a failure to accept, such as a lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// Handles an encoded API request of an identity. `None` declines it, and its sender gets an empty response. The flag
-/// says whether the sender can fetch a large response in pieces.
-pub type ForwardHandler = Box<dyn Fn(&str, Bytes, bool) -> Option<BoxFuture<'static, Bytes>> + Send + Sync>;
 /// Handles a frame of a Raft RPC.
 pub type RpcHandler = Arc<dyn Fn(String, Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>;
 
@@ -37,14 +34,13 @@ pub struct Listener {
     pub identity: PeerIdentity,
     /// When the introduction of each key id expires.
     introduced: Mutex<HashMap<String, Instant>>,
-    pub forwarded: OnceLock<ForwardHandler>,
 }
 
 impl Listener {
     pub async fn bind(address: SocketAddr, advertised: IpAddr, identity: PeerIdentity) -> io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
         let address = SocketAddr::new(advertised, socket.local_addr()?.port());
-        Ok(Self { socket, address, identity, introduced: Mutex::default(), forwarded: OnceLock::new() })
+        Ok(Self { socket, address, identity, introduced: Mutex::default() })
     }
 
     /// Handles an introduction, which must have come over NATS.
@@ -80,12 +76,9 @@ impl Listener {
         let reading = async {
             while let Some(Frame { id, name, payload }) = timeout(IDLE_TIMEOUT, requests.try_next()).await?? {
                 let (permit, sender) = (budget.reserve(payload.len()).await, sender.clone());
-                let response = match name.strip_prefix(FORWARD) {
-                    Some(identity) => self.forwarded.get().and_then(|handler| handler(identity, payload, false)),
-                    None => Some(rpcs(name, payload)),
-                };
+                let response = rpcs(name, payload);
                 tokio::spawn(async move {
-                    let response = if let Some(response) = response { response.await } else { Bytes::new() };
+                    let response = response.await;
                     sender.send(id, "", &response).await;
                     drop(permit);
                 });

@@ -17,7 +17,6 @@ mod listener;
 mod tests;
 mod tls;
 
-pub use listener::ForwardHandler;
 pub use tls::PeerIdentity;
 
 use super::network::response_of;
@@ -33,14 +32,12 @@ use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The introduction. The request is the caller's key id, and the response an [`Endpoint`].
 pub(super) const INTRODUCE: &str = "introduce";
-/// Followed by the sender's identity, the name of an API request that release 0.4.0 forwards.
-const FORWARD: &str = "forward ";
 /// How long a forwarded request is awaited. Its client retries sooner, and the leader joins the attempts.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
 /// Only a member that is connected to NATS may win an election.
@@ -50,6 +47,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A member's address and key id.
 type Endpoint = (SocketAddr, String);
+/// Handles an encoded API request of an identity. `None` declines it.
+pub type ForwardHandler = Box<dyn Fn(&str, Bytes) -> Option<BoxFuture<'static, Bytes>> + Send + Sync>;
 
 /// The direct connections of one member.
 pub struct Direct {
@@ -57,6 +56,7 @@ pub struct Direct {
     /// The outgoing connections, by member.
     links: Mutex<BTreeMap<u64, Arc<Link>>>,
     is_leader: AtomicBool,
+    pub(super) forwarded: OnceLock<ForwardHandler>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -76,12 +76,17 @@ impl Direct {
         identity: PeerIdentity,
     ) -> std::io::Result<Arc<Self>> {
         let listener = Arc::new(Listener::bind(address, advertised, identity).await?);
-        Ok(Arc::new(Self { listener, links: Mutex::default(), is_leader: AtomicBool::new(false) }))
+        Ok(Arc::new(Self {
+            listener,
+            links: Mutex::default(),
+            is_leader: AtomicBool::new(false),
+            forwarded: OnceLock::new(),
+        }))
     }
 
     /// Sets the handler of the requests that other members forward.
     pub fn handle_forwarded(&self, handler: ForwardHandler) {
-        _ = self.listener.forwarded.set(handler);
+        _ = self.forwarded.set(handler);
     }
 
     /// Sends an encoded API request of `identity` to the leader of `replica`, if there is a connection or a relay. The
