@@ -149,6 +149,9 @@ pub enum Frame {
     Credit {
         /// First number that must not be sent yet.
         up_to: u64,
+        /// A receipt, which paces the sender: the number of the first frame that has not arrived.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        received: Option<u64>,
     },
     /// Shows that the sender is alive.
     KeepAlive {
@@ -156,6 +159,9 @@ pub enum Frame {
         sequence: u64,
         /// As in `Credit`.
         up_to: u64,
+        /// As in `Credit`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        received: Option<u64>,
     },
     /// Ends the stream.
     End {

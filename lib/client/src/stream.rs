@@ -161,7 +161,7 @@ impl StreamReceiver {
             && let Some(up_to) = self.credit.read()
         {
             self.shared.allowed.store(up_to, Ordering::Release);
-            self.shared.publish(&Frame::Credit { up_to }).await?;
+            self.shared.publish(&Frame::Credit { up_to, received: None }).await?;
         }
         Ok(item)
     }
@@ -226,7 +226,10 @@ pub async fn accept(bus: &Bus, open: &OpenStream) -> Result<(StreamSender, Strea
     let (mut order, mut send_state) = (Sequencer::default(), SendState::default());
     let first = tokio::time::timeout(Duration::from_millis(OPEN_TIMEOUT_MS), frames.next()).await;
     let Ok(Some(message)) = first else { return Err(StreamError::Silent) };
-    match order.take(typed::decode(&message.payload).map_err(BusError::from)?)? {
+    let frame: Frame = typed::decode(&message.payload).map_err(BusError::from)?;
+    let shared = shared(bus, down);
+    shared.pacing().record_receipt(&frame);
+    match order.take(frame)? {
         Incoming::Credit(up_to) => send_state.up_to = up_to,
         Incoming::Item(Received::End { .. }) => return Err(StreamError::Remote("the client has gone away".to_owned())),
         Incoming::Item(_) | Incoming::Ready | Incoming::Nothing => {
@@ -234,8 +237,6 @@ pub async fn accept(bus: &Bus, open: &OpenStream) -> Result<(StreamSender, Strea
         }
     }
     let keepalive = Duration::from_millis(KEEPALIVE_MS);
-    let shared = shared(bus, down);
-    shared.pacing().record_receipt(&message.payload);
     Ok(halves(shared, frames, order, send_state, true, keepalive))
 }
 

@@ -39,8 +39,8 @@ impl Sequencer {
                 self.numbered(sequence, Incoming::Item(Received::Data { channel, data }))
             }
             Frame::Close { sequence, channel } => self.numbered(sequence, Incoming::Item(Received::Close { channel })),
-            Frame::Credit { up_to } => Ok(Incoming::Credit(up_to)),
-            Frame::KeepAlive { sequence, up_to } => {
+            Frame::Credit { up_to, .. } => Ok(Incoming::Credit(up_to)),
+            Frame::KeepAlive { sequence, up_to, .. } => {
                 self.nothing_lost_before(sequence)?;
                 Ok(Incoming::Credit(up_to))
             }
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn whatever_is_lost_is_noticed() {
-        let alive = |sequence| Frame::KeepAlive { sequence, up_to: 9 };
+        let alive = |sequence| Frame::KeepAlive { sequence, up_to: 9, received: None };
         let close = |sequence| Frame::Close { sequence, channel: 0 };
         for (what, frames, expected) in [
             ("all there", vec![data(0), close(1), data(2), alive(3), end(3, "")], "item item item credit9 end3"),

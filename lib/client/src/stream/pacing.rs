@@ -1,11 +1,10 @@
 //! Limits a stream's data in transit. Credit alone allows 17 s of it at 1 Mbit/s, and heartbeats would wait behind that.
 //!
-//! Credit follows the reader, who may pause. So the peer also reports what has arrived, in a field of its `Credit` and
-//! `KeepAlive` frames that earlier releases neither send nor read.
+//! Credit follows the reader, who may pause. So the peer also reports what has arrived, in the receipts of its
+//! `Credit` and `KeepAlive` frames.
 
 use crate::pieces::Window;
-use kubus_proto::stream::FRAME_BYTES;
-use serde::{Deserialize, Serialize};
+use kubus_proto::stream::{FRAME_BYTES, Frame};
 use std::collections::VecDeque;
 use tokio::time::Instant;
 
@@ -13,15 +12,8 @@ use tokio::time::Instant;
 const SMALLEST_BYTES: usize = 2 << 10;
 /// A receipt is due after this many bytes. No window is smaller, so a sender that waits always gets one.
 pub(super) const RECEIPT_BYTES: usize = SMALLEST_BYTES / 2;
-/// The frame size for a peer that sends no receipts.
+/// The frame size before the first receipt.
 const UNPACED_FRAME_BYTES: usize = FRAME_BYTES / 8;
-
-/// The frames of the same names, with the number of the first frame that has not been `received`.
-#[derive(Serialize, Deserialize)]
-pub(super) enum Receipt {
-    Credit { up_to: u64, received: u64 },
-    KeepAlive { sequence: u64, up_to: u64, received: u64 },
-}
 
 /// A frame without a receipt.
 struct Sent {
@@ -57,16 +49,19 @@ impl Pacing {
         }
     }
 
-    /// Records the receipt in an encoded `Credit` or `KeepAlive`, if it has one.
-    pub fn record_receipt(&mut self, frame: &[u8]) {
-        let Ok(receipt) = kubus_proto::codec::decode::<Receipt>(frame) else { return };
-        let (Receipt::Credit { received, .. } | Receipt::KeepAlive { received, .. }) = receipt;
+    /// Records the receipt in a frame, if it has one.
+    pub fn record_receipt(&mut self, frame: &Frame) {
+        let (Frame::Credit { received: Some(received), .. } | Frame::KeepAlive { received: Some(received), .. }) =
+            *frame
+        else {
+            return;
+        };
         let window = self.window.get_or_insert_with(|| Window::at_least(SMALLEST_BYTES));
         let count = self.sent.partition_point(|sent| sent.sequence < received);
         for sent in self.sent.drain(..count) {
             self.in_flight -= sent.bytes;
             // Only the frame that caused the receipt shows the delay.
-            if sent.sequence + 1 == received && matches!(receipt, Receipt::Credit { .. }) {
+            if sent.sequence + 1 == received && matches!(frame, Frame::Credit { .. }) {
                 window.record(sent.in_flight, sent.at.elapsed());
             }
         }
@@ -76,16 +71,25 @@ impl Pacing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kubus_proto::stream::Frame;
     use kubus_proto::{codec, typed};
+    use serde_json::json;
+
+    #[test]
+    fn credit_keeps_its_released_encoding() {
+        for (received, fields) in [(None, json!({"up_to": 9})), (Some(0), json!({"received": 0, "up_to": 9}))] {
+            let frame = Frame::Credit { up_to: 9, received };
+            let released = json!({"Credit": fields});
+            let encoded = codec::encode(&frame).expect("encodes");
+            assert_eq!(codec::decode::<serde_json::Value>(&encoded).expect("decodes"), released);
+            assert_eq!(typed::decode::<Frame>(&encoded).expect("decodes"), frame);
+        }
+    }
 
     #[test]
     fn sender_waits_for_receipts_only_if_its_peer_sends_them() {
-        let receipt = |received| codec::encode(&Receipt::Credit { up_to: 9, received }).expect("encodes");
-        let released = Frame::Credit { up_to: 9 };
-        assert_eq!(typed::decode::<Frame>(&receipt(0)).expect("a release reads it"), released);
+        let receipt = |received| Frame::Credit { up_to: 9, received: Some(received) };
         let mut pacing = Pacing::default();
-        pacing.record_receipt(&codec::encode(&released).expect("encodes"));
+        pacing.record_receipt(&Frame::Credit { up_to: 9, received: None });
         pacing.record_frame(0, FRAME_BYTES);
         assert!(pacing.has_room());
         pacing.record_receipt(&receipt(1));

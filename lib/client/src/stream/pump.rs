@@ -1,7 +1,7 @@
 //! A stream's background task: receives frames, sends keep-alives and detects a dead peer.
 
 use super::incoming::{Incoming, Sequencer};
-use super::pacing::{Pacing, RECEIPT_BYTES, Receipt};
+use super::pacing::{Pacing, RECEIPT_BYTES};
 use super::{Received, StreamError};
 use crate::Bus;
 use crate::bus::transport::Subscription;
@@ -42,7 +42,7 @@ impl Shared {
         self.pacing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) async fn publish(&self, frame: &impl serde::Serialize) -> Result<(), StreamError> {
+    pub(super) async fn publish(&self, frame: &Frame) -> Result<(), StreamError> {
         let payload = codec::encode(frame).map_err(crate::BusError::from)?;
         Ok(self.bus.publish(self.subject.clone(), payload.into()).await?)
     }
@@ -52,13 +52,13 @@ impl Shared {
         self.publish(&Frame::End { sequence, exit_code, error: error.to_owned() }).await
     }
 
-    pub(super) fn receipt(&self, received: u64) -> Receipt {
-        Receipt::Credit { up_to: self.allowed.load(Ordering::Acquire), received }
+    pub(super) fn receipt(&self, received: u64) -> Frame {
+        Frame::Credit { up_to: self.allowed.load(Ordering::Acquire), received: Some(received) }
     }
 
-    fn keep_alive(&self, received: u64) -> Receipt {
-        Receipt::KeepAlive {
-            received,
+    fn keep_alive(&self, received: u64) -> Frame {
+        Frame::KeepAlive {
+            received: Some(received),
             sequence: self.sequence.load(Ordering::Acquire),
             up_to: self.allowed.load(Ordering::Acquire),
         }
@@ -137,7 +137,7 @@ impl Pump {
                     match &frame {
                         Frame::Data { data, .. } => unreported_bytes += data.len(),
                         Frame::Credit { .. } | Frame::KeepAlive { .. } => {
-                            self.shared.pacing().record_receipt(&message.payload);
+                            self.shared.pacing().record_receipt(&frame);
                         }
                         _ => {}
                     }
