@@ -25,9 +25,6 @@ const FRUITLESS_LIMIT: u32 = 20;
 /// The start of an error with which one side ends a resumable transfer. Other errors are the stream's own.
 const FAILED: &str = "failed: ";
 const UNKNOWN: &str = "the host no longer has the transfer; its supervisor may have restarted";
-/// Parts of a stream's own errors, which release 0.3.0 sends in the same way as those of a request.
-const STREAM_ERRORS: [&str; 5] =
-    ["lost data in transit", "timed out waiting for its peer", "has gone away", "the stream has ended", "had credit"];
 
 pub type Halves = (StreamSender, StreamReceiver);
 
@@ -47,13 +44,6 @@ impl Failure {
             let wrapped = cause.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
             matches!(cause.downcast_ref::<Self>().or(wrapped), Some(Self::Broken(_)))
         })
-    }
-
-    fn of_single(error: StreamError) -> Self {
-        match error {
-            StreamError::Remote(text) if !STREAM_ERRORS.iter().any(|part| text.contains(part)) => Self::Reported(text),
-            error => Self::Broken(error.to_string()),
-        }
     }
 
     /// `None` if the transfer can resume.
@@ -107,7 +97,7 @@ impl Dialer {
     pub async fn open_single(&self, limit: Duration) -> Result<Halves, Failure> {
         self.open("", limit).await.map_err(|error| match error {
             StreamError::Silent => Failure::Broken("its supervisor does not respond".to_owned()),
-            error => Failure::of_single(error),
+            error => Failure::Broken(error.to_string()),
         })
     }
 
@@ -165,7 +155,8 @@ impl Transfer {
         }
     }
 
-    /// A transfer that ends with its stream.
+    /// A transfer that ends with its stream. The other side's errors look like the stream's own and count as breaks, so
+    /// its request must be safe to repeat.
     pub fn single(halves: Halves) -> Self {
         Self::new(Source::None, Some(halves))
     }
@@ -256,7 +247,7 @@ impl Transfer {
         let mut deadline = Instant::now() + limit;
         let failure = loop {
             if matches!(self.source, Source::None) {
-                break Failure::of_single(error);
+                break Failure::Broken(error.to_string());
             } else if let Some(failure) = Failure::of_resumable(&error) {
                 break failure;
             } else if Instant::now() >= deadline || self.fruitless >= FRUITLESS_LIMIT {
@@ -329,13 +320,11 @@ mod tests {
     #[test]
     fn only_a_failed_connection_counts_as_a_break() {
         let lost = StreamError::Lost { expected: 1, got: 2 };
-        for (error, is_break) in [
-            (StreamError::Remote(format!("cannot store the archive: {lost}")), true),
-            (StreamError::Remote(StreamError::Silent.to_string()), true),
-            (lost, true),
-            (StreamError::Remote("tar failed: No space left on device".to_owned()), false),
-        ] {
-            let failure = Failure::of_single(error);
+        for error in [StreamError::Remote(lost.to_string()), StreamError::Silent, lost] {
+            assert!(Failure::of_resumable(&error).is_none(), "{error}");
+        }
+        for (text, is_break) in [(UNKNOWN.to_owned(), true), (format!("{FAILED}No space left on device"), false)] {
+            let failure = Failure::of_resumable(&StreamError::Remote(text)).expect("ends the transfer");
             let through_a_reader = anyhow::Error::from(std::io::Error::other(failure.clone())).context("a host");
             assert_eq!(Failure::is_break(&through_a_reader), is_break, "{failure}");
             assert_eq!(Failure::is_break(&failure.into()), is_break);
