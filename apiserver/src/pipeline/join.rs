@@ -4,6 +4,7 @@ use super::call::{self, PathCall};
 use super::{Api, internal, response};
 use crate::webhook::tls::ClientCertificate;
 use kubus_client::bus_token::OperatorKeys;
+use kubus_client::certificate::{REVOKED_FILE, Revocations};
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{LIFETIME_S, Owner, Registration};
 use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_NODE, JoinRequest, JoinResponse, JoiningNode, SHARED_FILES};
@@ -61,10 +62,7 @@ impl JoinHandler {
 
     /// Whether the client certificate with this key id is revoked, or the list of those cannot be read.
     pub(super) fn is_revoked(&self, key_id: &str) -> bool {
-        match std::fs::read_to_string(self.directory.join(kubus_client::certificate::REVOKED_FILE)) {
-            Ok(revoked) => revoked.lines().any(|line| line == key_id),
-            Err(error) => error.kind() != std::io::ErrorKind::NotFound,
-        }
+        Revocations::read(&self.directory.join(REVOKED_FILE)).ok().is_none_or(|revoked| revoked.contains(key_id))
     }
 
     fn files(&self) -> std::io::Result<BTreeMap<String, String>> {

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use sha2::{Digest, Sha256};
+use std::io;
 use std::path::Path;
 use x509_parser::prelude::{X509Certificate, parse_x509_pem};
 
@@ -13,6 +14,31 @@ pub const KEY_ID_PREFIX: &str = "x509-";
 /// Names the key of a certificate, and so all its renewals too.
 pub fn key_id(certificate: &X509Certificate<'_>) -> String {
     format!("{KEY_ID_PREFIX}{:x}", Sha256::digest(certificate.public_key().raw))
+}
+
+/// The content of a [`REVOKED_FILE`]. A supervisor rewrites the file at any time, so read it for each check.
+#[derive(Debug)]
+pub struct Revocations(String);
+
+impl Revocations {
+    /// A missing file revokes nothing. After any other error, the caller must refuse the certificate.
+    pub fn read(file: &Path) -> io::Result<Self> {
+        match std::fs::read_to_string(file) {
+            Ok(list) => Ok(Self(list)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self(String::new())),
+            Err(error) => Err(io::Error::new(error.kind(), format!("cannot read {REVOKED_FILE}: {error}"))),
+        }
+    }
+
+    /// Whether the certificates with this [`key_id`] are revoked.
+    pub fn contains(&self, key_id: &str) -> bool {
+        self.0.split_whitespace().any(|revoked| revoked == key_id)
+    }
+
+    /// The list as it is stored.
+    pub fn text(&self) -> &str {
+        &self.0
+    }
 }
 
 /// The first certificate of a PEM file.

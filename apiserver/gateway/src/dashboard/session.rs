@@ -8,7 +8,7 @@ use super::seal::Seal;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderValue, header};
-use kubus_client::certificate::REVOKED_FILE;
+use kubus_client::certificate::{REVOKED_FILE, Revocations};
 use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use kubus_proto::{ApiError, Reason, clock};
 use ring::digest::{SHA256, digest};
@@ -151,11 +151,8 @@ impl Sessions {
     }
 
     fn revocations(&self) -> Result<String, ApiError> {
-        match std::fs::read(&self.revoked) {
-            Ok(list) => Ok(hash(&list)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-            Err(error) => Err(internal(format!("cannot read {REVOKED_FILE}: {error}"))),
-        }
+        let revocations = Revocations::read(&self.revoked).map_err(|error| internal(error.to_string()))?;
+        Ok(if revocations.text().is_empty() { String::new() } else { hash(revocations.text().as_bytes()) })
     }
 }
 

@@ -4,7 +4,7 @@
 //! expired certificate then gets a 401 that it can show to its user, instead of a TLS error.
 
 use super::{TlsError, read_certificates};
-use kubus_client::certificate::{REVOKED_FILE, key_id};
+use kubus_client::certificate::{REVOKED_FILE, Revocations, key_id};
 use kubus_http::tls::{CertificateRequest, ClientCa};
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
@@ -67,13 +67,11 @@ impl ClientVerifier {
         if certificate.validity().not_after.timestamp() < jiff::Timestamp::now().as_second() {
             return Err("it has expired".to_owned());
         }
-        match std::fs::read_to_string(&self.revoked) {
-            Ok(revoked) if revoked.contains(&key_id(&certificate)) => Err("it is revoked".to_owned()),
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(format!("cannot read {REVOKED_FILE}: {error}"))
-            }
-            _ => Ok(certificate),
+        let revocations = Revocations::read(&self.revoked).map_err(|error| error.to_string())?;
+        if revocations.text().is_empty() || !revocations.contains(&key_id(&certificate)) {
+            return Ok(certificate);
         }
+        Err("it is revoked".to_owned())
     }
 }
 
