@@ -1,12 +1,13 @@
 //! Keeps the registry of keys in a ConfigMap and renews nodes' tokens. Each control plane's supervisor applies the revocations.
 
 use super::call::{self, PathCall};
+use super::system_config_map::{key_of, record_of};
 use super::{Api, internal, response, store_error};
 use crate::bootstrap::records;
 use kubus_client::bus_token;
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{Owner, REGISTRY, RENEWER, Registration, Registry, Renewed};
-use kubus_proto::kinds::{config_map, node};
+use kubus_proto::kinds::node;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, INGRESS_ROLE, Reason, subject};
 use kubus_storage::Timeline;
@@ -24,16 +25,11 @@ const INGRESS_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// The registry and its revision. A deleted one has no revision, but still applies.
 pub(crate) fn stored(state: &State) -> Result<(Registry, Option<u64>), ApiError> {
-    let key = Key::new(config_map::ROW.resource_key(), "kube-system", REGISTRY);
+    let key = key_of(REGISTRY);
     let Some(object) = records::last_version(state, &key) else {
         return Ok(Default::default());
     };
-    let map: Value = call::decode(&object.bytes)?;
-    let registry = serde_json::from_str(map["data"]["keys"].as_str().unwrap_or("{}"));
-    Ok((
-        registry.map_err(|error| internal("the ConfigMap kubus-credentials is damaged", &error))?,
-        state.get(&key).map(|stored| stored.revision),
-    ))
+    Ok((record_of(REGISTRY, "keys", &object.bytes)?, state.get(&key).map(|stored| stored.revision)))
 }
 
 fn node_uid(state: &State, name: &str) -> Option<String> {

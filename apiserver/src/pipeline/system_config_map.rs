@@ -1,17 +1,30 @@
 //! Changes a record that the API servers share in a ConfigMap of `kube-system`.
 
 use super::members::{ATTEMPTS, read};
-use super::{Api, internal};
+use super::{Api, call, internal};
 use kubus_proto::kinds::config_map;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, Reason, codec};
-use kubus_storage::state::State;
+use kubus_storage::state::{Key, State};
 use serde::Serialize;
-use serde_json::json;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
 /// Reads a record, and its ConfigMap's revision if that exists.
 type Load<T> = fn(&State) -> Result<(T, Option<u64>), ApiError>;
+
+/// The key of the ConfigMap `name`.
+pub(super) fn key_of(name: &str) -> Key {
+    Key::new(config_map::ROW.resource_key(), "kube-system", name)
+}
+
+/// The record in the entry `key` of the encoded ConfigMap `name`.
+pub(super) fn record_of<T: DeserializeOwned>(name: &str, key: &str, encoded: &[u8]) -> Result<T, ApiError> {
+    let map: Value = call::decode(encoded)?;
+    let record = serde_json::from_str(map["data"][key].as_str().unwrap_or("{}"));
+    record.map_err(|error| internal(&format!("the ConfigMap {name} is damaged"), &error))
+}
 
 impl Api {
     /// Applies `change` to the JSON in the entry `key` of the ConfigMap `name`. After a conflict, it is applied again.

@@ -1,11 +1,12 @@
 //! Limits a join token to the number of hosts for which it was created, so that one that leaks after its use is worthless.
 
-use super::{Api, call, credentials, internal};
+use super::system_config_map::{key_of, record_of};
+use super::{Api, call, credentials};
 use kubus_client::bus_token::join_token_hosts;
 use kubus_proto::credentials::{Owner, Registry};
 use kubus_proto::join::JoiningNode;
 use kubus_proto::json::{items, text};
-use kubus_proto::kinds::{config_map, node};
+use kubus_proto::kinds::node;
 use kubus_proto::{ApiError, Reason};
 use kubus_storage::state::{Key, State};
 use serde::{Deserialize, Serialize};
@@ -65,12 +66,8 @@ fn holds_key(joining: &JoiningNode, registry: &Registry) -> bool {
 }
 
 fn stored(state: &State) -> Result<(Uses, Option<u64>), ApiError> {
-    let Some(object) = state.get(&Key::new(config_map::ROW.resource_key(), "kube-system", TOKEN_USES)) else {
-        return Ok(Default::default());
-    };
-    let map: Value = call::decode(&object.bytes)?;
-    let uses = serde_json::from_str(map["data"]["uses"].as_str().unwrap_or("{}"));
-    Ok((uses.map_err(|error| internal("the ConfigMap kubus-join-tokens is damaged", &error))?, Some(object.revision)))
+    let Some(object) = state.get(&key_of(TOKEN_USES)) else { return Ok(Default::default()) };
+    Ok((record_of(TOKEN_USES, "uses", &object.bytes)?, Some(object.revision)))
 }
 
 impl Api {
