@@ -43,6 +43,9 @@ impl Method {
 pub const ATTEMPT_TIMEOUT_MS: u64 = 1_500;
 /// The timeout of a request including retries, in milliseconds.
 pub const REQUEST_TIMEOUT_MS: u64 = 30_000;
+/// The largest body of an HTTPS request in bytes, as in Kubernetes. It also limits the copies of a JSON patch, and the
+/// sizes that CEL's cost estimate assumes. [`crate::decoded_size`] limits the memory of the decoded body.
+pub const BODY_LIMIT_BYTES: usize = 3 * 1024 * 1024;
 /// The largest stored object in bytes: as with Kubernetes over etcd, about 1.5 MiB.
 pub const OBJECT_LIMIT_BYTES: usize = 1_536 * 1024;
 /// The maximum chunk size in bytes. Larger payloads are split.

@@ -6,14 +6,12 @@ use crate::protobuf::{self, ProtobufError};
 use bytes::{Bytes, BytesMut};
 use http_body::Body;
 use http_body_util::BodyExt;
-use kubus_proto::request::Method;
+use kubus_proto::request::{BODY_LIMIT_BYTES, Method};
 use kubus_proto::{ApiError, Reason, codec, decoded_size};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
-/// Maximum size of a request body: 3 MiB, as in Kubernetes.
-pub const BODY_LIMIT_BYTES: usize = 3 * 1024 * 1024;
 /// An oversized body is read and discarded up to this size before it is rejected.
 const DISCARD_LIMIT_BYTES: usize = 32 * 1024 * 1024;
 /// Timeout for receiving a whole body.

@@ -4,13 +4,12 @@ use super::unprocessable;
 use json_patch::PatchOperation;
 use kubus_proto::codec::OBJECT_DEPTH_LIMIT;
 use kubus_proto::decoded_size::{self, Meter};
+use kubus_proto::request::BODY_LIMIT_BYTES;
 use kubus_proto::{ApiError, Reason};
 use serde_json::{Value, json};
 
 /// Maximum operations per patch, as in Kubernetes.
 const OPERATIONS_LIMIT: usize = 10_000;
-/// Maximum bytes that the `copy` operations of a patch may add, as in Kubernetes. Each can double the object.
-const COPIED_LIMIT_BYTES: usize = 3 * 1024 * 1024;
 /// Maximum number of full depth scans per patch.
 const DEPTH_SCANS_LIMIT: usize = 100;
 
@@ -32,10 +31,11 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
         let operation = &operation_on(&object, item)?;
         if let PatchOperation::Copy(copy) = operation {
             copied += object.pointer(copy.from.as_str()).map_or(0, |value| value.to_string().len());
-            if copied > COPIED_LIMIT_BYTES {
+            // Each copy can double the object.
+            if copied > BODY_LIMIT_BYTES {
                 return Err(unprocessable(format!(
                     "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit \
-                     {COPIED_LIMIT_BYTES}"
+                     {BODY_LIMIT_BYTES}"
                 )));
             }
             meter.add(object.pointer(copy.from.as_str()).map_or(0, decoded_size::of))?;

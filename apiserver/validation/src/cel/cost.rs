@@ -10,7 +10,7 @@ use crate::custom::schema::{Additional, Structural, Type};
 use cel::common::ast::{CallExpr, ComprehensionExpr, Expr, IdedExpr, LiteralValue, operators};
 
 /// The size of a request, which bounds every value without a declared maximum.
-const REQUEST_BYTES: u64 = 3 * 1024 * 1024;
+const REQUEST_BYTES: u64 = kubus_proto::request::BODY_LIMIT_BYTES as u64;
 /// The most bytes of one character.
 const CHARACTER_BYTES: u64 = 4;
 /// The cost of building a list.
