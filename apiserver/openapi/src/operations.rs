@@ -2,6 +2,7 @@
 
 use super::definitions::{DELETE_OPTIONS, KindName, PATCH, STATUS};
 use kubus_proto::{KindRow, Verb};
+use serde_json::{Map, Value};
 
 /// One path.
 pub struct PathItem {
@@ -11,6 +12,16 @@ pub struct PathItem {
     pub parameters: Vec<&'static Parameter>,
     /// Its operations.
     pub operations: Vec<Operation>,
+}
+
+impl PathItem {
+    /// The path's entry in a document, given how that version of OpenAPI writes its parts.
+    pub fn render(&self, operation: fn(&Operation) -> Value, parameter: fn(&Parameter) -> Value) -> Value {
+        let mut value: Map<String, Value> =
+            self.operations.iter().map(|each| (each.method.to_owned(), operation(each))).collect();
+        value.insert("parameters".to_owned(), self.parameters.iter().copied().map(parameter).collect());
+        Value::Object(value)
+    }
 }
 
 /// One operation.

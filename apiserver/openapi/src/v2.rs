@@ -20,7 +20,7 @@ pub fn document(mut definitions: Map<String, Value>, items: &[PathItem], is_cust
     json!({
         "swagger": "2.0",
         "info": {"title": "Kubernetes", "version": VERSION},
-        "paths": items.iter().map(|item| (item.path.clone(), path_item(item))).collect::<Map<_, _>>(),
+        "paths": items.iter().map(|item| (item.path.clone(), item.render(operation, parameter))).collect::<Map<_, _>>(),
         "definitions": definitions,
     })
 }
@@ -59,16 +59,6 @@ fn references(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(references),
         _ => {}
     }
-}
-
-fn path_item(item: &PathItem) -> Value {
-    let mut value = Map::new();
-    for operation in &item.operations {
-        value.insert(operation.method.to_owned(), self::operation(operation));
-    }
-    let parameters: Vec<Value> = item.parameters.iter().map(|p| parameter(p)).collect();
-    value.insert("parameters".to_owned(), json!(parameters));
-    Value::Object(value)
 }
 
 fn parameter(parameter: &Parameter) -> Value {

@@ -1,6 +1,6 @@
 //! Evaluates JSONPath expressions.
 
-use super::parse::{Part, Slice, Step};
+use super::parse::{Part, Slice, Step, wrong};
 use super::{JsonPathError, Missing};
 use crate::go_format::{plain, type_name};
 use serde_json::Value;
@@ -26,10 +26,6 @@ impl Walk<'_> {
 }
 
 type Found<'a> = Result<Vec<&'a Value>, JsonPathError>;
-
-fn wrong<T>(why: impl Into<String>) -> Result<T, JsonPathError> {
-    Err(JsonPathError(why.into()))
-}
 
 /// What each part leads to, in the order in which it is printed.
 pub(super) fn results<'a>(

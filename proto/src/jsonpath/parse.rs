@@ -48,7 +48,7 @@ pub(super) struct Slice {
     pub single: bool,
 }
 
-fn wrong<T>(why: impl Into<String>) -> Result<T, JsonPathError> {
+pub(super) fn wrong<T>(why: impl Into<String>) -> Result<T, JsonPathError> {
     Err(JsonPathError(why.into()))
 }
 

@@ -29,13 +29,13 @@ pub static ROW: KindRow = KindRow {
         wide("Images"),
         wide("Selector"),
     ],
-    cells: replica_cells,
+    cells: |o, now| replica_cells(o, &o["spec"]["selector"], now),
     fields: |o| vec![("status.replicas", number(&o["status"]["replicas"]).to_string())],
     scope: no_scope,
     pod_template: Some("/spec/template"),
 };
 
-fn replica_cells(o: &Value, now: Timestamp) -> Vec<Value> {
+pub(super) fn replica_cells(o: &Value, selector: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&o["spec"], &o["status"]);
     vec![
         cells::name(o),
@@ -45,6 +45,6 @@ fn replica_cells(o: &Value, now: Timestamp) -> Vec<Value> {
         cells::age(o, now),
         cells::containers(&spec["template"]["spec"], "name"),
         cells::containers(&spec["template"]["spec"], "image"),
-        cells::selector(&spec["selector"]),
+        cells::selector(selector),
     ]
 }

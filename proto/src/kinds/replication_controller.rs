@@ -1,10 +1,10 @@
 //! ReplicationController: the older form of ReplicaSet, with an equality selector.
 
-use super::{ALL_VERBS, KindRow, SCALE, cells, no_scope, status};
+use super::replica_set::replica_cells;
+use super::{ALL_VERBS, KindRow, SCALE, no_scope, status};
 use crate::json::number;
 use crate::table::{AGE, NAME, integer, wide};
-use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// Row of ReplicationController.
 pub static ROW: KindRow = KindRow {
@@ -29,22 +29,8 @@ pub static ROW: KindRow = KindRow {
         wide("Images"),
         wide("Selector"),
     ],
-    cells: replica_cells,
+    cells: |o, now| replica_cells(o, &json!({"matchLabels": o["spec"]["selector"]}), now),
     fields: |o| vec![("status.replicas", number(&o["status"]["replicas"]).to_string())],
     scope: no_scope,
     pod_template: Some("/spec/template"),
 };
-
-fn replica_cells(o: &Value, now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (&o["spec"], &o["status"]);
-    vec![
-        cells::name(o),
-        json!(number(&spec["replicas"])),
-        json!(number(&status["replicas"])),
-        json!(number(&status["readyReplicas"])),
-        cells::age(o, now),
-        cells::containers(&spec["template"]["spec"], "name"),
-        cells::containers(&spec["template"]["spec"], "image"),
-        cells::selector(&json!({"matchLabels": spec["selector"]})),
-    ]
-}

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>
 
 use super::at::At;
+use super::devices::limit;
 use super::names::{dns_label, dns_subdomain, non_special_ip, qualified_name};
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -58,12 +59,6 @@ fn rules(slice: &Value, causes: &mut Causes) {
         port.field("name").follow(dns_label, causes);
         port.field("protocol").require_one_of(&["SCTP", "TCP", "UDP"], causes);
         port.field("appProtocol").follow(qualified_name, causes);
-    }
-}
-
-fn limit(list: &At<'_>, most: usize, causes: &mut Causes) {
-    if list.len() > most {
-        causes.push(kubus_schema::causes::too_many(list.path, list.len(), most));
     }
 }
 

@@ -51,7 +51,7 @@ pub static STRATEGY: Strategy = Strategy {
 };
 
 /// Standard quota resource names.
-const RESOURCES: &[&str] = &[
+pub(super) const RESOURCES: &[&str] = &[
     "configmaps",
     "cpu",
     "ephemeral-storage",

@@ -1,6 +1,6 @@
 //! Decodes and validates the `apiVersion`, `kind` and `metadata` of embedded resources (`x-kubernetes-embedded-resource`).
 
-use super::Structural;
+use super::{Structural, child};
 use crate::strategy::names::dns_1035_label;
 use crate::strategy::{NameRule, check_metadata};
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -93,10 +93,6 @@ fn coerce_one(path: &str, object: &mut Value, unknown: &mut Vec<String>) -> Resu
         None => {}
     }
     Ok(())
-}
-
-fn child(path: &str, name: &str) -> String {
-    short_path(if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") })
 }
 
 /// The path of a property or of a map's entry.

@@ -38,6 +38,7 @@ pub(crate) use ratchet::{is_unchanged, old_items};
 pub(crate) use values::check_changed_values;
 
 use constraints::Patterns;
+use kubus_schema::causes::short_path;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -144,6 +145,11 @@ pub struct Structural {
     pub constraints: Constraints,
     /// CEL rules.
     pub rules: Vec<Rule>,
+}
+
+/// The path of the field `name` in the object at `path`.
+fn child(path: &str, name: &str) -> String {
+    short_path(if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") })
 }
 
 fn text(value: &Value) -> String {

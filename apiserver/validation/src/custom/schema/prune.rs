@@ -1,9 +1,8 @@
 //! Prunes the fields that are not in the schema.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#field-pruning>
 
-use super::{Additional, OBJECT_FIELDS, Structural};
+use super::{Additional, OBJECT_FIELDS, Structural, child};
 use kubus_proto::status::CAUSES_LIMIT;
-use kubus_schema::causes::short_path;
 use serde_json::Value;
 
 /// Prunes a whole object and returns the paths of the removed fields, up to one more than a response lists.
@@ -45,10 +44,6 @@ enum Position {
     Inner,
     /// An item of a list that preserves unknown fields.
     PreservedItem,
-}
-
-fn child(path: &str, name: &str) -> String {
-    short_path(if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") })
 }
 
 fn walk(schema: &Structural, value: &mut Value, position: Position, path: String, gone: &mut Vec<String>) {

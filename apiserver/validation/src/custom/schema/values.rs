@@ -1,9 +1,9 @@
 //! Validates a value against its schema: types, ranges, lengths, patterns, formats and required fields. The messages
 //! match Kubernetes.
 
-use super::{Additional, Constraints, Structural, Type, formats, is_unchanged, old_items};
+use super::{Additional, Constraints, Structural, Type, child, formats, is_unchanged, old_items};
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{Causes, short_path};
+use kubus_schema::causes::Causes;
 use serde_json::Value;
 use std::collections::HashSet;
 
@@ -94,10 +94,6 @@ fn invalid(path: &str, value: &Value, detail: &str) -> Cause {
 /// Formats a path for a message: `spec.replicas in body`.
 fn place(path: &str) -> String {
     if path.is_empty() { "in body".to_owned() } else { format!("{path} in body") }
-}
-
-fn child(path: &str, name: &str) -> String {
-    short_path(if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") })
 }
 
 /// What JSON calls the type of a value.

@@ -4,6 +4,7 @@
 use super::qos::same_amount;
 use crate::strategy::names::qualified_name;
 use crate::strategy::path::FieldPath;
+use crate::strategy::resource_quota;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kubus_proto::quantity::Quantity;
@@ -12,26 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Standard container resource names.
 const CONTAINER_RESOURCES: &[&str] = &["cpu", "memory", "ephemeral-storage"];
-/// Standard resource names that are not valid for containers.
-const OTHER_RESOURCES: &[&str] = &[
-    "configmaps",
-    "limits.cpu",
-    "limits.ephemeral-storage",
-    "limits.memory",
-    "persistentvolumeclaims",
-    "pods",
-    "replicationcontrollers",
-    "requests.cpu",
-    "requests.ephemeral-storage",
-    "requests.memory",
-    "requests.storage",
-    "resourcequotas",
-    "secrets",
-    "services",
-    "services.loadbalancers",
-    "services.nodeports",
-    "storage",
-];
 const HUGE_PAGES: &str = "hugepages-";
 
 type Amounts = BTreeMap<String, resource::Quantity>;
@@ -119,7 +100,8 @@ pub fn validate_container_resource(name: &str, path: &FieldPath<'_>, causes: &mu
 pub fn validate_any_resource(name: &str, path: &FieldPath<'_>, causes: &mut Causes) {
     let errors = qualified_name(name);
     causes.extend(errors.iter().map(|problem| invalid(path, name, problem)));
-    if errors.is_empty() && !name.contains('/') && !is_of_containers(name) && !OTHER_RESOURCES.contains(&name) {
+    let is_standard = is_of_containers(name) || name == "storage" || resource_quota::RESOURCES.contains(&name);
+    if errors.is_empty() && !name.contains('/') && !is_standard {
         causes.push(invalid(path, name, "must be a standard resource type or fully qualified"));
     }
 }
