@@ -1,3 +1,5 @@
+//! Conversion of the state of release 0.4.0, through the API of an in-memory store.
+
 use super::task::convert;
 use super::{check_converted, is_pending, objects};
 use crate::objects::{encode_for_store, key_of};
