@@ -163,6 +163,21 @@ impl ApiError {
         Self { name, group: group.to_owned(), kind: plural.to_owned(), ..Self::new(reason, message) }
     }
 
+    /// 401, which deliberately gives no reason.
+    pub fn unauthorized() -> Self {
+        Self::new(Reason::Unauthorized, "Unauthorized")
+    }
+
+    /// 404 for an unknown path.
+    pub fn unknown_path() -> Self {
+        Self::new(Reason::NotFound, "the server could not find the requested resource")
+    }
+
+    /// 405.
+    pub fn not_allowed() -> Self {
+        Self::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
+    }
+
     /// 404 for a missing object.
     pub fn not_found(group: &str, plural: &str, name: &str) -> Self {
         let message = format!("{} {name:?} not found", qualified(plural, group));

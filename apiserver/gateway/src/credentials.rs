@@ -6,8 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderValue, header};
 use kubus_http::TimeoutSwitch;
+use kubus_proto::ApiError;
 use kubus_proto::user::{Credential, OnBehalf, UserInfo};
-use kubus_proto::{ApiError, Reason};
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -27,11 +27,6 @@ pub struct Peer {
     pub paced: TimeoutSwitch,
 }
 
-/// The Kubernetes 401 error, which deliberately gives no reason.
-pub fn unauthorized() -> ApiError {
-    ApiError::new(Reason::Unauthorized, "Unauthorized")
-}
-
 /// Returns the credentials to forward. A valid certificate takes precedence over a token. An invalid certificate
 /// without a token is a 401, and a request with neither is anonymous.
 pub fn on_behalf(peer: &Peer, headers: &HeaderMap) -> Result<OnBehalf, ApiError> {
@@ -42,7 +37,9 @@ pub fn on_behalf(peer: &Peer, headers: &HeaderMap) -> Result<OnBehalf, ApiError>
         }
         (_, Some(token)) => Credential::Bearer(token),
         (ClientCertificate::Nothing, None) => Credential::Anonymous,
-        (ClientCertificate::Subject { .. } | ClientCertificate::Refused(_), None) => return Err(unauthorized()),
+        (ClientCertificate::Subject { .. } | ClientCertificate::Refused(_), None) => {
+            return Err(ApiError::unauthorized());
+        }
     };
     Ok(OnBehalf { credential, impersonate: impersonate(headers), source_address: peer.address.ip().to_string() })
 }
@@ -92,6 +89,7 @@ fn impersonate(headers: &HeaderMap) -> Option<UserInfo> {
 mod tests {
     use super::*;
     use http::HeaderName;
+    use kubus_proto::Reason;
 
     fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();

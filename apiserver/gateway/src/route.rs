@@ -32,7 +32,7 @@ pub fn method(method: &http::Method) -> Result<Method, ApiError> {
         http::Method::PUT => Method::Put,
         http::Method::PATCH => Method::Patch,
         http::Method::DELETE => Method::Delete,
-        _ => return Err(not_allowed()),
+        _ => return Err(ApiError::not_allowed()),
     })
 }
 
@@ -40,11 +40,6 @@ pub fn method(method: &http::Method) -> Result<Method, ApiError> {
 pub(crate) fn method_at(verb: &http::Method, path: &str) -> Result<Method, ApiError> {
     let is_proxied = *verb == http::Method::OPTIONS && stream_of(path) == Some("proxy");
     if is_proxied { Ok(Method::Get) } else { method(verb) }
-}
-
-/// The Kubernetes 405 error.
-pub fn not_allowed() -> ApiError {
-    ApiError::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
 }
 
 /// Classifies a request. Rejects ambiguous paths.

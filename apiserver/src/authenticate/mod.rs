@@ -78,11 +78,6 @@ impl Caller {
     }
 }
 
-/// A 401 without details.
-pub fn unauthorized() -> ApiError {
-    ApiError::new(Reason::Unauthorized, "Unauthorized")
-}
-
 /// Authentication failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthenticationError {
@@ -130,7 +125,7 @@ fn anonymous() -> UserInfo {
 /// The user of a client certificate, which must have a common name.
 fn certified(name: &str, groups: &[String]) -> Result<UserInfo, ApiError> {
     if name.is_empty() {
-        return Err(unauthorized());
+        return Err(ApiError::unauthorized());
     }
     let groups = groups.iter().cloned().chain([AUTHENTICATED.to_owned()]).collect();
     Ok(UserInfo { name: name.to_owned(), groups, ..UserInfo::default() })
@@ -170,7 +165,7 @@ mod tests {
             ("controllers-1", Some(OnBehalf::default()), Err(Reason::Forbidden)),
         ] {
             let caller = authenticate(identity, on_behalf.as_ref(), token).map_err(|refusal| match refusal {
-                AuthenticationError::Token(_) => unauthorized(),
+                AuthenticationError::Token(_) => ApiError::unauthorized(),
                 AuthenticationError::Error(error) => error,
             });
             let found = caller.as_ref().map(|c| (c.user.name.as_str(), c.user.groups[0].as_str()));

@@ -22,7 +22,7 @@ impl Api {
             request.method = kubus_proto::request::Method::Get;
             return crate::aggregation::find(&self.store.state(), &request.path)
                 .is_none()
-                .then(|| response::error(&super::call::not_allowed()));
+                .then(|| response::error(&ApiError::not_allowed()));
         }
         let position = request.path.strip_prefix(POLL_PATH).filter(|_| request.on_behalf.is_none())?;
         Some(match self.aggregation.watches.poll(position).await {

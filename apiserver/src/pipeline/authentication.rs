@@ -3,7 +3,7 @@
 
 use super::{Api, store_error};
 use crate::authenticate::oidc::OidcError;
-use crate::authenticate::{AuthenticationError, Caller, authenticate, impersonation, unauthorized};
+use crate::authenticate::{AuthenticationError, Caller, authenticate, impersonation};
 use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use kubus_proto::{ApiError, clock};
 use kubus_storage::state::State;
@@ -15,7 +15,7 @@ impl Api {
         let oidc_user = match &on_behalf.credential {
             Credential::Bearer(token) => self.oidc_user(token).await.transpose().map_err(|error| {
                 tracing::info!(identity, %error, "rejected an OIDC token");
-                unauthorized()
+                ApiError::unauthorized()
             })?,
             _ => None,
         };
@@ -75,7 +75,7 @@ fn client_error(identity: &str, error: AuthenticationError) -> ApiError {
     match error {
         AuthenticationError::Token(error) => {
             tracing::info!(identity, %error, "rejected a bearer token");
-            unauthorized()
+            ApiError::unauthorized()
         }
         AuthenticationError::Error(error) => error,
     }

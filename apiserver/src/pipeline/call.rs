@@ -107,11 +107,6 @@ static BINDINGS: Attributes<'static> = Attributes {
     selected_name: None,
 };
 
-/// 405.
-pub fn not_allowed() -> ApiError {
-    ApiError::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
-}
-
 /// Fails with 405 if the custom resource's CRD is terminating.
 pub fn refuse_terminating(custom: Option<&Custom>) -> Result<(), ApiError> {
     if custom.is_some_and(|custom| custom.kind.terminating) {
@@ -119,11 +114,6 @@ pub fn refuse_terminating(custom: Option<&Custom>) -> Result<(), ApiError> {
         return Err(ApiError::new(Reason::MethodNotAllowed, message));
     }
     Ok(())
-}
-
-/// 404 for an unknown path.
-pub fn unknown_path() -> ApiError {
-    ApiError::new(Reason::NotFound, "the server could not find the requested resource")
 }
 
 impl Call {
@@ -171,7 +161,7 @@ impl Call {
         let verbs = if path.subresource.is_empty() {
             path.row.verbs
         } else {
-            path.row.subresource(&path.subresource).ok_or_else(unknown_path)?.verbs
+            path.row.subresource(&path.subresource).ok_or_else(ApiError::unknown_path)?.verbs
         };
         let needs_name = !matches!(verb, Verb::List | Verb::Watch | Verb::DeleteCollection | Verb::Create);
         // An object is created in its collection, a subresource below its object.
@@ -185,7 +175,7 @@ impl Call {
             refuse_terminating(custom.as_ref())?;
         }
         if !verbs.contains(&verb) || misplaced || lacks_namespace {
-            return Err(not_allowed());
+            return Err(ApiError::not_allowed());
         }
         let fields = FieldSelector::parse(query.text("fieldSelector")).unwrap_or_default();
         // A selector restricts only reads. It must not authorize a write by name.

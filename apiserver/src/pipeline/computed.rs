@@ -22,7 +22,7 @@ impl Api {
         call.authorize(&state)?;
         let (row, now) = (call.row(), clock::now());
         if !self.serves(row) {
-            return Err(super::call::unknown_path());
+            return Err(ApiError::unknown_path());
         }
         let mut all = if std::ptr::eq(row, &node_metrics::ROW) {
             metrics::nodes(&state, &self.usage.all(Instant::now()))

@@ -60,7 +60,7 @@ impl Api {
             Method::Put => self.register(&call::decode(&call.body)?).await?,
             // Without a quorum, the revocations that are known here still apply.
             Method::Get => _ = self.store.barrier().await,
-            _ => return Err(call::not_allowed()),
+            _ => return Err(ApiError::not_allowed()),
         }
         response::value(200, &stored(&self.current())?.0)
     }

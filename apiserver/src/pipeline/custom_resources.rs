@@ -182,7 +182,7 @@ impl Api {
                 );
                 Err(ApiError::new(Reason::MethodNotAllowed, text))
             }
-            None => Err(super::call::unknown_path()),
+            None => Err(ApiError::unknown_path()),
         })
     }
 
@@ -190,9 +190,9 @@ impl Api {
     pub(super) async fn serve_conversion(&self, path: &str, body: &[u8]) -> Result<ApiResponse, ApiError> {
         let rest = path.strip_prefix(DEFINITIONS_PATH).unwrap_or_default();
         let parts: Vec<&str> = rest.trim_start_matches('/').split('/').collect();
-        let [group, version, plural] = parts.as_slice() else { return Err(super::call::unknown_path()) };
+        let [group, version, plural] = parts.as_slice() else { return Err(ApiError::unknown_path()) };
         let custom = registry::find(&self.store.state(), group, version, plural);
-        let custom = custom.ok_or_else(super::call::unknown_path)?;
+        let custom = custom.ok_or_else(ApiError::unknown_path)?;
         let object: Value = decode(body)?;
         if object["kind"] != custom.row().kind {
             return Err(ApiError::new(Reason::BadRequest, format!("the body is not a {}", custom.row().kind)));

@@ -1,7 +1,7 @@
 //! Relays the chunks of loaded images to and from nodes. A request is authorized, limited and audited as one for
 //! `clusterimages/data`. No chunk goes through Raft.
 
-use super::call::{PathCall, not_allowed, unknown_path};
+use super::call::PathCall;
 use super::telemetry::resource_path;
 use super::{Api, response};
 use crate::audit::Trail;
@@ -23,7 +23,7 @@ pub(super) fn serves(path: &str) -> bool {
 impl Api {
     pub(super) async fn serve_images(&self, call: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
         let kind = registry::find(&self.store.state(), GROUP, VERSION, ClusterImageSpec::PLURAL);
-        let resource = resource_path(kind.ok_or_else(unknown_path)?.row(), "", "", SUBRESOURCE);
+        let resource = resource_path(kind.ok_or_else(ApiError::unknown_path)?.row(), "", "", SUBRESOURCE);
         let verb = if call.method == Method::Get { Verb::Get } else { Verb::Create };
         let _seat = self.admit_as(call, verb, &resource, trail).await?;
         let ImageRequest { node, query } = request(call.method, &call.path, &call.body)?;
@@ -44,10 +44,10 @@ fn request(method: Method, path: &str, body: &[u8]) -> Result<ImageRequest, ApiE
         }
         (Method::Post, []) => match typed::decode::<ImageRequest>(body) {
             // The permission to upload is none to read.
-            Ok(ImageRequest { query: ImageQuery::Get { .. }, .. }) => Err(not_allowed()),
+            Ok(ImageRequest { query: ImageQuery::Get { .. }, .. }) => Err(ApiError::not_allowed()),
             Ok(request) => Ok(request),
             Err(error) => Err(ApiError::new(Reason::BadRequest, format!("the request cannot be read: {error}"))),
         },
-        _ => Err(not_allowed()),
+        _ => Err(ApiError::not_allowed()),
     }
 }

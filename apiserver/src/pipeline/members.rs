@@ -51,7 +51,7 @@ impl Api {
                 check_quorum_without(id, &members)?;
                 MemberChange::Remove(id)
             }
-            Method::Get | Method::Patch => return Err(super::call::not_allowed()),
+            Method::Get | Method::Patch => return Err(ApiError::not_allowed()),
         };
         self.store.change_members(change).await.map_err(store_error)?;
         if method == Method::Delete {

@@ -377,7 +377,7 @@ impl Api {
             ("log", Verb::Get) | ("exec" | "attach" | "portforward", Verb::Get | Verb::Create) | ("proxy", _) => {
                 self.connect(call).boxed()
             }
-            _ => std::future::ready(Err(call::not_allowed())).boxed(),
+            _ => std::future::ready(Err(ApiError::not_allowed())).boxed(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Non-resource URLs: discovery, OpenAPI, version, health checks and Kubus' own endpoints. Also routes to aggregated
 //! APIs.
 
-use super::call::{PathCall, not_allowed, unknown_path};
+use super::call::PathCall;
 use super::{Api, response, store_error};
 use crate::authenticate::service_accounts;
 use crate::authorize::Attributes;
@@ -80,7 +80,7 @@ impl Api {
             let exists =
                 matches!(path.as_str(), BINDINGS_PATH | "/version" | "/livez" | "/healthz" | "/readyz" | "/metrics")
                     || discovery::document(&path, "", self.kinds(&self.store.state())).is_some();
-            return Err(if exists { not_allowed() } else { unknown_path() });
+            return Err(if exists { ApiError::not_allowed() } else { ApiError::unknown_path() });
         }
         match path.as_str() {
             "/version" => response::value(200, &crate::version::document()),
@@ -99,7 +99,7 @@ impl Api {
             DEFINITIONS_PATH => {
                 // The namespace controller uses this list to empty a namespace, so it must not be stale.
                 self.store.barrier().await.map_err(store_error)?;
-                self.serve_crds(&path, &self.store.state()).unwrap_or_else(|| Err(unknown_path()))
+                self.serve_crds(&path, &self.store.state()).unwrap_or_else(|| Err(ApiError::unknown_path()))
             }
             "" => response::value(200, &discovery::index(self.kinds(&*self.served_state().await))),
             _ => {
@@ -117,7 +117,7 @@ impl Api {
                 }
                 let document = discovery::document(&path, &call.accept, self.kinds(&state));
                 let document = aggregation::extend(&path, document, &self.aggregation.discovered());
-                discovery_response(document.ok_or_else(unknown_path)?)
+                discovery_response(document.ok_or_else(ApiError::unknown_path)?)
             }
         }
     }

@@ -2,7 +2,7 @@
 //! list of both.
 
 use super::blocking::run_blocking;
-use super::call::{PathCall, not_allowed};
+use super::call::PathCall;
 use super::telemetry::{attributes, resource_path};
 use super::{Api, response};
 use crate::audit::Trail;
@@ -32,7 +32,7 @@ impl Api {
 
     pub(super) async fn serve_problems(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
         if path.method != Method::Get {
-            return Err(not_allowed());
+            return Err(ApiError::not_allowed());
         }
         let (namespace, since) = parameters(&path.query)?;
         let pods = resource_path(&pod::ROW, &namespace, "", "");

@@ -2,7 +2,7 @@
 //! audited as one for pods, `pods/log` or the metrics API, not as one for its URL.
 
 use super::blocking::run_blocking;
-use super::call::{Call, PathCall, not_allowed};
+use super::call::{Call, PathCall};
 use super::history::Reach;
 use super::options::Freshness;
 use super::{Api, response};
@@ -50,7 +50,7 @@ impl Api {
 
     pub(super) async fn serve_telemetry(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
         match path.path.trim_end_matches('/') {
-            _ if path.method != Method::Get => Err(not_allowed()),
+            _ if path.method != Method::Get => Err(ApiError::not_allowed()),
             LOGS_PATH => self.search_logs(path, trail).await,
             SOCKETS_PATH => self.pod_sockets(path, trail).await,
             THROTTLING_PATH => self.pod_throttling(path, trail).await,

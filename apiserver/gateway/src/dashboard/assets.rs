@@ -1,6 +1,6 @@
 //! The files of `apiserver/gateway/dashboard/`, embedded in the binary.
 
-use crate::{response, route};
+use crate::response;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use kubus_client::etag;
 use kubus_http::{Body, full};
@@ -126,7 +126,7 @@ const FILES: &[(&str, &[u8])] = embed! {
 /// Serves a file. The files are public: they contain nothing about the cluster.
 pub(super) fn respond<B>(request: &Request<B>) -> Result<Response<Body>, ApiError> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        return Err(route::not_allowed());
+        return Err(ApiError::not_allowed());
     }
     let mut response = Response::new(full(""));
     let Some(name) = request.uri().path().strip_prefix(super::PATH) else {

@@ -16,7 +16,7 @@ pub(crate) use authenticate::{authenticate, has_session};
 pub(crate) use browser::Isolation;
 pub use session::{Sessions, TICKET_LIFETIME_S};
 
-use crate::{Gateway, body, response, route};
+use crate::{Gateway, body, response};
 use authenticate::CertificateExpiry;
 use http::{HeaderValue, Method, Request, Response, header};
 use hyper::body::Incoming;
@@ -133,7 +133,7 @@ async fn api(
             _,
             TICKETS_PATH | SESSION_PATH | WHY_PATH | PROBLEMS_PATH | MANIFEST_PATH | CERTIFICATES_PATH
             | NOTIFICATIONS_PATH | REFERENCES_PATH,
-        ) => Err(route::not_allowed()),
+        ) => Err(ApiError::not_allowed()),
         _ => Err(not_found()),
     }
 }

@@ -1,7 +1,6 @@
 //! Sends the dashboard's own API requests, always with the credentials of the user who asked.
 
 use super::session::Grant;
-use crate::credentials::unauthorized;
 use crate::gateway::{AUDIT_ID, bus_error, header_text};
 use http::{HeaderMap, header};
 use kubus_client::{Bus, request_within};
@@ -81,7 +80,7 @@ impl User {
     pub(super) async fn require_authenticated(&self) -> Result<(), ApiError> {
         // Inside `kubus proxy` the connection is the administrator's, and a request needs no further credential.
         if self.on_behalf.credential == Credential::Anonymous && self.bus.identity() != "admin" {
-            return Err(unauthorized());
+            return Err(ApiError::unauthorized());
         }
         self.get("/version").await.map(drop)
     }

@@ -3,7 +3,6 @@
 use super::handshake::{self, UpgradeRequest};
 use super::{StreamOpener, spawn, stream_error, web_socket};
 use crate::gateway::api_request;
-use crate::route::not_allowed;
 use crate::{Gateway, response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -29,7 +28,7 @@ pub async fn handle(
     mut request: Request<Incoming>,
 ) -> Result<Response<Body>, ApiError> {
     if request.method() != Method::GET {
-        return Err(not_allowed());
+        return Err(ApiError::not_allowed());
     }
     let wanted = handshake::requested(&request)?;
     let opener = StreamOpener::new(gateway, api_request(on_behalf, &request)?)?;

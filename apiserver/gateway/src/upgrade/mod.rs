@@ -53,13 +53,8 @@ pub async fn handle(
         "log" => log::handle(gateway, on_behalf, request).await,
         "portforward" => port_forward::handle(gateway, on_behalf, request).await,
         "exec" | "attach" => process::handle(gateway, on_behalf, request).await,
-        _ => Err(not_found()),
+        _ => Err(ApiError::unknown_path()),
     }
-}
-
-/// The Kubernetes 404 error for an unknown path.
-fn not_found() -> ApiError {
-    ApiError::new(Reason::NotFound, "the server could not find the requested resource")
 }
 
 /// Acquires a permit for an upgraded connection, or returns 429.

@@ -2,11 +2,10 @@
 //! go over NATS.
 //! <https://kubernetes.io/docs/reference/instrumentation/node-metrics/>
 
+use super::StreamOpener;
 use super::proxy::failed;
-use super::{StreamOpener, not_found};
 use crate::gateway::bus_error;
 use crate::response;
-use crate::route::not_allowed;
 use http::{Method, Response};
 use kubus_client::metrics;
 use kubus_http::Body;
@@ -73,17 +72,17 @@ pub(super) async fn authorize_logs(opener: &StreamOpener, node: &str) -> Result<
 
 /// Returns the node name and the requested endpoint.
 fn resolve(method: &Method, cut: &ProxyPath<'_>) -> Result<(String, Endpoint), ApiError> {
-    let target = ProxyTarget::parse(&cut.name).ok_or_else(not_found)?;
+    let target = ProxyTarget::parse(&cut.name).ok_or_else(ApiError::unknown_path)?;
     if !target.port.is_empty() && target.port.parse() != Ok(KUBELET_PORT) {
         return Err(failed(&"only the kubelet port of a node can be proxied"));
     }
     if !matches!(*method, Method::GET | Method::HEAD) {
-        return Err(not_allowed());
+        return Err(ApiError::not_allowed());
     }
     let endpoint = match cut.rest {
         "/healthz" => Endpoint::Health,
         "/metrics" => Endpoint::Metrics,
-        "" => return Err(not_found()),
+        "" => return Err(ApiError::unknown_path()),
         _ => Endpoint::Streamed,
     };
     Ok((target.name.to_owned(), endpoint))

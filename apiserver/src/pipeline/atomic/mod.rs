@@ -13,7 +13,7 @@ pub(super) use item::Item;
 pub(super) use plan::rank;
 pub(crate) use staging::FIRST_STAGED_REVISION;
 
-use super::call::{PathCall, decode, duplicate_warnings, not_allowed};
+use super::call::{PathCall, decode, duplicate_warnings};
 use super::options::Query;
 use super::{Api, RETRY_AFTER_SECONDS, response, store_error};
 use crate::authenticate::UNAUTHENTICATED;
@@ -49,7 +49,7 @@ impl Api {
     /// Serves an atomic apply. An authenticated user needs no permission beyond those of its writes.
     pub(super) async fn atomic_apply(&self, call: &PathCall) -> Result<ApiResponse, ApiError> {
         if call.method != Method::Post {
-            return Err(not_allowed());
+            return Err(ApiError::not_allowed());
         }
         // The writes are authorized only after the whole body is decoded, and each is audited.
         if call.caller.in_group(UNAUTHENTICATED) {

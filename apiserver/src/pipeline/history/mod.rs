@@ -20,7 +20,7 @@ mod visible;
 
 pub(super) use visible::Reach;
 
-use super::call::{Call, Parsed, PathCall, not_allowed, unknown_path};
+use super::call::{Call, Parsed, PathCall};
 use super::options::Query;
 use super::{Api, store_error};
 use crate::audit::Trail;
@@ -46,7 +46,7 @@ impl Api {
     pub(super) async fn serve_history(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
         let route = path.path.trim_end_matches('/');
         if path.method != if [UNDO_PATH, UNDO_SET_PATH].contains(&route) { Method::Post } else { Method::Get } {
-            return Err(not_allowed());
+            return Err(ApiError::not_allowed());
         }
         // The controller manager names the change that preceded a problem.
         let is_diagnosis = route == HISTORY_PATH && path.caller.part == Some(Role::Controllers);
@@ -145,7 +145,7 @@ fn row_of(group: &str, resource: &str, state: &State) -> Result<&'static KindRow
         let kind = registry::named(state, &format!("{resource}.{group}"))?;
         Some(kind.version(kind.common_version()?)?.row)
     };
-    kinds::by_plural(group, resource).or_else(custom).ok_or_else(unknown_path)
+    kinds::by_plural(group, resource).or_else(custom).ok_or_else(ApiError::unknown_path)
 }
 
 /// Whether one of Kubus' components made the change. One without a known author may be a user's.
@@ -157,7 +157,7 @@ fn is_by_controller(class: Class, record: &Record) -> bool {
 fn call_of(path: &PathCall, request: ApiRequest, state: &State) -> Result<Call, ApiError> {
     match Call::parse(path.caller.clone(), path.access.clone(), ApiRequest { id: path.id, ..request }, state)? {
         Parsed::Resource(call) => Ok(*call),
-        Parsed::Path(_) => Err(unknown_path()),
+        Parsed::Path(_) => Err(ApiError::unknown_path()),
     }
 }
 

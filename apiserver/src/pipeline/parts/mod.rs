@@ -122,7 +122,7 @@ impl Api {
                 self.responses.release(token);
                 Ok(None)
             }
-            None => Err(super::call::unknown_path()),
+            None => Err(ApiError::unknown_path()),
         };
         match part {
             Ok(Some(part)) => response::bytes(200, part),
