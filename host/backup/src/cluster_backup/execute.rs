@@ -3,7 +3,7 @@
 
 use super::plan::{self, ATTEMPT_LIMIT, Next};
 use super::schedule::{self, Need};
-use crate::offsite::attempt::{self, Attempt};
+use crate::offsite::attempt::Attempt;
 use crate::offsite::restic::{self, Depth};
 use crate::offsite::upload::Uploader;
 use crate::offsite::{configured, index, run_file};
@@ -12,10 +12,9 @@ use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_api::backups::{Action, ClusterBackup};
 use kubus_api::{Condition, ConditionStatus, Phase, condition};
-use kubus_host::{Admin, ClusterSpec, Offsite, Record, file_lock, unless};
+use kubus_client::Unless;
+use kubus_host::{Admin, ClusterSpec, Offsite, Record, file_lock};
 use kubus_proto::Reason;
-use kubus_proto::request::Method;
-use serde_json::Value;
 use std::time::Duration;
 
 const SUCCEEDED: &str = "Succeeded";
@@ -23,7 +22,7 @@ const SUCCEEDED: &str = "Succeeded";
 pub fn advance(job: &Job, spec: &ClusterSpec, name: &str) -> anyhow::Result<()> {
     // A thread that has lost the Lease may still be using this host's files.
     let _lock = file_lock::lock(&run_file(&job.admin.home, "lock"))?;
-    let Some(request) = attempt::get(&job.controller, name)? else { return Ok(()) };
+    let Some(request) = job.controller.all::<ClusterBackup>().get_opt(name)? else { return Ok(()) };
     let attempt = Attempt::new(job, request);
     attempt.run_owed_commands()?;
     match plan::next(&attempt.request) {
@@ -52,10 +51,9 @@ pub fn advance(job: &Job, spec: &ClusterSpec, name: &str) -> anyhow::Result<()> 
 }
 
 pub fn prune(controller: &Admin) -> anyhow::Result<()> {
-    let all = attempt::list(controller)?;
-    let delete = |backup: &ClusterBackup| {
-        unless(Reason::NotFound, controller.api(Method::Delete, &backup.path(), &Value::Null)).map(drop)
-    };
+    let api = controller.all::<ClusterBackup>();
+    let all = api.list()?;
+    let delete = |backup: &ClusterBackup| api.delete(backup.name()).unless(Reason::NotFound).map(drop);
     plan::expired(&Vec::from_iter(&all)).into_iter().try_for_each(delete)
 }
 

@@ -31,7 +31,6 @@ impl Backups {
 impl Controller for Backups {
     type Object = ClusterBackup;
     const LEASE: &'static str = attempt::LEASE;
-    const PATH: &'static str = "/apis/kubus.io/v1alpha1/clusterbackups";
     const JOB_LIMIT: usize = 1;
 
     fn plan(&self, home: &Home, objects: &[&ClusterBackup], now: Timestamp) -> Plan {

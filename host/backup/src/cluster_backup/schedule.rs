@@ -3,14 +3,12 @@
 use crate::offsite::catalog::{self, Backup};
 use crate::offsite::restic::DAMAGED;
 use crate::offsite::survey::Survey;
-use crate::offsite::{attempt, configured, is_same_url};
+use crate::offsite::{configured, is_same_url};
 use crate::runner::Job;
 use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_api::backups::{Action, ClusterBackup};
 use kubus_host::{Admin, ClusterSpec, Offsite, Record, summary};
-use kubus_proto::request::Method;
-use serde_json::json;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -28,7 +26,7 @@ pub enum Need {
 pub fn request_upload_if_due(job: &Job, spec: &ClusterSpec) -> anyhow::Result<Option<Timestamp>> {
     let interval = Duration::from_secs(spec.settings.backup_interval_s);
     // The watch may not have shown another control plane's request yet.
-    let requests = attempt::list(&job.controller)?;
+    let requests = job.controller.all::<ClusterBackup>().list()?;
     if interval.is_zero() || requests.iter().any(|backup| !backup.status.phase.is_finished()) {
         return Ok(None);
     }
@@ -56,9 +54,7 @@ pub fn request_check_if_due(controller: &Admin, offsite: &Offsite) -> anyhow::Re
 }
 
 fn request(controller: &Admin, action: Action) -> anyhow::Result<()> {
-    controller
-        .api(Method::Post, &ClusterBackup::collection_path(""), &json!(ClusterBackup::request(action, true)))
-        .map(drop)
+    controller.all::<ClusterBackup>().create(&ClusterBackup::request(action, true)).map(drop)
 }
 
 /// Repositories that are left after a change back to full backups still have to go.

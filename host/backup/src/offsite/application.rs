@@ -1,8 +1,7 @@
 //! Which claims a backup captures together, and which of them need a snapshot. Pure.
 
-use super::survey::{LocalVolume, uses_claim};
-use kubus_proto::json::{items, text};
-use serde_json::Value;
+use super::survey::LocalVolume;
+use k8s_openapi::api::core::v1::Pod;
 
 /// Images of databases whose files are unusable after a copy that took a while.
 const DATABASE_IMAGES: [&str; 16] = [
@@ -29,12 +28,12 @@ pub const LIVE_DATABASE: &str = "it has a database whose files are read while th
     it into a StorageClass with enforceSize: \"true\" and fsType: btrfs, or dump it with kubus.io/backup-before";
 
 /// `first` and the volumes that `pods` connect with it, in the order of their directories.
-pub fn group_of<'a>(first: &'a LocalVolume, all: &[&'a LocalVolume], pods: &[Value]) -> Vec<&'a LocalVolume> {
+pub fn group_of<'a>(first: &'a LocalVolume, all: &[&'a LocalVolume], pods: &[Pod]) -> Vec<&'a LocalVolume> {
     let mut group = vec![first];
     let mut visited = 0;
     while let Some(&member) = group.get(visited) {
-        for pod in pods.iter().filter(|pod| uses_claim(pod, member)) {
-            for &volume in all.iter().filter(|volume| uses_claim(pod, volume)) {
+        for pod in pods.iter().filter(|pod| member.is_used_by(pod)) {
+            for &volume in all.iter().filter(|volume| volume.is_used_by(pod)) {
                 if group.iter().all(|other| other.directory() != volume.directory()) {
                     group.push(volume);
                 }
@@ -46,9 +45,9 @@ pub fn group_of<'a>(first: &'a LocalVolume, all: &[&'a LocalVolume], pods: &[Val
     group
 }
 
-pub fn runs_database(pod: &Value) -> bool {
-    items(&pod["spec"]["containers"]).any(|container| {
-        let last = text(&container["image"]).rsplit('/').next().unwrap_or_default();
+pub fn runs_database(pod: &Pod) -> bool {
+    pod.spec.iter().flat_map(|spec| &spec.containers).any(|container| {
+        let last = container.image.as_deref().unwrap_or_default().rsplit('/').next().unwrap_or_default();
         DATABASE_IMAGES.contains(&last.split([':', '@']).next().unwrap_or_default())
     })
 }
@@ -56,21 +55,22 @@ pub fn runs_database(pod: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
+
+    fn pod(object: Value) -> Pod {
+        kubus_client::stored::from_value(&object).expect("a pod")
+    }
 
     #[test]
     fn claims_are_grouped_through_shared_pods_of_their_namespace() {
         let volumes = [("shop", "a"), ("shop", "b"), ("shop", "c"), ("shop", "d"), ("other", "a")];
-        let volumes = volumes.map(|(namespace, name)| LocalVolume {
-            object: json!({"spec": {"claimRef": {"namespace": namespace, "name": name}}}),
-            node: "n".to_owned(),
-            path: format!("/v/{namespace}_{name}").into(),
-            policy: Default::default(),
-            backups: Default::default(),
+        let volumes = volumes.map(|(namespace, name)| {
+            let object = json!({"spec": {"claimRef": {"namespace": namespace, "name": name}}});
+            LocalVolume::example(object, "n", &format!("/v/{namespace}_{name}"))
         });
         let pods = [["a", "b"], ["b", "d"]].map(|claims| {
             let sources = claims.map(|claim| json!({"persistentVolumeClaim": {"claimName": claim}}));
-            json!({"metadata": {"namespace": "shop"}, "spec": {"volumes": sources}})
+            pod(json!({"metadata": {"namespace": "shop"}, "spec": {"volumes": sources}}))
         });
         let claims =
             |first| Vec::from_iter(group_of(first, &volumes.each_ref(), &pods).into_iter().map(LocalVolume::claim));
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn databases_are_known_by_their_images() {
-        let runs = |image| runs_database(&json!({"spec": {"containers": [{"image": image}]}}));
+        let runs = |image| runs_database(&pod(json!({"spec": {"containers": [{"image": image}]}})));
         assert!(runs("postgres") && runs("registry:5000/library/mysql:8@sha256:0"));
         assert!(!runs("postgres/pgadmin") && !runs("mongo-express:1"));
     }

@@ -162,8 +162,8 @@ pub fn rival<'a>(all: &'a [Backup], cluster: &str, epoch: u64) -> Option<&'a Bac
 }
 
 /// The higher of this host's count and that of the ClusterSettings, which may have none.
-pub fn higher_count(own: u16, shared: &serde_json::Value) -> u16 {
-    shared.as_u64().map_or(own, |count| own.max(count.try_into().unwrap_or(u16::MAX)))
+pub fn higher_count(own: u16, shared: Option<&serde_json::Value>) -> u16 {
+    shared.and_then(serde_json::Value::as_u64).map_or(own, |count| own.max(count.try_into().unwrap_or(u16::MAX)))
 }
 
 #[cfg(test)]
@@ -317,7 +317,7 @@ mod tests {
     #[test]
     fn higher_retention_of_the_cluster_applies_before_the_host_has_it() {
         for (shared, expected) in [(Some(100), 100), (Some(3), 24), (None, 24)] {
-            assert_eq!(higher_count(24, &serde_json::json!(shared)), expected);
+            assert_eq!(higher_count(24, shared.map(serde_json::Value::from).as_ref()), expected);
         }
     }
 }

@@ -5,11 +5,12 @@
 use super::restore::node_loss::LEFT_ON;
 use super::restore::{earlier_contents, hostname, is_reserved, release_pods, volumes_directory};
 use super::survey::{LocalVolume, Presence, Survey};
-use crate::operations;
 use crate::volume_move::repoint;
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_host::{Admin, Host, Request, step, summary, unless};
+use kubus_api::volume_operation::VolumeOperation;
+use kubus_client::Unless;
+use kubus_host::{Admin, Host, Request, step, summary};
 use kubus_proto::Reason;
 use kubus_proto::local_data::MOVING_TO;
 use std::path::PathBuf;
@@ -51,7 +52,7 @@ fn moved_to<'a>(survey: &'a Survey, volume: &LocalVolume, time: Timestamp) -> Op
     let listing = survey.listings.get(node)?;
     let is_newer = listing.changed.get(volume.directory()).is_some_and(|second| *second >= time.as_second());
     let is_missing = matches!(survey.presence(volume), Presence::Lost | Presence::Unreachable);
-    (is_missing && is_newer && volume.object["metadata"]["annotations"][LEFT_ON] != node).then_some(node)
+    (is_missing && is_newer && volume.annotation(LEFT_ON) != Some(node)).then_some(node)
 }
 
 /// Points the volumes at the nodes that they have gone to since `time`. Returns whether there were any.
@@ -113,10 +114,10 @@ pub fn set_aside(admin: &Admin, survey: &Survey, directory: &str, node: &str) ->
 pub fn problem(admin: &Admin, survey: &Survey) -> anyhow::Result<Option<String>> {
     let mut found = Vec::new();
     for volume in &survey.volumes {
-        let annotations = &volume.object["metadata"]["annotations"];
+        let is_moving = volume.annotation(MOVING_TO).is_some();
         let is_present = survey.presence(volume) == Presence::Present;
         let mut nodes = holders(survey, volume);
-        nodes.retain(|node| annotations[MOVING_TO].is_null() && !(is_present && annotations[LEFT_ON] == *node));
+        nodes.retain(|node| !(is_moving || (is_present && volume.annotation(LEFT_ON) == Some(*node))));
         let state = if is_present { "in use" } else { "missing" };
         if !nodes.is_empty() {
             found.push((
@@ -126,7 +127,7 @@ pub fn problem(admin: &Admin, survey: &Survey) -> anyhow::Result<Option<String>>
         }
     }
     if !found.is_empty() {
-        let operations = unless(Reason::NotFound, operations::list(admin))?.unwrap_or_default();
+        let operations = admin.all::<VolumeOperation>().list().unless(Reason::NotFound)?.unwrap_or_default();
         found.retain(|(volume, _)| !is_reserved(volume, &operations));
     }
     let claims: Vec<String> = found.into_iter().map(|(_, description)| description).collect();
@@ -146,13 +147,8 @@ mod tests {
 
     #[test]
     fn only_a_single_copy_from_after_the_backup_is_followed() {
-        let volume = LocalVolume {
-            object: json!({"metadata": {"annotations": {LEFT_ON: "abandoned"}}}),
-            node: "own".to_owned(),
-            path: "/v/data".into(),
-            policy: Default::default(),
-            backups: Default::default(),
-        };
+        let volume =
+            LocalVolume::example(json!({"metadata": {"annotations": {LEFT_ON: "abandoned"}}}), "own", "/v/data");
         let listing = |names: &[&str], deleted: &[&str], changed| json!({"directory": "/v", "names": names, "deleted": deleted, "changed": changed});
         let copy = |second: i64| listing(&["data"], &[], json!({"data": second}));
         for (listings, expected) in [

@@ -4,15 +4,13 @@ use super::restore::namespace::Unfinished;
 use super::survey::{LocalVolume, Presence, Survey};
 use super::{attempt, copies, run_file};
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::coordination::v1::Lease;
 use kubus_api::backups::{ClusterBackup, LedgerStatus};
 use kubus_api::settings::{self, ClusterSettings};
-use kubus_client::Bus;
-use kubus_host::{Admin, ClusterSpec, Home, Progress, Record, is_overdue, operations, print_line, summary, unless};
+use kubus_client::{Bus, Unless};
+use kubus_host::{Admin, ClusterSpec, Home, Progress, Record, is_overdue, operations, print_line, summary};
 use kubus_proto::Reason;
 use kubus_proto::duration::human;
-use kubus_proto::json::text;
-use kubus_proto::request::Method;
-use serde_json::Value;
 
 /// How long a request may be without a controller before that is a problem.
 const STALL_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
@@ -101,16 +99,15 @@ fn first_failed_read(home: &Home) -> Timestamp {
 
 /// Under 0.4.0, only one host may have had the bucket, and it can be lost before it has shared its settings.
 fn lost_bucket(admin: &Admin) -> anyhow::Result<Option<String>> {
-    let path = ClusterSettings::path_of("", settings::NAME);
-    let shared = unless(Reason::NotFound, admin.api(Method::Get, &path, &Value::Null))?.unwrap_or_default();
+    let shared = admin.all::<ClusterSettings>().get_opt(settings::NAME)?.unwrap_or_default().spec.values;
     let problem = "the off-site backups have stopped, because no remaining control plane has their bucket; set it again \
         with `kubus up --backup-bucket URL`, or turn them off with `kubus up --backup-bucket ''`";
-    Ok((shared["spec"]["backup-bucket"] == "").then(|| problem.to_owned()))
+    Ok(shared.get("backup-bucket").is_some_and(|bucket| bucket == "").then(|| problem.to_owned()))
 }
 
 /// Names the pods that may still be locked, and a request that no controller works on.
 fn stalled_work(admin: &Admin) -> anyhow::Result<Vec<String>> {
-    let requests = unless(Reason::NotFound, attempt::list(admin))?.unwrap_or_default();
+    let requests = admin.all::<ClusterBackup>().list().unless(Reason::NotFound)?.unwrap_or_default();
     let now = Timestamp::now();
     let owed = requests.iter().flat_map(|request| &request.status.owed_commands);
     let locked = owed.filter(|owed| attempt::is_overdue(owed, now));
@@ -123,9 +120,9 @@ fn stalled_work(admin: &Admin) -> anyhow::Result<Vec<String>> {
     let created = |request: &ClusterBackup| request.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let waiting_since = requests.iter().filter(|request| !request.status.phase.is_finished()).filter_map(created).min();
     if let Some(waiting_since) = waiting_since {
-        let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{}", attempt::LEASE);
-        let lease = unless(Reason::NotFound, admin.api(Method::Get, &path, &Value::Null))?.unwrap_or_default();
-        let since = waiting_since.max(text(&lease["spec"]["renewTime"]).parse().unwrap_or_default());
+        let lease = admin.namespaced::<Lease>("kube-system").get_opt(attempt::LEASE)?;
+        let renewed = lease.and_then(|lease| lease.spec?.renew_time);
+        let since = renewed.map_or(waiting_since, |time| waiting_since.max(time.0));
         if now.duration_since(since) > STALL_TIMEOUT {
             problems
                 .push(unknown(since, "no control plane works on the ClusterBackups; see logs/operations.log on each"));

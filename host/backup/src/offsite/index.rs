@@ -10,12 +10,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kubus_api::backups::{
     ClaimBackup, ClaimBackupSpec, ClaimBackupStatus, LedgerStatus, ListedBackup, Listing, RestorePoint,
 };
-use kubus_api::{Condition, List, condition};
-use kubus_host::{Admin, Offsite, Record, unless};
+use kubus_api::{Condition, condition};
+use kubus_client::Unless;
+use kubus_host::{Admin, Offsite, Record};
 use kubus_proto::Reason;
-use kubus_proto::json::text;
-use kubus_proto::request::Method;
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many of the newest backups are published. `kubus backup list` shows all on a control plane.
@@ -136,12 +134,11 @@ fn compare_with_bucket(record: &mut LedgerStatus, all: &[Backup], cluster: &str)
 }
 
 fn publish_claims(controller: &Admin, index: &Index, survey: &Survey) -> anyhow::Result<()> {
-    let list = controller.api(Method::Get, &ClaimBackup::collection_path(""), &Value::Null)?;
     let mut stored = BTreeMap::new();
-    for object in serde_json::from_value::<List<ClaimBackupSpec>>(list)?.items {
+    for object in controller.all::<ClaimBackup>().list()? {
         stored.insert(format!("{}/{}", object.namespace(), object.name()), object);
     }
-    for volume in survey.volumes.iter().filter(|volume| volume.object["status"]["phase"] == "Bound") {
+    for volume in survey.volumes.iter().filter(|volume| volume.is_bound()) {
         // A namespace that is being deleted must not keep the others from their lists.
         if let Err(error) = publish_claim(controller, index, volume, stored.remove(&volume.claim())) {
             eprintln!("Cannot publish the restore points of {}: {error:#}", volume.claim());
@@ -161,29 +158,26 @@ fn publish_claim(
     object.status = index.status_of(volume, object.status.clone(), Timestamp::now());
     let is_new = object.uid().is_empty();
     let is_empty = object.status.count == 0;
+    let api = controller.namespaced::<ClaimBackup>(object.namespace());
     if stored.is_some() && (is_new || is_empty) {
-        unless(Reason::NotFound, controller.api(Method::Delete, &object.path(), &Value::Null))?;
+        api.delete(object.name()).unless(Reason::NotFound)?;
     }
     if is_empty || stored.as_ref() == Some(&object) {
         return Ok(());
     }
-    let (method, path) = match is_new {
-        true => (Method::Post, ClaimBackup::collection_path(object.namespace())),
-        false => (Method::Put, object.status_path()),
-    };
-    controller.api(method, &path, &json!(object)).map(drop)
+    let written = if is_new { api.create(&object) } else { api.replace_status(object.name(), &object) };
+    written.map(drop)
 }
 
 /// It is deleted with its claim, so a later claim of that name does not show another's restore points.
 fn new_object(volume: &LocalVolume) -> ClaimBackup {
-    let [namespace, name, uid] =
-        ["namespace", "name", "uid"].map(|field| text(&volume.object["spec"]["claimRef"][field]));
+    let (namespace, name) = volume.claim_key();
     let mut object = ClaimBackup::new(namespace, name, ClaimBackupSpec {});
     object.metadata.owner_references = Some(vec![OwnerReference {
         api_version: "v1".to_owned(),
         kind: "PersistentVolumeClaim".to_owned(),
         name: name.to_owned(),
-        uid: uid.to_owned(),
+        uid: volume.claim_uid().unwrap_or_default().to_owned(),
         ..OwnerReference::default()
     }]);
     object

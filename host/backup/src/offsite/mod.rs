@@ -8,6 +8,7 @@ mod health;
 pub mod index;
 mod key;
 mod known_signers;
+pub mod local_volume;
 mod manifest;
 pub mod restic;
 pub mod restore;

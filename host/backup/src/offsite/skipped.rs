@@ -1,11 +1,10 @@
 //! Reports the claims with data that a backup leaves out.
 
+use super::local_volume::{annotate, are_bound, location, warn_claim};
 use super::restic::{ENABLED, Policy};
-use super::survey::{LocalVolume, VOLUMES_PATH, warn_claim};
 use super::upload::Uploader;
-use kubus_proto::json::{items, text};
-use kubus_proto::request::Method;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kubus_client::HasMetadata;
 
 const FOREIGN: &str = "Kubus backs up only the volumes of kubus.io/local-path; back it up with another tool, and annotate \
     the claim with kubus.io/backup=false";
@@ -20,36 +19,30 @@ pub struct Skipped {
 
 impl Skipped {
     pub fn report(uploader: &Uploader<'_>) -> anyhow::Result<Self> {
-        let claims = uploader.admin.api(Method::Get, "/api/v1/persistentvolumeclaims", &Value::Null)?;
-        let volumes = uploader.admin.api(Method::Get, VOLUMES_PATH, &Value::Null)?;
+        let claims = uploader.admin.all::<PersistentVolumeClaim>().list()?;
+        let volumes = uploader.admin.all::<PersistentVolume>().list()?;
         let mut skipped = Self::default();
-        for claim in items(&claims["items"]).filter(|claim| claim["metadata"]["deletionTimestamp"].is_null()) {
-            let metadata = &claim["metadata"];
-            let is_its_volume = |volume: &&Value| {
-                volume["metadata"]["name"] == claim["spec"]["volumeName"]
-                    && volume["spec"]["claimRef"]["uid"] == metadata["uid"]
-            };
-            let Some(volume) = items(&volumes["items"]).find(is_its_volume) else { continue };
-            let name = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"]));
-            let local = LocalVolume::from_object(volume, &Default::default());
-            let is_local = local.is_some();
-            let is_excluded = Policy::from_claim(claim).is_excluded;
+        for claim in claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()) {
+            let Some(volume) = volumes.iter().find(|volume| are_bound(volume, claim)) else { continue };
+            let name = format!("{}/{}", claim.namespace(), claim.name());
+            let is_local = location(volume).is_some();
+            let is_excluded = Policy::from_metadata(&claim.metadata).is_excluded;
             // A retained volume outlives its claim, and so must the owner's choice.
-            if let Some(local) = local
-                && Policy::from_claim(volume).is_excluded != is_excluded
-            {
-                local.annotate(uploader.controller, ENABLED, is_excluded.then_some("false"))?;
+            if is_local && Policy::from_metadata(&volume.metadata).is_excluded != is_excluded {
+                annotate(uploader.controller, volume, ENABLED, is_excluded.then_some("false"))?;
             }
             if is_excluded {
                 uploader.attempt.note(format!("Skipped {name}: its annotation kubus.io/backup is false"));
             } else if is_local {
                 continue;
             } else {
-                let is_deleted = !volume["metadata"]["deletionTimestamp"].is_null();
+                let is_deleted = volume.metadata.deletion_timestamp.is_some();
                 let cause = if is_deleted { "its PersistentVolume is being deleted; clone the claim" } else { FOREIGN };
                 uploader.attempt.note(format!("Warning: skipped {name}: {cause}"));
                 warn_claim(uploader.controller, volume, "BackupSkipped", cause);
-                skipped.gaps.extend(Policy::is_requested(claim).then(|| format!("the claim {name}: {cause}")));
+                if Policy::is_requested(&claim.metadata) {
+                    skipped.gaps.push(format!("the claim {name}: {cause}"));
+                }
             }
             skipped.claims.push(name);
         }

@@ -1,192 +1,27 @@
 //! Compares the cluster's local PersistentVolumes with the directories that its hosts have.
 
-use super::restic::Policy;
+pub use super::local_volume::{LocalVolume, uses_claim};
+
 use super::volume_ledger;
-use kubus_api::backups::VolumeEntry;
+use anyhow::Context;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kubus_client::HasMetadata;
 use kubus_host::archive::Listing;
-use kubus_host::{Admin, Host, Request, unless};
-use kubus_proto::Reason;
-use kubus_proto::json::{items, text};
-use kubus_proto::kinds::node;
-use kubus_proto::request::Method;
+use kubus_host::{Admin, Host, Request};
+use kubus_proto::local_data::annotation;
 use kubus_proto::sized_volumes::{CAPACITY, SIZED_SUFFIX};
-use kubus_proto::storage::{CREATE_DIRECTORY, HOSTNAME, LOCAL_FINALIZER};
-use kubus_proto::time::timestamp;
-use serde_json::{Value, json};
+use kubus_proto::storage::{HOSTNAME, LOCAL_DIRECTORY};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-pub const VOLUMES_PATH: &str = "/api/v1/persistentvolumes";
 pub const HOSTNAME_OF_VOLUME: &str = "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0";
 /// The taint with which an operator declares that a node is off.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long a node agent may take to move a deleted volume back.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_secs(1);
-
-/// A PersistentVolume of the built-in provisioner.
-#[derive(Clone, Debug)]
-pub struct LocalVolume {
-    pub object: Value,
-    pub node: String,
-    pub path: PathBuf,
-    /// What its claim asks of its backups. Only [`Survey::take`] reads that.
-    pub policy: Policy,
-    pub backups: VolumeEntry,
-}
-
-impl LocalVolume {
-    /// `None` for other volumes, and for those that are being deleted.
-    pub fn from_object(object: &Value, nodes: &BTreeMap<String, NodeFacts>) -> Option<Self> {
-        let is_local = items(&object["metadata"]["finalizers"]).any(|finalizer| finalizer == LOCAL_FINALIZER);
-        let is_discarded =
-            object["status"]["phase"] == "Released" && object["spec"]["persistentVolumeReclaimPolicy"] == "Delete";
-        if !is_local || is_discarded || !object["metadata"]["deletionTimestamp"].is_null() {
-            return None;
-        }
-        let path = object["spec"]["local"]["path"].as_str().or(object["spec"]["hostPath"]["path"].as_str())?;
-        let hostname = object.pointer(HOSTNAME_OF_VOLUME)?.as_str()?;
-        let node = nodes.iter().find(|(_, node)| node.hostname == hostname).map_or(hostname, |(name, _)| name);
-        Some(Self {
-            object: object.clone(),
-            node: node.to_owned(),
-            path: path.into(),
-            policy: Policy::default(),
-            backups: VolumeEntry::default(),
-        })
-    }
-
-    pub fn name(&self) -> &str {
-        text(&self.object["metadata"]["name"])
-    }
-
-    /// The name of its directory.
-    pub fn directory(&self) -> &str {
-        self.path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
-    }
-
-    /// `NAMESPACE/NAME` of its claim. Another claim may have the name of a deleted one, so a volume without a claim is
-    /// `persistentvolume/NAME`.
-    pub fn claim(&self) -> String {
-        if !self.has_claim() {
-            return format!("persistentvolume/{}", self.name());
-        }
-        let claim = &self.object["spec"]["claimRef"];
-        format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]))
-    }
-
-    /// Its name in a sentence.
-    pub fn label(&self) -> String {
-        format!("the {} {}", if self.has_claim() { "claim" } else { "released" }, self.claim())
-    }
-
-    /// Whether its claim exists.
-    pub fn has_claim(&self) -> bool {
-        let is_released = matches!(text(&self.object["status"]["phase"]), "Released" | "Failed");
-        !is_released && self.object["spec"]["claimRef"]["name"].is_string()
-    }
-
-    /// Whether a backup that lacks it is partial. A released volume is backed up if it can be.
-    pub fn is_required(&self) -> bool {
-        self.has_claim() && !self.policy.is_excluded
-    }
-
-    /// Takes the policy of its claim. `claims` are by UID, and were read after the volume.
-    fn read_policy(&mut self, claims: &BTreeMap<&str, &Value>) {
-        let uid = self.object["spec"]["claimRef"]["uid"].as_str();
-        let claim = uid.and_then(|uid| claims.get(uid)).copied();
-        if uid.is_some() && claim.is_none() {
-            // The volume controller has yet to notice.
-            self.object["status"]["phase"] = json!("Released");
-        }
-        self.policy = Policy::from_claim(claim.unwrap_or(&self.object));
-    }
-
-    pub fn last_backup(&self) -> Option<&str> {
-        self.backups.newest_backup.as_deref()
-    }
-
-    /// Whether a pod may have written to it.
-    pub(super) fn is_used(&self) -> bool {
-        self.object["metadata"]["annotations"][CREATE_DIRECTORY].is_null()
-    }
-
-    /// The pods that are on a node, have not ended, and use its claim.
-    pub fn pods(&self, admin: &Admin) -> anyhow::Result<Vec<Value>> {
-        Ok(self.pods_of_namespace(admin)?.into_iter().filter(|pod| uses_claim(pod, self)).collect())
-    }
-
-    /// The same, whatever claims they use.
-    pub fn pods_of_namespace(&self, admin: &Admin) -> anyhow::Result<Vec<Value>> {
-        if !self.has_claim() {
-            return Ok(Vec::new());
-        }
-        let namespace = text(&self.object["spec"]["claimRef"]["namespace"]);
-        let pods = admin.api(Method::Get, &format!("/api/v1/namespaces/{namespace}/pods"), &Value::Null)?;
-        let is_active = |pod: &&Value| {
-            let has_ended = matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed");
-            pod["spec"]["nodeName"].is_string() && !has_ended
-        };
-        Ok(items(&pods["items"]).filter(is_active).cloned().collect())
-    }
-
-    pub fn set_last_backup(&self, admin: &Admin, backup: &str) -> anyhow::Result<()> {
-        volume_ledger::change(admin, &[&self.object], |entry| entry.newest_backup = Some(backup.to_owned()))
-    }
-
-    /// Sets or removes an annotation, unless the volume is gone.
-    pub fn annotate(&self, admin: &Admin, key: &str, value: Option<&str>) -> anyhow::Result<()> {
-        let patch = json!({"metadata": {"annotations": {key: value}}});
-        unless(Reason::NotFound, admin.api(Method::Patch, &format!("{VOLUMES_PATH}/{}", self.name()), &patch)).map(drop)
-    }
-
-    /// Records an event on its claim or else on itself, in place of an earlier one with this reason.
-    pub fn warn(&self, admin: &Admin, reason: &str, message: &str) {
-        if self.has_claim() {
-            return warn_claim(admin, &self.object, reason, message);
-        }
-        let uid = &self.object["metadata"]["uid"];
-        let subject = json!({"apiVersion": "v1", "kind": "PersistentVolume", "name": self.name(), "uid": uid});
-        record_warning(admin, self.name(), &subject, reason, message);
-    }
-}
-
-/// [`LocalVolume::warn`] for any PersistentVolume.
-pub fn warn_claim(admin: &Admin, volume: &Value, reason: &str, message: &str) {
-    let claim = &volume["spec"]["claimRef"];
-    let subject = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": claim["namespace"],
-        "name": claim["name"], "uid": claim["uid"]});
-    record_warning(admin, text(&volume["metadata"]["name"]), &subject, reason, message);
-}
-
-fn record_warning(admin: &Admin, volume: &str, subject: &Value, reason: &str, message: &str) {
-    let events = format!("/api/v1/namespaces/{}/events", subject["namespace"].as_str().unwrap_or("default"));
-    let name = format!("{volume}.{}", reason.to_lowercase());
-    let event = json!({"metadata": {"name": name}, "type": "Warning", "reason": reason, "message": message,
-        "involvedObject": subject, "source": {"component": "kubus-backup"},
-        "lastTimestamp": timestamp(jiff::Timestamp::now())});
-    let recorded = match unless(Reason::AlreadyExists, admin.api(Method::Post, &events, &event)) {
-        Ok(None) => admin.api(Method::Patch, &format!("{events}/{name}"), &event).map(drop),
-        created => created.map(drop),
-    };
-    if let Err(error) = recorded {
-        eprintln!("Warning: persistentvolume/{volume}: {message} (no event: {error:#})");
-    }
-}
-
-/// Whether one of the pod's volumes is the claim of `volume`.
-pub fn uses_claim(pod: &Value, volume: &LocalVolume) -> bool {
-    let claim = &volume.object["spec"]["claimRef"];
-    let ephemeral = |source: &Value| format!("{}-{}", text(&pod["metadata"]["name"]), text(&source["name"]));
-    let is_claim = |source: &Value| {
-        source["persistentVolumeClaim"]["claimName"] == text(&claim["name"])
-            || (source["ephemeral"].is_object() && claim["name"] == ephemeral(source))
-    };
-    volume.has_claim()
-        && pod["metadata"]["namespace"] == claim["namespace"]
-        && items(&pod["spec"]["volumes"]).any(is_claim)
-}
 
 #[derive(Clone, Debug)]
 pub struct NodeFacts {
@@ -196,6 +31,35 @@ pub struct NodeFacts {
     pub has_sized_volumes: bool,
     pub is_out_of_service: bool,
     pub address: Option<std::net::IpAddr>,
+}
+
+impl NodeFacts {
+    pub fn from_node(node: &Node) -> Self {
+        let hostname = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
+        let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let ready = conditions.find(|condition| condition.type_ == "Ready");
+        let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+        let internal = addresses.find(|address| address.type_ == "InternalIP");
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        Self {
+            hostname: hostname.map_or(node.name(), String::as_str).to_owned(),
+            is_ready: ready.is_some_and(|ready| ready.status == "True"),
+            has_sized_volumes: annotation(&node.metadata, CAPACITY).is_some(),
+            is_out_of_service: taints.any(|taint| taint.key == OUT_OF_SERVICE),
+            address: internal.and_then(|internal| internal.address.parse().ok()),
+        }
+    }
+
+    /// Whether an operator has declared it off, and it does not report otherwise.
+    pub fn is_lost(&self) -> bool {
+        self.is_out_of_service && !self.is_ready
+    }
+}
+
+/// The directory of a node's local volumes, as its agent spells it.
+pub fn directory_of(node: &Node) -> anyhow::Result<PathBuf> {
+    let directory = annotation(&node.metadata, LOCAL_DIRECTORY);
+    Ok(directory.with_context(|| format!("the node {} has no local volumes", node.name()))?.into())
 }
 
 /// What is known about a volume's data.
@@ -222,34 +86,27 @@ pub struct Survey {
 impl Survey {
     /// Reads the objects, and asks no host.
     pub fn of_objects(admin: &Admin) -> anyhow::Result<Self> {
-        let facts = |node: &Value| {
-            let name = text(&node["metadata"]["name"]);
-            let hostname = node["metadata"]["labels"][HOSTNAME].as_str().unwrap_or(name).to_owned();
-            let internal = items(&node["status"]["addresses"]).find(|address| address["type"] == "InternalIP");
-            let address = internal.and_then(|internal| text(&internal["address"]).parse().ok());
-            let is_ready = node::is_ready(node) == Some(true);
-            let is_out_of_service = items(&node["spec"]["taints"]).any(|taint| taint["key"] == OUT_OF_SERVICE);
-            let has_sized_volumes = node["metadata"]["annotations"][CAPACITY].is_string();
-            (name.to_owned(), NodeFacts { hostname, is_ready, has_sized_volumes, is_out_of_service, address })
-        };
-        let nodes = items(&admin.api(Method::Get, "/api/v1/nodes", &Value::Null)?["items"]).map(facts).collect();
-        let list = admin.api(Method::Get, VOLUMES_PATH, &Value::Null)?;
-        let mut volumes: Vec<LocalVolume> =
-            items(&list["items"]).filter_map(|object| LocalVolume::from_object(object, &nodes)).collect();
-        if !volumes.is_empty() {
-            let entries = volume_ledger::read(admin)?;
-            volumes.iter_mut().for_each(|volume| volume.backups = volume_ledger::entry_of(&entries, &volume.object));
+        let nodes = admin.all::<Node>().list()?;
+        let nodes = nodes.iter().map(|node| (node.name().to_owned(), NodeFacts::from_node(node))).collect();
+        let (objects, version) = admin.all::<PersistentVolume>().cast::<Value>().list_with_version()?;
+        let mut survey = Self { nodes, revision: version.parse().unwrap_or_default(), ..Self::default() };
+        for object in objects {
+            survey.volumes.extend(LocalVolume::decode(object, &survey.nodes)?);
         }
-        let revision = text(&list["metadata"]["resourceVersion"]).parse().unwrap_or_default();
-        Ok(Self { nodes, volumes, revision, ..Self::default() })
+        if !survey.volumes.is_empty() {
+            let entries = volume_ledger::read(admin)?;
+            for volume in &mut survey.volumes {
+                volume.backups = entries.get(volume.name()).cloned().unwrap_or_default();
+            }
+        }
+        Ok(survey)
     }
 
     /// Also asks the hosts for the directories of the nodes that have volumes.
     pub fn take(admin: &Admin) -> anyhow::Result<Self> {
         let mut survey = Self { hosts: admin.hosts()?, ..Self::of_objects(admin)? };
-        let claims = admin.api(Method::Get, "/api/v1/persistentvolumeclaims", &Value::Null)?;
-        let claims: BTreeMap<&str, &Value> =
-            items(&claims["items"]).map(|claim| (text(&claim["metadata"]["uid"]), claim)).collect();
+        let claims = admin.all::<PersistentVolumeClaim>().list()?;
+        let claims: BTreeMap<&str, &PersistentVolumeClaim> = claims.iter().map(|claim| (claim.uid(), claim)).collect();
         survey.volumes.iter_mut().for_each(|volume| volume.read_policy(&claims));
         let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect();
         survey.listings =
@@ -356,6 +213,9 @@ impl Survey {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use k8s_openapi::api::core::v1::Pod;
+    use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
+    use serde_json::json;
 
     #[test]
     fn a_used_volume_without_a_directory_is_a_gap() {
@@ -375,7 +235,7 @@ mod tests {
                 "claimRef": {"namespace": "shop", "name": name},
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"values": [hostname]}]}]}}}});
             object["metadata"]["finalizers"] = json!([LOCAL_FINALIZER]);
-            LocalVolume::from_object(&object, &nodes)
+            LocalVolume::decode(object, &nodes).expect("a PersistentVolume")
         };
         let volumes = [
             volume("present", "label", json!({})),
@@ -403,23 +263,20 @@ mod tests {
 
     #[test]
     fn volume_of_a_deleted_claim_is_not_the_new_claim_of_that_name() {
-        let claim = json!({"metadata": {"uid": "new"}});
+        let claim: PersistentVolumeClaim =
+            serde_json::from_value(json!({"metadata": {"uid": "new"}})).expect("a claim");
         let volumes = ["old", "new"].map(|uid| {
-            let mut volume = LocalVolume {
-                object: json!({"metadata": {"name": format!("pvc-{uid}")}, "status": {"phase": "Bound"},
-                    "spec": {"claimRef": {"namespace": "shop", "name": "data", "uid": uid}}}),
-                node: uid.to_owned(),
-                path: uid.into(),
-                policy: Policy::default(),
-                backups: VolumeEntry::default(),
-            };
+            let object = json!({"metadata": {"name": format!("pvc-{uid}")}, "status": {"phase": "Bound"},
+                "spec": {"claimRef": {"namespace": "shop", "name": "data", "uid": uid}}});
+            let mut volume = LocalVolume::example(object, uid, uid);
             volume.read_policy(&[("new", &claim)].into());
             volume
         });
         assert_eq!(volumes.each_ref().map(LocalVolume::claim), ["persistentvolume/pvc-old", "shop/data"]);
         let pod = json!({"metadata": {"namespace": "shop"},
             "spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]}});
-        assert_eq!(volumes.each_ref().map(|volume| uses_claim(&pod, volume)), [false, true]);
+        let pod: Pod = serde_json::from_value(pod).expect("a pod");
+        assert_eq!(volumes.each_ref().map(|volume| volume.is_used_by(&pod)), [false, true]);
         let survey = Survey { volumes: volumes.into(), ..Survey::default() };
         assert_eq!(survey.gaps(), ["the claim shop/data, which is missing on new"]);
     }

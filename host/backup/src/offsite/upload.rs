@@ -12,13 +12,9 @@ use super::{run_file, signing, volume_ledger};
 use jiff::Timestamp;
 use kubus_api::settings::{self, ClusterSettings};
 use kubus_host::bucket::{Bucket, Upload};
-use kubus_host::{Admin, ClusterSpec, OBJECTS_FILE, Offsite, Record, Request, effective, home, local, summary, unless};
-use kubus_proto::Reason;
-use kubus_proto::request::Method;
-use kubus_proto::sized_volumes::{FORMAT, Format};
+use kubus_host::{Admin, ClusterSpec, OBJECTS_FILE, Offsite, Record, Request, effective, home, local, summary};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::IpAddr;
@@ -120,7 +116,7 @@ impl<'a> Uploader<'a> {
                 && manifest.snapshots.get(&id).is_none_or(|snapshot| snapshot.time >= backup.time)
         };
         let (included, others): (Vec<_>, Vec<_>) = survey.volumes.iter().partition(is_included);
-        let included: Vec<_> = included.iter().map(|volume| &volume.object).collect();
+        let included: Vec<_> = included.iter().map(|volume| volume.name()).collect();
         volume_ledger::change(self.controller, &included, |entry| entry.newest_backup = Some(backup.name()))?;
         let needed = others.iter().filter_map(|volume| volume.last_backup().map(str::to_owned));
         let warning = match catalog::rival(earlier, &self.spec.id, self.spec.epoch) {
@@ -181,8 +177,7 @@ impl<'a> Uploader<'a> {
         self.report_omissions(volume, listing.omissions.get(volume.directory()).map_or(&[], Vec::as_slice));
         let Some(&is_point_in_time) = listing.point_in_time.get(volume.directory()) else { return };
         manifest.point_in_time.insert(id, is_point_in_time);
-        let is_btrfs = volume.object["metadata"]["annotations"][FORMAT] == Format::Btrfs.name();
-        if !is_point_in_time && !is_btrfs && pods.iter().any(runs_database) {
+        if !is_point_in_time && !volume.is_btrfs() && pods.iter().any(runs_database) {
             self.warn(volume, NOT_ONE_TIME, LIVE_DATABASE);
         }
     }
@@ -411,12 +406,10 @@ impl<'a> Uploader<'a> {
     fn delete_expired(&self, survey: &Survey, needed: &BTreeSet<String>) -> anyhow::Result<()> {
         let all = catalog::backups(&self.bucket.list()?);
         // This host may not have applied a higher retention yet.
-        let shared = self.admin.api(Method::Get, &ClusterSettings::path_of("", settings::NAME), &Value::Null);
-        let shared = unless(Reason::NotFound, shared)?.unwrap_or_default();
-        let count =
-            catalog::higher_count(self.spec.settings.backup_retention, &shared["spec"]["backup-retention"]).into();
-        let daily = catalog::higher_count(self.offsite.days_kept(), &shared["spec"]["backup-keep-daily"]).into();
-        let weekly = catalog::higher_count(self.offsite.weeks_kept(), &shared["spec"]["backup-keep-weekly"]).into();
+        let shared = self.admin.all::<ClusterSettings>().get_opt(settings::NAME)?.unwrap_or_default().spec.values;
+        let count = catalog::higher_count(self.spec.settings.backup_retention, shared.get("backup-retention")).into();
+        let daily = catalog::higher_count(self.offsite.days_kept(), shared.get("backup-keep-daily")).into();
+        let weekly = catalog::higher_count(self.offsite.weeks_kept(), shared.get("backup-keep-weekly")).into();
         let mut entries = volume_ledger::read(self.admin)?;
         entries.retain(|name, _| survey.volumes.iter().all(|volume| volume.name() != name));
         let of_deleted = &entries.into_values().filter_map(|entry| entry.newest_backup).collect();

@@ -3,8 +3,6 @@
 use kubus_api::backups::{VOLUMES_LEDGER, VolumeEntry};
 use kubus_host::Admin;
 use kubus_host::record::{read_ledger, retry_conflicts, write_ledger};
-use kubus_proto::json::text;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// By the names of the PersistentVolumes.
@@ -14,16 +12,11 @@ pub fn read(admin: &Admin) -> anyhow::Result<Entries> {
     Ok(admin.wait(read_ledger(&admin.bus, VOLUMES_LEDGER))?.status.volumes)
 }
 
-/// The entry of a PersistentVolume.
-pub fn entry_of(entries: &Entries, volume: &Value) -> VolumeEntry {
-    entries.get(name_of(volume)).cloned().unwrap_or_default()
-}
-
-/// Changes the entries of these PersistentVolumes in one write.
-pub fn change(admin: &Admin, volumes: &[&Value], change: impl Fn(&mut VolumeEntry)) -> anyhow::Result<()> {
+/// Changes the entries of the named PersistentVolumes in one write.
+pub fn change(admin: &Admin, volumes: &[&str], change: impl Fn(&mut VolumeEntry)) -> anyhow::Result<()> {
     update(admin, |entries| {
-        for volume in volumes {
-            change(entries.entry(name_of(volume).to_owned()).or_default());
+        for &volume in volumes {
+            change(entries.entry(volume.to_owned()).or_default());
         }
     })
 }
@@ -35,8 +28,4 @@ pub fn update(admin: &Admin, mut change: impl FnMut(&mut Entries)) -> anyhow::Re
         change(&mut status.volumes);
         write_ledger(admin, ledger, status)
     })
-}
-
-fn name_of(volume: &Value) -> &str {
-    text(&volume["metadata"]["name"])
 }

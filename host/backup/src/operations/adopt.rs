@@ -5,8 +5,8 @@ use crate::offsite::restore::has_data;
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use crate::offsite::{copies, release_pods};
 use anyhow::{Context, ensure};
+use kubus_client::HasMetadata;
 use kubus_host::summary;
-use kubus_proto::json::text;
 
 pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
     let operation = run.operation();
@@ -50,7 +50,7 @@ fn check(run: &Run<'_>, survey: &Survey, volume: &LocalVolume, node: &str) -> an
     ensure!(nodes_with_data(survey, volume).contains(&node), "{node} has no copy of {claim}; see: kubus status");
     if volume.node != node && has_data(survey, volume) {
         let pods = volume.pods(&run.job.admin)?;
-        let names: Vec<String> = pods.iter().map(|pod| text(&pod["metadata"]["name"]).to_owned()).collect();
+        let names: Vec<String> = pods.iter().map(|pod| pod.name().to_owned()).collect();
         ensure!(names.is_empty(), "first stop the pods that use {claim} on {}: {}", volume.node, summary(&names));
     }
     Ok(())

@@ -14,14 +14,12 @@ use crate::offsite::restore::{node_loss, operation as restore};
 use crate::runner::{Controller, Job, Plan};
 use crate::volume_move;
 use jiff::Timestamp;
-use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
-use kubus_api::{List, Phase};
-use kubus_client::BusError;
-use kubus_host::{Admin, Home, unless};
+use kubus_api::Phase;
+use kubus_api::volume_operation::{OperationType, VolumeOperation};
+use kubus_client::{BusError, Unless};
+use kubus_host::{Admin, Home};
 use kubus_proto::Reason;
-use kubus_proto::request::Method;
 use plan::Step;
-use serde_json::{Value, json};
 use std::sync::{Mutex, PoisonError};
 
 /// An error after which the operation is tried again.
@@ -38,7 +36,6 @@ pub struct Operations {
 impl Controller for Operations {
     type Object = VolumeOperation;
     const LEASE: &'static str = "kubus-volume-operations";
-    const PATH: &'static str = "/apis/kubus.io/v1alpha1/volumeoperations";
     /// A host serves 16 transfers at once, and a move between two of its nodes takes two.
     const JOB_LIMIT: usize = 8;
 
@@ -48,7 +45,7 @@ impl Controller for Operations {
 
     fn execute(&self, job: &Job, key: &str) -> anyhow::Result<()> {
         let admission = self.admission.lock().unwrap_or_else(PoisonError::into_inner);
-        let listed = list(&job.admin)?;
+        let listed = job.admin.all::<VolumeOperation>().list()?;
         let all: Vec<_> = listed.iter().collect();
         let found =
             listed.iter().find(|operation| key.split_once('/') == Some((operation.namespace(), operation.name())));
@@ -66,8 +63,8 @@ impl Controller for Operations {
             Step::Abort(phase, message) => abort(&run, phase, &message),
             Step::RemoveFinalizer => run.set_finalizer(false),
             Step::Prune => {
-                let options = json!({"preconditions": {"uid": operation.uid()}});
-                unless(Reason::NotFound, job.controller.api(Method::Delete, &operation.path(), &options)).map(drop)
+                let api = job.controller.namespaced::<VolumeOperation>(operation.namespace());
+                api.delete_with_uid(operation.name(), operation.uid()).unless(Reason::NotFound).map(drop)
             }
         }
     }
@@ -131,15 +128,4 @@ fn is_api_outage(error: &anyhow::Error) -> bool {
         Some(BusError::Api(refusal)) => matches!(refusal.reason, Reason::ServiceUnavailable | Reason::Timeout),
         _ => false,
     }
-}
-
-/// The operations of all namespaces.
-pub fn list(admin: &Admin) -> anyhow::Result<Vec<VolumeOperation>> {
-    let list = admin.api(Method::Get, Operations::PATH, &Value::Null)?;
-    Ok(kubus_client::stored::from_value::<List<VolumeOperationSpec>>(&list)?.items)
-}
-
-pub fn create(admin: &Admin, operation: &VolumeOperation) -> anyhow::Result<VolumeOperation> {
-    let path = VolumeOperation::collection_path(operation.namespace());
-    Ok(serde_json::from_value(admin.api(Method::Post, &path, &json!(operation))?)?)
 }

@@ -1,16 +1,12 @@
 //! Has a node remove data that it keeps aside.
 
 use super::{Run, Transient, legacy};
-use crate::offsite::survey::VOLUMES_PATH;
+use crate::offsite::survey::NodeFacts;
 use anyhow::{Context, bail, ensure};
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kubus_api::kept_data::{self, Entry};
 use kubus_api::volume_operation::{PurgeSpec, PurgeStatus};
-use kubus_host::{Admin, Request, unless};
-use kubus_proto::Reason;
-use kubus_proto::path::encode;
-use kubus_proto::request::Method;
-use serde_json::Value;
+use kubus_host::{Admin, Request};
 use std::time::{Duration, Instant};
 
 /// How long one attempt waits for the node, before it leaves its place to other jobs.
@@ -24,10 +20,9 @@ struct Observed {
 }
 
 fn observe(admin: &Admin, spec: &PurgeSpec) -> anyhow::Result<Observed> {
-    let object = admin.api(Method::Get, &format!("/api/v1/nodes/{}", encode(&spec.node)), &Value::Null)?;
-    let node: Node = kubus_client::stored::from_value(&object)?;
+    let node = admin.all::<Node>().get(&spec.node)?;
     let mut all = kept_data::entries(&node.metadata);
-    let is_ready = kubus_proto::kinds::node::is_ready(&object) == Some(true);
+    let is_ready = NodeFacts::from_node(&node).is_ready;
     Ok(Observed { node, is_ready, kept: all.remove(&spec.volume_uid) })
 }
 
@@ -57,9 +52,8 @@ fn ensure_deleted(admin: &Admin, volume: &str) -> anyhow::Result<()> {
     if volume.is_empty() {
         return Ok(());
     }
-    let found =
-        unless(Reason::NotFound, admin.api(Method::Get, &format!("{VOLUMES_PATH}/{}", encode(volume)), &Value::Null))?;
-    let is_deleted = found.is_none_or(|found| found["metadata"]["deletionTimestamp"].is_string());
+    let found = admin.all::<PersistentVolume>().get_opt(volume)?;
+    let is_deleted = found.is_none_or(|found| found.metadata.deletion_timestamp.is_some());
     ensure!(is_deleted, "{volume} has been brought back; to purge it, first delete its claim again");
     Ok(())
 }

@@ -1,19 +1,20 @@
 //! The operation that a job works on: its status, finalizer and events, and its author's rights.
 
 use super::plan::ATTEMPT_LIMIT;
+use crate::offsite::local_volume::are_bound;
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::runner::Job;
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
+use k8s_openapi::api::authorization::v1::SubjectAccessReview;
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubus_api::volume_operation::{FINALIZER, VolumeOperation, VolumeOperationStatus};
 use kubus_api::{Condition, Phase, condition};
+use kubus_client::{Patch, Unless};
 use kubus_host::record::retry_conflicts;
-use kubus_host::unless;
 use kubus_proto::Reason;
-use kubus_proto::path::encode;
-use kubus_proto::request::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -53,7 +54,7 @@ impl<'a> Run<'a> {
         let mut status = known.status.clone();
         change(&mut status);
         status.message = shortened(&status.message).to_owned();
-        self.write(&mut known, "/status", &|operation| {
+        self.write(&mut known, &|operation| {
             let stored = std::mem::replace(&mut operation.status, status.clone());
             // A restore's command writes this field.
             if let Some(stored) = stored.restore {
@@ -92,9 +93,9 @@ impl<'a> Run<'a> {
             json!({"verb": verb, "resource": parent, "subresource": subresource, "namespace": namespace, "name": name});
         let review = json!({"spec": {"user": author.username, "uid": author.uid, "groups": author.groups,
             "extra": author.extra, "resourceAttributes": attributes}});
-        let review = self.job.admin.api(Method::Post, "/apis/authorization.k8s.io/v1/subjectaccessreviews", &review)?;
+        let review = self.job.admin.all::<SubjectAccessReview>().create(&review)?;
         ensure!(
-            review["status"]["allowed"] == true,
+            review.status.is_some_and(|status| status.allowed),
             "Forbidden: the operation's author {:?} cannot {verb} {resource}; see: kubus auth can-i --list",
             author.username
         );
@@ -105,12 +106,9 @@ impl<'a> Run<'a> {
     pub fn volumes<'s>(&self, survey: &'s Survey) -> anyhow::Result<Vec<&'s LocalVolume>> {
         let operation = self.operation();
         let find = |name: &String| {
-            let path = format!("/api/v1/namespaces/{}/persistentvolumeclaims/{}", operation.namespace(), encode(name));
-            let claim = self.job.admin.api(Method::Get, &path, &Value::Null)?;
+            let claim = self.job.admin.namespaced::<PersistentVolumeClaim>(operation.namespace()).get(name)?;
             let is_bound = |volume: &&LocalVolume| {
-                claim["spec"]["volumeName"] == volume.name()
-                    && volume.object["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"]
-                    && volume.claim() == format!("{}/{name}", operation.namespace())
+                are_bound(&volume.decoded, &claim) && volume.claim() == format!("{}/{name}", operation.namespace())
             };
             survey.volumes.iter().find(is_bound).with_context(|| {
                 format!("the claim {name:?} is not bound to a volume of kubus.io/local-path; see: kubus volume list")
@@ -158,11 +156,11 @@ impl<'a> Run<'a> {
             _ => self.record_event("Normal", &reason, &reason.to_lowercase()),
         }
         // Its command may have deleted it already.
-        unless(Reason::NotFound, self.set_finalizer(false)).map(drop)
+        self.set_finalizer(false).unless(Reason::NotFound).map(drop)
     }
 
     pub(super) fn set_finalizer(&self, is_wanted: bool) -> anyhow::Result<()> {
-        self.write(&mut lock(&self.operation), "", &|operation| {
+        self.write(&mut lock(&self.operation), &|operation| {
             let finalizers = &mut operation.metadata.finalizers;
             if !is_wanted {
                 finalizers.iter_mut().for_each(|all| all.retain(|name| name != FINALIZER));
@@ -172,41 +170,31 @@ impl<'a> Run<'a> {
         })
     }
 
-    fn write(
-        &self,
-        known: &mut VolumeOperation,
-        subresource: &str,
-        change: &dyn Fn(&mut VolumeOperation),
-    ) -> anyhow::Result<()> {
-        let api = &self.job.controller;
-        let path = format!("{}{subresource}", known.path());
+    /// `change` is either to the status or to the finalizers.
+    fn write(&self, known: &mut VolumeOperation, change: &dyn Fn(&mut VolumeOperation)) -> anyhow::Result<()> {
+        let api = self.job.controller.namespaced::<VolumeOperation>(known.namespace());
         let mut is_repeated = false;
         let result = retry_conflicts(|| {
-            api.check_stop()?;
+            self.job.controller.check_stop()?;
             if std::mem::replace(&mut is_repeated, true) {
-                let current: VolumeOperation =
-                    kubus_client::stored::from_value(&api.api(Method::Get, &known.path(), &Value::Null)?)?;
+                let current = api.get(known.name())?;
                 ensure!(current.uid() == known.uid(), "the operation was deleted");
                 *known = current;
             }
             let mut changed = known.clone();
             change(&mut changed);
-            if changed == *known {
-                return Ok(());
-            }
-            let written = if subresource.is_empty() {
+            if changed.status != known.status {
+                *known = api.replace_status(changed.name(), &changed)?;
+            } else if changed.metadata != known.metadata {
                 // A whole object would spell out the defaults of its immutable spec.
-                let metadata = changed.metadata;
+                let metadata = &changed.metadata;
                 let metadata = json!({"resourceVersion": metadata.resource_version, "finalizers": metadata.finalizers});
-                api.api(Method::Patch, &path, &json!({"metadata": metadata}))
-            } else {
-                api.api(Method::Put, &path, &json!(changed))
-            };
-            *known = kubus_client::stored::from_value(&written?)?;
+                *known = api.patch(changed.name(), Patch::Merge(&json!({"metadata": metadata})))?;
+            }
             Ok(())
         });
-        Ok(unless(Reason::Conflict, result)?
-            .ok_or_else(|| super::Transient("the operation keeps changing".to_owned()))?)
+        let written = result.unless(Reason::Conflict)?;
+        Ok(written.ok_or_else(|| super::Transient("the operation keeps changing".to_owned()))?)
     }
 
     fn record_event(&self, severity: &str, reason: &str, outcome: &str) {
@@ -219,10 +207,6 @@ impl<'a> Run<'a> {
             "message": format!("{:?} of {} {outcome}", operation.spec.r#type, operation.spec.claims.join(", ")),
             "source": {"component": "kubus-volume-operations"}, "lastTimestamp": Time(Timestamp::now())});
         // A namespace that is being deleted takes no events. The status has the same facts.
-        _ = self.job.controller.api(
-            Method::Post,
-            &format!("/api/v1/namespaces/{}/events", operation.namespace()),
-            &event,
-        );
+        _ = self.job.controller.namespaced::<Event>(operation.namespace()).create(&event);
     }
 }

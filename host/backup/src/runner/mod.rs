@@ -6,6 +6,7 @@ pub use job::Job;
 pub use kubus_client::controller::Plan;
 
 use jiff::Timestamp;
+use k8s_openapi::Resource;
 use kubus_client::cache::{Store, Watches};
 use kubus_client::{Api, Bus, Credentials, HasMetadata, controller};
 use kubus_host::{Admin, ClusterSpec, Home, Progress, connection};
@@ -18,10 +19,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A [`controller::Controller`] that watches one kind, and works on the hosts.
 pub trait Controller: Send + Sync + 'static {
-    type Object: DeserializeOwned + HasMetadata + Send + Sync + 'static;
+    type Object: Resource + DeserializeOwned + HasMetadata + Send + Sync + 'static;
     const LEASE: &'static str;
-    /// The collection that it watches.
-    const PATH: &'static str;
     const JOB_LIMIT: usize;
 
     fn plan(&self, home: &Home, objects: &[&Self::Object], now: Timestamp) -> Plan;
@@ -83,7 +82,7 @@ impl<C: Controller> controller::Controller for OnHost<C> {
     const JOB_LIMIT: usize = C::JOB_LIMIT;
 
     fn watch(&self, bus: &Bus, watches: &mut Watches) -> Self::Caches {
-        watches.add(Api::<C::Object>::at(bus, C::PATH).watch())
+        watches.add(Api::<C::Object>::all(bus).watch())
     }
 
     fn plan(&self, store: &Self::Caches, now: Timestamp) -> Plan {

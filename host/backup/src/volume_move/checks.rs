@@ -1,20 +1,18 @@
 //! Whether volumes can move to a node, and whether their pods can follow.
 
-use crate::offsite::survey::{LocalVolume, Presence, Survey, uses_claim};
+use crate::offsite::local_volume::node_of;
+use crate::offsite::survey::{LocalVolume, NodeFacts, Presence, Survey, directory_of};
 use anyhow::{Context, bail, ensure};
-use k8s_openapi::api::core::v1::{Node, Pod};
-use kubus_client::stored;
-use kubus_host::{Admin, Host, summary, unless};
-use kubus_proto::Reason;
-use kubus_proto::json::{items, text};
-use kubus_proto::kinds::node;
+use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kubus_client::HasMetadata;
+use kubus_client::api::collection_path;
+use kubus_host::{Admin, Host, summary};
 use kubus_proto::node_affinity::NodeAffinity;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::request::Method;
 use kubus_proto::sized_volumes::{Capacity, EXPAND_TO, FORMAT, Format};
-use kubus_proto::storage::LOCAL_DIRECTORY;
 use kubus_proto::toleration::{Taint, Toleration, tolerated};
-use serde_json::Value;
+use serde::Deserialize;
 use std::path::PathBuf;
 
 /// The node that volumes move to.
@@ -34,15 +32,14 @@ impl<'a> Target<'a> {
         let facts =
             survey.nodes.get(name).with_context(|| format!("there is no node {name:?}; see: kubus get nodes"))?;
         let host = survey.host_of(name).with_context(|| format!("no host with the node {name} responds"))?;
-        let object = admin.api(Method::Get, &format!("/api/v1/nodes/{name}"), &Value::Null)?;
-        let directory = object["metadata"]["annotations"][LOCAL_DIRECTORY].as_str();
+        let object = admin.all::<Node>().get(name)?;
         Ok(Self {
             name,
             host,
             hostname: &facts.hostname,
-            directory: directory.with_context(|| format!("the node {name} has no local volumes"))?.into(),
-            is_ready: node::is_ready(&object) == Some(true),
-            object: stored::from_value(&object)?,
+            directory: directory_of(&object)?,
+            is_ready: NodeFacts::from_node(&object).is_ready,
+            object,
         })
     }
 
@@ -52,8 +49,7 @@ impl<'a> Target<'a> {
         ensure!(self.is_ready, "the node {node} is not ready; see: kubus why node/{node}");
         let is_cordoned = self.object.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
         ensure!(!is_cordoned, "the node {node} is cordoned; see: kubus uncordon {node}");
-        let annotations = &volume.object["metadata"]["annotations"];
-        let Some(format) = annotations[FORMAT].as_str() else { return Ok(()) };
+        let Some(format) = volume.annotation(FORMAT) else { return Ok(()) };
         let capacity = Capacity::from_node(&self.object).unwrap_or_default();
         ensure!(
             Format::from_name(format).is_some_and(|format| capacity.supports(format)),
@@ -79,15 +75,13 @@ fn obstacle(pod: &Pod, node: &Node) -> Option<String> {
 
 /// The node for a volume whose own is lost: that of its pods' other volumes, or else the one with the most room.
 pub fn choose_target<'a>(admin: &Admin, survey: &'a Survey, volume: &LocalVolume) -> anyhow::Result<Target<'a>> {
-    let namespace = text(&volume.object["spec"]["claimRef"]["namespace"]);
-    let list = admin.api(Method::Get, &format!("/api/v1/namespaces/{namespace}/pods"), &Value::Null)?;
-    let users: Vec<&Value> = items(&list["items"]).filter(|pod| uses_claim(pod, volume)).collect();
-    let pods: Vec<Pod> = users.iter().map(|pod| stored::from_value(pod)).collect::<Result<_, _>>()?;
+    let mut pods = admin.namespaced::<Pod>(volume.claim_key().0).list()?;
+    pods.retain(|pod| volume.is_used_by(pod));
     let fits = |target: &Target<'_>| {
         target.check(volume).is_ok() && pods.iter().all(|pod| obstacle(pod, &target.object).is_none())
     };
     let rank = |target: &Target<'_>| {
-        let has_neighbour = survey.volumes_of(target.name).any(|other| users.iter().any(|pod| uses_claim(pod, other)));
+        let has_neighbour = survey.volumes_of(target.name).any(|other| pods.iter().any(|pod| other.is_used_by(pod)));
         let offered = Capacity::from_node(&target.object).map_or(0, |capacity| capacity.bytes);
         (has_neighbour, offered.saturating_sub(survey.volumes_of(target.name).map(capacity_bytes).sum()))
     };
@@ -96,25 +90,30 @@ pub fn choose_target<'a>(admin: &Admin, survey: &'a Survey, volume: &LocalVolume
 }
 
 pub fn capacity_bytes(volume: &LocalVolume) -> u64 {
-    let capacity = Quantity::parse(text(&volume.object["spec"]["capacity"]["storage"]));
+    let storage = volume.spec().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
+    let capacity = Quantity::parse(storage.map_or("", |storage| storage.0.as_str()));
     capacity.map_or(0, |capacity| capacity.value().max(0).cast_unsigned())
 }
 
-pub fn full_name(pod: &Value) -> String {
-    format!("{}/{}", text(&pod["metadata"]["namespace"]), text(&pod["metadata"]["name"]))
+pub fn full_name(pod: &Pod) -> String {
+    format!("{}/{}", pod.namespace(), pod.name())
 }
 
 /// Whether a controller creates the pod again.
-pub fn is_managed(pod: &Value) -> bool {
-    items(&pod["metadata"]["ownerReferences"]).any(|owner| owner["controller"] == true)
+pub fn is_managed(pod: &Pod) -> bool {
+    controller_of(pod).is_some()
+}
+
+fn controller_of(pod: &Pod) -> Option<&OwnerReference> {
+    pod.metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true))
 }
 
 /// The pods that use any of the volumes, each once.
-pub fn pods_of(admin: &Admin, volumes: &[&LocalVolume]) -> anyhow::Result<Vec<Value>> {
-    let mut pods = Vec::<Value>::new();
+pub fn pods_of(admin: &Admin, volumes: &[&LocalVolume]) -> anyhow::Result<Vec<Pod>> {
+    let mut pods = Vec::<Pod>::new();
     for volume in volumes {
         for pod in volume.pods(admin)? {
-            if pods.iter().all(|known| known["metadata"]["uid"] != pod["metadata"]["uid"]) {
+            if pods.iter().all(|known| known.uid() != pod.uid()) {
                 pods.push(pod);
             }
         }
@@ -125,7 +124,7 @@ pub fn pods_of(admin: &Admin, volumes: &[&LocalVolume]) -> anyhow::Result<Vec<Va
 /// The volumes of one move, which have one pause, and their pods.
 pub struct Group<'a> {
     pub volumes: Vec<&'a LocalVolume>,
-    pub pods: Vec<Value>,
+    pub pods: Vec<Pod>,
 }
 
 /// Fails if one of the volumes' pods also has a volume that would stay behind.
@@ -134,11 +133,10 @@ pub fn group<'a>(admin: &Admin, survey: &'a Survey, volumes: &[&'a LocalVolume])
     let is_selected = |volume: &LocalVolume| volumes.iter().any(|selected| selected.name() == volume.name());
     for pod in &pods {
         let stays = |volume: &&LocalVolume| {
-            let is_bound = volume.object["status"]["phase"] == "Bound";
-            is_bound
+            volume.is_bound()
                 && !is_selected(volume)
-                && pod["spec"]["nodeName"] == volume.node.as_str()
-                && uses_claim(pod, volume)
+                && node_of(pod) == Some(volume.node.as_str())
+                && volume.is_used_by(pod)
         };
         if let Some(volume) = survey.volumes.iter().find(stays) {
             bail!(
@@ -160,7 +158,7 @@ impl Group<'_> {
     /// The plan, for the user.
     pub fn describe(&self, target: &Target<'_>) -> String {
         let describe =
-            |pod: &Value| format!("{} is {}", full_name(pod), if is_managed(pod) { "restarted" } else { "deleted" });
+            |pod: &Pod| format!("{} is {}", full_name(pod), if is_managed(pod) { "restarted" } else { "deleted" });
         let pods: Vec<String> = self.pods.iter().map(describe).collect();
         let (verb, pronoun) = if self.volumes.len() == 1 { ("goes", "it") } else { ("go", "them") };
         let effect = if pods.is_empty() { format!("no pod uses {pronoun}") } else { summary(&pods) };
@@ -178,18 +176,13 @@ impl Group<'_> {
                 is_managed(pod) || deletes_unmanaged_pods,
                 "no controller would create the pod {name} again; --force deletes it"
             );
-            let is_ephemeral = |source: &Value| source["ephemeral"].is_object();
-            let is_own = |volume: &&LocalVolume| {
-                let prefix = format!("{name}-");
-                let source = volume.claim().strip_prefix(&prefix).map(str::to_owned);
-                items(&pod["spec"]["volumes"])
-                    .any(|found| is_ephemeral(found) && found["name"].as_str() == source.as_deref())
-            };
             ensure!(
-                !self.volumes.iter().any(is_own),
+                !self.volumes.iter().any(|volume| volume.is_ephemeral_of(pod)),
                 "an ephemeral volume of the pod {name} would be deleted with it, so it cannot move"
             );
-            if let Some(obstacle) = obstacle(&stored::from_value(pod)?, &target.object).filter(|_| is_managed(pod)) {
+            if is_managed(pod)
+                && let Some(obstacle) = obstacle(pod, &target.object)
+            {
                 bail!("the pod {name} could not run on {node}: {obstacle}");
             }
         }
@@ -197,21 +190,29 @@ impl Group<'_> {
     }
 }
 
+/// Any built-in kind with a pod template.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Workload {
+    spec: WorkloadSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WorkloadSpec {
+    template: PodTemplateSpec,
+}
+
 /// Refuses a move after which the pod's controller would bind its replacement to another node than `target`.
-pub fn check_node_name(admin: &Admin, pod: &Value, target: &str) -> anyhow::Result<()> {
-    let owner = items(&pod["metadata"]["ownerReferences"]).find(|owner| owner["controller"] == true);
-    let Some(owner) = owner else { return Ok(()) };
-    let [version, kind, name] = ["apiVersion", "kind", "name"].map(|field| text(&owner[field]));
-    let prefix = match (version, kind) {
-        ("apps/v1" | "batch/v1", _) => Some("apis"),
-        ("v1", "ReplicationController") => Some("api"),
+pub fn check_node_name(admin: &Admin, pod: &Pod, target: &str) -> anyhow::Result<()> {
+    let Some(OwnerReference { api_version, kind, name, .. }) = controller_of(pod) else { return Ok(()) };
+    let workload = match (api_version.as_str(), kind.as_str()) {
+        ("apps/v1" | "batch/v1", _) | ("v1", "ReplicationController") => {
+            let plural = format!("{}s", kind.to_lowercase());
+            admin.at::<Workload>(collection_path(api_version, Some(pod.namespace()), &plural)).get_opt(name)?
+        }
         _ => None,
     };
-    let namespace = text(&pod["metadata"]["namespace"]);
-    let path =
-        prefix.map(|prefix| format!("/{prefix}/{version}/namespaces/{namespace}/{}s/{name}", kind.to_lowercase()));
-    let workload =
-        path.map_or(Ok(None), |path| unless(Reason::NotFound, admin.api(Method::Get, &path, &Value::Null)))?;
     if let Some(node) = pinned_node(pod, workload.as_ref()).filter(|node| *node != target) {
         bail!(
             "the pod {} could not run on {target}: the {kind} {name} sets its nodeName to {node}; remove that from the \
@@ -223,22 +224,22 @@ pub fn check_node_name(admin: &Admin, pod: &Value, target: &str) -> anyhow::Resu
 }
 
 /// The `nodeName` that the pod's controller sets. Without its template, a manager of the field shows that no binding did.
-fn pinned_node<'a>(pod: &'a Value, workload: Option<&'a Value>) -> Option<&'a str> {
-    let sets_node = |manager: &Value| manager["fieldsV1"]["f:spec"]["f:nodeName"].is_object();
+fn pinned_node<'a>(pod: &'a Pod, workload: Option<&'a Workload>) -> Option<&'a str> {
+    let mut managed = pod.metadata.managed_fields.iter().flatten().filter_map(|manager| manager.fields_v1.as_ref());
+    let has_manager = managed.any(|fields| fields.0.pointer("/f:spec/f:nodeName").is_some());
     let spec = match workload {
-        Some(workload) => &workload["spec"]["template"]["spec"],
-        None if items(&pod["metadata"]["managedFields"]).any(sets_node) => &pod["spec"],
+        Some(workload) => &workload.spec.template.spec,
+        None if has_manager => &pod.spec,
         None => return None,
     };
-    spec["nodeName"].as_str().filter(|node| !node.is_empty())
+    spec.as_ref()?.node_name.as_deref().filter(|node| !node.is_empty())
 }
 
 /// Refuses a move after which a pod that waits for a node could not get one.
 pub fn check_waiting_pods(admin: &Admin, volume: &LocalVolume, target: &Target<'_>) -> anyhow::Result<()> {
-    let namespace = text(&volume.object["spec"]["claimRef"]["namespace"]);
-    let list = admin.api(Method::Get, &format!("/api/v1/namespaces/{namespace}/pods"), &Value::Null)?;
-    for pod in items(&list["items"]).filter(|pod| pod["spec"]["nodeName"].is_null() && uses_claim(pod, volume)) {
-        if let Some(obstacle) = obstacle(&stored::from_value(pod)?, &target.object) {
+    let pods = admin.namespaced::<Pod>(volume.claim_key().0).list()?;
+    for pod in pods.iter().filter(|pod| node_of(pod).is_none() && volume.is_used_by(pod)) {
+        if let Some(obstacle) = obstacle(pod, &target.object) {
             bail!("the pod {} could not run on {}: {obstacle}", full_name(pod), target.name);
         }
     }
@@ -259,23 +260,29 @@ fn check_volume(survey: &Survey, volume: &LocalVolume, target: &Target<'_>) -> a
             target.name
         ),
     }
-    let annotations = &volume.object["metadata"]["annotations"];
-    ensure!(annotations[EXPAND_TO].is_null(), "{claim} is being expanded; wait for that, or lower its request again");
+    ensure!(
+        volume.annotation(EXPAND_TO).is_none(),
+        "{claim} is being expanded; wait for that, or lower its request again"
+    );
     target.check(volume)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use kubus_client::stored;
+    use serde_json::{Value, json};
 
     #[test]
     fn a_node_name_pins_a_pod_only_if_its_controller_sets_it() {
-        let mut pod = json!({"spec": {"nodeName": "a"}});
-        let workload = |node: &str| json!({"spec": {"template": {"spec": {"nodeName": node}}}});
+        let mut pod: Pod = stored::from_value(&json!({"spec": {"nodeName": "a"}})).expect("a pod");
+        let workload = |node: &str| -> Workload {
+            stored::from_value(&json!({"spec": {"template": {"spec": {"nodeName": node}}}})).expect("a workload")
+        };
         assert_eq!(pinned_node(&pod, None), None);
         assert_eq!(pinned_node(&pod, Some(&workload("b"))), Some("b"));
-        pod["metadata"]["managedFields"] = json!([{"fieldsV1": {"f:spec": {"f:nodeName": {}}}}]);
+        let managers = json!([{"fieldsV1": {"f:spec": {"f:nodeName": {}}}}]);
+        pod.metadata.managed_fields = stored::from_value(&managers).expect("managed fields");
         assert_eq!(pinned_node(&pod, None), Some("a"));
         assert_eq!(pinned_node(&pod, Some(&workload(""))), None);
     }

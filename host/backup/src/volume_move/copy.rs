@@ -51,7 +51,7 @@ impl Copier<'_> {
             attempt: self.attempt.to_owned(),
             number,
             is_last,
-            format: volume.object["metadata"]["annotations"][FORMAT].as_str().map(str::to_owned),
+            format: volume.annotation(FORMAT).map(str::to_owned),
             bytes: capacity_bytes(volume),
             is_target_current: true,
         };

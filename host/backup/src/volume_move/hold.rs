@@ -4,12 +4,14 @@
 //! volume's node removes it. It is never taken twice, so a hold that is still there shows that no pod has started since.
 
 use super::plan::Holder;
-use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, VOLUMES_PATH};
+use crate::offsite::local_volume::{hostname_of, path_of};
+use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume};
 use crate::operations::Transient;
 use anyhow::{Context, bail, ensure};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kubus_client::{HasMetadata, Patch, stored};
 use kubus_host::{Admin, record};
-use kubus_proto::local_data::{MOVE_HOLD_TIMEOUT, MOVING_TO};
-use kubus_proto::request::Method;
+use kubus_proto::local_data::{MOVE_HOLD_TIMEOUT, MOVING_TO, annotation};
 use kubus_proto::storage::CREATE_DIRECTORY;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -34,26 +36,39 @@ pub fn expired() -> Transient {
     Transient("its node has resumed the pods, since the controller did not reach the API in time".to_owned())
 }
 
-/// The volume's object as it is now.
-pub fn read(admin: &Admin, volume: &LocalVolume) -> anyhow::Result<Value> {
-    let current = admin.api(Method::Get, &format!("{VOLUMES_PATH}/{}", volume.name()), &Value::Null)?;
-    ensure!(current["metadata"]["uid"] == volume.object["metadata"]["uid"], "its PersistentVolume was replaced");
-    Ok(current)
+/// A volume's object as it is now.
+pub struct Current {
+    /// As it is stored, since a patch replaces a list with all its fields.
+    object: Value,
+    pub decoded: PersistentVolume,
 }
 
-/// The spec of a volume whose data is in `path`, on the node with this hostname label.
-fn spec_at(volume: &Value, hostname: &str, path: &Path) -> anyhow::Result<Value> {
-    let mut moved = volume.clone();
-    *moved.pointer_mut(HOSTNAME_OF_VOLUME).context("it has no node affinity")? = json!(hostname);
-    let source = if moved["spec"]["local"].is_null() { "hostPath" } else { "local" };
-    moved["spec"][source]["path"] = json!(path);
-    Ok(moved["spec"].take())
+pub fn read(admin: &Admin, volume: &LocalVolume) -> anyhow::Result<Current> {
+    let object = admin.all::<PersistentVolume>().cast::<Value>().get(volume.name())?;
+    let decoded: PersistentVolume = stored::from_value(&object)?;
+    ensure!(decoded.uid() == volume.decoded.uid(), "its PersistentVolume was replaced");
+    Ok(Current { object, decoded })
+}
+
+/// The patch that ends a volume's hold, and puts it in `path` on the node with this hostname label.
+fn relocation(current: &Current, hostname: &str, path: &Path) -> anyhow::Result<Value> {
+    let mut patch = json!({"metadata": {"annotations": {MOVING_TO: null, CREATE_DIRECTORY: null}},
+        "spec": {"nodeAffinity": current.object["spec"]["nodeAffinity"]}});
+    *patch.pointer_mut(HOSTNAME_OF_VOLUME).context("it has no node affinity")? = json!(hostname);
+    if current.decoded.spec.as_ref().is_some_and(|spec| spec.local.is_some()) {
+        patch["spec"]["local"] = json!({"path": path});
+    } else {
+        // It has data, so its node must never create an empty directory for it.
+        patch["spec"]["hostPath"] = json!({"path": path, "type": "Directory"});
+    }
+    Ok(patch)
 }
 
 /// Points a volume at its restored copy in `directory`, on the node with this hostname label. It may be repeated.
 pub fn repoint(controller: &Admin, volume: &LocalVolume, hostname: &str, directory: &Path) -> anyhow::Result<()> {
-    let current = read(controller, volume)?;
-    if spec_at(&current, hostname, &directory.join(volume.directory()))? == current["spec"] {
+    let current = read(controller, volume)?.decoded;
+    let path = directory.join(volume.directory());
+    if hostname_of(&current) == Some(hostname) && path_of(&current) == path.to_str() {
         return Ok(());
     }
     let hold = Hold::new(controller, hostname, &Uuid::new_v4().to_string());
@@ -67,8 +82,8 @@ impl<'a> Hold<'a> {
         Self { controller, prefix: format!("{target} {attempt} ") }
     }
 
-    pub fn holder(&self, volume: &Value) -> Holder {
-        match volume["metadata"]["annotations"][MOVING_TO].as_str() {
+    pub fn holder(&self, volume: &PersistentVolume) -> Holder {
+        match annotation(&volume.metadata, MOVING_TO) {
             None => Holder::Nobody,
             Some(value) if value.starts_with(&self.prefix) => Holder::Attempt,
             Some(_) => Holder::Other,
@@ -77,9 +92,9 @@ impl<'a> Hold<'a> {
 
     pub fn take(&self, volume: &LocalVolume) -> anyhow::Result<()> {
         self.update(volume, |current| {
+            let current = &current.decoded;
             ensure!(self.holder(current) == Holder::Nobody, "it {HELD}");
-            let is_same =
-                current["metadata"]["deletionTimestamp"].is_null() && current["spec"] == volume.object["spec"];
+            let is_same = current.metadata.deletion_timestamp.is_none() && current.spec == volume.decoded.spec;
             ensure!(is_same, "its PersistentVolume has changed during the copy");
             Ok(Some(setting(Some(&self.prefix))))
         })
@@ -108,21 +123,16 @@ impl<'a> Hold<'a> {
     }
 
     fn replace(&self, volume: &LocalVolume, value: Option<&str>) -> anyhow::Result<()> {
-        self.update(volume, |current| Ok((self.holder(current) == Holder::Attempt).then(|| setting(value))))
+        self.update(volume, |current| Ok((self.holder(&current.decoded) == Holder::Attempt).then(|| setting(value))))
     }
 
     /// Points the volume at another copy, and ends its hold. No other write changes a volume's node or path.
     pub fn switch(&self, volume: &LocalVolume, hostname: &str, directory: &Path) -> anyhow::Result<()> {
         self.update(volume, |current| {
-            if self.holder(current) != Holder::Attempt {
+            if self.holder(&current.decoded) != Holder::Attempt {
                 bail!(expired());
             }
-            let mut spec = spec_at(current, hostname, &directory.join(volume.directory()))?;
-            // It has data, so its node must never create an empty directory for it.
-            if let Some(source) = spec.get_mut("hostPath").filter(|source| source.is_object()) {
-                source["type"] = json!("Directory");
-            }
-            Ok(Some(json!({"metadata": {"annotations": {MOVING_TO: null, CREATE_DIRECTORY: null}}, "spec": spec})))
+            relocation(current, hostname, &directory.join(volume.directory())).map(Some)
         })
     }
 
@@ -130,14 +140,31 @@ impl<'a> Hold<'a> {
     fn update(
         &self,
         volume: &LocalVolume,
-        patch: impl Fn(&Value) -> anyhow::Result<Option<Value>>,
+        patch: impl Fn(&Current) -> anyhow::Result<Option<Value>>,
     ) -> anyhow::Result<()> {
-        let path = format!("{VOLUMES_PATH}/{}", volume.name());
         record::retry_conflicts(|| {
             let current = read(self.controller, volume)?;
             let Some(mut patch) = patch(&current)? else { return Ok(()) };
-            patch["metadata"]["resourceVersion"] = current["metadata"]["resourceVersion"].clone();
-            self.controller.api(Method::Patch, &path, &patch).map(drop)
+            patch["metadata"]["resourceVersion"] = json!(current.decoded.metadata.resource_version);
+            self.controller.all::<PersistentVolume>().patch(volume.name(), Patch::Merge(&patch)).map(drop)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn relocation_keeps_unknown_fields_of_the_node_affinity() {
+        let affinity = |node: &str| {
+            let term = json!({"matchExpressions": [{"values": [node]}], "unknown": 1});
+            json!({"required": {"nodeSelectorTerms": [term]}})
+        };
+        let object = json!({"spec": {"hostPath": {"path": "/a/data"}, "nodeAffinity": affinity("a")}});
+        let current = Current { decoded: stored::from_value(&object).expect("a PersistentVolume"), object };
+        let patch = relocation(&current, "b", Path::new("/b/data")).expect("a patch");
+        let expected = json!({"hostPath": {"path": "/b/data", "type": "Directory"}, "nodeAffinity": affinity("b")});
+        assert_eq!(patch["spec"], expected);
     }
 }

@@ -15,17 +15,18 @@ mod pods;
 pub use checks::{capacity_bytes, choose_target, is_managed};
 pub use hold::repoint;
 
-use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, Survey};
+use crate::offsite::local_volume::hostname_of;
+use crate::offsite::survey::{LocalVolume, Survey};
 use crate::operations::{Run, Transient, is_transient};
 use anyhow::{Context, anyhow, bail, ensure};
 use checks::{Target, claims};
 use copy::Copier;
 use hold::Hold;
+use k8s_openapi::api::core::v1::Pod;
 use kubus_api::volume_operation::{MoveSpec, MoveStatus, MovedVolume};
 use kubus_host::Host;
 use kubus_proto::local_data::MOVE_HOLD_TIMEOUT;
 use plan::{Action, Facts, Goal, Stage};
-use serde_json::Value;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -175,8 +176,8 @@ impl<'a> Mover<'a> {
         let mut away = Vec::new();
         let mut facts = Facts { away: Vec::new(), has_arrivals: false, is_copied: status.copied };
         for volume in &self.volumes {
-            let current = hold::read(&self.run.job.admin, volume)?;
-            if current.pointer(HOSTNAME_OF_VOLUME).and_then(Value::as_str) == Some(hostname.as_str()) {
+            let current = hold::read(&self.run.job.admin, volume)?.decoded;
+            if hostname_of(&current) == Some(hostname.as_str()) {
                 facts.has_arrivals = true;
             } else {
                 away.push(*volume);
@@ -187,7 +188,7 @@ impl<'a> Mover<'a> {
     }
 
     /// Refuses a move that cannot work, or reports its plan. Returns the pods that it stops.
-    fn check(&self, volumes: &[&'a LocalVolume]) -> anyhow::Result<Vec<Value>> {
+    fn check(&self, volumes: &[&'a LocalVolume]) -> anyhow::Result<Vec<Pod>> {
         let admin = &self.run.job.admin;
         let target = self.target()?;
         let group = checks::group(admin, self.survey, volumes)?;

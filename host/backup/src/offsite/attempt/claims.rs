@@ -2,14 +2,13 @@
 //! so at least one sees the conflict. The operation then waits, and the backup leaves the claim out.
 
 use super::Attempt;
-use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, VOLUMES_PATH};
+use crate::offsite::local_volume::{LocalVolume, hostname_of};
 use crate::runner::Job;
-use kubus_api::volume_operation::{VolumeOperation, VolumeOperationSpec};
-use kubus_api::{List, Phase};
-use kubus_host::{Step, unless};
-use kubus_proto::Reason;
-use kubus_proto::request::Method;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kubus_api::Phase;
+use kubus_api::backups::ClusterBackup;
+use kubus_api::volume_operation::VolumeOperation;
+use kubus_host::Step;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -21,8 +20,8 @@ const POLL: Duration = Duration::from_secs(1);
 pub fn wait_for_claims(job: &Job, namespace: &str, claims: &[String]) -> anyhow::Result<()> {
     let wanted: Vec<String> = claims.iter().map(|claim| format!("{namespace}/{claim}")).collect();
     loop {
-        let mut running =
-            super::list(&job.controller)?.into_iter().filter(|backup| backup.status.phase == Phase::Running);
+        let backups = job.controller.all::<ClusterBackup>().list()?;
+        let mut running = backups.iter().filter(|backup| backup.status.phase == Phase::Running);
         if !running.any(|backup| backup.status.held_claims.iter().any(|claim| wanted.contains(claim))) {
             return Ok(());
         }
@@ -67,10 +66,9 @@ impl Attempt<'_> {
 
     /// The names of the running operations, by their claims.
     fn busy_claims(&self) -> anyhow::Result<BTreeMap<String, String>> {
-        let list = self.job.controller.api(Method::Get, &VolumeOperation::collection_path(""), &Value::Null)?;
-        let operations: List<VolumeOperationSpec> = serde_json::from_value(list)?;
+        let operations = self.job.controller.all::<VolumeOperation>().list()?;
         let mut busy = BTreeMap::new();
-        for operation in operations.items.iter().filter(|operation| operation.status.phase == Phase::Running) {
+        for operation in operations.iter().filter(|operation| operation.status.phase == Phase::Running) {
             for claim in operation.spec.locked_claims() {
                 busy.insert(format!("{}/{claim}", operation.namespace()), operation.name().to_owned());
             }
@@ -80,9 +78,7 @@ impl Attempt<'_> {
 
     /// The old node may still have a directory, whose data is no longer the claim's.
     fn has_moved(&self, volume: &LocalVolume) -> anyhow::Result<bool> {
-        let path = format!("{VOLUMES_PATH}/{}", volume.name());
-        let current = unless(Reason::NotFound, self.job.controller.api(Method::Get, &path, &Value::Null))?;
-        Ok(current
-            .is_some_and(|current| current.pointer(HOSTNAME_OF_VOLUME) != volume.object.pointer(HOSTNAME_OF_VOLUME)))
+        let current = self.job.controller.all::<PersistentVolume>().get_opt(volume.name())?;
+        Ok(current.is_some_and(|current| hostname_of(&current) != hostname_of(&volume.decoded)))
     }
 }

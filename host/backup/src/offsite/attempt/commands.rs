@@ -6,12 +6,10 @@ use super::exec::{self, Container, Outcome};
 use crate::offsite::restic::Hooks;
 use anyhow::{Context, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
 use kubus_api::backups::OwedCommand;
-use kubus_host::unless;
-use kubus_proto::Reason;
-use kubus_proto::json::text;
-use kubus_proto::request::Method;
-use serde_json::Value;
+use kubus_client::HasMetadata;
+use kubus_proto::pod::is_finished;
 
 const COMMAND_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 const FIRST_RETRY: SignedDuration = SignedDuration::from_secs(5);
@@ -164,10 +162,8 @@ impl Attempt<'_> {
     }
 
     fn has_pod_ended(&self, owed: &OwedCommand) -> anyhow::Result<bool> {
-        let path = format!("/api/v1/namespaces/{}/pods/{}", owed.namespace, owed.pod);
-        let pod =
-            unless(Reason::NotFound, self.job.controller.api(Method::Get, &path, &Value::Null))?.unwrap_or_default();
-        Ok(pod["metadata"]["uid"] != owed.uid || matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed"))
+        let pod = self.job.controller.namespaced::<Pod>(&owed.namespace).get_opt(&owed.pod)?;
+        Ok(pod.is_none_or(|pod| pod.uid() != owed.uid || is_finished(&pod)))
     }
 
     /// A cancellation does not interrupt it, since the command would go on in the container.

@@ -10,14 +10,14 @@ pub use commands::is_overdue;
 use crate::runner::Job;
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_api::List;
-use kubus_api::backups::{ClusterBackup, ClusterBackupSpec, ClusterBackupStatus};
+use k8s_openapi::api::core::v1::Event;
+use kubus_api::backups::{ClusterBackup, ClusterBackupStatus};
+use kubus_client::{Patch, Unless};
 use kubus_host::record::retry_conflicts;
-use kubus_host::{Admin, Step, step, unless};
+use kubus_host::{Objects, Step, step};
 use kubus_proto::Reason;
-use kubus_proto::request::Method;
 use kubus_proto::time::timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::cell::RefCell;
 
 /// The backup controller's Lease in `kube-system`.
@@ -34,23 +34,17 @@ pub struct Attempt<'a> {
     unsaved: RefCell<Vec<String>>,
 }
 
-pub fn list(admin: &Admin) -> anyhow::Result<Vec<ClusterBackup>> {
-    let list = admin.api(Method::Get, &ClusterBackup::collection_path(""), &Value::Null)?;
-    Ok(serde_json::from_value::<List<ClusterBackupSpec>>(list)?.items)
-}
-
-pub fn get(admin: &Admin, name: &str) -> anyhow::Result<Option<ClusterBackup>> {
-    let stored = unless(Reason::NotFound, admin.api(Method::Get, &ClusterBackup::path_of("", name), &Value::Null))?;
-    Ok(stored.map(serde_json::from_value).transpose()?)
-}
-
 impl<'a> Attempt<'a> {
     pub fn new(job: &'a Job, request: ClusterBackup) -> Self {
         Self { job, request, unsaved: RefCell::default() }
     }
 
+    fn api(&self) -> Objects<'a, ClusterBackup> {
+        self.job.controller.all()
+    }
+
     pub fn current(&self) -> anyhow::Result<ClusterBackup> {
-        let current = get(&self.job.controller, self.request.name())?;
+        let current = self.api().get_opt(self.request.name())?;
         current.filter(|current| current.uid() == self.request.uid()).context("the ClusterBackup was deleted")
     }
 
@@ -63,7 +57,7 @@ impl<'a> Attempt<'a> {
             status.log.drain(..excess);
             status.omitted_lines += excess;
             change(status);
-            self.job.controller.api(Method::Put, &current.status_path(), &json!(current))
+            self.api().replace_status(current.name(), &current)
         })?;
         self.unsaved.borrow_mut().clear();
         Ok(())
@@ -79,7 +73,7 @@ impl<'a> Attempt<'a> {
             finalizers.retain(|name| name != FINALIZER);
             finalizers.extend(is_wanted.then(|| FINALIZER.to_owned()));
             let patch = json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": finalizers}});
-            self.job.controller.api(Method::Patch, &self.request.path(), &patch).map(drop)
+            self.api().patch(self.request.name(), Patch::Merge(&patch)).map(drop)
         })
     }
 
@@ -115,8 +109,8 @@ impl<'a> Attempt<'a> {
             "type": if is_warning { "Warning" } else { "Normal" }, "reason": reason, "message": message,
             "involvedObject": self.request.reference(), "source": {"component": "kubus-backup"},
             "lastTimestamp": timestamp(Timestamp::now())});
-        let created = self.job.controller.api(Method::Post, "/api/v1/namespaces/default/events", &event);
-        if let Err(error) = unless(Reason::AlreadyExists, created) {
+        let created = self.job.controller.namespaced::<Event>("default").create(&event);
+        if let Err(error) = created.unless(Reason::AlreadyExists) {
             eprintln!("Warning: {}: {message} (no event: {error:#})", self.request.name());
         }
     }

@@ -8,16 +8,16 @@ use crate::offsite::application::{LIVE_DATABASE, NOT_ONE_TIME, group_of, runs_da
 use crate::offsite::catalog::Backup;
 use crate::offsite::manifest::{Manifest, Snapshot, fingerprint};
 use crate::offsite::restore::own_manifest;
-use crate::offsite::survey::{LocalVolume, Survey, uses_claim};
+use crate::offsite::survey::{LocalVolume, Survey};
 use crate::offsite::upload::Uploader;
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use kubus_host::Step;
 use kubus_host::restic::group::{Captured, Report};
 use kubus_host::restic::host::BackupRequest;
 use kubus_host::restic::program;
 use ring::signature::Ed25519KeyPair;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ impl<'a> Incremental<'a> {
     }
 
     /// Says on each claim which of its annotations a backup that is not incremental ignores.
-    pub fn report_ignored(uploader: &Uploader<'_>, volume: &LocalVolume, pods: &[Value]) {
+    pub fn report_ignored(uploader: &Uploader<'_>, volume: &LocalVolume, pods: &[Pod]) {
         if pods.iter().any(|pod| Hooks::from_pod(pod).is_some()) || volume.policy != super::Policy::default() {
             let message = "the backup annotations of this claim and its pods need the setting backup-incremental";
             uploader.warn(volume, "BackupAnnotationIgnored", message);
@@ -105,7 +105,7 @@ impl<'a> Incremental<'a> {
         &self,
         survey: &Survey,
         volumes: &[&LocalVolume],
-        pods: &[Value],
+        pods: &[Pod],
         results: &mut Results,
     ) -> anyhow::Result<()> {
         let uploader = self.uploader;
@@ -220,9 +220,9 @@ impl<'a> Incremental<'a> {
         }
     }
 
-    fn report_contents(&self, volume: &LocalVolume, report: &Report, pods: &[Value]) {
+    fn report_contents(&self, volume: &LocalVolume, report: &Report, pods: &[Pod]) {
         self.uploader.report_omissions(volume, &report.omissions);
-        let users = || pods.iter().filter(|pod| uses_claim(pod, volume));
+        let users = || pods.iter().filter(|pod| volume.is_used_by(pod));
         let is_prepared = users().filter_map(Hooks::from_pod).any(|hooks| hooks.before.is_some());
         if !report.is_stable && !is_prepared && users().any(|pod| report.has_database || runs_database(pod)) {
             self.uploader.warn(volume, NOT_ONE_TIME, LIVE_DATABASE);

@@ -3,9 +3,10 @@
 use super::policy::Hooks;
 use super::relay;
 use super::repository::Repository;
-use crate::offsite::survey::{LocalVolume, uses_claim};
+use crate::offsite::survey::LocalVolume;
 use crate::offsite::upload::Uploader;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use kubus_host::restic::conversation::{read, write};
 use kubus_host::restic::group::{Captured, Report};
 use kubus_host::restic::host::BackupRequest;
@@ -66,7 +67,7 @@ impl Group<'_> {
 
     fn hooks(&self) -> anyhow::Result<Vec<Hooks>> {
         let pods = self.members[0].volume.pods_of_namespace(self.uploader.admin)?;
-        let is_user = |pod: &&Value| self.members.iter().any(|member| uses_claim(pod, member.volume));
+        let is_user = |pod: &&Pod| self.members.iter().any(|member| member.volume.is_used_by(pod));
         Ok(pods.iter().filter(is_user).filter_map(Hooks::from_pod).collect())
     }
 

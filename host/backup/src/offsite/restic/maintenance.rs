@@ -11,8 +11,7 @@ use anyhow::{Context, ensure};
 use jiff::{SignedDuration, Timestamp};
 use kubus_host::restic::program;
 use kubus_host::{Record, step, summary};
-use kubus_proto::json::{items, text};
-use serde_json::Value;
+use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Output;
 
@@ -122,13 +121,17 @@ impl Needed {
     }
 }
 
+/// An entry of `restic snapshots --json`.
+#[derive(Deserialize)]
+struct ListedSnapshot {
+    id: String,
+    time: Timestamp,
+}
+
 /// The listed snapshots that no backup needs.
-fn unneeded(listing: &Value, needed: Option<&BTreeSet<String>>, now: Timestamp) -> Vec<String> {
-    let is_settled = |snapshot: &&Value| {
-        text(&snapshot["time"]).parse().is_ok_and(|time: Timestamp| now.duration_since(time).abs() > UNFINISHED_AGE)
-    };
-    let settled = items(listing).filter(is_settled).map(|snapshot| text(&snapshot["id"]).to_owned());
-    settled.filter(|id| needed.is_none_or(|needed| !needed.contains(id))).collect()
+fn unneeded(listing: Vec<ListedSnapshot>, needed: Option<&BTreeSet<String>>, now: Timestamp) -> Vec<String> {
+    let settled = listing.into_iter().filter(|snapshot| now.duration_since(snapshot.time).abs() > UNFINISHED_AGE);
+    settled.map(|snapshot| snapshot.id).filter(|id| needed.is_none_or(|needed| !needed.contains(id))).collect()
 }
 
 /// What `restic check` has found. A check that was locked out, was interrupted or has crashed is an error, and not damage.
@@ -181,7 +184,7 @@ impl Maintainer<'_> {
             }
         };
         let generation = Timestamp::now().as_second().to_string();
-        volume_ledger::change(self.uploader.controller, &[&volume.object], |entry| {
+        volume_ledger::change(self.uploader.controller, &[volume.name()], |entry| {
             entry.generation = Some(generation.clone())
         })?;
         anyhow::bail!("{DAMAGED} ({damage}), and the next one starts afresh; run: kubus backup upload")
@@ -195,7 +198,7 @@ impl Maintainer<'_> {
             return Ok(());
         }
         let listing = program::succeeded(self.restic(&mut repository, &["snapshots", "--json", "--no-lock"])?)?;
-        let unneeded = unneeded(&serde_json::from_slice(&listing)?, snapshots, Timestamp::now());
+        let unneeded = unneeded(serde_json::from_slice(&listing)?, snapshots, Timestamp::now());
         if unneeded.is_empty() {
             return Ok(());
         }
@@ -228,6 +231,7 @@ mod tests {
         let listing = [("named", "01"), ("expired", "01"), ("recent", "05"), ("future", "20")]
             .map(|(id, day)| json!({"id": id, "time": format!("2030-01-{day}T00:00:00+02:00")}));
         let now = "2030-01-05T12:00:00Z".parse().expect("a time");
-        assert_eq!(unneeded(&json!(listing), Some(&["named".to_owned()].into()), now), ["expired", "future"]);
+        let listing = serde_json::from_value(json!(listing)).expect("a listing");
+        assert_eq!(unneeded(listing, Some(&["named".to_owned()].into()), now), ["expired", "future"]);
     }
 }

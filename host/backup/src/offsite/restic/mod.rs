@@ -22,7 +22,6 @@ use kubus_host::bucket::Bucket;
 use kubus_host::restic::conversation::Message;
 use kubus_host::restic::host::{RestoreRequest, Restored};
 use kubus_host::{Admin, Host, Request};
-use kubus_proto::sized_volumes::{FORMAT, Format};
 use repository::{Access, Repository};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
@@ -73,8 +72,7 @@ pub struct Restore<'a> {
 
 /// The capacity of a Btrfs volume. With it, a node can restore extended attributes that its own disk cannot store.
 pub fn btrfs_bytes(volume: &LocalVolume) -> Option<u64> {
-    let is_btrfs = volume.object["metadata"]["annotations"][FORMAT] == Format::Btrfs.name();
-    is_btrfs.then(|| crate::volume_move::capacity_bytes(volume))
+    volume.is_btrfs().then(|| crate::volume_move::capacity_bytes(volume))
 }
 
 /// Restores a volume. `confirm` runs when all the data is on the node, and can keep it from being put in place.

@@ -1,7 +1,11 @@
 //! What the annotations of a claim and of its pods ask of its backups.
 
+use k8s_openapi::api::core::v1::Pod;
+use kubus_api::ObjectMeta;
+use kubus_client::{HasMetadata, stored};
 use kubus_formats::parse_duration;
-use kubus_proto::json::{items, text};
+use kubus_proto::local_data::annotation;
+use kubus_proto::pod::phase;
 use kubus_proto::time_span::Unit;
 use serde_json::Value;
 use std::time::Duration;
@@ -24,14 +28,17 @@ pub struct Policy {
 
 impl Policy {
     pub fn from_claim(claim: &Value) -> Self {
-        let annotations = &claim["metadata"]["annotations"];
+        Self::from_metadata(&stored::from_value(&claim["metadata"]).unwrap_or_default())
+    }
+
+    pub fn from_metadata(metadata: &ObjectMeta) -> Self {
         let mut policy = Self::default();
-        match annotations[ENABLED].as_str() {
+        match annotation(metadata, ENABLED) {
             None | Some("true") => {}
             Some("false") => policy.is_excluded = true,
             Some(other) => policy.problem = Some(format!("{ENABLED} is {other:?}, and must be \"true\" or \"false\"")),
         }
-        if let Some(interval) = annotations[INTERVAL].as_str() {
+        if let Some(interval) = annotation(metadata, INTERVAL) {
             policy.interval = parse_duration(interval).ok();
             policy.unit_warning = Unit::SECONDS.warning(INTERVAL, interval);
             if policy.interval.is_none() {
@@ -42,8 +49,8 @@ impl Policy {
     }
 
     /// Whether the claim expressly asks for backups.
-    pub fn is_requested(claim: &Value) -> bool {
-        claim["metadata"]["annotations"][ENABLED] == "true"
+    pub fn is_requested(claim: &ObjectMeta) -> bool {
+        annotation(claim, ENABLED) == Some("true")
     }
 
     /// Whether a backup of this age is too old. Backups begin a little earlier or later each time.
@@ -63,30 +70,32 @@ pub struct Hooks {
     pub after: Option<String>,
     /// Also true for a container that the pod lacks, so that a misspelled name fails the commands.
     pub is_running: bool,
-    restarts: Option<u64>,
+    restarts: Option<i32>,
 }
 
 impl Hooks {
     /// `None` for a pod that has none, or does not run.
-    pub fn from_pod(pod: &Value) -> Option<Self> {
-        let metadata = &pod["metadata"];
-        let annotation = |key: &str| metadata["annotations"][key].as_str().map(str::to_owned);
-        let first = items(&pod["spec"]["containers"]).next().map(|container| text(&container["name"]).to_owned());
-        let container = annotation(CONTAINER).or(first)?;
-        let mut statuses =
-            items(&pod["status"]["containerStatuses"]).chain(items(&pod["status"]["initContainerStatuses"]));
-        let status = statuses.find(|status| status["name"] == container);
-        let hooks = Self {
-            namespace: text(&metadata["namespace"]).to_owned(),
-            pod: text(&metadata["name"]).to_owned(),
-            uid: text(&metadata["uid"]).to_owned(),
-            container,
-            is_running: status.is_none_or(|status| status["state"]["running"].is_object()),
-            restarts: status.and_then(|status| status["restartCount"].as_u64()),
-            before: annotation(BEFORE),
-            after: annotation(AFTER),
-        };
-        (pod["status"]["phase"] == "Running" && (hooks.before.is_some() || hooks.after.is_some())).then_some(hooks)
+    pub fn from_pod(pod: &Pod) -> Option<Self> {
+        let before = annotation(&pod.metadata, BEFORE);
+        let after = annotation(&pod.metadata, AFTER);
+        if phase(pod) != "Running" || (before.is_none() && after.is_none()) {
+            return None;
+        }
+        let first = pod.spec.as_ref().and_then(|spec| spec.containers.first());
+        let container = annotation(&pod.metadata, CONTAINER).or(first.map(|first| first.name.as_str()))?;
+        let pod_status = pod.status.as_ref()?;
+        let mut statuses = pod_status.container_statuses.iter().chain(&pod_status.init_container_statuses).flatten();
+        let status = statuses.find(|status| status.name == container);
+        Some(Self {
+            namespace: pod.namespace().to_owned(),
+            pod: pod.name().to_owned(),
+            uid: pod.uid().to_owned(),
+            container: container.to_owned(),
+            is_running: status.is_none_or(|status| status.state.as_ref().is_some_and(|state| state.running.is_some())),
+            restarts: status.map(|status| status.restart_count),
+            before: before.map(str::to_owned),
+            after: after.map(str::to_owned),
+        })
     }
 
     /// Whether the container has been running since `earlier`.
@@ -106,7 +115,7 @@ mod tests {
             let status = json!({"name": "db", "state": {state: {}}, "restartCount": restarts});
             let pod = json!({"metadata": {"annotations": {BEFORE: "sync", CONTAINER: container}},
                 "status": {"phase": "Running", "containerStatuses": [status]}});
-            Hooks::from_pod(&pod).expect("it has a command")
+            Hooks::from_pod(&stored::from_value(&pod).expect("a pod")).expect("it has a command")
         };
         let running = hooks("db", "running", 0);
         assert!(running.is_same_run(&running) && !hooks("db", "running", 1).is_same_run(&running));

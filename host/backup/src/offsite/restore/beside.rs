@@ -1,22 +1,21 @@
 //! Makes restored data a new claim. The names come from the operation's UID, so every step can be repeated.
 
 use super::transfer::{hostname, volumes_directory};
-use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, Survey, VOLUMES_PATH};
+use crate::offsite::local_volume::volume_name_of;
+use crate::offsite::survey::{HOSTNAME_OF_VOLUME, LocalVolume, Survey};
 use crate::operations::Run;
 use anyhow::Context;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kubus_api::volume_restore::RestoreStatus;
-use kubus_host::{Admin, unless};
-use kubus_proto::json::text;
-use kubus_proto::path::encode;
-use kubus_proto::request::Method;
+use kubus_client::Unless;
+use kubus_host::{Admin, Objects};
+use kubus_proto::Reason;
 use kubus_proto::sized_volumes::{FORMAT, SIZED_SUFFIX};
 use kubus_proto::storage::{LOCAL_FINALIZER, LOCAL_PROVISIONER};
-use kubus_proto::user::OnBehalf;
-use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::{Value, json};
 
-fn claims_path(run: &Run<'_>) -> String {
-    format!("/api/v1/namespaces/{}/persistentvolumeclaims", run.operation().namespace())
+fn claims<'a>(admin: &'a Admin, run: &Run<'_>) -> Objects<'a, PersistentVolumeClaim> {
+    admin.namespaced(run.operation().namespace())
 }
 
 fn claim_name(run: &Run<'_>) -> String {
@@ -30,38 +29,33 @@ fn volume_name(run: &Run<'_>) -> String {
 /// The name of the new volume's directory.
 pub fn directory(run: &Run<'_>, original: &LocalVolume) -> String {
     let operation = run.operation();
-    let suffix = if original.object["metadata"]["annotations"][FORMAT].is_null() { "" } else { SIZED_SUFFIX };
+    let suffix = if original.annotation(FORMAT).is_none() { "" } else { SIZED_SUFFIX };
     format!("{}_restored_{}{suffix}", operation.namespace(), operation.uid())
 }
 
 /// Creates the claim as the operation's author, whose roles, policies and quotas then apply.
-fn create_claim(run: &Run<'_>, original: &LocalVolume, query: &str) -> anyhow::Result<()> {
+fn create_claim(run: &Run<'_>, original: &LocalVolume, is_dry_run: bool) -> anyhow::Result<()> {
     let name = claim_name(run);
-    let spec = &original.object["spec"];
+    let spec = original.spec().context("its PersistentVolume has no spec")?;
     let claim = json!({"metadata": {"name": name}, "spec": {"volumeName": volume_name(run),
-        "accessModes": spec["accessModes"], "storageClassName": text(&spec["storageClassName"]),
-        "volumeMode": spec["volumeMode"], "resources": {"requests": spec["capacity"]}}});
+        "accessModes": spec.access_modes, "storageClassName": spec.storage_class_name.as_deref().unwrap_or_default(),
+        "volumeMode": spec.volume_mode, "resources": {"requests": spec.capacity}}});
     let author = run.operation().spec.author.context("the operation has no author")?;
-    let mut request = ApiRequest::new(Method::Post, claims_path(run));
-    request.on_behalf = Some(OnBehalf { impersonate: Some(author.into()), ..OnBehalf::default() });
-    query.clone_into(&mut request.query);
-    request.body = codec::encode(&claim)?.into();
-    let admin = &run.job.admin;
-    admin
-        .wait(admin.bus.request_ok(request))
+    claims(&run.job.admin, run)
+        .create_as(author.into(), is_dry_run, &claim)
         .map(drop)
         .with_context(|| format!("--into: cannot create the claim {name:?}"))
 }
 
 /// Fails before any data is copied if the claim could not be created, for example because of a quota.
 pub fn check(run: &Run<'_>, original: &LocalVolume) -> anyhow::Result<()> {
-    create_claim(run, original, "dryRun=All")
+    create_claim(run, original, true)
 }
 
 fn is_claimed(run: &Run<'_>) -> anyhow::Result<bool> {
-    let path = format!("{}/{}", claims_path(run), encode(&claim_name(run)));
-    let claim = unless(Reason::NotFound, run.job.releaser.api(Method::Get, &path, &Value::Null))?;
-    Ok(claim.is_some_and(|claim| claim["spec"]["volumeName"] == volume_name(run)))
+    let claim = claims(&run.job.releaser, run).get_opt(&claim_name(run))?;
+    let expected = volume_name(run);
+    Ok(claim.as_ref().and_then(volume_name_of) == Some(expected.as_str()))
 }
 
 /// A PersistentVolume like `spec` in a directory of `node`. The caller sets its name, format and claim.
@@ -81,13 +75,13 @@ pub fn create(run: &Run<'_>, survey: &Survey, original: &LocalVolume, status: &R
     let node = &status.to_node;
     let mut volume = new_volume(&run.job.admin, survey, &original.object["spec"], node, &status.directory)?;
     volume["metadata"]["name"] = json!(volume_name(run));
-    if let Some(format) = original.object["metadata"]["annotations"].get(FORMAT) {
-        volume["metadata"]["annotations"][FORMAT] = format.clone();
+    if let Some(format) = original.annotation(FORMAT) {
+        volume["metadata"]["annotations"][FORMAT] = json!(format);
     }
     volume["spec"]["claimRef"] = json!({"namespace": namespace, "name": name});
-    unless(Reason::AlreadyExists, run.job.controller.api(Method::Post, VOLUMES_PATH, &volume))?;
+    run.job.controller.all::<PersistentVolume>().create(&volume).unless(Reason::AlreadyExists)?;
     if !is_claimed(run)? {
-        create_claim(run, original, "")?;
+        create_claim(run, original, false)?;
     }
     run.report(format!("* Restored {} as {namespace}/{name} on {node}", original.claim()))
 }
@@ -97,6 +91,5 @@ pub fn keep_if_claimed(run: &Run<'_>, volume: &LocalVolume) -> anyhow::Result<bo
     if is_claimed(run)? {
         return Ok(true);
     }
-    let path = format!("{VOLUMES_PATH}/{}", volume.name());
-    unless(Reason::NotFound, run.job.controller.api(Method::Delete, &path, &Value::Null)).map(|_| false)
+    run.job.controller.all::<PersistentVolume>().delete(volume.name()).unless(Reason::NotFound).map(|_| false)
 }

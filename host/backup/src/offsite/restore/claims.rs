@@ -3,16 +3,16 @@
 
 use super::choice::{self, Proof};
 use super::plan::{self, Action};
-use super::reservation::{self, claim_of};
 use super::source::Source;
 use super::transfer::{self, Transfer};
-use super::{RestoreArgs, facts, legacy};
+use super::{RestoreArgs, facts, legacy, reservation};
 use crate::offsite::signing;
 use crate::offsite::survey::{LocalVolume, Survey};
-use crate::operations;
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
-use kubus_host::{Admin, Progress, unless};
+use kubus_api::volume_operation::VolumeOperation;
+use kubus_client::Unless;
+use kubus_host::{Admin, Progress};
 use kubus_proto::Reason;
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<Remainder> {
     if !args.dry_run {
         legacy::finish_relocation(admin)?;
     }
-    let operations = unless(Reason::NotFound, operations::list(admin))?;
+    let operations = admin.all::<VolumeOperation>().list().unless(Reason::NotFound)?;
     // No operation runs before the cluster's own restore has finished, or before an upgrade has installed the kind.
     let has_controller = operations.is_some() && !Progress::is_running(&admin.home);
     let operations = operations.unwrap_or_default();
@@ -52,7 +52,7 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<Remainder> {
         if facts::has_data(&survey, volume) && !args.overwrite && !reservation::is_reserved(volume, &operations) {
             intact.push(volume);
         }
-        if can_delegate && is_incremental && volume.object["status"]["phase"] == "Bound" {
+        if can_delegate && is_incremental && volume.is_bound() {
             remainder.claims.push(volume.claim());
             continue;
         }
@@ -128,7 +128,8 @@ fn execute(
     let survey = facts::refresh(admin, earlier, batch.target)?;
     let mut volumes = Vec::new();
     for planned in &batch.volumes {
-        let is_same = |volume: &&LocalVolume| volume.name() == planned.name() && claim_of(volume) == claim_of(planned);
+        let is_same =
+            |volume: &&LocalVolume| volume.name() == planned.name() && volume.claim_key() == planned.claim_key();
         let volume = survey.volumes.iter().find(is_same).filter(|volume| volume.node == planned.node);
         let volume =
             volume.with_context(|| format!("{} was moved or deleted meanwhile; run this again", planned.claim()))?;

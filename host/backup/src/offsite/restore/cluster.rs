@@ -10,6 +10,7 @@ use crate::offsite::upload::{CONFIG_FILE, HOSTS_FILE, Hosts};
 use crate::offsite::{copies, known_signers};
 use anyhow::{bail, ensure};
 use jiff::Timestamp;
+use kubus_api::volume_operation::VolumeOperation;
 use kubus_host::archive::Written;
 use kubus_host::{
     Admin, ClusterSpec, Home, Host, NEWER_DIRECTORY, OBJECTS_FILE, OFFSITE_DIRECTORY, Progress, Purpose, Record,
@@ -290,7 +291,7 @@ fn deliver(
             volume.set_last_backup(&controller, &name)?;
         }
     }
-    let operations = if progress.is_running { Vec::new() } else { crate::operations::list(admin)? };
+    let operations = if progress.is_running { Vec::new() } else { admin.all::<VolumeOperation>().list()? };
     let survey = survivors::settle(admin, progress, &operations, chosen.backup.time)?;
     // The user decides about a claim that another node has a copy of.
     let has_no_copy = |volume: &&LocalVolume| copies::holders(&survey, volume).is_empty();

@@ -2,9 +2,9 @@
 
 use super::plan::Facts;
 use crate::offsite::copies;
-use crate::offsite::survey::{LocalVolume, Presence, Survey};
+use crate::offsite::survey::{LocalVolume, NodeFacts, Presence, Survey};
+use kubus_client::HasMetadata;
 use kubus_host::{Admin, Request};
-use kubus_proto::json::text;
 use kubus_proto::sized_volumes::SIZED_SUFFIX;
 
 pub fn read(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) -> anyhow::Result<Facts> {
@@ -14,12 +14,12 @@ pub fn read(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) 
     Ok(Facts {
         claim: volume.claim(),
         node: volume.node.clone(),
-        is_node_lost: survey.nodes.get(&volume.node).is_none_or(|node| node.is_out_of_service && !node.is_ready),
+        is_node_lost: survey.nodes.get(&volume.node).is_none_or(NodeFacts::is_lost),
         has_data: has_data(survey, volume),
         is_present,
         is_returning: !is_present && listing.is_some_and(|listing| listing.deleted.contains(volume.directory())),
         other_copies: copies::holders(survey, volume).into_iter().map(str::to_owned).collect(),
-        pods: volume.pods(admin)?.iter().map(|pod| text(&pod["metadata"]["name"]).to_owned()).collect(),
+        pods: volume.pods(admin)?.iter().map(|pod| pod.name().to_owned()).collect(),
         target: target.to_owned(),
         target_responds: survey.host_of(target).is_some(),
         target_supports_format: !is_sized || survey.nodes.get(target).is_some_and(|node| node.has_sized_volumes),

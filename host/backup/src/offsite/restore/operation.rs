@@ -15,7 +15,6 @@ use kubus_api::volume_operation::VolumeOperation;
 use kubus_api::volume_restore::{RestoreSpec, RestoreStatus, RestoreStep};
 use kubus_host::bucket::Bucket;
 use kubus_host::{ClusterSpec, Home, Step, step};
-use kubus_proto::request::Method;
 use serde_json::Value;
 use std::cell::Cell;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -32,15 +31,17 @@ pub fn can_execute(home: &Home, operation: &VolumeOperation) -> bool {
 
 /// Continues from the operation's status, whichever host has saved that.
 pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
-    let request = run.operation().spec;
-    let spec = &request.restore.unwrap_or_default();
+    let operation = run.operation();
+    let request = &operation.spec;
+    let spec = &request.restore.clone().unwrap_or_default();
     plan::check_request(spec, request.claims.len())?;
     if spec.with_recovery_key {
         rights::check_volume(run, "")?;
         return reservation::wait_for_command(run);
     }
     // Decoding drops a time that it cannot represent, which must not mean the newest backup.
-    let stored = run.job.admin.api(Method::Get, &run.operation().path(), &Value::Null)?;
+    let stored =
+        run.job.admin.namespaced::<VolumeOperation>(operation.namespace()).cast::<Value>().get(operation.name())?;
     ensure!(spec.at.is_some() || stored["spec"]["restore"]["at"].is_null(), "spec.restore.at is not a usable time");
     rights::check_claim(run, spec)?;
     let has_bucket = ClusterSpec::existing(&run.job.admin.home)?.offsite.is_some();

@@ -2,15 +2,15 @@
 //! heartbeats to its VolumeOperations, and the controller keeps them Running until those stop.
 
 use crate::offsite::survey::LocalVolume;
-use crate::operations::{self, Run};
+use crate::operations::Run;
 use anyhow::{bail, ensure};
 use kubus_api::Phase;
 use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
 use kubus_api::volume_restore::{CommandReport, RestoreSpec};
-use kubus_host::{Admin, unless};
+use kubus_client::{Patch, Unless};
+use kubus_host::Admin;
 use kubus_proto::Reason;
-use kubus_proto::request::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -32,21 +32,15 @@ const CLAIM_LIMIT: usize = 64;
 /// Splits volumes into the groups that can be reserved at once.
 pub fn batches<'a>(volumes: &[&'a LocalVolume]) -> Vec<Vec<&'a LocalVolume>> {
     let mut sorted = volumes.to_vec();
-    sorted.sort_by_key(|volume| claim_of(volume));
-    let namespaces: Vec<_> = sorted.chunk_by(|one, other| claim_of(one).0 == claim_of(other).0).collect();
+    sorted.sort_by_key(|&volume| volume.claim_key());
+    let namespaces: Vec<_> = sorted.chunk_by(|one, other| one.claim_key().0 == other.claim_key().0).collect();
     let groups: Vec<Vec<_>> = namespaces.chunks(NAMESPACE_LIMIT).map(<[_]>::concat).collect();
     groups.iter().flat_map(|group| group.chunks(CLAIM_LIMIT)).map(<[_]>::to_vec).collect()
 }
 
-/// The namespace and the name of a volume's claim.
-pub fn claim_of(volume: &LocalVolume) -> (&str, &str) {
-    let claim = &volume.object["spec"]["claimRef"];
-    (claim["namespace"].as_str().unwrap_or_default(), claim["name"].as_str().unwrap_or_default())
-}
-
 /// Whether an unfinished operation has the volume's claim, or waits for it.
 pub fn is_reserved(volume: &LocalVolume, operations: &[VolumeOperation]) -> bool {
-    let (namespace, name) = claim_of(volume);
+    let (namespace, name) = volume.claim_key();
     let mut unfinished = operations.iter().filter(|operation| !operation.status.phase.is_finished());
     volume.has_claim()
         && unfinished
@@ -61,7 +55,7 @@ pub fn during(
 ) -> anyhow::Result<()> {
     let mut claims: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for volume in volumes.iter().filter(|volume| volume.has_claim()) {
-        let (namespace, name) = claim_of(volume);
+        let (namespace, name) = volume.claim_key();
         claims.entry(namespace).or_default().push(name.to_owned());
     }
     let mut reservation = Reservation { admin, operations: Vec::new(), report: CommandReport::default() };
@@ -91,7 +85,8 @@ impl Reservation<'_> {
         for (namespace, claims) in claims {
             let restore = Some(RestoreSpec { with_recovery_key: true, ..RestoreSpec::default() });
             let spec = VolumeOperationSpec { r#type: OperationType::Restore, claims, restore, ..Default::default() };
-            self.operations.push(operations::create(self.admin, &spec.into_operation(namespace))?);
+            let api = self.admin.namespaced::<VolumeOperation>(namespace);
+            self.operations.push(api.create(&spec.into_operation(namespace))?);
         }
         let began = Instant::now();
         let mut printed = String::new();
@@ -140,7 +135,7 @@ impl Reservation<'_> {
         self.report.heartbeats += 1;
         let mut current = Vec::new();
         for operation in &self.operations {
-            match unless(Reason::NotFound, self.send(operation))? {
+            match self.send(operation).unless(Reason::NotFound)? {
                 Some(found) if found.status.phase.is_finished() => return Ok(Some(found.status.message)),
                 Some(found) if !found.spec.cancel && !found.is_deleted() => current.push(found),
                 _ => return Ok(Some(format!("volumeoperation/{} was cancelled", operation.name()))),
@@ -152,19 +147,21 @@ impl Reservation<'_> {
 
     fn send(&self, operation: &VolumeOperation) -> anyhow::Result<VolumeOperation> {
         let patch = json!({"status": {"restore": {"command": self.report}}});
-        Ok(serde_json::from_value(self.admin.api(Method::Patch, &operation.status_path(), &patch)?)?)
+        let api = self.admin.namespaced::<VolumeOperation>(operation.namespace());
+        api.patch_status(operation.name(), Patch::Merge(&patch))
     }
 }
 
 /// The controller's side. It also waits after a cancellation, since the command may still be writing.
 pub fn wait_for_command(run: &Run<'_>) -> anyhow::Result<()> {
     let admin = &run.job.releaser;
-    let path = run.operation().path();
+    let known = run.operation();
+    let api = admin.namespaced::<VolumeOperation>(known.namespace());
     let mut heartbeats = 0;
     let mut last_change = Instant::now();
     loop {
         admin.check_stop()?;
-        let operation: VolumeOperation = serde_json::from_value(admin.api(Method::Get, &path, &Value::Null)?)?;
+        let operation = api.get(known.name())?;
         let report = operation.status.restore.and_then(|status| status.command).unwrap_or_default();
         if report.finished {
             ensure!(report.error.is_empty(), report.error);

@@ -4,11 +4,8 @@ use crate::offsite::survey::LocalVolume;
 use crate::operations::Run;
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
-use kubus_api::ObjectMeta;
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
 use kubus_api::volume_restore::RestoreSpec;
-use kubus_proto::path::encode;
-use kubus_proto::request::Method;
-use serde_json::Value;
 
 const CLAIMS: &str = "persistentvolumeclaims";
 /// The author of the restores after a node's loss.
@@ -35,7 +32,7 @@ pub fn check_claim(run: &Run<'_>, spec: &RestoreSpec) -> anyhow::Result<()> {
     for claim in &operation.spec.claims {
         verbs.iter().try_for_each(|verb| authorize(run, verb, CLAIMS, operation.namespace(), claim))?;
     }
-    let is_same = spec.claim_uid.is_none() || metadata(run, &claim_path(run))?.uid == spec.claim_uid;
+    let is_same = spec.claim_uid.is_none() || read_claim(run)?.metadata.uid == spec.claim_uid;
     ensure!(is_same, "the claim has another UID than spec.restore.claimUID; it may have been created again");
     Ok(())
 }
@@ -47,20 +44,20 @@ pub fn check_data(run: &Run<'_>, volume: &LocalVolume, time: Timestamp) -> anyho
     let namespace = operation.namespace();
     // The provisioner names a directory NAMESPACE_CLAIM_UID.
     let is_from_namespace = volume.directory().split('_').next() == Some(namespace);
-    let owner = if is_from_namespace { format!("/api/v1/namespaces/{namespace}") } else { claim_path(run) };
-    if metadata(run, &owner)?.creation_timestamp.is_some_and(|created| created.0 <= time) {
+    let owner = if is_from_namespace {
+        run.job.admin.all::<Namespace>().get(namespace)?.metadata
+    } else {
+        read_claim(run)?.metadata
+    };
+    if owner.creation_timestamp.is_some_and(|created| created.0 <= time) {
         return Ok(());
     }
     check_volume(run, volume.name())
         .context("this backup is from before the namespace had the volume, so a cluster administrator must restore it")
 }
 
-fn claim_path(run: &Run<'_>) -> String {
+fn read_claim(run: &Run<'_>) -> anyhow::Result<PersistentVolumeClaim> {
     let operation = run.operation();
     let claim = operation.spec.claims.first().map_or("", String::as_str);
-    format!("/api/v1/namespaces/{}/{CLAIMS}/{}", operation.namespace(), encode(claim))
-}
-
-fn metadata(run: &Run<'_>, path: &str) -> anyhow::Result<ObjectMeta> {
-    Ok(serde_json::from_value(run.job.admin.api(Method::Get, path, &Value::Null)?["metadata"].take())?)
+    run.job.admin.namespaced::<PersistentVolumeClaim>(operation.namespace()).get(claim)
 }

@@ -4,12 +4,12 @@ use super::reservation::is_reserved;
 use crate::offsite::copies;
 use crate::offsite::survey::{LocalVolume, Survey};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
 use kubus_api::volume_operation::VolumeOperation;
-use kubus_host::record::retry_conflicts;
+use kubus_client::Patch;
 use kubus_host::{Admin, Progress, summary};
-use kubus_proto::request::Method;
 use kubus_proto::time::timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// Corrects the objects, which are from `time`, and returns the survey of the result.
 pub fn settle(
@@ -29,7 +29,7 @@ pub fn settle(
     }
     let controller = admin.as_controller()?;
     for (name, node) in survey.nodes.iter_mut().filter(|(name, node)| node.is_ready && absent.contains(name)) {
-        retry_conflicts(|| forget_readiness(&controller, name))?;
+        forget_readiness(&controller, name)?;
         node.is_ready = false;
     }
     if !progress.is_drill() && survey.missing().next().is_some() {
@@ -44,14 +44,9 @@ pub fn settle(
 
 /// Replaces the readiness that a Node had in the backup. Its agent's next heartbeat makes it Ready again.
 fn forget_readiness(controller: &Admin, name: &str) -> anyhow::Result<()> {
-    let path = format!("/api/v1/nodes/{name}/status");
-    let mut node = controller.api(Method::Get, &path, &Value::Null)?;
-    let conditions = node["status"]["conditions"].as_array_mut().into_iter().flatten();
-    for ready in conditions.filter(|condition| condition["type"] == "Ready") {
-        ready["status"] = json!("Unknown");
-        ready["reason"] = json!("NodeStatusUnknown");
-        ready["message"] = json!("The node has not reported since the cluster was restored.");
-        ready["lastTransitionTime"] = json!(timestamp(Timestamp::now()));
-    }
-    controller.api(Method::Put, &path, &node).map(drop)
+    let ready = json!({"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown",
+        "message": "The node has not reported since the cluster was restored.",
+        "lastTransitionTime": timestamp(Timestamp::now())});
+    let patch = json!({"status": {"conditions": [ready]}});
+    controller.all::<Node>().patch_status(name, Patch::Strategic(&patch)).map(drop)
 }

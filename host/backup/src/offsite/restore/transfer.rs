@@ -4,17 +4,17 @@ use super::choice::Candidate;
 use super::facts::has_data;
 use super::source::Source;
 use crate::offsite::copies;
+use crate::offsite::local_volume::node_of;
 use crate::offsite::restic::{self, Restore};
-use crate::offsite::survey::{LocalVolume, Presence, Survey};
+use crate::offsite::survey::{LocalVolume, Presence, Survey, directory_of};
 use crate::volume_move::repoint;
 use anyhow::{Context, bail, ensure};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kubus_client::{HasMetadata, Unless};
 use kubus_host::archive::{Selection, Written};
-use kubus_host::{Admin, Host, Request, Step, step, summary, unless};
+use kubus_host::{Admin, Host, Request, Step, step, summary};
 use kubus_proto::Reason;
-use kubus_proto::json::text;
-use kubus_proto::request::Method;
-use kubus_proto::storage::LOCAL_DIRECTORY;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -148,9 +148,7 @@ pub fn hostname<'a>(survey: &'a Survey, node: &'a str) -> &'a str {
 
 /// The directory of a node's local volumes, as its agent spells it.
 pub fn volumes_directory(admin: &Admin, node: &str) -> anyhow::Result<PathBuf> {
-    let object = admin.api(Method::Get, &format!("/api/v1/nodes/{node}"), &Value::Null)?;
-    let directory = object["metadata"]["annotations"][LOCAL_DIRECTORY].as_str();
-    Ok(directory.with_context(|| format!("the node {node} has no local volumes"))?.into())
+    directory_of(&admin.all::<Node>().get(node)?)
 }
 
 pub fn earlier_contents(path: &Path, node: &str) -> String {
@@ -203,13 +201,13 @@ pub fn correct_paths(admin: &Admin, survey: &Survey, volumes: &[&LocalVolume]) -
 /// user has to do about the others.
 pub fn release_pods(admin: &Admin, volume: &LocalVolume, target: &str) -> anyhow::Result<Vec<String>> {
     let mut notes = Vec::new();
-    for pod in volume.pods(admin)?.iter().filter(|pod| pod["spec"]["nodeName"] != target) {
-        let [namespace, name] = ["namespace", "name"].map(|field| text(&pod["metadata"][field]));
+    for pod in volume.pods(admin)?.iter().filter(|pod| node_of(pod) != Some(target)) {
+        let namespace = pod.namespace();
+        let name = pod.name();
         if crate::volume_move::is_managed(pod) {
-            let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
-            unless(Reason::NotFound, admin.api(Method::Delete, &path, &Value::Null))?;
+            admin.namespaced::<Pod>(namespace).delete(name).unless(Reason::NotFound)?;
         } else {
-            let node = text(&pod["spec"]["nodeName"]);
+            let node = node_of(pod).unwrap_or_default();
             notes.push(format!("Next:  create the pod {namespace}/{name} again, because it is bound to {node}"));
         }
     }

@@ -2,21 +2,17 @@
 
 mod plan;
 
-use super::reservation::claim_of;
 use crate::offsite::survey::{LocalVolume, Survey};
-use crate::operations::{self, Run};
+use crate::operations::Run;
 use crate::runner::{self, Controller, Job, Plan};
 use jiff::Timestamp;
-use kubus_api::ObjectMeta;
+use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_api::volume_operation::{OperationType, VolumeOperation, VolumeOperationSpec};
 use kubus_api::volume_restore::{RestoreSpec, RestoreStatus};
-use kubus_client::HasMetadata;
-use kubus_host::{Admin, Home, Host, Request, unless};
+use kubus_client::Unless;
+use kubus_host::{Admin, Home, Host, Request};
 use kubus_proto::Reason;
-use kubus_proto::request::Method;
 use plan::Action;
-use serde::Deserialize;
-use serde_json::Value;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,17 +27,6 @@ pub const LEFT_ON: &str = "kubus.io/left-on";
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 /// How soon the runner notices what a look has found.
 const WAKE_INTERVAL: Duration = Duration::from_secs(1);
-
-#[derive(Deserialize)]
-struct StorageClass {
-    metadata: ObjectMeta,
-}
-
-impl HasMetadata for StorageClass {
-    fn meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-}
 
 #[derive(Clone)]
 struct NodeLoss {
@@ -69,7 +54,7 @@ impl NodeLoss {
                 let survey = Survey::of_objects(admin)?;
                 let has_work =
                     |all: &[VolumeOperation]| !plan::actions(&classes, &survey, all, Timestamp::now()).is_empty();
-                Ok(has_work(&[]) && has_work(&operations::list(admin)?))
+                Ok(has_work(&[]) && has_work(&admin.all::<VolumeOperation>().list()?))
             };
             // Without the API nothing can be done, and `kubus status` reports that.
             let has_work = Admin::run(home, look).await.unwrap_or(false);
@@ -82,7 +67,6 @@ impl NodeLoss {
 impl Controller for NodeLoss {
     type Object = StorageClass;
     const LEASE: &'static str = "kubus-node-loss";
-    const PATH: &'static str = "/apis/storage.k8s.io/v1/storageclasses";
     const JOB_LIMIT: usize = 1;
 
     fn plan(&self, _: &Home, classes: &[&StorageClass], _: Timestamp) -> Plan {
@@ -101,7 +85,7 @@ impl Controller for NodeLoss {
         self.has_work.store(false, Ordering::Relaxed);
         let classes = self.classes.borrow().clone();
         // In this order, a volume is read after the operation that has changed it.
-        let all = operations::list(&job.admin)?;
+        let all = job.admin.all::<VolumeOperation>().list()?;
         let survey = Survey::of_objects(&job.admin)?;
         for (volume, action) in plan::actions(&classes, &survey, &all, Timestamp::now()) {
             let result = match action {
@@ -117,7 +101,7 @@ impl Controller for NodeLoss {
 }
 
 fn request_restore(job: &Job, volume: &LocalVolume, failed: Option<&VolumeOperation>) -> anyhow::Result<()> {
-    let (namespace, name) = claim_of(volume);
+    let (namespace, name) = volume.claim_key();
     let lost = &volume.node;
     let spec = VolumeOperationSpec {
         r#type: OperationType::Restore,
@@ -125,21 +109,22 @@ fn request_restore(job: &Job, volume: &LocalVolume, failed: Option<&VolumeOperat
         restore: Some(RestoreSpec { lost_node: Some(lost.clone()), ..RestoreSpec::default() }),
         ..VolumeOperationSpec::default()
     };
-    let created = operations::create(&job.controller, &spec.into_operation(namespace))?;
+    let api = job.controller.namespaced::<VolumeOperation>(namespace);
+    let created = api.create(&spec.into_operation(namespace))?;
     let message = format!(
         "{lost} is out of service; a control plane that has the backup bucket executes volumeoperation/{}",
         created.name()
     );
     volume.warn(&job.controller, "RestoreRequested", &message);
     if let Some(failed) = failed {
-        unless(Reason::NotFound, job.controller.api(Method::Delete, &failed.path(), &Value::Null))?;
+        api.delete(failed.name()).unless(Reason::NotFound)?;
     }
     Ok(())
 }
 
 fn set_aside(job: &Job, hosts: &[Host], volume: &LocalVolume, node: &str) -> anyhow::Result<()> {
     // Listing the hosts takes seconds, in which a move may have begun to take the volume back there.
-    let all = operations::list(&job.admin)?;
+    let all = job.admin.all::<VolumeOperation>().list()?;
     let survey = Survey::of_objects(&job.admin)?;
     let actions = plan::actions(&[], &survey, &all, Timestamp::now());
     if !actions.iter().any(|(current, _)| current.object == volume.object) {

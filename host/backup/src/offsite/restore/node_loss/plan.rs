@@ -1,12 +1,11 @@
 //! Decides which claims of lost nodes get a restore, and which old copies are set aside. Pure.
 
 use super::LEFT_ON;
-use crate::offsite::restore::reservation::{claim_of, is_reserved};
-use crate::offsite::survey::{LocalVolume, Survey};
+use crate::offsite::restore::reservation::is_reserved;
+use crate::offsite::survey::{LocalVolume, NodeFacts, Survey};
 use jiff::Timestamp;
 use kubus_api::Phase;
 use kubus_api::volume_operation::VolumeOperation;
-use kubus_proto::json::text;
 use kubus_proto::local_data::MOVING_TO;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,7 +41,7 @@ pub fn actions<'a>(
             actions.extend(returned_node(survey, volume).map(|node| (volume, Action::SetAside(node))));
             continue;
         }
-        let (namespace, name) = claim_of(volume);
+        let (namespace, name) = volume.claim_key();
         let earlier = automatic().filter(|other| other.namespace() == namespace && other.spec.claims == [name]);
         let failed =
             earlier.max_by_key(|other| finish_time(other)).filter(|last| last.status.phase != Phase::Succeeded);
@@ -55,7 +54,7 @@ pub fn actions<'a>(
     let unfinished = automatic().filter(|operation| !operation.status.phase.is_finished());
     let mut busy: BTreeSet<&str> = unfinished.map(|operation| operation.namespace()).collect();
     for (volume, failed) in due {
-        if busy.insert(claim_of(volume).0) {
+        if busy.insert(volume.claim_key().0) {
             actions.push((volume, Action::Restore(failed)));
         }
     }
@@ -63,32 +62,28 @@ pub fn actions<'a>(
 }
 
 fn is_stranded(classes: &[String], survey: &Survey, volume: &LocalVolume) -> bool {
-    classes.iter().any(|class| class == text(&volume.object["spec"]["storageClassName"]))
-        && volume.object["status"]["phase"] == "Bound"
-        && survey.nodes.get(&volume.node).is_some_and(|node| node.is_out_of_service && !node.is_ready)
+    let class = volume.spec().and_then(|spec| spec.storage_class_name.as_ref());
+    class.is_some_and(|class| classes.contains(class))
+        && volume.is_bound()
+        && survey.nodes.get(&volume.node).is_some_and(NodeFacts::is_lost)
 }
 
 fn returned_node<'a>(survey: &Survey, volume: &'a LocalVolume) -> Option<&'a str> {
-    let annotations = &volume.object["metadata"]["annotations"];
-    let node = annotations[LEFT_ON].as_str()?;
-    (survey.nodes.get(node)?.is_ready && annotations[MOVING_TO].is_null()).then_some(node)
+    let node = volume.annotation(LEFT_ON)?;
+    (survey.nodes.get(node)?.is_ready && volume.annotation(MOVING_TO).is_none()).then_some(node)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::offsite::survey::NodeFacts;
     use serde_json::json;
 
     #[test]
     fn stranded_claims_are_restored_in_turn_and_a_failure_delays_no_other() {
-        let volume = |name: &str| LocalVolume {
-            object: json!({"spec": {"storageClassName": "fast", "claimRef": {"namespace": "shop", "name": name}},
-                "status": {"phase": "Bound"}}),
-            node: "lost".to_owned(),
-            path: name.into(),
-            policy: Default::default(),
-            backups: Default::default(),
+        let volume = |name: &str| {
+            let object = json!({"spec": {"storageClassName": "fast", "claimRef": {"namespace": "shop", "name": name}},
+                "status": {"phase": "Bound"}});
+            LocalVolume::example(object, "lost", name)
         };
         let hostname = "lost".to_owned();
         let node =
@@ -112,7 +107,7 @@ mod tests {
             let all: Vec<VolumeOperation> = earlier.iter().map(operation).collect();
             let planned = actions(&[class.to_owned()], &survey, &all, Timestamp::constant(second, 0));
             assert_eq!(
-                planned.iter().map(|(volume, _)| claim_of(volume).1).collect::<String>(),
+                planned.iter().map(|(volume, _)| volume.claim_key().1).collect::<String>(),
                 expected,
                 "{earlier:?}"
             );
