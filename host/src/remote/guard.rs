@@ -52,6 +52,11 @@ impl Admin {
     pub fn is_broken_transfer(error: &anyhow::Error) -> bool {
         Failure::is_break(error)
     }
+
+    /// Whether a transfer failed for lack of disk space. A host of release 0.5.0 does not report that.
+    pub fn lacks_room(error: &anyhow::Error) -> bool {
+        Failure::lacks_room(error)
+    }
 }
 
 /// A stream that fails once its guard does.

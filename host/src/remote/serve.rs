@@ -1,7 +1,7 @@
 //! The supervisor's side: listens for the administrator's requests.
 
 use super::streams::{Reader, Writer};
-use super::transfer::{Halves, Invitation, Transfer};
+use super::transfer::{Failure, Halves, Invitation, Transfer};
 use super::{ADMIN, LISTENER, execute, member_listener};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
@@ -160,7 +160,7 @@ async fn serve(
             io::copy(&mut input, &mut io::sink())?;
             anyhow::Ok(output.flush()?)
         })();
-        (transfer.into_inner(), result.err().map(|error| format!("{error:#}")))
+        (transfer.into_inner(), result.err().as_ref().map(Failure::encode))
     };
     let (mut transfer, error) = tokio::task::spawn_blocking(work).await?;
     transfer.end(error.as_deref()).await;

@@ -10,6 +10,7 @@ use kubus_client::Bus;
 use kubus_client::stream::{self, Received, StreamError, StreamReceiver, StreamSender};
 use kubus_proto::stream::{StreamTicket, channel};
 use kubus_proto::subject;
+use std::io;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -24,6 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const FRUITLESS_LIMIT: u32 = 20;
 /// The start of an error with which one side ends a resumable transfer. Other errors are the stream's own.
 const FAILED: &str = "failed: ";
+/// The code after that if a disk is too full. Release 0.5.0 sends none, and shows it as a part of the text.
+const NO_ROOM: &str = "StorageFull: ";
 const UNKNOWN: &str = "the host no longer has the transfer; its supervisor may have restarted";
 
 pub type Halves = (StreamSender, StreamReceiver);
@@ -33,6 +36,8 @@ pub type Halves = (StreamSender, StreamReceiver);
 pub enum Failure {
     /// The other side failed, and would do so again.
     Reported(String),
+    /// The other side lacks disk space.
+    NoRoom(String),
     /// The connection failed.
     Broken(String),
 }
@@ -40,9 +45,33 @@ pub enum Failure {
 impl Failure {
     /// Whether a connection that failed is among the causes of an error.
     pub fn is_break(error: &anyhow::Error) -> bool {
-        error.chain().any(|cause| {
-            let wrapped = cause.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
-            matches!(cause.downcast_ref::<Self>().or(wrapped), Some(Self::Broken(_)))
+        Self::among_causes(error).any(|failure| matches!(failure, Self::Broken(_)))
+    }
+
+    /// Whether a lack of disk space, here or on the other side, is among them.
+    pub fn lacks_room(error: &anyhow::Error) -> bool {
+        let mut local = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
+        local.any(|error| error.kind() == io::ErrorKind::StorageFull)
+            || Self::among_causes(error).any(|failure| matches!(failure, Self::NoRoom(_)))
+    }
+
+    /// What a host sends for an error of its work.
+    pub fn encode(error: &anyhow::Error) -> String {
+        let code = if Self::lacks_room(error) { NO_ROOM } else { "" };
+        format!("{code}{error:#}")
+    }
+
+    fn decode(text: &str) -> Self {
+        match text.strip_prefix(NO_ROOM) {
+            Some(message) => Self::NoRoom(message.to_owned()),
+            None => Self::Reported(text.to_owned()),
+        }
+    }
+
+    fn among_causes(error: &anyhow::Error) -> impl Iterator<Item = &Self> {
+        error.chain().filter_map(|cause| {
+            let wrapped = cause.downcast_ref::<io::Error>().and_then(|error| error.get_ref()?.downcast_ref::<Self>());
+            cause.downcast_ref::<Self>().or(wrapped)
         })
     }
 
@@ -50,7 +79,7 @@ impl Failure {
     fn of_resumable(error: &StreamError) -> Option<Self> {
         match error {
             StreamError::Remote(text) if text == UNKNOWN => Some(Self::Broken(text.clone())),
-            StreamError::Remote(text) => Some(Self::Reported(text.strip_prefix(FAILED)?.to_owned())),
+            StreamError::Remote(text) => text.strip_prefix(FAILED).map(Self::decode),
             _ => None,
         }
     }
@@ -58,7 +87,7 @@ impl Failure {
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self::Reported(text) | Self::Broken(text)) = self;
+        let (Self::Reported(text) | Self::NoRoom(text) | Self::Broken(text)) = self;
         formatter.write_str(text)
     }
 }
@@ -316,6 +345,17 @@ impl Transfer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn full_disk_is_recognized_on_the_other_side_by_its_code() {
+        for (kind, expected) in [(io::ErrorKind::StorageFull, true), (io::ErrorKind::InvalidData, false)] {
+            let error = anyhow::Error::from(io::Error::new(kind, "a cause")).context("a step");
+            let sent = StreamError::Remote(format!("{FAILED}{}", Failure::encode(&error)));
+            let failure = Failure::of_resumable(&sent).expect("a failure");
+            assert_eq!(failure.to_string(), "a step: a cause");
+            assert_eq!(Failure::lacks_room(&io::Error::other(failure).into()), expected);
+        }
+    }
 
     #[test]
     fn only_a_failed_connection_counts_as_a_break() {

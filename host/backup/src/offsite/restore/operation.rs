@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubus_api::volume_operation::VolumeOperation;
 use kubus_api::volume_restore::{RestoreSpec, RestoreStatus, RestoreStep};
 use kubus_host::bucket::Bucket;
-use kubus_host::{ClusterSpec, Home, Step, step};
+use kubus_host::{Admin, ClusterSpec, Home, Step, step};
 use serde_json::Value;
 use std::cell::Cell;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -155,7 +155,7 @@ fn copy(run: &Run<'_>, spec: &RestoreSpec, survey: &Survey, volume: &LocalVolume
     let title = format!("Restoring {} on {node}", volume.claim());
     let restored = with_progress(run, &title, |progress| restic::restore(admin, &bucket, &restore, progress, confirm));
     let restored = restored.map_err(|error| {
-        if is_whole.get() || is_transient(&error) || super::transfer::lacks_room(&error) {
+        if is_whole.get() || is_transient(&error) || Admin::lacks_room(&error) {
             return error;
         }
         anyhow!(

@@ -16,7 +16,7 @@ use kubus_host::{Admin, Host, Request, Step, step, summary};
 use kubus_proto::Reason;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// The volumes that one archive returns to one node.
@@ -28,14 +28,9 @@ pub struct Transfer<'a> {
     pub volumes: Vec<&'a LocalVolume>,
 }
 
-/// Whether a node has refused a restore for lack of room. Its errors arrive as text.
-pub fn lacks_room(error: &anyhow::Error) -> bool {
-    format!("{error:#}").contains("the node's disk lacks")
-}
-
 /// The error of a transfer of the archive of `node`.
 pub fn unusable(node: &str, from: &Candidate, error: &anyhow::Error) -> anyhow::Error {
-    if lacks_room(error) {
+    if Admin::lacks_room(error) {
         return anyhow::anyhow!("cannot restore the volumes of {node}: {error:#}");
     }
     anyhow::anyhow!(
@@ -89,6 +84,7 @@ pub fn restore_snapshots(
     let contents = source.contents(transfer.from, transfer.holder, progress)?;
     let mut written = Written::default();
     let mut failures = Vec::new();
+    let mut kind = io::ErrorKind::Other;
     for volume in &transfer.volumes {
         let Some(stored) = contents.get(volume.directory()) else { continue };
         // A pod may have started during the download.
@@ -107,12 +103,17 @@ pub fn restore_snapshots(
                     .warnings
                     .extend(restored.warnings.iter().map(|warning| format!("{}: {warning}", volume.claim())));
             }
-            Err(error) => failures.push(format!("{}: {error:#}", volume.claim())),
+            Err(error) => {
+                if Admin::lacks_room(&error) {
+                    kind = io::ErrorKind::StorageFull;
+                }
+                failures.push(format!("{}: {error:#}", volume.claim()));
+            }
         }
     }
     if !failures.is_empty() {
         adopt(admin, survey, &transfer.volumes, node, &written)?;
-        bail!("{}", summary(&failures));
+        bail!(io::Error::new(kind, summary(&failures)));
     }
     Ok(written)
 }
