@@ -74,6 +74,9 @@ spec:
                 warning:
                   type: string
                   description: A problem that uploading again would not solve.
+                missingBackup:
+                  type: string
+                  description: The last backup, if the bucket was found not to have it.
                 signer:
                   type: string
                   description: The fingerprint of the signing key.
@@ -84,6 +87,9 @@ spec:
                 checkProblems:
                   type: string
                   description: What was wrong then.
+                checkFoundDamage:
+                  type: boolean
+                  description: Whether the last check found damaged backups of a claim.
                 restoredFrom:
                   type: string
                   description: The backup that the cluster started from, until it has uploaded a complete one.

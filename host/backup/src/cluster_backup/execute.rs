@@ -163,6 +163,9 @@ fn upload(attempt: &Attempt<'_>, spec: &ClusterSpec, offsite: &Offsite) -> anyho
 fn record_failure(attempt: &Attempt<'_>, message: &str) -> anyhow::Result<()> {
     Record::update(&attempt.job.controller, |record| match attempt.request.spec.action {
         Action::Upload => record.error = Some(message.to_owned()),
-        Action::Check => record.check_problems = Some(format!("the backups were not checked: {message}")),
+        Action::Check => {
+            record.check_problems = Some(format!("the backups were not checked: {message}"));
+            record.check_found_damage = None;
+        }
     })
 }

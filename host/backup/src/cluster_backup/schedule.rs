@@ -1,7 +1,6 @@
 //! Compares the bucket with the cluster, and creates the ClusterBackups that are due.
 
 use crate::offsite::catalog::{self, Backup};
-use crate::offsite::restic::DAMAGED;
 use crate::offsite::survey::Survey;
 use crate::offsite::{configured, is_same_url};
 use crate::runner::Job;
@@ -48,7 +47,7 @@ pub fn request_check_if_due(controller: &Admin, offsite: &Offsite) -> anyhow::Re
     let record = controller.wait(Record::read(&controller.bus))?;
     let age = record.last_check.map(|time| Timestamp::now().duration_since(time).unsigned_abs());
     // Only a check of the claim's next backup ends that report.
-    let has_damage = record.check_problems.as_ref().is_some_and(|problems| problems.contains(DAMAGED));
+    let has_damage = record.check_found_damage == Some(true);
     let is_due = has_repositories(&record, offsite) && (has_damage || age.is_none_or(|age| age >= CHECK_INTERVAL));
     if is_due { request(controller, Action::Check) } else { Ok(()) }
 }

@@ -126,7 +126,9 @@ pub fn publish(controller: &Admin, offsite: &Offsite, cluster: &str) -> anyhow::
 /// Keeps the record from vouching for the backups of an earlier bucket.
 fn compare_with_bucket(record: &mut LedgerStatus, all: &[Backup], cluster: &str) {
     let is_gone = record.last_backup.as_ref().is_some_and(|name| all.iter().all(|backup| backup.name() != *name));
-    if is_gone || record.warning.as_deref() == Some(LAST_IS_GONE) {
+    let was_gone = record.missing_backup.is_some() && record.missing_backup == record.last_backup;
+    record.missing_backup = if is_gone { record.last_backup.clone() } else { None };
+    if is_gone || was_gone {
         let complete = all.iter().rfind(|backup| backup.state == State::Complete && backup.cluster == cluster);
         record.last_complete = complete.map(|backup| backup.time);
         record.warning = is_gone.then(|| LAST_IS_GONE.to_owned());

@@ -53,6 +53,9 @@ pub struct LedgerStatus {
     /// A problem that uploading again would not solve.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// The `last_backup` that the bucket was found not to have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_backup: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signer: Option<String>,
     /// When the incremental backups were last read back, and what was wrong then.
@@ -60,6 +63,9 @@ pub struct LedgerStatus {
     pub last_check: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_problems: Option<String>,
+    /// Whether damaged backups of a claim are among those problems.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_found_damage: Option<bool>,
     /// The backup that the cluster started from, until it has uploaded a complete one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,

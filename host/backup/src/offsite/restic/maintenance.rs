@@ -23,8 +23,12 @@ const UNFINISHED_AGE: SignedDuration = SignedDuration::from_hours(24);
 /// restic's exit codes for errors in the data, for a missing `config` and for a missing key. Before 0.17, each is 1.
 const DAMAGE_CODES: [i32; 3] = [1, 10, 12];
 
-/// How a problem says that a claim needs a new backup.
-pub const DAMAGED: &str = "its backups are damaged";
+/// A claim needs a new backup.
+#[derive(Debug, thiserror::Error)]
+#[error("its backups are damaged ({cause}), and the next one starts afresh; run: kubus backup upload")]
+struct Damaged {
+    cause: String,
+}
 
 /// How much data a check reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +54,11 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
     // A damaged repository is no longer its volume's, and so is not read again.
     let unmended = current.iter().filter(|(name, volume)| needed.is_newest_damaged(volume, name));
     let mut problems: Vec<String> = unmended
-        .map(|(_, volume)| format!("{}: {DAMAGED}, and it has no newer one; run: kubus backup upload", volume.claim()))
+        .map(|(_, volume)| {
+            format!("{}: its backups are damaged, and it has no newer one; run: kubus backup upload", volume.claim())
+        })
         .collect();
+    let mut has_damage = !problems.is_empty();
     for name in listed.iter().chain(needed.snapshots.keys()).collect::<BTreeSet<_>>() {
         let maintainer = Maintainer { uploader, name, password: password(&key, name) };
         let snapshots = needed.snapshots.get(name);
@@ -68,10 +75,14 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
         };
         if let Err(stopped) = attempt.job.check() {
             if !problems.is_empty() {
-                Record::update(controller, |record| record.check_problems = Some(summary(&problems)))?;
+                Record::update(controller, |record| {
+                    record.check_problems = Some(summary(&problems));
+                    record.check_found_damage = has_damage.then_some(true);
+                })?;
             }
             return Err(stopped);
         }
+        has_damage |= result.as_ref().is_err_and(|error| error.is::<Damaged>());
         let subject = current.get(name).map_or_else(|| name.clone(), |volume| volume.claim());
         problems.extend(result.err().map(|error| format!("{subject}: {error:#}")));
     }
@@ -79,6 +90,7 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
     Record::update(controller, |record| {
         record.last_check = Some(Timestamp::now());
         record.check_problems.clone_from(&problems);
+        record.check_found_damage = has_damage.then_some(true);
     })
 }
 
@@ -187,7 +199,7 @@ impl Maintainer<'_> {
         volume_ledger::change(self.uploader.controller, &[volume.name()], |entry| {
             entry.generation = Some(generation.clone())
         })?;
-        anyhow::bail!("{DAMAGED} ({damage}), and the next one starts afresh; run: kubus backup upload")
+        Err(Damaged { cause: damage }.into())
     }
 
     fn prune(&self, snapshots: Option<&BTreeSet<String>>, needed: &Needed) -> anyhow::Result<()> {

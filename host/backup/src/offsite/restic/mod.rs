@@ -13,7 +13,7 @@ mod relay;
 mod repository;
 
 pub use backup::{Incremental, Saved};
-pub use maintenance::{DAMAGED, Depth, maintain};
+pub use maintenance::{Depth, maintain};
 pub use policy::{ENABLED, Hooks, Policy};
 
 use super::manifest::{Snapshot, fingerprint};
