@@ -178,6 +178,11 @@ impl<K: DeserializeOwned> Api<K> {
         self.get(name).await.unless(Reason::NotFound)
     }
 
+    /// Gets the path itself, with the parameters: a discovery document, or a list together with its kind.
+    pub async fn document(&self) -> Result<K> {
+        self.send(self.collection.request(Method::Get)).await
+    }
+
     pub async fn list(&self) -> Result<Vec<K>> {
         Ok(self.list_with_version().await?.0)
     }

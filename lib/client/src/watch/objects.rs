@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kubus_proto::msgpack::Reader;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
+use kubus_proto::{ApiError, ApiRequest, Reason, codec};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -182,7 +182,7 @@ impl ListWatch {
                     let request = ApiRequest { query, ..ApiRequest::new(Method::Get, self.path.as_str()) };
                     let (list, rest) = match &self.server {
                         Server::Nats(bus) => request_ok_in_parts(bus, request).await?,
-                        Server::Https(_) => (self.server.request_ok(request).await?, None),
+                        Server::Https(_) | Server::Delegate(_) => (self.server.request_ok(request).await?, None),
                     };
                     self.step = yield_objects(&list, rest.map(Box::new))?;
                 }
@@ -207,6 +207,10 @@ impl ListWatch {
                 Step::Open(revision) => {
                     let bus = match &self.server {
                         Server::Nats(bus) => bus,
+                        Server::Delegate(_) => {
+                            let error = ApiError::new(Reason::BadRequest, "this client cannot watch");
+                            return Err(WatchError::Bus(error.into()));
+                        }
                         Server::Https(client) => {
                             let events =
                                 https::resuming(client.clone(), self.path.clone(), self.selectors.clone(), revision);
