@@ -7,31 +7,43 @@ use kubus_client::{Api, BusError, Patch};
 use kubus_proto::user::UserInfo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
 
 /// An [`Api`] whose requests block. Its writes are fenced, and none starts once the work on the connection has to stop.
 /// Reads go on, since the cleanup after a cancellation needs them.
 pub struct Objects<'a, K> {
-    admin: &'a Admin,
+    /// `None` if the requests do not use an administrator's connection.
+    admin: Option<&'a Admin>,
     api: Api<K>,
 }
 
 impl Admin {
     /// The objects of all namespaces, or of a kind that has none.
     pub fn all<K: Resource>(&self) -> Objects<'_, K> {
-        Objects { admin: self, api: Api::all(&self.bus) }
+        Objects { admin: Some(self), api: Api::all(&self.bus) }
     }
 
     pub fn namespaced<K: Resource<Scope = NamespaceResourceScope>>(&self, namespace: &str) -> Objects<'_, K> {
-        Objects { admin: self, api: Api::namespaced(&self.bus, namespace) }
+        Objects { admin: Some(self), api: Api::namespaced(&self.bus, namespace) }
     }
 
     /// See [`Api::at`].
     pub fn at<K>(&self, path: impl Into<String>) -> Objects<'_, K> {
-        Objects { admin: self, api: Api::at(&self.bus, path) }
+        Objects { admin: Some(self), api: Api::at(&self.bus, path) }
     }
 }
 
 impl<'a, K: DeserializeOwned> Objects<'a, K> {
+    /// For another user or another cluster. Call its methods on one of the runtime's blocking threads.
+    pub fn from_api(api: Api<K>) -> Self {
+        Self { admin: None, api }
+    }
+
+    /// See [`Api::parameter`].
+    pub fn parameter(self, key: &str, value: &str) -> Self {
+        Self { api: self.api.parameter(key, value), ..self }
+    }
+
     pub fn cast<T>(&self) -> Objects<'a, T> {
         Objects { admin: self.admin, api: self.api.cast() }
     }
@@ -46,6 +58,10 @@ impl<'a, K: DeserializeOwned> Objects<'a, K> {
 
     pub fn get_opt(&self, name: &str) -> anyhow::Result<Option<K>> {
         self.read(self.api.get_opt(name))
+    }
+
+    pub fn document(&self) -> anyhow::Result<K> {
+        self.read(self.api.document())
     }
 
     pub fn list(&self) -> anyhow::Result<Vec<K>> {
@@ -72,6 +88,10 @@ impl<'a, K: DeserializeOwned> Objects<'a, K> {
         self.write(self.api.create_for(name, body))
     }
 
+    pub fn replace(&self, name: &str, object: &impl Serialize) -> anyhow::Result<K> {
+        self.write(self.api.replace(name, object))
+    }
+
     pub fn replace_status(&self, name: &str, object: &impl Serialize) -> anyhow::Result<K> {
         self.write(self.api.replace_status(name, object))
     }
@@ -93,11 +113,16 @@ impl<'a, K: DeserializeOwned> Objects<'a, K> {
     }
 
     fn read<T>(&self, request: impl Future<Output = Result<T, BusError>>) -> anyhow::Result<T> {
-        Ok(self.admin.wait(request)?)
+        match self.admin {
+            Some(admin) => Ok(admin.wait(request)?),
+            None => Ok(Handle::current().block_on(request)?),
+        }
     }
 
     fn write<T>(&self, request: impl Future<Output = Result<T, BusError>>) -> anyhow::Result<T> {
-        self.admin.check_stop()?;
-        Ok(self.admin.wait(request)?)
+        if let Some(admin) = self.admin {
+            admin.check_stop()?;
+        }
+        self.read(request)
     }
 }
