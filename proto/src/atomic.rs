@@ -11,6 +11,11 @@ pub const ATOMIC_OBJECTS_LIMIT: usize = 500;
 /// The most bytes in one request, and in the objects that it stores. It fits into one NATS message.
 pub const ATOMIC_BYTES_LIMIT: usize = 3 * 1024 * 1024;
 
+/// What precedes the message of the write that has failed, in the error of the whole request.
+pub fn failure_prefix(method: Method, path: &str) -> String {
+    format!("nothing was applied because {} {path} failed: ", method.verb().to_uppercase())
+}
+
 /// Ordinary write requests that commit together.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -6,7 +6,7 @@ use crate::authenticate::Caller;
 use crate::objects::name_of;
 use crate::pipeline::call::{Call, Parsed, PathCall};
 use crate::pipeline::{Api, computed, internal, is_binding};
-use kubus_proto::atomic::Write;
+use kubus_proto::atomic::{Write, failure_prefix};
 use kubus_proto::kinds::review;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, Verb, codec};
 use kubus_storage::state::Key;
@@ -83,8 +83,7 @@ impl Item {
 
     /// Adds to `error` which write caused it.
     pub fn blame(&self, error: ApiError) -> ApiError {
-        let (method, path) = (self.request.method.verb().to_uppercase(), &self.request.path);
-        let message = format!("nothing was applied because {method} {path} failed: {}", error.message);
+        let message = failure_prefix(self.request.method, &self.request.path) + &error.message;
         let verbatim = error.verbatim.map(|mut status| {
             status["message"] = message.as_str().into();
             status
