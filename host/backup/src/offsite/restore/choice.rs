@@ -107,6 +107,7 @@ pub fn named<'a>(all: &'a [Candidate], name: &str) -> anyhow::Result<&'a Candida
 fn ensure_one<'a>(
     pool: &[&'a Candidate],
     key: impl Fn(&'a Candidate) -> Option<&'a str>,
+    noun: &str,
     flag: &str,
 ) -> anyhow::Result<()> {
     let newest: BTreeMap<&str, String> =
@@ -115,20 +116,30 @@ fn ensure_one<'a>(
         newest.iter().map(|(value, name)| format!("  --{flag} {value}    # newest: {name}\n")).collect();
     ensure!(
         newest.len() <= 1,
-        "the bucket has the backups of several {flag}s:\n{choices}pass one of these, or --backup NAME"
+        "the bucket has the backups of several {noun}s:\n{choices}pass one of these, or --backup NAME"
     );
     Ok(())
 }
 
 /// The newest complete backup of one cluster, or else its newest partial one. `all` is ordered by time.
 pub fn newest<'a>(all: &'a [Candidate], cluster: Option<&str>, signer: Option<&str>) -> anyhow::Result<&'a Candidate> {
+    newest_of(all, cluster, signer, "cluster")
+}
+
+/// `cluster_flag` is the command's flag for `cluster`.
+fn newest_of<'a>(
+    all: &'a [Candidate],
+    cluster: Option<&str>,
+    signer: Option<&str>,
+    cluster_flag: &str,
+) -> anyhow::Result<&'a Candidate> {
     let mut pool: Vec<&Candidate> = all
         .iter()
         .filter(|candidate| cluster.is_none_or(|cluster| cluster == candidate.backup.cluster))
         .filter(|candidate| signer.is_none() || signer == candidate.signer())
         .collect();
-    ensure_one(&pool, |candidate| Some(candidate.backup.cluster.as_str()), "cluster")?;
-    ensure_one(&pool, Candidate::signer, "signer")?;
+    ensure_one(&pool, |candidate| Some(candidate.backup.cluster.as_str()), "cluster", cluster_flag)?;
+    ensure_one(&pool, Candidate::signer, "signer", "signer")?;
     if pool.iter().any(|candidate| candidate.signer().is_some()) {
         // Once a cluster signs, an unsigned backup proves nothing.
         pool.retain(|candidate| candidate.signer().is_some());
@@ -151,7 +162,8 @@ pub fn series<'a>(
     cluster: Option<&str>,
     signer: Option<&str>,
 ) -> anyhow::Result<Vec<&'a Candidate>> {
-    let best = newest(all, cluster, signer)?;
+    // For `restore-namespace`, `--cluster` is the kubeconfig's.
+    let best = newest_of(all, cluster, signer, "from-cluster")?;
     let is_related =
         |other: &&Candidate| other.backup.cluster == best.backup.cluster && other.signer() == best.signer();
     let mut series: Vec<&Candidate> = all.iter().filter(is_related).collect();
