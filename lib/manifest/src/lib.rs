@@ -26,7 +26,7 @@ pub use list::objects;
 pub use report::{Error, Warning};
 pub use stream::{Parsed, parse_body, parse_file, parse_spelled, parse_text};
 pub use text::{MANIFEST_LIMIT_BYTES, SMALL_FILE_LIMIT_BYTES, decode, read_bytes, read_limited, read_text};
-pub use typed::{TypedError, from_str};
+pub use typed::{TypedError, from_str, remove_nulls};
 pub use yaml::Dialect;
 pub use yaml::spelling::Spelled;
 

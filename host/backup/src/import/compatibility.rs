@@ -1,15 +1,20 @@
 //! What Kubus replaces, and what cannot work here, each with its remedy. Pure.
 
-use super::selection::{DEFINITION, Selection, has_labels, is_of_imported_release};
-use super::{ImportArgs, namespace};
-use crate::mapping::{Mapping, builtin_kind, group, name, pod_spec};
+use super::ImportArgs;
+use super::exposure::gateway_class;
+use super::selection::{DEFINITION, Selection, is_of_imported_release};
+use crate::mapping::hold::is_written;
+use crate::mapping::{Mapping, Object};
 use crate::offsite::restore::namespace::target::{NODES, Target};
+use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::api::networking::v1::Ingress;
-use kubus_client::stored::from_value;
-use kubus_proto::json::{items, text};
+use k8s_openapi::api::node::v1::RuntimeClass;
+use k8s_openapi::api::storage::v1::StorageClass;
+use kubus_client::HasMetadata;
+use kubus_proto::node_affinity::NodeAffinity;
+use kubus_proto::pod::containers;
 use kubus_proto::storage::LOCAL_PROVISIONER;
 use kubus_proto::{ingress, ingress_annotations, unsupported};
-use serde_json::Value;
 
 pub const INGRESS_CLASSES: &str = "/apis/networking.k8s.io/v1/ingressclasses";
 pub const GATEWAY_CLASSES: &str = "/apis/gateway.networking.k8s.io/v1/gatewayclasses";
@@ -46,32 +51,36 @@ const ADD_ONS: [(&str, &str); 9] = [
 ];
 
 /// Whether it only describes the source's pods.
-pub fn is_runtime_state(object: &Value) -> bool {
-    group(object).ends_with("metrics.k8s.io") || object["kind"] == "CiliumEndpoint"
+pub fn is_runtime_state(object: &Object) -> bool {
+    object.group().ends_with("metrics.k8s.io") || object.kind() == "CiliumEndpoint"
 }
 
-pub fn reason_to_skip(object: &Value) -> Option<&'static str> {
-    match group(object) {
+pub fn reason_to_skip(object: &Object) -> Option<&'static str> {
+    match object.group() {
         "helm.cattle.io" => Some("Kubus has no Helm controller; the release stays, so continue with `helm upgrade`"),
         "k3s.cattle.io" => Some("it is k3s' record of a manifest file; continue with `kubus apply`"),
         _ => None,
     }
 }
 
+fn provisioner(class: &Object) -> Option<&str> {
+    class.typed::<StorageClass>().map(|class| class.provisioner.as_str())
+}
+
 /// What takes over the work of something in the source.
-pub fn replacement(object: &Value, selection: &Selection) -> Option<String> {
-    let kind = builtin_kind(object);
-    let original = |pointer: &str| selection.find(kind, "", name(object))?.pointer(pointer)?.as_str();
+pub fn replacement(object: &Object, selection: &Selection) -> Option<String> {
+    let kind = object.builtin_kind();
+    let original = || selection.find(kind, "", object.name());
     match kind {
-        "StorageClass" if object["provisioner"] == LOCAL_PROVISIONER => Some(format!(
+        "StorageClass" if provisioner(object) == Some(LOCAL_PROVISIONER) => Some(format!(
             "local volumes, each on one node, replace {}",
-            original("/provisioner").unwrap_or("its provisioner")
+            original().and_then(provisioner).unwrap_or("its provisioner")
         )),
-        "IngressClass" if object["spec"]["controller"] == ingress::CONTROLLER => Some(format!(
+        "IngressClass" if object.ingress_controller() == Some(ingress::CONTROLLER) => Some(format!(
             "the built-in controller replaces {}, at the same addresses as every other class",
-            original("/spec/controller").unwrap_or("its controller")
+            original().and_then(Object::ingress_controller).unwrap_or("its controller")
         )),
-        "Service" if object["spec"]["type"] == "LoadBalancer" => {
+        "Service" if object.is_load_balancer() => {
             Some("the built-in load balancer gives it an address; update its DNS records".to_owned())
         }
         _ => None,
@@ -86,37 +95,46 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    pub fn new(object: &Value, selection: &Selection, target: &Target, args: &ImportArgs) -> Self {
+    pub fn new(object: &Object, selection: &Selection, target: &Target, args: &ImportArgs) -> Self {
         let mut verdict = Self::default();
-        match builtin_kind(object) {
+        match object.builtin_kind() {
             "Ingress" => verdict.check_ingress(object, selection, target),
-            DEFINITION if !is_of_imported_release(object, args) && object["spec"]["group"] != GATEWAY_API => {
+            DEFINITION
+                if !is_of_imported_release(object, args)
+                    && object.definition().is_some_and(|spec| spec.group != GATEWAY_API) =>
+            {
                 verdict.notes.push(
                     "its objects have an effect only if their controller is imported or installed too".to_owned(),
                 );
             }
-            "Secret" if object["metadata"]["annotations"]["cert-manager.io/issuer-name"].is_string() => {
+            "Secret" if object.annotation("cert-manager.io/issuer-name").is_some() => {
                 verdict
                     .notes
                     .push("Warning: to have it renewed, run cert-manager or use automatic certificates".to_owned());
             }
-            "RuntimeClass" => verdict.notes.push(format!("Warning: Docker needs the runtime {}", object["handler"])),
-            _ if pod_spec(object)["containers"].is_array() => verdict.check_pods(object, target),
-            _ => verdict.problems.extend(custom_problem(object, selection, target, args)),
+            "RuntimeClass" => {
+                let class = object.typed::<RuntimeClass>();
+                verdict
+                    .notes
+                    .extend(class.map(|class| format!("Warning: Docker needs the runtime {:?}", class.handler)));
+            }
+            _ => match object.pod_spec().filter(|pod| !pod.containers.is_empty()) {
+                Some(pod) => verdict.check_pods(object, pod, target),
+                None => verdict.problems.extend(custom_problem(object, selection, target, args)),
+            },
         }
         verdict
     }
 
-    fn check_ingress(&mut self, object: &Value, selection: &Selection, target: &Target) {
+    fn check_ingress(&mut self, object: &Object, selection: &Selection, target: &Target) {
         let mut classes = Mapping::classes(object).into_iter();
         let class =
             classes.find_map(|class| target.get(INGRESS_CLASSES, class).or(selection.item("IngressClass", "", class)));
-        if class.is_some_and(|class| class["spec"]["controller"] != ingress::CONTROLLER) {
+        if class.is_some_and(|class| class.ingress_controller() != Some(ingress::CONTROLLER)) {
             return;
         }
-        // The API server's dry run reports one that cannot be decoded.
-        let Ok(decoded): Result<Ingress, _> = from_value(object) else { return };
-        for annotation in ingress_annotations::unsupported(&decoded) {
+        let Some(decoded) = object.typed::<Ingress>() else { return };
+        for annotation in ingress_annotations::unsupported(decoded) {
             match annotation.effect {
                 ingress_annotations::Effect::Ignored => self.notes.push(format!("Warning: {annotation}")),
                 _ => self
@@ -126,63 +144,56 @@ impl Verdict {
         }
     }
 
-    fn check_pods(&mut self, workload: &Value, target: &Target) {
-        let pod = pod_spec(workload);
-        for found in unsupported::in_pod(pod) {
+    fn check_pods(&mut self, workload: &Object, pod: &PodSpec, target: &Target) {
+        // The table of unsupported fields has JSON paths, and the types may lack such a field.
+        let template = workload.row().and_then(|row| row.pod_template_in(workload.json()));
+        for found in unsupported::in_pod(&template.unwrap_or(&workload.json()["spec"]["template"])["spec"]) {
             match found.field.effect {
                 unsupported::Effect::Refused => self.problems.push(found.to_string()),
                 unsupported::Effect::Ignored => self.notes.push(format!("Warning: {found}")),
             }
         }
-        if workload["kind"] != "DaemonSet" && !target.list(NODES).any(|node| fits(pod, node)) {
+        if workload.kind() != "DaemonSet" && !target.list(NODES).any(|node| fits(workload, node)) {
             self.problems.push(
                 "no node matches its nodeName, nodeSelector or node affinity; label a node, or change it".to_owned(),
             );
         }
-        let containers = || items(&pod["containers"]).chain(items(&pod["initContainers"]));
-        for volume in items(&pod["volumes"]) {
-            let mut mounts = containers().flat_map(|container| items(&container["volumeMounts"]));
-            if let Some(path) = volume["hostPath"]["path"].as_str()
-                && mounts.any(|mount| mount["name"] == volume["name"] && mount["readOnly"] != true)
+        for volume in workload.pod_volumes() {
+            if let Some(source) = &volume.host_path
+                && is_written(pod, volume)
             {
-                self.problems.push(format!("its hostPath {path} is not copied; put it on the nodes first"));
+                self.problems.push(format!("its hostPath {} is not copied; put it on the nodes first", source.path));
             }
         }
-        let is_run = |image: &str| containers().any(|container| text(&container["image"]).contains(image));
+        let is_run = |part: &str| {
+            containers(pod).filter_map(|container| container.image.as_ref()).any(|image| image.contains(part))
+        };
         if let Some((_, built_in)) = ADD_ONS.iter().find(|(image, _)| is_run(image)) {
             self.problems
-                .push(format!("it would compete with Kubus' own {built_in}; leave out {}", namespace(workload)));
+                .push(format!("it would compete with Kubus' own {built_in}; leave out {}", workload.namespace()));
         }
     }
 }
 
-/// Whether a pod's spec allows the node by its name and labels.
-pub fn fits(pod: &Value, node: &Value) -> bool {
-    let holds = |requirement: &Value, actual: &Value| match text(&requirement["operator"]) {
-        "In" => items(&requirement["values"]).any(|value| value == actual),
-        "NotIn" => items(&requirement["values"]).all(|value| value != actual),
-        "DoesNotExist" => actual.is_null(),
-        _ => !actual.is_null(),
-    };
-    let matches = |term: &Value| {
-        items(&term["matchExpressions"]).all(|label| holds(label, &node["metadata"]["labels"][text(&label["key"])]))
-            && items(&term["matchFields"]).all(|field| holds(field, &node["metadata"]["name"]))
-    };
-    let terms = &pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
-    ["", name(node)].contains(&text(&pod["nodeName"]))
-        && has_labels(node, &pod["nodeSelector"])
-        && (terms.is_null() || items(terms).any(matches))
+/// Whether a workload's pods allow the node by its name and labels.
+pub fn fits(workload: &Object, node: &Object) -> bool {
+    let Some(pod) = workload.pod_spec() else { return true };
+    let labels = node.meta().labels.clone().unwrap_or_default();
+    ["", node.name()].contains(&pod.node_name.as_deref().unwrap_or_default())
+        && NodeAffinity::read(pod).allows(node.name(), &labels)
 }
 
-fn custom_problem(object: &Value, selection: &Selection, target: &Target, args: &ImportArgs) -> Option<String> {
-    let kind = text(&object["kind"]);
-    let spec = &object["spec"];
-    let remedy = match group(object) {
+fn custom_problem(object: &Object, selection: &Selection, target: &Target, args: &ImportArgs) -> Option<String> {
+    let kind = object.kind();
+
+    let remedy = match object.group() {
         "traefik.io" | "traefik.containo.us" => {
-            let is_traefik = |class: &Value| text(&class["spec"]["controller"]).starts_with("traefik.io/");
+            let is_traefik =
+                |class: &Object| class.ingress_controller().is_some_and(|name| name.starts_with("traefik.io/"));
             if target.list(INGRESS_CLASSES).chain(selection.objects()).any(is_traefik) {
                 return None;
             }
+            let spec = &object.json()["spec"];
             let remedy = match MIDDLEWARES.iter().find(|(field, _)| spec.get(field).is_some()) {
                 Some((_, annotations)) => {
                     format!("annotate its Ingresses with {}{annotations}", ingress_annotations::PREFIX)
@@ -200,7 +211,7 @@ fn custom_problem(object: &Value, selection: &Selection, target: &Target, args: 
         "metallb.io" => "only MetalLB reads it; give its addresses to Kubus' own pool, see `kubus up --help`",
         "route.openshift.io" => "only OpenShift reads it; use an Ingress or an HTTPRoute",
         GATEWAY_API if kind == "Gateway" => {
-            let class = text(&spec["gatewayClassName"]);
+            let class = gateway_class(object)?;
             let is_imported =
                 selection.item("GatewayClass", "", class).is_some_and(|class| is_of_imported_release(class, args));
             if class == ingress::OWN_CLASS || is_imported || target.get(GATEWAY_CLASSES, class).is_some() {

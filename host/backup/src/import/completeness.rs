@@ -2,14 +2,14 @@
 
 use super::claims::claims_by_pod;
 use super::selection::{RELEASE_NAME, RELEASE_NAMESPACE, Selection};
-use super::{ImportArgs, namespace, title};
-use crate::mapping::{CLAIM, builtin_kind, helm, name, pod_spec};
+use super::{ImportArgs, title};
+use crate::mapping::{CLAIM, Object, helm};
 use crate::offsite::restore::namespace::target::Target;
-use kubus_api::recreate::{controller, is_automatic, is_terminating};
+use k8s_openapi::api::core::v1::ServiceAccount;
+use kubus_api::recreate::is_automatic;
 use kubus_api::references;
-use kubus_proto::json::{items, text};
+use kubus_client::HasMetadata;
 use kubus_proto::path::ResourcePath;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -31,21 +31,26 @@ impl Missing {
     }
 }
 
+fn lists_token(account: &Object, name: &str) -> bool {
+    let tokens = account.typed::<ServiceAccount>().and_then(|account| account.secrets.as_deref()).unwrap_or_default();
+    tokens.iter().any(|token| token.name.as_deref() == Some(name))
+}
+
 /// Each missing object, with the title of one that needs it.
 pub fn missing(selection: &Selection, args: &ImportArgs) -> BTreeMap<Missing, String> {
     let mut missing = BTreeMap::new();
-    let mut require = |object: &Value, kind: &str, scope: &str, name: &str| {
+    let mut require = |object: &Object, kind: &str, scope: &str, name: &str| {
         if !is_automatic(kind, name) && [scope, ""].iter().all(|scope| selection.find(kind, scope, name).is_none()) {
             let key = Missing { namespace: scope.to_owned(), kind: kind.to_owned(), name: name.to_owned() };
             missing.entry(key).or_insert_with(|| title(object));
         }
     };
     for object in selection.objects() {
-        let scope = namespace(object);
-        for reference in references::find(builtin_kind(object), scope, object) {
-            let is_dispensable = match (builtin_kind(object), reference.kind) {
+        let scope = object.namespace();
+        for reference in references::find(object.builtin_kind(), scope, object.json()) {
+            let is_dispensable = match (object.builtin_kind(), reference.kind) {
                 (_, "StorageClass" | "IngressClass" | "PersistentVolume") | ("StatefulSet", "Service") => true,
-                ("ServiceAccount", _) => items(&object["secrets"]).any(|token| token["name"] == reference.name),
+                ("ServiceAccount", _) => lists_token(object, &reference.name),
                 _ => reference.is_optional,
             };
             if !is_dispensable {
@@ -55,28 +60,30 @@ pub fn missing(selection: &Selection, args: &ImportArgs) -> BTreeMap<Missing, St
         // A StatefulSet would replace a missing claim with an empty one.
         claims_by_pod(object).iter().flatten().for_each(|claim| require(object, CLAIM, scope, claim));
         for member in helm::deployed_objects(object).unwrap_or_default() {
-            let scope = member["metadata"]["namespace"].as_str().unwrap_or(scope);
+            let scope = member.meta().namespace.as_deref().unwrap_or(scope);
             // These may have finished and been deleted.
-            if !matches!(builtin_kind(&member), "Job" | "Pod") && !name(&member).is_empty() {
-                require(object, text(&member["kind"]), scope, name(&member));
+            if !matches!(member.builtin_kind(), "Job" | "Pod") && !member.name().is_empty() {
+                require(object, member.kind(), scope, member.name());
             }
         }
-        let annotations = &object["metadata"]["annotations"];
-        if let Some(release) = annotations[RELEASE_NAME].as_str().filter(|_| pod_spec(object).is_object()) {
-            let home = text(&annotations[RELEASE_NAMESPACE]);
-            let is_record = |other: &Value| helm::is_record(other) && other["metadata"]["labels"]["name"] == release;
-            if !selection.source.iter().any(|other| namespace(other) == home && is_record(other)) {
+        if object.pod_spec().is_some()
+            && let Some(release) = object.annotation(RELEASE_NAME)
+        {
+            let home = object.annotation(RELEASE_NAMESPACE).unwrap_or_default();
+            let is_record = |other: &Object| helm::is_record(other) && other.label_value("name") == Some(release);
+            if !selection.source.iter().any(|other| other.namespace() == home && is_record(other)) {
                 require(object, "Secret", home, &format!("sh.helm.release.v1.{release}"));
             }
         }
     }
-    for object in selection.source.iter().filter(|object| args.includes(namespace(object)) && !is_terminating(object)) {
-        let Some(owner) = controller(object).filter(|owner| owner["kind"] != "Node") else { continue };
-        let hash = format!("-{}", text(&object["metadata"]["labels"]["pod-template-hash"]));
+    for object in selection.source.iter().filter(|object| args.includes(object.namespace()) && !object.is_terminating())
+    {
+        let Some(owner) = object.controller().filter(|owner| owner.kind != "Node") else { continue };
+        let hash = format!("-{}", object.label_value("pod-template-hash").unwrap_or_default());
         // An export may leave out the ReplicaSets between Deployments and their pods.
-        match text(&owner["name"]).strip_suffix(&hash) {
-            Some(deployment) if selection.find("Deployment", namespace(object), deployment).is_some() => {}
-            _ => require(object, text(&owner["kind"]), namespace(object), text(&owner["name"])),
+        match owner.name.strip_suffix(&hash) {
+            Some(deployment) if selection.find("Deployment", object.namespace(), deployment).is_some() => {}
+            _ => require(object, &owner.kind, object.namespace(), &owner.name),
         }
     }
     missing

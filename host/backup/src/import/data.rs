@@ -5,19 +5,20 @@ use super::objects::fail_with;
 use super::plan::Plan;
 use super::reader::Reader;
 use super::source::SourceCluster;
-use super::{directory, namespace, title};
-use crate::offsite::restore::namespace::contents::is_bound;
-use crate::offsite::restore::namespace::data::create_volume;
-use crate::offsite::restore::namespace::target::{claims_path, pods_path};
-use crate::offsite::restore::namespace::{Author, marks, unpack};
-use crate::offsite::restore::{earlier_contents, facts, reservation};
-use crate::offsite::survey::{LocalVolume, Presence, Survey, VOLUMES_PATH};
+use super::{directory, title};
+use crate::mapping::Object;
+use crate::offsite::restore::earlier_contents;
+use crate::offsite::restore::namespace::contents::volume_object;
+use crate::offsite::restore::namespace::marks::Marks;
+use crate::offsite::restore::namespace::target::{VOLUMES, claims_path, pods_path};
+use crate::offsite::restore::namespace::unpack;
+use crate::offsite::restore::namespace::volumes::Volumes;
+use crate::offsite::survey::{LocalVolume, Presence};
 use anyhow::{Context, ensure};
+use kubus_client::{HasMetadata, Patch, Unless};
 use kubus_host::import::{ARCHIVE_SCRIPT, CHECKSUM_SCRIPT, ImportRequest, read_checksum};
-use kubus_host::{Admin, Request, Step, step, unless};
+use kubus_host::{Admin, Request, Step, step};
 use kubus_proto::Reason;
-use kubus_proto::request::Method;
-use serde_json::{Value, json};
 use std::io::{self, Read};
 use std::path::PathBuf;
 
@@ -30,34 +31,35 @@ type Shell<'a> = &'a dyn Fn(&str) -> anyhow::Result<Box<dyn Read>>;
 /// What would keep the source from being stopped or read.
 pub fn check(source: Option<&SourceCluster>, plan: &Plan<'_>) -> Vec<String> {
     let mut refusals = Vec::new();
-    let mut record = |object: &Value, result: anyhow::Result<()>| {
+    let mut record = |object: &Object, result: anyhow::Result<()>| {
         refusals.extend(result.err().map(|error| format!("{}: {error:#}", title(object))));
     };
-    let dry_run = |method, path: &str, body: &Value| {
-        source.map_or(Ok(()), |source| source.api.dry_run(method, path, body).map(drop))
-    };
     for claim in &plan.claims {
-        let result = match &claim.data {
-            Data::Directory(path) => directory::check(path),
-            Data::Pod(pod) => dry_run(Method::Post, &pods_path(namespace(pod)), pod)
+        let result = match (&claim.data, source) {
+            (Data::Directory(path), _) => directory::check(path),
+            (Data::Pod(pod), Some(source)) => source
+                .api
+                .dry_run(&pods_path(pod.namespace()))
+                .create(pod.json())
+                .map(drop)
                 .context("the source must allow one more pod in this namespace, which runs as root to read it"),
-            Data::None | Data::Shared(_) => Ok(()),
+            _ => Ok(()),
         };
         record(&claim.mapped, result);
     }
-    for (item, patch) in &plan.stops {
-        let result = dry_run(Method::Patch, &item.path(namespace(&item.object)), patch);
-        record(&item.object, result.context("it cannot be stopped in the source"));
+    if let Some(source) = source {
+        for (item, patch) in &plan.stops {
+            let workloads = source.api.dry_run(&item.collection(item.object.namespace()));
+            let result = workloads.patch(item.object.name(), Patch::Merge(patch)).map(drop);
+            record(&item.object, result.context("it cannot be stopped in the source"));
+        }
     }
     refusals
 }
 
 pub struct Copier<'a> {
-    pub admin: &'a Admin,
-    pub controller: &'a Admin,
-    pub author: &'a Author,
+    pub volumes: Volumes<'a>,
     pub source: Option<&'a SourceCluster>,
-    pub survey: &'a Survey,
 }
 
 impl Copier<'_> {
@@ -87,55 +89,43 @@ impl Copier<'_> {
     }
 
     fn import(&self, step: &ClaimStep<'_>) -> anyhow::Result<()> {
-        let mut claim = step.existing.unwrap_or(&step.mapped).clone();
-        if step.existing.is_none() {
-            // With a volume's name from the start, the provisioner gives it no empty one.
-            if step.volume.is_some() {
-                claim["spec"]["volumeName"] = json!(format!("pvc-{}", uuid::Uuid::new_v4()));
-            }
-            claim = self.author.write(Method::Post, &claims_path(namespace(&claim)), &claim)?;
-        }
+        let claim = self.volumes.claim(step.existing, &step.mapped, step.volume.is_some())?;
         if let Some((place, spec)) = &step.volume {
-            create_volume(self.admin, self.controller, self.survey, &claim, spec, place)?;
+            self.volumes.create(&claim, spec, place)?;
         }
         match &step.data {
             Data::None => Ok(()),
             Data::Shared(volume) => {
-                unless(Reason::AlreadyExists, self.author.write(Method::Post, VOLUMES_PATH, volume)).map(drop)
+                self.volumes.author.writer(VOLUMES).create(volume.json()).unless(Reason::AlreadyExists).map(drop)
             }
-            Data::Directory(path) => self.fill(step, &claim, &|script| directory::run(path, script)),
+            Data::Directory(path) => self.fill(&claim, &|script| directory::run(path, script)),
             Data::Pod(pod) => {
                 let reader = Reader::start(self.source.context("there is no source")?, pod)?;
-                self.fill(step, &claim, &|script| reader.run(script))
+                self.fill(&claim, &|script| reader.run(script))
             }
         }
     }
 
-    fn fill(&self, step: &ClaimStep<'_>, claim: &Value, shell: Shell<'_>) -> anyhow::Result<()> {
-        let find = |survey: &Survey| {
-            survey.volumes.iter().find(|volume| is_bound(volume, claim)).cloned().context("it was deleted meanwhile")
-        };
-        let volume = find(&Survey::of_objects(self.admin)?)?;
-        reservation::during(self.admin, &[&volume], |admin| {
-            // Another operation, or another run of this command, may have had the claim first.
-            if !marks::is_unfinished(&self.author.get(&step.item.path(namespace(claim)))?) {
+    fn fill(&self, claim: &Object, shell: Shell<'_>) -> anyhow::Result<()> {
+        self.volumes.while_reserved(claim, |admin, volume, presence| {
+            // Another run may have finished it, and its pods may have written since.
+            let current = self.volumes.author.at::<Object>(&claims_path(claim.namespace())).get(claim.name())?;
+            if !Marks::of(&current).is_unfinished() {
                 return Ok(());
             }
-            let survey = facts::refresh(admin, self.survey, &volume.node)?;
-            let volume = find(&survey)?;
-            self.copy(admin, &volume, survey.presence(&volume) == Presence::Present, shell)?;
-            unpack::run(admin, self.controller, &volume)
+            self.copy(admin, volume, presence == Presence::Present, shell)?;
+            unpack::run(admin, self.volumes.controller, volume)
         })
     }
 
     fn copy(&self, admin: &Admin, volume: &LocalVolume, has_data: bool, shell: Shell<'_>) -> anyhow::Result<()> {
         let node = &volume.node;
         let claim = volume.claim();
-        let host = self.survey.host_of(node).with_context(|| format!("no host with the node {node} responds"))?;
+        let host = self.volumes.host(node)?;
         let progress = step(format!("Copying {claim} to {node}"));
         progress.update("checksum of the source");
         let checksum = read_checksum(&mut shell(CHECKSUM_SCRIPT)?)?;
-        if has_data && volume.object["metadata"]["annotations"][CHECKSUM] == checksum {
+        if has_data && volume_object(volume).annotation(CHECKSUM) == Some(checksum.as_str()) {
             progress.done(format!("{claim} has not changed since it was copied"));
             return Ok(());
         }
@@ -153,7 +143,7 @@ impl Copier<'_> {
             let earlier: Option<PathBuf> = admin.call(host, Request::ImportVolume(request), &mut archive)?;
             Ok((earlier, archive.bytes))
         })?;
-        volume.annotate(self.controller, CHECKSUM, Some(&checksum))?;
+        volume.annotate(self.volumes.controller, CHECKSUM, Some(&checksum))?;
         progress.done(format!("Copied {claim} to {node} ({} MiB), and verified it", bytes.div_ceil(1 << 20)));
         earlier.iter().for_each(|path| eprintln!("{}", earlier_contents(path, node)));
         Ok(())

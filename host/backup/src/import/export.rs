@@ -1,12 +1,12 @@
 //! Reads an export, and refuses one that is damaged. Later code relies on the shape that is checked here.
 
-use super::{namespace, title};
+use super::title;
 use crate::mapping::selection::omission;
-use crate::mapping::{current_group, differs, group, name};
+use crate::mapping::{Object, current_group, differs};
 use anyhow::{Context, bail, ensure};
+use kubus_client::HasMetadata;
 use kubus_manifest::Warning;
 use kubus_proto::json::{items, text};
-use kubus_proto::kinds;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 const EXPORT_LIMIT_BYTES: u64 = 128 << 20;
 const DEPTH_LIMIT: usize = 16;
 
-pub fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Value>> {
+pub fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Object>> {
     let mut files = Vec::new();
     for path in paths {
         find_files(path, 0, &mut files).with_context(|| path.display().to_string())?;
@@ -60,7 +60,7 @@ fn find_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> anyhow::Re
     Ok(())
 }
 
-pub fn objects_in(bytes: &[u8]) -> anyhow::Result<Vec<Value>> {
+pub fn objects_in(bytes: &[u8]) -> anyhow::Result<Vec<Object>> {
     let located = |error: kubus_manifest::Error| match name_before(bytes, error.line) {
         Some(name) => anyhow::anyhow!("{error}, in or after the object {name:?}"),
         None => error.into(),
@@ -75,16 +75,20 @@ pub fn objects_in(bytes: &[u8]) -> anyhow::Result<Vec<Value>> {
         None => {}
     }
     ensure!(!parsed.documents.iter().all(Value::is_null), "it is empty; export it again");
-    let mut objects: Vec<Value> = Vec::new();
+    let mut objects: Vec<Object> = Vec::new();
     for document in parsed.documents.into_iter().filter(|document| !document.is_null()) {
         // kubectl prints a list's kind after its items.
         let is_cut = document["metadata"]["name"].is_null() && !text(&document["kind"]).ends_with("List");
-        if let Some(last) = items(&document["items"]).rfind(|item| !name(item).is_empty()) {
+        if let Some(last) = items(&document["items"]).rfind(|item| !text(&item["metadata"]["name"]).is_empty()) {
             let is_page = !text(&document["metadata"]["continue"]).is_empty();
-            ensure!(!is_cut && !is_page, "the list is cut off at {}; export it again", title(last));
+            ensure!(
+                !is_cut && !is_page,
+                "the list is cut off at {}; export it again",
+                title(&Object::from(last.clone()))
+            );
         }
-        for object in kubus_manifest::objects(document) {
-            check_shape(&object).with_context(|| match (name(&object), objects.last()) {
+        for object in kubus_manifest::objects(document).into_iter().map(Object::from) {
+            check_shape(&object).with_context(|| match (object.name(), objects.last()) {
                 ("", Some(previous)) => format!("the object after {}", title(previous)),
                 ("", None) => "the first object".to_owned(),
                 _ => title(&object),
@@ -117,39 +121,42 @@ fn name_before(bytes: &[u8], line: usize) -> Option<String> {
     found
 }
 
-fn check_shape(object: &Value) -> anyhow::Result<()> {
-    ensure!(object["kind"] != "Config" || !name(object).is_empty(), "it is a kubeconfig; pass that with --from");
+fn check_shape(object: &Object) -> anyhow::Result<()> {
+    ensure!(object.kind() != "Config" || !object.name().is_empty(), "it is a kubeconfig; pass that with --from");
     for (field, value) in
-        [("apiVersion", text(&object["apiVersion"])), ("kind", text(&object["kind"])), ("metadata.name", name(object))]
+        [("apiVersion", object.api_version()), ("kind", object.kind()), ("metadata.name", object.name())]
     {
         ensure!(!value.is_empty(), "{field} is missing, or is not a string");
     }
-    let row = kinds::by_kind(text(&object["apiVersion"]), text(&object["kind"]));
+    let row = object.row();
     for pointer in ["/metadata/labels", "/metadata/annotations"].into_iter().chain(row.map(|_| "/spec")) {
-        let is_map = object.pointer(pointer).is_none_or(|value| value.is_object() || value.is_null());
+        let is_map = object.json().pointer(pointer).is_none_or(|value| value.is_object() || value.is_null());
         ensure!(is_map, "{} is not a map", pointer[1..].replace('/', "."));
     }
     for field in ["ownerReferences", "managedFields"] {
-        ensure!(items(&object["metadata"][field]).all(Value::is_object), "metadata.{field} is not a list of maps");
+        ensure!(
+            items(&object.json()["metadata"][field]).all(Value::is_object),
+            "metadata.{field} is not a list of maps"
+        );
     }
     ensure!(
-        row.is_none_or(|row| row.namespaced != namespace(object).is_empty()),
+        row.is_none_or(|row| row.namespaced != object.namespace().is_empty()),
         "metadata.namespace is missing or misplaced; export with `kubectl get`, or use `kubus apply` for manifests"
     );
     Ok(())
 }
 
 /// `kubectl get all,deployments` lists each Deployment twice, and a source may serve it in `extensions` too.
-pub fn without_duplicates(objects: Vec<Value>) -> anyhow::Result<Vec<Value>> {
+pub fn without_duplicates(objects: Vec<Object>) -> anyhow::Result<Vec<Object>> {
     let mut unique = BTreeMap::new();
     for object in objects {
-        let key = (title(&object), group(&object).to_owned());
+        let key = (title(&object), object.group().to_owned());
         let conflicts = omission(&object).is_none() && unique.get(&key).is_some_and(|first| differs(first, &object));
         ensure!(!conflicts, "the export has two versions of {}; remove one", key.0);
         unique.entry(key).or_insert(object);
     }
-    let is_alias = |object: &Value| {
-        let current = current_group(text(&object["apiVersion"]), text(&object["kind"]));
+    let is_alias = |object: &Object| {
+        let current = current_group(object.api_version(), object.kind());
         current.is_some_and(|group| unique.contains_key(&(title(object), group.to_owned())))
     };
     let aliases: Vec<_> = unique.iter().filter(|(_, object)| is_alias(object)).map(|(key, _)| key.clone()).collect();

@@ -5,12 +5,13 @@
 use super::ImportArgs;
 use super::compatibility::{GATEWAY_CLASSES, INGRESS_CLASSES};
 use super::selection::Selection;
-use crate::mapping::{Mapping, builtin_kind, group, name};
+use crate::mapping::{Mapping, Object};
 use crate::offsite::restore::namespace::target::{NODES, Target};
 use anyhow::bail;
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::networking::v1::Ingress;
+use kubus_client::HasMetadata;
 use kubus_proto::ingress;
-use kubus_proto::json::{entries, items, text};
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -55,31 +56,45 @@ fn reach(address: IpAddr) -> Reach {
     }
 }
 
-/// The address that an Ingress or a Service had in the source, if fewer clients reach it than this cluster's nodes.
-fn narrower_address<'a>(original: &'a Value, target: &Target) -> Option<&'a str> {
-    let of_entry = |entry: &'a Value| match (text(&entry["ip"]), text(&entry["hostname"])) {
+/// The reach and the address of an entry in a load balancer's status.
+fn entry_reach<'a>(ip: Option<&'a str>, hostname: Option<&'a str>) -> Option<(Reach, &'a str)> {
+    match (ip.unwrap_or_default(), hostname.unwrap_or_default()) {
         (_, host) if host.ends_with(".ts.net") => Some((Reach::Vpn, host)),
         ("", host) if host.starts_with("internal-") => Some((Reach::LocalNetwork, host)),
         ("", host) => Some((Reach::Internet, host)),
         (address, _) => Some((reach(address.parse().ok()?), address)),
-    };
-    let (there, address) = items(&original["status"]["loadBalancer"]["ingress"]).filter_map(of_entry).max()?;
-    let of_nodes = target.list(NODES).flat_map(|node| items(&node["status"]["addresses"]));
-    let here = of_nodes.filter_map(|entry| text(&entry["address"]).parse().ok()).map(reach).max()?;
+    }
+}
+
+/// The address of an Ingress or a Service that most clients reach.
+fn widest_address(object: &Object) -> Option<(Reach, &str)> {
+    if let Some(ingress) = object.typed::<Ingress>() {
+        let entries = ingress.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref()?;
+        return entries.iter().filter_map(|entry| entry_reach(entry.ip.as_deref(), entry.hostname.as_deref())).max();
+    }
+    let entries = object.typed::<Service>()?.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref()?;
+    entries.iter().filter_map(|entry| entry_reach(entry.ip.as_deref(), entry.hostname.as_deref())).max()
+}
+
+/// The address that an Ingress or a Service had in the source, if fewer clients reach it than this cluster's nodes.
+fn narrower_address<'a>(original: &'a Object, target: &Target) -> Option<&'a str> {
+    let (there, address) = widest_address(original)?;
+    let of_nodes = target.list(NODES).filter_map(|node| node.typed::<Node>()?.status.as_ref()?.addresses.as_ref());
+    let here = of_nodes.flatten().filter_map(|entry| entry.address.parse().ok()).map(reach).max()?;
     (there < here).then_some(address)
 }
 
 /// Fails if the import would publish an Ingress or a Gateway that may have been private.
 pub fn check(
-    original: &Value,
-    mapped: &Value,
+    original: &Object,
+    mapped: &Object,
     selection: &Selection,
     target: &Target,
     args: &ImportArgs,
 ) -> anyhow::Result<()> {
     let (class, doubt) = match gateway_class(original) {
         Some(class) => (class, gateway_doubt(class, selection, target)),
-        None if builtin_kind(original) == "Ingress" => {
+        None if original.builtin_kind() == "Ingress" => {
             let class = Mapping::classes(original).first().copied().unwrap_or_default();
             let is_unchanged = keeps_its_controller(mapped, selection, target);
             (class, if is_unchanged { None } else { ingress_doubt(original, class, selection, target) })
@@ -95,41 +110,48 @@ pub fn check(
 }
 
 /// The class of a Gateway; `None` for other objects.
-pub fn gateway_class(object: &Value) -> Option<&str> {
-    let is_gateway = object["kind"] == "Gateway" && group(object) == "gateway.networking.k8s.io";
-    is_gateway.then(|| text(&object["spec"]["gatewayClassName"]))
+pub fn gateway_class(object: &Object) -> Option<&str> {
+    if object.kind() != "Gateway" || object.group() != "gateway.networking.k8s.io" {
+        return None;
+    }
+    Some(object.custom_spec()?.gateway_class_name.as_deref().unwrap_or_default())
+}
+
+fn gateway_controller(class: &Object) -> &str {
+    class.custom_spec().and_then(|spec| spec.controller_name.as_deref()).unwrap_or_default()
 }
 
 fn gateway_doubt(class: &str, selection: &Selection, target: &Target) -> Option<String> {
-    let here = &target.get(GATEWAY_CLASSES, class)?["spec"]["controllerName"];
-    match selection.find("GatewayClass", "", class).map(|class| &class["spec"]["controllerName"]) {
+    let here = gateway_controller(target.get(GATEWAY_CLASSES, class)?);
+    match selection.find("GatewayClass", "", class).map(gateway_controller) {
         Some(there) if there == here => None,
         None if class == ingress::OWN_CLASS => None,
-        Some(there) => Some(format!("its class {class} had the controller {}", text(there))),
+        Some(there) => Some(format!("its class {class} had the controller {there}")),
         None => Some(format!("the controller of its class {class} is unknown")),
     }
 }
 
 /// Whether the class has here the controller that it had in the source, or none at all.
-fn keeps_its_controller(mapped: &Value, selection: &Selection, target: &Target) -> bool {
+fn keeps_its_controller(mapped: &Object, selection: &Selection, target: &Target) -> bool {
     let Some(class) = Mapping::classes(mapped).first().copied() else { return false };
     let here = target.get(INGRESS_CLASSES, class).or(selection.item("IngressClass", "", class));
     match (here, selection.find("IngressClass", "", class)) {
-        (Some(here), Some(there)) => here["spec"]["controller"] == there["spec"]["controller"],
+        (Some(here), Some(there)) => here.ingress_controller() == there.ingress_controller(),
         (Some(_), None) => false,
         (None, _) => class != ingress::CLASS,
     }
 }
 
 /// `class` is empty for an Ingress without one, which the source's only class has served.
-fn ingress_doubt(original: &Value, class: &str, selection: &Selection, target: &Target) -> Option<String> {
+fn ingress_doubt(original: &Object, class: &str, selection: &Selection, target: &Target) -> Option<String> {
     // Also those of other namespaces count, or two imports could merge what one may not.
     let named = selection.of_kind("Ingress").flat_map(Mapping::classes);
-    let classes: BTreeSet<&str> = selection.of_kind("IngressClass").map(name).chain(named).collect();
-    let controller = |class| selection.find("IngressClass", "", class).map(|class| text(&class["spec"]["controller"]));
+    let classes: BTreeSet<&str> = selection.of_kind("IngressClass").map(Object::name).chain(named).collect();
+    let controller =
+        |class| selection.find("IngressClass", "", class).map(|class| class.ingress_controller().unwrap_or_default());
     // A source that is Kubus has merged its classes already.
     let is_built_in = |class: &str| match selection.find("IngressClass", "", class) {
-        Some(found) => found["spec"]["controller"] == ingress::CONTROLLER,
+        Some(found) => found.ingress_controller() == Some(ingress::CONTROLLER),
         None => [ingress::OWN_CLASS, ingress::CLASS].contains(&class),
     };
     if classes.len() > 1 && !classes.iter().all(|class| is_built_in(class)) {
@@ -151,17 +173,17 @@ fn ingress_doubt(original: &Value, class: &str, selection: &Selection, target: &
 }
 
 /// The problem of a Service that the built-in load balancer would publish more widely than the source did.
-pub fn service_problem(original: &Value, target: &Target) -> Option<String> {
-    let spec = &original["spec"];
-    let is_balanced = builtin_kind(original) == "Service" && spec["type"] == "LoadBalancer";
-    if !is_balanced || spec["loadBalancerClass"].is_string() || items(&spec["loadBalancerSourceRanges"]).len() > 0 {
+pub fn service_problem(original: &Object, target: &Target) -> Option<String> {
+    let spec = original.service_spec()?;
+    let has_ranges = spec.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
+    if !original.is_load_balancer() || spec.load_balancer_class.is_some() || has_ranges {
         return None;
     }
-    let is_marked = |(key, value): &(&String, &Value)| {
+    let is_marked = |(key, value): &(&String, &String)| {
         BALANCER_KEYS.iter().any(|part| key.contains(part))
-            && (has_private_word(text(value)) || (has_private_word(key) && **value != "false"))
+            && (has_private_word(value) || (has_private_word(key) && *value != "false"))
     };
-    let cause = match entries(&original["metadata"]["annotations"]).find(is_marked) {
+    let cause = match original.annotations().find(is_marked) {
         Some((key, _)) => format!("it has the annotation {key}"),
         None => format!("its address was {}", narrower_address(original, target)?),
     };

@@ -1,11 +1,12 @@
 //! Finds the directory that has an exported claim's data. It never guesses from a name that can repeat. Pure.
 
+use super::full_name;
 use super::selection::Selection;
-use super::{full_name, namespace};
-use crate::mapping::name;
+use crate::mapping::Object;
 use anyhow::{Context, bail, ensure};
-use kubus_proto::json::{items, text};
-use serde_json::Value;
+use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolume};
+use kubus_client::HasMetadata;
+use kubus_proto::storage::directory_of;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -50,8 +51,14 @@ impl DataDirectory {
 }
 
 /// The volume's directory on its node in the source.
-pub fn source_path(volume: &Value) -> Option<&Path> {
-    ["local", "hostPath"].iter().find_map(|source| volume["spec"][source]["path"].as_str()).map(Path::new)
+pub fn source_path(volume: &PersistentVolume) -> Option<&Path> {
+    directory_of(volume).map(Path::new)
+}
+
+/// The alternatives of the volume's node affinity.
+pub fn node_terms(volume: &PersistentVolume) -> &[NodeSelectorTerm] {
+    let required = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
+    required.map(|selector| selector.node_selector_terms.as_slice()).unwrap_or_default()
 }
 
 pub fn overlap(first: &Path, second: &Path) -> bool {
@@ -59,39 +66,38 @@ pub fn overlap(first: &Path, second: &Path) -> bool {
 }
 
 /// Whether the volumes' affinities name nodes by the same label, and none in common.
-pub fn are_on_different_nodes(first: &Value, second: &Value) -> bool {
-    fn nodes(volume: &Value) -> Option<(&Value, Vec<&Value>)> {
-        let [term] = &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array()?[..] else {
-            return None;
-        };
-        let mut requirements = items(&term["matchExpressions"]).chain(items(&term["matchFields"]));
-        let requirement = requirements.find(|requirement| requirement["operator"] == "In")?;
-        Some((&requirement["key"], items(&requirement["values"]).collect()))
+pub fn are_on_different_nodes(first: &PersistentVolume, second: &PersistentVolume) -> bool {
+    fn nodes(volume: &PersistentVolume) -> Option<(&str, &[String])> {
+        let [term] = node_terms(volume) else { return None };
+        let mut requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
+        let requirement = requirements.find(|requirement| requirement.operator == "In")?;
+        Some((requirement.key.as_str(), requirement.values.as_deref().unwrap_or_default()))
     }
     nodes(first).zip(nodes(second)).is_some_and(|((key, own), (other_key, theirs))| {
         key == other_key && own.iter().all(|node| !theirs.contains(node))
     })
 }
 
-/// The resolved directory of a claim. `volume` is null if the export lacks it.
+/// The resolved directory of a claim. `volume` is empty if the export lacks it.
 pub fn locate(
-    claim: &Value,
-    volume: &Value,
+    claim: &Object,
+    volume: &PersistentVolume,
     selection: &Selection,
     given: &[DataDirectory],
     host: &dyn Directories,
 ) -> anyhow::Result<PathBuf> {
     let own = Content::Claim(full_name(claim));
     let remedy = format!("--data-directory {}=DIR", full_name(claim));
-    let volume_name = text(&claim["spec"]["volumeName"]);
+    let volume_name = claim.volume_name();
     // The default of the local-path provisioner.
-    let usual = PathBuf::from(format!("{volume_name}_{}_{}", namespace(claim), name(claim)));
+    let usual = PathBuf::from(format!("{volume_name}_{}_{}", claim.namespace(), claim.name()));
     let path = source_path(volume).unwrap_or(&usual);
     let mut candidates = Vec::from_iter(given.iter().filter(|flag| flag.content == own).map(|flag| flag.path.clone()));
     if candidates.is_empty() {
-        let is_twin = |other: &Value| source_path(other) == Some(path) && are_on_different_nodes(volume, other);
+        let is_twin =
+            |other: &PersistentVolume| source_path(other) == Some(path) && are_on_different_nodes(volume, other);
         ensure!(
-            !selection.of_kind("PersistentVolume").any(is_twin),
+            !selection.all::<PersistentVolume>().any(is_twin),
             "several nodes of the source have a directory {}; name this claim's with {remedy}",
             path.display()
         );

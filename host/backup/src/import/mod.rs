@@ -21,16 +21,16 @@ mod tests;
 
 pub use source::SourceCluster;
 
-use crate::mapping::{label, name};
+use crate::mapping::{Object, label};
+use crate::offsite::restore::namespace::volumes::Volumes;
 use crate::offsite::restore::namespace::{Author, SYSTEM_NAMESPACES, class_pair};
 use anyhow::{Context, ensure};
+use kubus_client::HasMetadata;
 use kubus_host::{Admin, Home, Progress};
-use kubus_proto::json::text;
 use kubus_proto::selector::is_dns_label;
 use locate::DataDirectory;
 use plan::Plan;
 use selection::Selection;
-use serde_json::Value;
 use std::path::PathBuf;
 
 /// The field manager of the changes in the source, and the name of the pods there.
@@ -114,21 +114,17 @@ impl ImportArgs {
     }
 }
 
-fn namespace(object: &Value) -> &str {
-    text(&object["metadata"]["namespace"])
-}
-
 /// Such as `deployment/web in shop`.
-fn title(object: &Value) -> String {
-    match namespace(object) {
+fn title(object: &Object) -> String {
+    match object.namespace() {
         "" => label(object),
         namespace => format!("{} in {namespace}", label(object)),
     }
 }
 
 /// Such as `shop/data`.
-fn full_name(object: &Value) -> String {
-    format!("{}/{}", namespace(object), name(object))
+fn full_name(object: &Object) -> String {
+    format!("{}/{}", object.namespace(), object.name())
 }
 
 /// `home` is a control plane's. Its credentials move the data, so the caller checks that `author` may patch volumes.
@@ -179,7 +175,8 @@ fn run(admin: &Admin, author: &Author, source: Option<&SourceCluster>, args: &Im
     let execute = || {
         let written = objects::begin(author, controller, &plan)?;
         source.map_or(Ok(()), |source| source.stop(&plan))?;
-        data::Copier { admin, controller, author, source, survey: &target.survey }.run(&plan.claims)?;
+        let volumes = Volumes { admin, controller, author, survey: &target.survey };
+        data::Copier { volumes, source }.run(&plan.claims)?;
         objects::finish(author, controller, &plan, written)
     };
     let result = execute();

@@ -4,22 +4,21 @@ use super::claims::Data;
 use super::compatibility::{CSI_DRIVERS, GATEWAY_CLASSES, INGRESS_CLASSES};
 use super::plan::{Phase, Plan, origin, phase};
 use super::selection::{Selection, defines};
-use super::{ImportArgs, completeness, namespace, title};
-use crate::mapping::{builtin_kind, name};
+use super::{ImportArgs, completeness, title};
+use crate::mapping::Object;
 use crate::offsite::restore::namespace::Author;
 use crate::offsite::restore::namespace::marks::{RESTORED_FROM, RESTORING, STARTED};
-use crate::offsite::restore::namespace::objects::{Present, return_owners, write};
-use crate::offsite::restore::namespace::plan::{Action, Step};
-use crate::offsite::restore::namespace::target::{CLASSES, NAMESPACES, NODES, Target, claims_path};
-use crate::offsite::survey::VOLUMES_PATH;
+use crate::offsite::restore::namespace::objects::{Present, mark_namespace, return_owners, write};
+use crate::offsite::restore::namespace::step::{Action, Step};
+use crate::offsite::restore::namespace::target::{CLASSES, NAMESPACES, NODES, Target, VOLUMES, claims_path};
 use anyhow::ensure;
 use kubus_api::references;
+use kubus_client::{HasMetadata, Patch};
 use kubus_host::{Admin, step};
 use kubus_os::retry::{Backoff, BlockingRetryable};
-use kubus_proto::atomic::ATOMIC_APPLY_PATH;
-use kubus_proto::json::items;
+use kubus_proto::atomic::{ATOMIC_APPLY_PATH, Write, WriteSet, failure_prefix};
 use kubus_proto::request::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -36,12 +35,12 @@ pub fn read_target(admin: &Admin, author: &Author, selection: &Selection, args: 
     let mut collections =
         BTreeSet::from([NAMESPACES, NODES, CLASSES, INGRESS_CLASSES, GATEWAY_CLASSES, CSI_DRIVERS].map(str::to_owned));
     let served = selection.items.iter().filter(|item| !item.plural.is_empty());
-    collections.extend(served.map(|item| item.collection(namespace(&item.object))));
+    collections.extend(served.map(|item| item.collection(item.object.namespace())));
     collections.extend(args.namespaces.iter().map(|namespace| claims_path(namespace)));
     collections.extend(completeness::missing(selection, args).keys().filter_map(completeness::Missing::collection));
     let mut target = Target::default();
     for collection in collections {
-        target.add(&collection, author.get(&collection)?);
+        target.read_collection(author, &collection)?;
     }
     target.read_allocations(admin)?;
     target.read_volumes(admin)?;
@@ -52,41 +51,47 @@ pub fn read_target(admin: &Admin, author: &Author, selection: &Selection, args: 
 pub fn check(author: &Author, plan: &Plan<'_>) -> Vec<String> {
     let progress = step("Checking the objects");
     let steps = plan.steps.iter().filter(|step| step.action == Action::Create);
-    let mut created: Vec<(String, &Value)> =
-        steps.map(|step| (step.item.collection(namespace(&step.mapped)), &step.mapped)).collect();
+    let mut created: Vec<(String, &Object)> =
+        steps.map(|step| (step.item.collection(step.mapped.namespace()), &step.mapped)).collect();
     for claim in plan.claims.iter().filter(|claim| claim.existing.is_none()) {
-        created.push((claims_path(namespace(&claim.mapped)), &claim.mapped));
+        created.push((claims_path(claim.mapped.namespace()), &claim.mapped));
         if let Data::Shared(volume) = &claim.data {
-            created.push((VOLUMES_PATH.to_owned(), volume));
+            created.push((VOLUMES.to_owned(), volume));
         }
     }
     let mut refused = Vec::new();
     let mut refusals = Vec::new();
-    for (index, (_, object)) in created.iter().enumerate() {
-        let scope = namespace(object);
-        let named = references::find(builtin_kind(object), scope, object);
-        let is_needed = |other: &Value| match other["kind"].as_str().unwrap_or_default() {
-            "Namespace" => name(other) == scope,
-            "ServiceAccount" => object["kind"] == "Pod" && namespace(other) == scope,
+    for (index, (collection, object)) in created.iter().enumerate() {
+        let scope = object.namespace();
+        let named = references::find(object.builtin_kind(), scope, object.json());
+        let is_needed = |other: &Object| match other.builtin_kind() {
+            "Namespace" => other.name() == scope,
+            "ServiceAccount" => object.builtin_kind() == "Pod" && other.namespace() == scope,
             kind @ ("PriorityClass" | "RuntimeClass" | "Role" | "ClusterRole") => {
-                ["", scope].contains(&namespace(other))
-                    && named.iter().any(|named| named.kind == kind && named.name == name(other))
+                ["", scope].contains(&other.namespace())
+                    && named.iter().any(|named| named.kind == kind && named.name == other.name())
             }
             _ => defines(other, object),
         };
         let needed: Vec<usize> = (0..index).filter(|other| is_needed(created[*other].1)).collect();
-        let has_namespace = scope.is_empty() || namespaces(plan).any(|namespace| name(namespace) == scope);
+        let has_namespace = scope.is_empty() || namespaces(plan).any(|namespace| namespace.name() == scope);
         // The cause has its own refusal.
         if !has_namespace || needed.iter().any(|other| refused.contains(other)) {
             continue;
         }
-        let create = |index: usize| json!({"method": Method::Post, "path": created[index].0, "query": "fieldValidation=Strict", "body": created[index].1});
-        let writes: Vec<Value> = needed.into_iter().chain([index]).map(create).collect();
+        let create = |index: usize| Write {
+            method: Method::Post,
+            path: created[index].0.clone(),
+            query: "fieldValidation=Strict".to_owned(),
+            content_type: String::new(),
+            body: created[index].1.json().clone(),
+        };
+        let writes = needed.into_iter().chain([index]).map(create).collect();
         progress.update(&title(object));
-        if let Err(error) = author.dry_run(Method::Post, ATOMIC_APPLY_PATH, &json!({"writes": writes})) {
+        if let Err(error) = author.dry_run(ATOMIC_APPLY_PATH).create(&WriteSet { writes }) {
             let message = format!("{error:#}");
-            let cause = message.rsplit(&format!("{} failed: ", created[index].0)).next().unwrap_or_default().to_owned();
-            let remedy = earlier_webhook(plan, &cause).map(|configuration| {
+            let cause = message.strip_prefix(&failure_prefix(Method::Post, collection)).unwrap_or(&message);
+            let remedy = earlier_webhook(plan, cause).map(|configuration| {
                 format!("; delete {} here, which the import creates again after its server", title(configuration))
             });
             refusals.push(format!("{}: {cause}{}", title(object), remedy.unwrap_or_default()));
@@ -97,20 +102,20 @@ pub fn check(author: &Author, plan: &Plan<'_>) -> Vec<String> {
 }
 
 /// The configuration of the webhook that failed, if the source has it too. It outlives an imported namespace.
-fn earlier_webhook<'a>(plan: &'a Plan<'_>, error: &str) -> Option<&'a Value> {
-    let has_failed = |webhook: &Value| error.contains(&format!("failed calling webhook {}", webhook["name"]));
-    plan.steps.iter().map(|step| &step.mapped).find(|object| items(&object["webhooks"]).any(has_failed))
+fn earlier_webhook<'a>(plan: &'a Plan<'_>, error: &str) -> Option<&'a Object> {
+    // Kubernetes fixes this wording, and its Status has no field for the webhook.
+    let has_failed = |webhook: &str| error.contains(&format!("failed calling webhook {webhook:?}"));
+    plan.steps.iter().map(|step| &step.mapped).find(|object| object.webhooks().into_iter().any(has_failed))
 }
 
 /// The source's Namespaces.
-fn namespaces<'a>(plan: &'a Plan<'_>) -> impl Iterator<Item = &'a Value> {
-    plan.steps.iter().map(|step| &step.item.object).filter(|object| builtin_kind(object) == "Namespace")
+fn namespaces<'a>(plan: &'a Plan<'_>) -> impl Iterator<Item = &'a Object> {
+    plan.steps.iter().map(|step| &step.item.object).filter(|object| object.builtin_kind() == "Namespace")
 }
 
 fn mark_namespaces(controller: &Admin, plan: &Plan<'_>, stage: Option<&str>) -> anyhow::Result<()> {
     for namespace in namespaces(plan) {
-        let patch = json!({"metadata": {"annotations": {RESTORING: stage, RESTORED_FROM: origin(namespace)}}});
-        controller.api(Method::Patch, &format!("{NAMESPACES}/{}", name(namespace)), &patch)?;
+        mark_namespace(controller, namespace.name(), &json!({RESTORING: stage, RESTORED_FROM: origin(namespace)}))?;
     }
     Ok(())
 }
@@ -124,12 +129,9 @@ fn write_phases<'a>(author: &Author, plan: &Plan<'a>, is_due: fn(Phase) -> bool)
         let mut failures = Vec::new();
         for step in steps {
             let original = &step.item.object;
-            let path = step.item.path(namespace(original));
             progress.update(&title(original));
-            match write(author, step, namespace(original)) {
-                Ok(current) => {
-                    present.push(Present { path, original, current, is_written: step.action != Action::Keep })
-                }
+            match write(author, step, original.namespace()) {
+                Ok(object) => present.push(object),
                 Err(error) => failures.push(format!("{}: {error:#}", title(original))),
             }
         }
@@ -153,10 +155,11 @@ pub fn finish<'a>(
     mut present: Vec<Present<'a>>,
 ) -> anyhow::Result<()> {
     for claim in &plan.claims {
-        let path = claim.item.path(namespace(&claim.mapped));
+        let collection = claims_path(claim.mapped.namespace());
         // Pods may write to it from now on, so no later run replaces its data.
-        let current = controller.api(Method::Patch, &path, &json!({"metadata": {"annotations": {RESTORING: null}}}))?;
-        present.push(Present { path, original: &claim.item.object, current, is_written: false });
+        let patch = json!({"metadata": {"annotations": {RESTORING: null}}});
+        let current = controller.at::<Object>(&collection).patch(claim.mapped.name(), Patch::Merge(&patch))?;
+        present.push(Present { collection, original: &claim.item.object, current, is_written: false });
     }
     present.extend(write_phases(author, plan, |phase| matches!(phase, Phase::Objects(_)))?);
     return_owners(author, &present)?;

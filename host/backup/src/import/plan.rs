@@ -4,18 +4,19 @@ use super::claims::{ClaimPlanner, ClaimStep, Data, uses};
 use super::compatibility::{INGRESS_CLASSES, Verdict, replacement};
 use super::locate::{Content, Directories};
 use super::selection::{DEFINITION, Selection, defines, is_imported_subject, is_of_imported_release, pattern_matches};
-use super::{IMPORTER, ImportArgs, completeness, exposure, full_name, namespace, stop, title};
+use super::sharing::is_for_many;
+use super::{IMPORTER, ImportArgs, completeness, exposure, full_name, stop, title};
 use crate::mapping::selection::{Stage, stage};
-use crate::mapping::{CLAIM, Mapped, Mapping, builtin_kind, differs, helm, hold, name, pod_spec};
+use crate::mapping::{CLAIM, Mapped, Mapping, Object, differs, helm, hold};
 use crate::offsite::restore::namespace::contents::Item;
-use crate::offsite::restore::namespace::marks::{self, IMPORT, RESTORED_FROM, RESTORING};
-use crate::offsite::restore::namespace::plan::{Action, Step, is_initial_account};
+use crate::offsite::restore::namespace::marks::{IMPORT, Marks, RESTORED_FROM, RESTORING};
+use crate::offsite::restore::namespace::plan::is_initial_account;
+use crate::offsite::restore::namespace::step::{Action, Step};
 use crate::offsite::restore::namespace::target::{CLASSES, NAMESPACES, Target, claims_path};
 use anyhow::ensure;
-use kubus_api::recreate::{is_terminating, remove};
-use kubus_proto::json::{entries, items, text};
-use kubus_proto::{ingress, kinds};
-use serde_json::Value;
+use kubus_client::HasMetadata;
+use kubus_proto::ingress;
+use serde_json::{Value, json};
 
 /// An import does not change this cluster's defaults.
 const DEFAULT_CLASS_ANNOTATIONS: [&str; 3] = [
@@ -34,8 +35,8 @@ pub enum Phase {
     Webhooks,
 }
 
-pub fn phase(object: &Value) -> Phase {
-    match builtin_kind(object) {
+pub fn phase(object: &Object) -> Phase {
+    match object.builtin_kind() {
         "Namespace" | DEFINITION | "StorageClass" | "IngressClass" | "PriorityClass" | "RuntimeClass"
         | "ClusterRole" => Phase::Foundations,
         "APIService" => Phase::Webhooks,
@@ -45,12 +46,12 @@ pub fn phase(object: &Value) -> Phase {
 }
 
 /// The value of [`RESTORED_FROM`] for a namespace or a claim of the source.
-pub fn origin(original: &Value) -> String {
-    format!("{IMPORT}/{}", text(&original["metadata"]["uid"]))
+pub fn origin(original: &Object) -> String {
+    format!("{IMPORT}/{}", original.uid())
 }
 
-pub fn is_imported_from(existing: &Value, original: &Value) -> bool {
-    existing["metadata"]["annotations"][RESTORED_FROM] == origin(original)
+pub fn is_imported_from(existing: &Object, original: &Object) -> bool {
+    existing.annotation(RESTORED_FROM) == Some(origin(original).as_str())
 }
 
 pub struct Plan<'a> {
@@ -94,20 +95,20 @@ impl<'a> Plan<'a> {
         };
         let mut planner = ClaimPlanner::new(selection, target, host, args);
         let mut ordered: Vec<&Item> = selection.items.iter().collect();
-        ordered.sort_by_cached_key(|item| (namespace(&item.object).to_owned(), title(&item.object)));
+        ordered.sort_by_cached_key(|item| (item.object.namespace().to_owned(), title(&item.object)));
         for item in ordered {
-            namespace(&item.object).clone_into(&mut mapping.from);
+            item.object.namespace().clone_into(&mut mapping.from);
             mapping.to.clone_from(&mapping.from);
-            let result = plan.map(&item.object, &mapping).and_then(|mapped| match builtin_kind(&item.object) {
+            let result = plan.map(&item.object, &mapping).and_then(|mapped| match item.object.builtin_kind() {
                 CLAIM => planner.plan(item, mapped.object).map(|step| plan.add_claim(step, mapped.notes)),
                 _ => plan.add_object(item, mapped),
             });
             plan.refusals.extend(result.err().map(|error| format!("{}: {error:#}", title(&item.object))));
         }
         // A Service without a node port could otherwise be given one that a later Service has.
-        let lacks_ports = |object: &Value| items(&object["spec"]["ports"]).any(|port| port["nodePort"].is_null());
-        plan.steps.sort_by_key(|step| (phase(&step.mapped), lacks_ports(&step.mapped)));
+        plan.steps.sort_by_key(|step| (phase(&step.mapped), lacks_node_port(&step.mapped)));
         selection.skipped.iter().for_each(|(object, reason)| plan.skip(object, reason));
+        plan.check_decoding();
         plan.check_completeness();
         plan.check_flags(&mapping, host);
         if !plan.problems.is_empty() && !args.allow_unsupported {
@@ -133,32 +134,33 @@ impl<'a> Plan<'a> {
         lines
     }
 
-    fn describe(&mut self, verb: &str, object: &Value, notes: &[impl AsRef<str>]) {
+    fn describe(&mut self, verb: &str, object: &Object, notes: &[impl AsRef<str>]) {
         self.changes.push(format!("{verb:<9} {}", title(object)));
         self.changes.extend(notes.iter().map(|note| format!("            {}", note.as_ref())));
     }
 
-    fn map(&self, original: &Value, mapping: &Mapping) -> anyhow::Result<Mapped> {
+    fn map(&self, original: &Object, mapping: &Mapping) -> anyhow::Result<Mapped> {
+        original.check()?;
         helm::deployed_objects(original)?;
         let Mapped { mut object, mut notes } = mapping.map(original)?;
-        for key in DEFAULT_CLASS_ANNOTATIONS.into_iter().chain([RESTORING, RESTORED_FROM]) {
-            remove(&mut object, &["metadata", "annotations", key]);
-        }
+        object.remove(
+            &["metadata", "annotations"],
+            &[DEFAULT_CLASS_ANNOTATIONS.as_slice(), &[RESTORING, RESTORED_FROM]].concat(),
+        );
         let is_of_release = is_of_imported_release(original, self.args);
         if is_of_release && Mapping::classes(&object) != Mapping::classes(original) {
             notes.push("Warning: name the new class in the values of the next `helm upgrade`".to_owned());
         }
-        match builtin_kind(original) {
+        match original.builtin_kind() {
             "CronJob" if self.args.source_keeps_running() && hold::restrict(&mut object).is_some() => {
                 notes.push("it is suspended until you repeat this with --stop-source".to_owned());
             }
-            "PriorityClass" => remove(&mut object, &["globalDefault"]),
+            "PriorityClass" => object.remove(&[], &["globalDefault"]),
             "ClusterRoleBinding" => {
-                if let Some(Value::Array(subjects)) = object.get_mut("subjects").filter(|_| !is_of_release) {
-                    let others = subjects.extract_if(.., |subject| !is_imported_subject(subject, self.args));
-                    notes.extend(others.map(|subject| format!("without the subject {}", subject["name"])));
+                if !is_of_release {
+                    notes.extend(remove_other_subjects(&mut object, self.args));
                 }
-                notes.push(format!("it grants {} in the whole cluster", text(&object["roleRef"]["name"])));
+                notes.extend(object.role_ref().map(|role| format!("it grants {} in the whole cluster", role.name)));
             }
             _ => {}
         }
@@ -172,16 +174,18 @@ impl<'a> Plan<'a> {
             (Some(_), _) => "fill",
         };
         notes.insert(0, step.note.clone());
-        if step.volume.is_some() && items(&step.mapped["spec"]["accessModes"]).any(|mode| text(mode).ends_with("Many"))
-        {
+        let modes = step.mapped.claim_spec().and_then(|spec| spec.access_modes.as_deref());
+        if step.volume.is_some() && is_for_many(modes.unwrap_or_default()) {
             notes.push("Warning: all of its pods will run on that node".to_owned());
         }
         let claim = &step.item.object;
-        let volume = self.selection.find("PersistentVolume", "", text(&claim["spec"]["volumeName"]));
-        let has_group = |user: &Value| pod_spec(user)["securityContext"]["fsGroup"].is_number() && uses(user, claim);
-        if volume.is_some_and(|volume| volume["spec"]["hostPath"].is_object())
-            && self.selection.objects().any(has_group)
-        {
+        let volume = self.selection.find("PersistentVolume", "", claim.volume_name());
+        let is_host_path = volume.and_then(Object::volume_spec).is_some_and(|spec| spec.host_path.is_some());
+        let has_group = |user: &Object| {
+            let group = user.pod_spec().and_then(|pod| pod.security_context.as_ref()?.fs_group);
+            group.is_some() && uses(user, claim)
+        };
+        if is_host_path && self.selection.objects().any(has_group) {
             notes.push(
                 "Warning: unlike on a hostPath volume, its pod's fsGroup will make the files group-writable".to_owned(),
             );
@@ -193,9 +197,9 @@ impl<'a> Plan<'a> {
     fn add_object(&mut self, item: &'a Item, mapped: Mapped) -> anyhow::Result<()> {
         let Mapped { object: mapped, mut notes } = mapped;
         let original = &item.object;
-        let existing = self.target.get(&item.collection(namespace(original)), name(original));
+        let existing = self.target.get(&item.collection(original.namespace()), original.name());
         if existing.is_none() {
-            if builtin_kind(original) == "Job" && self.args.source_keeps_running() {
+            if original.builtin_kind() == "Job" && self.args.source_keeps_running() {
                 self.skip(original, "it still runs in the source");
                 return Ok(());
             }
@@ -210,20 +214,13 @@ impl<'a> Plan<'a> {
         ensure!(
             !item.plural.is_empty(),
             "this cluster does not serve that kind in {}, and the source has no CRD for it; export or install the CRD, or pass --exclude {}",
-            text(&original["apiVersion"]),
-            text(&original["kind"]).to_lowercase()
+            original.api_version(),
+            original.kind().to_lowercase()
         );
         let (action, verb) = existing
             .map_or(Ok((Action::Create, "create")), |existing| self.for_existing(original, &mapped, existing))?;
         if let Some(existing) = existing.filter(|_| action == Action::Keep) {
-            let lacks = |subject: &&Value| items(&existing["subjects"]).all(|other| other != *subject);
-            notes = items(&mapped["subjects"])
-                .filter(lacks)
-                .map(|subject| format!("Warning: add the subject {subject}"))
-                .collect();
-            let labels = entries(&mapped["metadata"]["labels"]).filter(|_| original["kind"] == "Namespace");
-            let lacking = labels.filter(|(key, value)| existing["metadata"]["labels"][key] != **value);
-            notes.extend(lacking.map(|(key, value)| format!("Warning: it lacks the label {key}={}", text(value))));
+            notes = shortcomings(existing, &mapped);
         }
         self.describe(verb, original, &notes);
         self.stops.extend(stop::stopping_patch(original).filter(|_| self.args.stop_source).map(|patch| (item, patch)));
@@ -233,22 +230,22 @@ impl<'a> Plan<'a> {
 
     fn for_existing(
         &self,
-        original: &Value,
-        mapped: &Value,
-        existing: &Value,
+        original: &Object,
+        mapped: &Object,
+        existing: &Object,
     ) -> anyhow::Result<(Action, &'static str)> {
-        ensure!(!is_terminating(existing), "it is being deleted here; run this again when it is gone");
-        if builtin_kind(original) == "Namespace" {
+        ensure!(!existing.is_terminating(), "it is being deleted here; run this again when it is gone");
+        if original.builtin_kind() == "Namespace" {
             ensure!(
-                self.args.from.is_none() || existing["metadata"]["uid"] != original["metadata"]["uid"],
+                self.args.from.is_none() || existing.uid() != original.uid(),
                 "the source is this cluster; give --from the other cluster's kubeconfig"
             );
             ensure!(
-                !marks::is_unfinished(existing) || is_imported_from(existing, original),
+                !Marks::of(existing).is_unfinished() || is_imported_from(existing, original),
                 "another restore or import of it is unfinished; finish that, or delete the namespace here"
             );
         }
-        let scope = namespace(original);
+        let scope = original.namespace();
         let namespaces = self.target.get(NAMESPACES, scope).zip(self.selection.item("Namespace", "", scope));
         let is_repeated = namespaces.is_some_and(|(existing, original)| is_imported_from(existing, original));
         Ok(if !differs(mapped, existing) {
@@ -266,14 +263,36 @@ impl<'a> Plan<'a> {
         })
     }
 
-    fn skip(&mut self, object: &Value, reason: &str) {
+    fn skip(&mut self, object: &Object, reason: &str) {
         self.describe("skip", object, &[reason]);
-        if builtin_kind(object) == CLAIM
-            && self.target.get(&claims_path(namespace(object)), name(object)).is_none()
+        if object.builtin_kind() == CLAIM
+            && self.target.get(&claims_path(object.namespace()), object.name()).is_none()
             && let Some(user) = self.selection.objects().find(|workload| uses(workload, object))
         {
             let remedy = format!("create it here first, or pass --empty-claim {} instead", full_name(object));
             self.refusals.push(format!("{}: it is excluded, but {} uses it; {remedy}", title(object), title(user)));
+        }
+    }
+
+    /// Objects that are not imported decide too: pods use claims, and volumes locate their data.
+    fn check_decoding(&mut self) {
+        let Self { selection, args, .. } = *self;
+        for object in &selection.source {
+            let Err(error) = object.check() else { continue };
+            let is_same = |other: &Object| title(other) == title(object);
+            // An imported one has its refusal already.
+            if selection.objects().any(is_same) {
+                continue;
+            }
+            let is_skipped = selection.skipped.iter().any(|(other, _)| is_same(other));
+            let is_its_volume = |claim: &Object| claim.volume_name() == object.name();
+            let is_used_volume = object.builtin_kind() == "PersistentVolume" && selection.objects().any(is_its_volume);
+            let message = format!("{}: {error}", title(object));
+            if is_used_volume || (args.includes(object.namespace()) && !is_skipped) {
+                self.refusals.push(message);
+            } else {
+                self.warnings.push(message);
+            }
         }
     }
 
@@ -309,7 +328,7 @@ impl<'a> Plan<'a> {
         for pattern in unused.into_iter().filter(|pattern| !matches_anything(pattern, selection)) {
             self.refusals.push(format!("--exclude {pattern} matches nothing; spell it as the plan does"));
         }
-        let lacks_managers = |object: &Value| object["metadata"]["managedFields"][0]["manager"] == IMPORTER;
+        let lacks_managers = |object: &Object| object.has_manager(IMPORTER);
         let mut released = selection.objects().filter(|object| is_of_imported_release(object, args));
         if args.from.is_none() && released.any(lacks_managers) {
             self.warnings.push(
@@ -337,9 +356,9 @@ impl<'a> Plan<'a> {
             }
         }
         for (class, _) in args.ingress_class.iter().filter(|(old, new)| old == new) {
-            let has_it = |object: &Value| {
-                exposure::gateway_class(object) == Some(class)
-                    || (builtin_kind(object) == "Ingress" && Mapping::classes(object).contains(&class.as_str()))
+            let has_it = |object: &Object| {
+                exposure::gateway_class(object) == Some(class.as_str())
+                    || (object.builtin_kind() == "Ingress" && Mapping::classes(object).contains(&class.as_str()))
             };
             if !selection.objects().any(has_it) {
                 self.refusals.push(format!("the class {class:?} cannot be published, since no imported object has it"));
@@ -358,19 +377,44 @@ impl<'a> Plan<'a> {
     }
 }
 
+fn lacks_node_port(object: &Object) -> bool {
+    let ports = object.service_spec().and_then(|spec| spec.ports.as_deref()).unwrap_or_default();
+    ports.iter().any(|port| port.node_port.is_none())
+}
+
+/// Leaves a binding only the ServiceAccounts of the imported namespaces. Returns notes.
+fn remove_other_subjects(binding: &mut Object, args: &ImportArgs) -> Vec<String> {
+    let others = binding.subjects().iter().filter(|subject| !is_imported_subject(subject, args));
+    let notes = others.map(|subject| format!("without the subject {:?}", subject.name)).collect();
+    let is_kept: Vec<bool> = binding.subjects().iter().map(|subject| is_imported_subject(subject, args)).collect();
+    binding.edit(|json| {
+        if let Some(Value::Array(subjects)) = json.get_mut("subjects") {
+            let mut is_kept = is_kept.into_iter();
+            subjects.retain(|_| is_kept.next() == Some(true));
+        }
+    });
+    notes
+}
+
+/// Warnings for the subjects and the namespace labels that an object lacks because it is kept as it is.
+fn shortcomings(existing: &Object, mapped: &Object) -> Vec<String> {
+    let subjects = mapped.subjects().iter().filter(|subject| !existing.subjects().contains(subject));
+    let mut notes: Vec<String> =
+        subjects.map(|subject| format!("Warning: add the subject {}", json!(subject))).collect();
+    if mapped.builtin_kind() == "Namespace" {
+        let labels = mapped.labels().filter(|(key, value)| existing.label_value(key) != Some(value.as_str()));
+        notes.extend(labels.map(|(key, value)| format!("Warning: it lacks the label {key}={value}")));
+    }
+    notes
+}
+
 /// Whether `--exclude` names a skipped object, or a whole custom kind, which the source may be unable to list.
 fn matches_anything(pattern: &str, selection: &Selection) -> bool {
     let is_skipped = selection.skipped.iter().any(|(object, _)| {
-        let kind = text(&object["kind"]);
-        let definition = selection.source.iter().find(|other| defines(other, object)).unwrap_or(&Value::Null);
-        let row = kinds::by_kind(text(&object["apiVersion"]), kind);
-        pattern_matches(
-            pattern,
-            kind,
-            row.map_or(text(&definition["spec"]["names"]["plural"]), |row| row.plural),
-            name(object),
-        )
+        let definition = selection.source.iter().find(|other| defines(other, object)).and_then(Object::definition);
+        let custom_plural = definition.map_or("", |spec| spec.names.plural.as_str());
+        pattern_matches(pattern, object.kind(), object.row().map_or(custom_plural, |row| row.plural), object.name())
     });
-    let mut names = selection.of_kind(DEFINITION).map(|definition| &definition["spec"]["names"]);
-    is_skipped || names.any(|names| pattern_matches(pattern, text(&names["kind"]), text(&names["plural"]), ""))
+    let mut definitions = selection.source.iter().filter_map(Object::definition);
+    is_skipped || definitions.any(|spec| pattern_matches(pattern, &spec.names.kind, &spec.names.plural, ""))
 }

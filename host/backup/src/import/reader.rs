@@ -3,12 +3,13 @@
 use super::claims::Data;
 use super::plan::Plan;
 use super::source::{POLL_INTERVAL, SourceCluster};
-use super::{IMPORTER, ImportArgs, namespace, title};
-use crate::mapping::name;
+use super::{IMPORTER, ImportArgs, title};
+use crate::mapping::Object;
 use crate::offsite::restore::namespace::target::pods_path;
 use anyhow::{Context, ensure};
-use kubus_host::{step, unless};
-use kubus_proto::json::{items, text};
+use k8s_openapi::api::core::v1::{ContainerState, LimitRange, LimitRangeItem, Pod, PodStatus};
+use kubus_client::{HasMetadata, Unless};
+use kubus_host::step;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason};
@@ -27,47 +28,49 @@ const PROBE_OUTPUT_LIMIT_BYTES: u64 = 16 << 10;
 const FATAL_REASONS: [&str; 4] =
     ["ImagePullBackOff", "InvalidImageName", "CreateContainerConfigError", "CreateContainerError"];
 
-pub fn is_reader(pod: &Value) -> bool {
-    pod["metadata"]["labels"][MANAGED_BY] == IMPORTER
+pub fn is_reader(pod: &Object) -> bool {
+    pod.label_value(MANAGED_BY) == Some(IMPORTER)
 }
 
 /// What a quota may require of the pod. A LimitRange's own defaults are sure to be within its bounds.
-pub fn resources(limit_ranges: &[&Value]) -> Value {
-    let rules = || limit_ranges.iter().flat_map(|range| items(&range["spec"]["limits"]));
+pub fn resources(limit_ranges: &[&LimitRange]) -> Value {
+    let rules: Vec<&LimitRangeItem> =
+        limit_ranges.iter().filter_map(|range| range.spec.as_ref()).flat_map(|spec| &spec.limits).collect();
     let mut resources = json!({});
     for (resource, request, limit) in [("cpu", "10m", "500m"), ("memory", "32Mi", "256Mi")] {
-        for (field, default, amount) in [("requests", "defaultRequest", request), ("limits", "default", limit)] {
-            if rules().all(|rule| rule[default][resource].is_null()) {
-                resources[field][resource] = amount.into();
-            }
+        if !rules.iter().filter_map(|rule| rule.default_request.as_ref()).any(|amounts| amounts.contains_key(resource))
+        {
+            resources["requests"][resource] = request.into();
+        }
+        if !rules.iter().filter_map(|rule| rule.default.as_ref()).any(|amounts| amounts.contains_key(resource)) {
+            resources["limits"][resource] = limit.into();
         }
     }
     resources
 }
 
 /// Root can read every user's files. There is no `fsGroup`, with which the kubelet would change their owners.
-pub fn pod(claim: &Value, image: &str, node: Option<&str>, resources: Option<&Value>) -> Value {
+pub fn pod(claim: &Object, image: &str, node: Option<&str>, resources: Option<&Value>) -> Object {
     json!({"apiVersion": "v1", "kind": "Pod",
-        "metadata": {"generateName": format!("{IMPORTER}-"), "namespace": namespace(claim), "labels": {MANAGED_BY: IMPORTER}},
+        "metadata": {"generateName": format!("{IMPORTER}-"), "namespace": claim.namespace(), "labels": {MANAGED_BY: IMPORTER}},
         "spec": {"restartPolicy": "Never", "terminationGracePeriodSeconds": 1, "automountServiceAccountToken": false,
             "nodeName": node, "tolerations": [{"operator": "Exists"}],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name(claim)}}],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim.name()}}],
             "containers": [{"name": IMPORTER, "image": image, "imagePullPolicy": "IfNotPresent",
                 "command": ["sleep", LIFETIME_SECONDS.to_string()], "workingDir": "/data",
                 "resources": resources,
                 "securityContext": {"runAsUser": 0, "allowPrivilegeEscalation": false},
-                "volumeMounts": [{"name": "data", "mountPath": "/data", "readOnly": true}]}]}})
+                "volumeMounts": [{"name": "data", "mountPath": "/data", "readOnly": true}]}]}}).into()
 }
 
-fn delete(source: &SourceCluster, path: &str) -> anyhow::Result<()> {
-    unless(Reason::NotFound, (source.api.0)(ApiRequest::new(Method::Delete, path))).map(drop)
+fn delete(source: &SourceCluster, pod: &Object) -> anyhow::Result<()> {
+    source.api.at::<Pod>(&pods_path(pod.namespace())).delete(pod.name()).unless(Reason::NotFound).map(drop)
 }
 
 /// Deletes the pods that a killed run has left.
 pub fn remove_leftovers(source: &SourceCluster, namespace: &str) -> anyhow::Result<()> {
-    let collection = pods_path(namespace);
-    let pods = source.list(&collection)?;
-    pods.iter().filter(|pod| is_reader(pod)).try_for_each(|pod| delete(source, &format!("{collection}/{}", name(pod))))
+    let pods = source.list(&pods_path(namespace))?;
+    pods.iter().filter(|pod| is_reader(pod)).try_for_each(|pod| delete(source, pod))
 }
 
 /// Tries the image and `pods/exec` in each namespace, without a claim.
@@ -76,15 +79,15 @@ pub fn probe(source: &SourceCluster, plan: &Plan<'_>, args: &ImportArgs) -> anyh
     let mut tried = BTreeSet::new();
     for claim in &plan.claims {
         let Data::Pod(pod) = &claim.data else { continue };
-        if !tried.insert(namespace(pod)) {
+        if !tried.insert(pod.namespace()) {
             continue;
         }
-        remove_leftovers(source, namespace(pod))?;
-        let mut pod = pod.clone();
+        remove_leftovers(source, pod.namespace())?;
+        let mut pod = pod.json().clone();
         pod["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
         // Without a volume to place it, it could go to a node that is down.
         pod["spec"]["tolerations"] = json!([{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}]);
-        let reader = Reader::start(source, &pod)?;
+        let reader = Reader::start(source, &Object::from(pod))?;
         let script = "for tool in tar find sort xargs stat readlink sha256sum; do type $tool >&2 || exit; done; tar --version; true";
         let mut output = String::new();
         reader
@@ -102,34 +105,48 @@ pub fn probe(source: &SourceCluster, plan: &Plan<'_>, args: &ImportArgs) -> anyh
     Ok(())
 }
 
+fn container_state(status: &PodStatus) -> Option<&ContainerState> {
+    status.container_statuses.as_ref()?.first()?.state.as_ref()
+}
+
+fn is_starting(status: &PodStatus) -> bool {
+    let reason = container_state(status).and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+    status.phase.as_deref() == Some("Pending") && !FATAL_REASONS.contains(&reason.unwrap_or_default())
+}
+
+/// Why a pod does not run.
+fn cause(status: &PodStatus) -> &str {
+    let state = container_state(status);
+    let waiting = state.and_then(|state| state.waiting.as_ref()?.message.as_deref());
+    let terminated = state.and_then(|state| state.terminated.as_ref()?.message.as_deref());
+    let conditions = status.conditions.iter().flatten().map(|condition| condition.message.as_deref());
+    let messages = [waiting, terminated, status.message.as_deref()].into_iter().chain(conditions);
+    messages.flatten().find(|message| !message.is_empty()).unwrap_or("it has ended")
+}
+
 /// A running pod, which is deleted when this is dropped.
 pub struct Reader<'a> {
     source: &'a SourceCluster,
-    path: String,
+    pod: Object,
 }
 
 impl<'a> Reader<'a> {
-    pub fn start(source: &'a SourceCluster, pod: &Value) -> anyhow::Result<Self> {
-        let collection = pods_path(namespace(pod));
-        let created = source.write(Method::Post, &collection, pod).context("cannot create a pod in the source")?;
-        let reader = Self { source, path: format!("{collection}/{}", name(&created)) };
+    pub fn start(source: &'a SourceCluster, pod: &Object) -> anyhow::Result<Self> {
+        let collection = pods_path(pod.namespace());
+        let pod = source.writer(&collection).create(pod.json()).context("cannot create a pod in the source")?;
+        let reader = Self { source, pod };
         let began = Instant::now();
         loop {
-            let status = source.api.get(&reader.path)?["status"].take();
-            if status["phase"] == "Running" {
+            let current = source.api.at::<Pod>(&collection).get_opt(reader.pod.name())?;
+            let status = current.and_then(|pod| pod.status).unwrap_or_default();
+            if status.phase.as_deref() == Some("Running") {
                 return Ok(reader);
             }
-            let state = &status["containerStatuses"][0]["state"];
-            let causes =
-                [&state["waiting"], &state["terminated"], &status].into_iter().chain(items(&status["conditions"]));
-            let cause = causes.map(|cause| text(&cause["message"])).find(|message| !message.is_empty());
-            let is_starting =
-                status["phase"] == "Pending" && !FATAL_REASONS.contains(&text(&state["waiting"]["reason"]));
             ensure!(
-                is_starting && began.elapsed() < START_TIMEOUT,
+                is_starting(&status) && began.elapsed() < START_TIMEOUT,
                 "the source cannot start {}: {}; see its events, and --copy-image",
-                title(&created),
-                cause.unwrap_or("it has ended")
+                title(&reader.pod),
+                cause(&status)
             );
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -143,7 +160,8 @@ impl<'a> Reader<'a> {
             "while sleep {HEARTBEAT_SECONDS} 2>&-; do echo >&2; done >/dev/null &\n({script})\ncode=$?\nkill $!\n\
              [ $code = 0 ] || exit $code\nprintf {marker}\nread line"
         );
-        let mut request = ApiRequest::new(Method::Post, format!("{}/exec", self.path));
+        let path = format!("{}/{}/exec", pods_path(self.pod.namespace()), self.pod.name());
+        let mut request = ApiRequest::new(Method::Post, path);
         request.query = format!(
             "container={IMPORTER}&stdin=true&stdout=true&stderr=true&command=sh&command=-c&command={}",
             encode(&script)
@@ -156,8 +174,8 @@ impl<'a> Reader<'a> {
 
 impl Drop for Reader<'_> {
     fn drop(&mut self) {
-        if let Err(error) = delete(self.source, &self.path) {
-            eprintln!("Warning: delete {} in the source yourself: {error:#}", self.path);
+        if let Err(error) = delete(self.source, &self.pod) {
+            eprintln!("Warning: delete {} in the source yourself: {error:#}", title(&self.pod));
         }
     }
 }
@@ -193,6 +211,7 @@ mod tests {
     fn limit_range_decides_the_resources_that_it_has_defaults_for() {
         let memory = json!({"memory": "64Mi"});
         let range = json!({"spec": {"limits": [{"max": memory, "default": memory, "defaultRequest": memory}]}});
+        let range: LimitRange = serde_json::from_value(range).expect("a LimitRange");
         assert_eq!(resources(&[&range]), json!({"requests": {"cpu": "10m"}, "limits": {"cpu": "500m"}}));
     }
 

@@ -1,14 +1,16 @@
 //! Chooses the objects to import: those of the namespaces, and the cluster-scoped ones that they need. Pure.
 
 use super::source::ServedKind;
-use super::{IMPORTER, ImportArgs, compatibility, namespace, stop};
+use super::{IMPORTER, ImportArgs, compatibility, stop};
 use crate::mapping::selection::{Omission, omission};
-use crate::mapping::{Mapping, builtin_kind, group, helm, name};
+use crate::mapping::{Mapping, Object, Viewed, helm};
 use crate::offsite::restore::namespace::contents::Item;
+use k8s_openapi::api::rbac::v1::{ClusterRole, Subject};
+use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_api::references;
-use kubus_proto::json::{entries, items, text};
+use kubus_client::HasMetadata;
+use kubus_proto::ingress;
 use kubus_proto::storage::LOCAL_PROVISIONER;
-use kubus_proto::{ingress, kinds};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -20,10 +22,10 @@ pub const RELEASE_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 #[derive(Default)]
 pub struct Selection {
     /// All that the source has, as it was before an import stopped it.
-    pub source: Vec<Value>,
+    pub source: Vec<Object>,
     /// The plural is empty if neither this cluster nor a CRD of the source defines the kind.
     pub items: Vec<Item>,
-    pub skipped: Vec<(Value, &'static str)>,
+    pub skipped: Vec<(Object, &'static str)>,
 }
 
 /// `pattern` is `KIND[/NAME]`.
@@ -32,85 +34,79 @@ pub fn pattern_matches(pattern: &str, kind: &str, plural: &str, name: &str) -> b
     !wanted_kind.is_empty() && (wanted_kind.eq_ignore_ascii_case(kind) || wanted_kind == plural) && wanted_name == name
 }
 
-pub fn defines(definition: &Value, object: &Value) -> bool {
-    definition["kind"] == DEFINITION
-        && definition["spec"]["group"] == group(object)
-        && definition["spec"]["names"]["kind"] == object["kind"]
+pub fn defines(definition: &Object, object: &Object) -> bool {
+    definition.definition().is_some_and(|spec| spec.group == object.group() && spec.names.kind == object.kind())
 }
 
-pub fn is_of_imported_release(object: &Value, args: &ImportArgs) -> bool {
-    args.includes(text(&object["metadata"]["annotations"][RELEASE_NAMESPACE]))
+pub fn is_of_imported_release(object: &Object, args: &ImportArgs) -> bool {
+    args.includes(object.annotation(RELEASE_NAMESPACE).unwrap_or_default())
 }
 
 /// Whether the subject of a binding is one or all of an imported namespace's ServiceAccounts.
-pub fn is_imported_subject(subject: &Value, args: &ImportArgs) -> bool {
-    match text(&subject["name"]).strip_prefix("system:serviceaccount") {
+pub fn is_imported_subject(subject: &Subject, args: &ImportArgs) -> bool {
+    match subject.name.strip_prefix("system:serviceaccount") {
         Some(rest) => args.includes(rest.split(':').nth(1).unwrap_or_default()),
-        None => subject["kind"] == "ServiceAccount" && args.includes(text(&subject["namespace"])),
+        None => subject.kind == "ServiceAccount" && args.includes(subject.namespace.as_deref().unwrap_or_default()),
     }
-}
-
-pub fn has_labels(object: &Value, labels: &Value) -> bool {
-    entries(labels).all(|(key, value)| object["metadata"]["labels"][key] == *value)
 }
 
 /// The kinds and names of what an object refers to, and that may be cluster-scoped.
-fn needs(object: &Value) -> Vec<(String, String)> {
-    let found = references::find(builtin_kind(object), namespace(object), object);
+fn needs(object: &Object) -> Vec<(String, String)> {
+    let found = references::find(object.builtin_kind(), object.namespace(), object.json());
     let mut needs: Vec<_> = found.into_iter().map(|reference| (reference.kind.to_owned(), reference.name)).collect();
-    let spec = &object["spec"];
-    for (kind, name) in [
-        (text(&spec["issuerRef"]["kind"]), &spec["issuerRef"]["name"]),
-        (text(&spec["secretStoreRef"]["kind"]), &spec["secretStoreRef"]["name"]),
-        ("ClusterIssuer", &object["metadata"]["annotations"]["cert-manager.io/cluster-issuer"]),
-        ("GatewayClass", &spec["gatewayClassName"]),
-    ] {
-        needs.extend(name.as_str().map(|name| (kind.to_owned(), name.to_owned())));
+    if let Some(spec) = object.custom_spec() {
+        let references = spec.issuer_ref.iter().chain(&spec.secret_store_ref);
+        needs.extend(references.map(|reference| (reference.kind.clone(), reference.name.clone())));
+        needs.extend(spec.gateway_class_name.clone().map(|name| ("GatewayClass".to_owned(), name)));
     }
+    let issuer = object.annotation("cert-manager.io/cluster-issuer");
+    needs.extend(issuer.map(|name| ("ClusterIssuer".to_owned(), name.to_owned())));
     needs
 }
 
 /// Whether a cluster-scoped object is part of an application in the namespaces.
-fn belongs(object: &Value, args: &ImportArgs) -> bool {
-    let called = references::find(builtin_kind(object), "", object);
+fn belongs(object: &Object, args: &ImportArgs) -> bool {
+    let called = references::find(object.builtin_kind(), "", object.json());
     is_of_imported_release(object, args)
-        || items(&object["subjects"]).any(|subject| is_imported_subject(subject, args))
+        || object.subjects().iter().any(|subject| is_imported_subject(subject, args))
         || called.iter().any(|service| service.kind == "Service" && args.includes(&service.namespace))
 }
 
 /// Whether an object needs a cluster-scoped one that it does not name.
-fn implies(object: &Value, other: &Value) -> bool {
-    let rules = || items(&object["rules"]);
-    match text(&other["kind"]) {
+fn implies(object: &Object, other: &Object) -> bool {
+    if let Some(spec) = other.definition() {
         // An operator does not start without the kinds whose status it writes.
-        DEFINITION => {
-            let status = format!("{}/status", text(&other["spec"]["names"]["plural"]));
-            defines(other, object)
-                || rules().any(|rule| {
-                    items(&rule["apiGroups"]).any(|group| *group == other["spec"]["group"])
-                        && items(&rule["resources"]).any(|resource| *resource == status || resource == "*")
-                })
-        }
-        "ClusterRole" => items(&object["aggregationRule"]["clusterRoleSelectors"])
-            .any(|selector| selector["matchLabels"].is_object() && has_labels(other, &selector["matchLabels"])),
-        _ => false,
+        let status = format!("{}/status", spec.names.plural);
+        let writes_status = object.rules().iter().any(|rule| {
+            rule.api_groups.iter().flatten().any(|group| *group == spec.group)
+                && rule.resources.iter().flatten().any(|resource| *resource == status || resource == "*")
+        });
+        return writes_status || defines(other, object);
     }
+    other.builtin_kind() == "ClusterRole" && aggregates(object, other)
+}
+
+fn aggregates(role: &Object, other: &Object) -> bool {
+    let rule = role.typed::<ClusterRole>().and_then(|role| role.aggregation_rule.as_ref());
+    let selectors = rule.and_then(|rule| rule.cluster_role_selectors.as_deref()).unwrap_or_default();
+    let mut wanted = selectors.iter().filter_map(|selector| selector.match_labels.as_ref());
+    wanted.any(|labels| labels.iter().all(|(key, value)| other.label_value(key) == Some(value.as_str())))
 }
 
 impl Selection {
-    pub fn new(mut source: Vec<Value>, served: &[ServedKind], args: &ImportArgs) -> Self {
+    pub fn new(mut source: Vec<Object>, served: &[ServedKind], args: &ImportArgs) -> Self {
         source.iter_mut().for_each(stop::undo);
         let mut selection = Self::default();
         let mut candidates = Vec::new();
         for object in &source {
-            match builtin_kind(object) {
-                "Namespace" if args.includes(name(object)) => selection.add(object, &source, served, args),
+            match object.builtin_kind() {
+                "Namespace" if args.includes(object.name()) => selection.add(object, &source, served, args),
                 "Namespace" | "Node" | "PersistentVolume" => {}
                 // These come only with their controller. Otherwise Kubus stands in for that.
                 "StorageClass" | "IngressClass" if !is_of_imported_release(object, args) => {}
-                _ if object["metadata"]["labels"]["kubernetes.io/bootstrapping"].is_string() => {}
-                _ if namespace(object).is_empty() && !belongs(object, args) => candidates.push(object),
-                _ if namespace(object).is_empty() || args.includes(namespace(object)) => {
+                _ if object.label_value("kubernetes.io/bootstrapping").is_some() => {}
+                _ if object.namespace().is_empty() && !belongs(object, args) => candidates.push(object),
+                _ if object.namespace().is_empty() || args.includes(object.namespace()) => {
                     selection.add(object, &source, served, args)
                 }
                 _ => {}
@@ -121,11 +117,11 @@ impl Selection {
         while let Some(Item { object, .. }) = selection.items.get(next) {
             let mut named = needs(object);
             named.extend(helm::definitions(object).into_iter().map(|name| (DEFINITION.to_owned(), name)));
-            let is_needed = |other: &mut &Value| {
+            let is_needed = |other: &mut &Object| {
                 implies(object, other)
-                    || named.iter().any(|(kind, wanted)| other["kind"] == *kind && name(other) == wanted)
+                    || named.iter().any(|(kind, wanted)| other.kind() == kind && other.name() == wanted)
             };
-            let needed: Vec<&Value> = candidates.extract_if(.., is_needed).collect();
+            let needed: Vec<&Object> = candidates.extract_if(.., is_needed).collect();
             needed.into_iter().for_each(|other| selection.add(other, &source, served, args));
             next += 1;
         }
@@ -134,23 +130,25 @@ impl Selection {
         selection
     }
 
-    fn add(&mut self, object: &Value, source: &[Value], served: &[ServedKind], args: &ImportArgs) {
-        let kind = text(&object["kind"]);
-        let is_served = |served: &&ServedKind| served.kind == kind && object["apiVersion"] == served.api_version;
-        let plural = kinds::by_kind(text(&object["apiVersion"]), kind)
+    fn add(&mut self, object: &Object, source: &[Object], served: &[ServedKind], args: &ImportArgs) {
+        let kind = object.kind();
+        let is_served = |served: &&ServedKind| served.kind == kind && served.api_version == object.api_version();
+        let plural = object
+            .row()
             .map(|row| row.plural)
             .or_else(|| served.iter().find(is_served).map(|served| served.plural.as_str()))
-            .or_else(|| source.iter().find(|other| defines(other, object))?["spec"]["names"]["plural"].as_str())
+            .or_else(|| Some(source.iter().find(|other| defines(other, object))?.definition()?.names.plural.as_str()))
             .unwrap_or_default();
         // Older releases of Kubernetes do not label the Endpoints that they manage.
-        let is_managed = builtin_kind(object) == "Endpoints"
-            && find(source, "Service", namespace(object), name(object))
-                .is_some_and(|service| service["spec"]["selector"].is_object());
+        let is_managed = object.builtin_kind() == "Endpoints"
+            && find(source, "Service", object.namespace(), object.name())
+                .and_then(Object::service_spec)
+                .is_some_and(|spec| spec.selector.is_some());
         let reason = match omission(object) {
             Some(Omission::Derived) => return,
             _ if is_managed || compatibility::is_runtime_state(object) => return,
             Some(Omission::Because(reason)) => Some(reason),
-            None if args.exclude.iter().any(|pattern| pattern_matches(pattern, kind, plural, name(object))) => {
+            None if args.exclude.iter().any(|pattern| pattern_matches(pattern, kind, plural, object.name())) => {
                 Some("it is excluded")
             }
             None => compatibility::reason_to_skip(object),
@@ -160,14 +158,15 @@ impl Selection {
             return self.skipped.push((object, reason));
         }
         // With an empty class instead of none, `--ingress-class =NEW` replaces it like any other.
-        let is_classless = builtin_kind(&object) == "Ingress" && Mapping::classes(&object).is_empty();
+        let is_classless = object.builtin_kind() == "Ingress" && Mapping::classes(&object).is_empty();
         if is_classless && args.ingress_class.iter().any(|(old, _)| old.is_empty()) {
-            object["spec"]["ingressClassName"] = json!("");
+            object.edit(|json| json["spec"]["ingressClassName"] = json!(""));
         }
         // Without any manager, the next server-side apply would conflict with `before-first-apply` on every field.
-        if items(&object["metadata"]["managedFields"]).len() == 0 {
-            object["metadata"]["managedFields"] = json!([{"manager": IMPORTER, "operation": "Update", "fieldsType": "FieldsV1",
-                "apiVersion": object["apiVersion"], "fieldsV1": {"f:metadata": {"f:annotations": {format!("f:{IMPORTER}"): {}}}}}]);
+        if object.managed_fields().is_empty() {
+            let managers = json!([{"manager": IMPORTER, "operation": "Update", "fieldsType": "FieldsV1",
+                "apiVersion": object.api_version(), "fieldsV1": {"f:metadata": {"f:annotations": {format!("f:{IMPORTER}"): {}}}}}]);
+            object.edit(|json| json["metadata"]["managedFields"] = managers);
         }
         self.items.push(Item { plural: plural.to_owned(), object });
     }
@@ -176,7 +175,7 @@ impl Selection {
     fn add_classes(&mut self, args: &ImportArgs) {
         let mut named = BTreeSet::new();
         for Item { object, .. } in &self.items {
-            let is_ingress = builtin_kind(object) == "Ingress";
+            let is_ingress = object.builtin_kind() == "Ingress";
             let replaced = if is_ingress { &args.ingress_class } else { &args.storage_class };
             let is_kept = |class: &&str| replaced.iter().all(|(old, new)| old != class || (is_ingress && old == new));
             let kept = Mapping::classes(object).into_iter().filter(is_kept);
@@ -190,41 +189,51 @@ impl Selection {
                 "IngressClass" => {
                     json!({"apiVersion": "networking.k8s.io/v1", "spec": {"controller": ingress::CONTROLLER}})
                 }
-                _ => local_class(self.find(kind, "", &class).unwrap_or(&Value::Null)),
+                _ => local_class(self.find(kind, "", &class).and_then(Object::typed::<StorageClass>)),
             };
             object["kind"] = json!(kind);
             object["metadata"] = json!({"name": class});
-            self.add(&object, &[], &[], args);
+            self.add(&Object::from(object), &[], &[], args);
         }
     }
 
     /// An object of the source, whether or not it is imported.
-    pub fn find(&self, kind: &str, namespace: &str, name: &str) -> Option<&Value> {
+    pub fn find(&self, kind: &str, namespace: &str, name: &str) -> Option<&Object> {
         find(&self.source, kind, namespace, name)
     }
 
     /// An imported object.
-    pub fn item(&self, kind: &str, namespace: &str, name: &str) -> Option<&Value> {
+    pub fn item(&self, kind: &str, namespace: &str, name: &str) -> Option<&Object> {
         find(self.objects(), kind, namespace, name)
     }
 
-    pub fn objects(&self) -> impl Iterator<Item = &Value> {
+    pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.items.iter().map(|item| &item.object)
     }
 
     /// The source's objects of a built-in kind.
-    pub fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Value> {
-        self.source.iter().filter(move |object| object["kind"] == kind && builtin_kind(object) == kind)
+    pub fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Object> {
+        self.source.iter().filter(move |object| object.builtin_kind() == kind)
+    }
+
+    /// The same, as their type.
+    pub fn all<K: Viewed + 'static>(&self) -> impl Iterator<Item = &K> {
+        self.source.iter().filter_map(Object::typed::<K>)
     }
 }
 
-/// The local StorageClass that stands in for one of the source, which may be null.
-pub fn local_class(original: &Value) -> Value {
+/// The local StorageClass that stands in for one of the source.
+pub fn local_class(original: Option<&StorageClass>) -> Value {
     json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {}, "provisioner": LOCAL_PROVISIONER,
         "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": true,
-        "reclaimPolicy": original["reclaimPolicy"].as_str().unwrap_or("Delete")})
+        "reclaimPolicy": original.and_then(|class| class.reclaim_policy.as_deref()).unwrap_or("Delete")})
 }
 
-fn find<'a>(objects: impl IntoIterator<Item = &'a Value>, kind: &str, scope: &str, wanted: &str) -> Option<&'a Value> {
-    objects.into_iter().find(|object| object["kind"] == kind && name(object) == wanted && namespace(object) == scope)
+fn find<'a>(
+    objects: impl IntoIterator<Item = &'a Object>,
+    kind: &str,
+    scope: &str,
+    wanted: &str,
+) -> Option<&'a Object> {
+    objects.into_iter().find(|object| object.kind() == kind && object.name() == wanted && object.namespace() == scope)
 }

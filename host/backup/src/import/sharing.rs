@@ -2,14 +2,12 @@
 
 use super::locate::{are_on_different_nodes, overlap, source_path};
 use super::selection::Selection;
-use super::title;
-use crate::mapping::{name, pod_spec};
-use kubus_proto::json::{entries, items, text};
-use serde_json::Value;
+use super::{full_name, title};
+use crate::mapping::CLAIM;
+use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
+use kubus_client::HasMetadata;
 use std::path::Path;
 
-/// The fields of a PersistentVolume's spec for file servers, other than `nfs` and `csi`.
-const SERVER_FIELDS: [&str; 5] = ["azureFile", "cephfs", "flexVolume", "glusterfs", "quobyte"];
 /// Words in the names of CSI drivers for file servers and buckets.
 const SERVER_DRIVERS: [&str; 16] = [
     "blob",
@@ -34,18 +32,26 @@ const SERVER_ATTRIBUTES: [&str; 3] = ["server", "source", "bucket"];
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 
 /// Describes the file server that has a volume's data, if one does.
-pub fn server(volume: &Value) -> Option<String> {
-    let spec = &volume["spec"];
-    if spec["nfs"].is_object() {
-        return Some(format!("the NFS server {}", text(&spec["nfs"]["server"])));
+pub fn server(volume: &PersistentVolume) -> Option<String> {
+    let spec = volume.spec.as_ref()?;
+    if let Some(nfs) = &spec.nfs {
+        return Some(format!("the NFS server {}", nfs.server));
     }
-    if let Some(field) = SERVER_FIELDS.into_iter().find(|field| spec[field].is_object()) {
+    let servers = [
+        ("azureFile", spec.azure_file.is_some()),
+        ("cephfs", spec.cephfs.is_some()),
+        ("flexVolume", spec.flex_volume.is_some()),
+        ("glusterfs", spec.glusterfs.is_some()),
+        ("quobyte", spec.quobyte.is_some()),
+    ];
+    if let Some((field, _)) = servers.into_iter().find(|(_, is_set)| *is_set) {
         return Some(format!("a server of the type {field}"));
     }
-    let driver = spec["csi"]["driver"].as_str()?;
-    let attributes = entries(&spec["csi"]["volumeAttributes"]);
+    let csi = spec.csi.as_ref()?;
+    let driver = &csi.driver;
+    let attributes = csi.volume_attributes.iter().flatten();
     let share = attributes.filter(|(key, _)| SERVER_ATTRIBUTES.iter().any(|known| key.eq_ignore_ascii_case(known)));
-    let share = Vec::from_iter(share.map(|(_, value)| text(value))).join(" ");
+    let share = Vec::from_iter(share.map(|(_, value)| value.as_str())).join(" ");
     if !share.is_empty() {
         return Some(format!("the share {share} of {driver}"));
     }
@@ -53,37 +59,53 @@ pub fn server(volume: &Value) -> Option<String> {
 }
 
 /// Why something else may use the storage of a volume that is not on a file server.
-pub fn other_user(volume: &Value, selection: &Selection) -> Option<String> {
-    let is_bound = |other: &&Value| other["spec"]["claimRef"].is_object() && other["status"]["phase"] != "Released";
-    let claim_of = |other: &Value| {
-        let claim = selection.of_kind("PersistentVolumeClaim").find(|claim| claim["spec"]["volumeName"] == name(other));
-        let reference = Some(other).filter(is_bound).map(|other| &other["spec"]["claimRef"]);
-        let named = claim.map(|claim| &claim["metadata"]).or(reference)?;
-        Some(format!("{}/{}", text(&named["namespace"]), text(&named["name"])))
-    };
-    let others = selection.of_kind("PersistentVolume").filter(|other| name(other) != name(volume));
-    let claims = Vec::from_iter(others.filter(|other| have_common_storage(volume, other)).filter_map(claim_of));
+pub fn other_user(volume: &PersistentVolume, selection: &Selection) -> Option<String> {
+    let others = selection.all::<PersistentVolume>().filter(|other| other.name() != volume.name());
+    let sharing = others.filter(|other| have_common_storage(volume, other));
+    let claims = Vec::from_iter(sharing.filter_map(|other| claim_of(other, selection)));
     if !claims.is_empty() {
         return Some(format!("it shares its storage with the claim {}", claims.join(" and ")));
     }
     if let Some(path) = source_path(volume) {
         // A monitoring agent mounts the whole host.
-        let mounts = |other: &Value| {
-            other["hostPath"]["path"].as_str().is_some_and(|other| other != "/" && overlap(path, Path::new(other)))
+        let mounts = |other: &Volume| {
+            other.host_path.as_ref().is_some_and(|source| source.path != "/" && overlap(path, Path::new(&source.path)))
         };
-        if let Some(user) = selection.objects().find(|workload| items(&pod_spec(workload)["volumes"]).any(mounts)) {
+        if let Some(user) = selection.objects().find(|workload| workload.pod_volumes().iter().any(mounts)) {
             return Some(format!("{} mounts its directory {} as a hostPath", title(user), path.display()));
         }
     }
-    let is_for_many = items(&volume["spec"]["accessModes"]).any(|mode| text(mode).ends_with("Many"));
-    let is_hand_made = volume["metadata"]["annotations"][PROVISIONED_BY].is_null();
-    (is_for_many && is_hand_made).then(|| format!("its volume {} was made by hand for several users", name(volume)))
+    let modes = volume.spec.as_ref()?.access_modes.as_deref()?;
+    let is_hand_made =
+        volume.metadata.annotations.as_ref().is_none_or(|annotations| !annotations.contains_key(PROVISIONED_BY));
+    (is_for_many(modes) && is_hand_made)
+        .then(|| format!("its volume {} was made by hand for several users", volume.name()))
 }
 
-fn have_common_storage(volume: &Value, other: &Value) -> bool {
+pub fn is_for_many(access_modes: &[String]) -> bool {
+    access_modes.iter().any(|mode| mode.ends_with("Many"))
+}
+
+/// `NAMESPACE/NAME` of the claim that has the volume.
+fn claim_of(volume: &PersistentVolume, selection: &Selection) -> Option<String> {
+    if let Some(claim) = selection.of_kind(CLAIM).find(|claim| claim.volume_name() == volume.name()) {
+        return Some(full_name(claim));
+    }
+    if volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Released") {
+        return None;
+    }
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    Some(format!("{}/{}", claim.namespace.as_deref().unwrap_or_default(), claim.name.as_deref().unwrap_or_default()))
+}
+
+fn have_common_storage(volume: &PersistentVolume, other: &PersistentVolume) -> bool {
     if let Some((own, theirs)) = source_path(volume).zip(source_path(other)) {
         return overlap(own, theirs) && !are_on_different_nodes(volume, other);
     }
-    let own = &volume["spec"]["csi"];
-    own.is_object() && ["driver", "volumeHandle"].iter().all(|field| own[field] == other["spec"]["csi"][field])
+    csi_identity(volume).is_some_and(|identity| csi_identity(other) == Some(identity))
+}
+
+fn csi_identity(volume: &PersistentVolume) -> Option<(&str, &str)> {
+    let csi = volume.spec.as_ref()?.csi.as_ref()?;
+    Some((csi.driver.as_str(), csi.volume_handle.as_str()))
 }

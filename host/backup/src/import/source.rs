@@ -3,16 +3,15 @@
 use super::claims::{Data, is_active_user};
 use super::plan::Plan;
 use super::selection::{DEFINITIONS, pattern_matches};
-use super::{IMPORTER, ImportArgs, namespace, reader, stop, title};
-use crate::mapping::{builtin_kind, current_group, name};
+use super::{IMPORTER, ImportArgs, reader, stop, title};
+use crate::mapping::{Object, current_group, warn_if_damaged};
 use crate::offsite::restore::namespace::Author;
-use crate::offsite::restore::namespace::target::pods_path;
+use crate::offsite::restore::namespace::target::{listed, pods_path};
 use anyhow::{Context, ensure};
-use kubus_host::{step, summary};
-use kubus_proto::ApiRequest;
-use kubus_proto::json::{items, text};
-use kubus_proto::path::encode;
-use kubus_proto::request::Method;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroupList, APIResource, APIResourceList, ListMeta};
+use kubus_client::{HasMetadata, Patch, Unless};
+use kubus_host::{Objects, step, summary};
+use kubus_proto::{ApiRequest, Reason, typed};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -47,22 +46,22 @@ fn root(api_version: &str) -> String {
 
 /// Each group's preferred version comes first.
 pub fn discover(api: &Author) -> anyhow::Result<Vec<ServedKind>> {
-    let groups = api.get("/apis")?;
+    let groups = api.at::<APIGroupList>("/apis").document()?.groups;
     // Metrics are not stored, and their servers are often down.
-    let stored = items(&groups["groups"]).filter(|group| !text(&group["name"]).ends_with("metrics.k8s.io"));
-    let versions = stored.flat_map(|group| items(&group["versions"])).map(|version| text(&version["groupVersion"]));
+    let stored = groups.iter().filter(|group| !group.name.ends_with("metrics.k8s.io"));
+    let versions = stored.flat_map(|group| &group.versions).map(|version| version.group_version.as_str());
+    let has_verbs = |resource: &APIResource| {
+        ["list", "create"].into_iter().all(|wanted| resource.verbs.iter().any(|verb| verb == wanted))
+    };
     let mut served = Vec::new();
     for version in ["v1"].into_iter().chain(versions) {
-        let list =
-            api.get(&root(version)).with_context(|| format!("{version} is unavailable; check its APIService"))?;
-        let has_verbs = |resource: &&Value| {
-            ["list", "create"].into_iter().all(|wanted| items(&resource["verbs"]).any(|verb| verb == wanted))
-        };
-        served.extend(items(&list["resources"]).filter(has_verbs).map(|resource| ServedKind {
+        let list = api.at::<APIResourceList>(&root(version)).document().unless(Reason::NotFound);
+        let list = list.with_context(|| format!("{version} is unavailable; check its APIService"))?.unwrap_or_default();
+        served.extend(list.resources.into_iter().filter(has_verbs).map(|resource| ServedKind {
             api_version: version.to_owned(),
-            kind: text(&resource["kind"]).to_owned(),
-            plural: text(&resource["name"]).to_owned(),
-            is_namespaced: resource["namespaced"] == true,
+            kind: resource.kind,
+            plural: resource.name,
+            is_namespaced: resource.namespaced,
         }));
     }
     Ok(served)
@@ -80,27 +79,30 @@ pub(super) fn without_aliases(mut served: Vec<ServedKind>) -> Vec<ServedKind> {
 }
 
 impl SourceCluster {
-    pub(super) fn list(&self, collection: &str) -> anyhow::Result<Vec<Value>> {
+    pub(super) fn list(&self, collection: &str) -> anyhow::Result<Vec<Object>> {
         let mut objects = Vec::new();
         let mut token = String::new();
         loop {
-            let mut request = ApiRequest::new(Method::Get, collection);
-            request.query = format!("limit={PAGE_ITEMS}&continue={}", encode(&token));
-            let page = (self.api.0)(request).with_context(|| format!("cannot list {collection}"))?;
-            text(&page["metadata"]["continue"]).clone_into(&mut token);
-            objects.extend(kubus_manifest::objects(page));
+            let request = self.api.at::<Value>(collection).parameter("limit", &PAGE_ITEMS.to_string());
+            let page = request
+                .parameter("continue", &token)
+                .document()
+                .with_context(|| format!("cannot list {collection}"))?;
+            let metadata: Option<ListMeta> = typed::from_value(&page["metadata"])?;
+            token = metadata.and_then(|metadata| metadata.continue_).unwrap_or_default();
+            objects.extend(listed(page));
             if token.is_empty() {
                 return Ok(objects);
             }
         }
     }
 
-    pub(super) fn write(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.api.send(method, path, format!("fieldManager={IMPORTER}"), body)
+    pub(super) fn writer(&self, collection: &str) -> Objects<'static, Object> {
+        self.api.at::<Object>(collection).parameter("fieldManager", IMPORTER)
     }
 
     /// The namespaces' objects, and all cluster-scoped ones.
-    pub(super) fn read(&self, args: &ImportArgs) -> anyhow::Result<Vec<Value>> {
+    pub(super) fn read(&self, args: &ImportArgs) -> anyhow::Result<Vec<Object>> {
         let progress = step("Reading the source");
         let definitions = self.list(DEFINITIONS)?;
         let mut seen = BTreeSet::from(["customresourcedefinitions.apiextensions.k8s.io".to_owned()]);
@@ -108,12 +110,11 @@ impl SourceCluster {
         for ServedKind { api_version, kind, plural, is_namespaced } in without_aliases(discover(&self.api)?) {
             let (group, version) = api_version.split_once('/').unwrap_or_default();
             let resource = format!("{plural}.{group}");
-            let definition = definitions.iter().find(|definition| name(definition) == resource);
+            let definition = definitions.iter().find(|definition| definition.name() == resource);
             // Any other version may need a conversion webhook, which does not run here yet.
-            let is_converted = definition
-                .into_iter()
-                .flat_map(|found| items(&found["spec"]["versions"]))
-                .any(|stored| stored["storage"] == true && stored["served"] == true && stored["name"] != version);
+            let versions =
+                definition.and_then(Object::definition).map(|spec| spec.versions.as_slice()).unwrap_or_default();
+            let is_converted = versions.iter().any(|stored| stored.storage && stored.served && stored.name != version);
             if is_converted || (definition.is_none() && UNREAD.contains(&kind.as_str())) || !seen.insert(resource) {
                 continue;
             }
@@ -126,18 +127,21 @@ impl SourceCluster {
                 let is_excluded = args.exclude.iter().any(|pattern| pattern_matches(pattern, &kind, &plural, ""));
                 match self.list(&format!("{}{scope}/{plural}", root(&api_version))) {
                     Err(_) if is_excluded && definition.is_some() => {}
-                    listed => objects.extend(listed?),
+                    result => objects.extend(result?),
                 }
             }
         }
-        objects.retain(|object| builtin_kind(object) != "Pod" || !reader::is_reader(object));
+        objects.retain(|object| object.builtin_kind() != "Pod" || !reader::is_reader(object));
         objects.extend(definitions);
         Ok(objects)
     }
 
     /// The pods that may write to a claim.
-    pub(super) fn users(&self, claim: &Value) -> anyhow::Result<Vec<Value>> {
-        let mut pods = self.list(&pods_path(namespace(claim)))?;
+    pub(super) fn users(&self, claim: &Object) -> anyhow::Result<Vec<Object>> {
+        let mut pods = self.list(&pods_path(claim.namespace()))?;
+        for pod in &pods {
+            pod.check().with_context(|| title(pod))?;
+        }
         pods.retain(|pod| is_active_user(pod, claim));
         Ok(pods)
     }
@@ -148,14 +152,18 @@ impl SourceCluster {
         }
         let progress = step("Stopping the source's workloads");
         for (item, patch) in &plan.stops {
-            self.write(Method::Patch, &item.path(namespace(&item.object)), patch)
+            self.writer(&item.collection(item.object.namespace()))
+                .patch(item.object.name(), Patch::Merge(patch))
                 .with_context(|| format!("cannot stop {} in the source", title(&item.object)))?;
         }
         for claim in plan.claims.iter().filter(|claim| matches!(claim.data, Data::Pod(_) | Data::Shared(_))) {
             let began = Instant::now();
             loop {
                 let pods = self.users(&claim.item.object)?;
-                let grace = |pod: &Value| pod["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or_default();
+                let grace = |pod: &Object| {
+                    let seconds = pod.pod_spec().and_then(|spec| spec.termination_grace_period_seconds);
+                    seconds.unwrap_or_default().max(0).cast_unsigned()
+                };
                 let Some(seconds) = pods.iter().map(grace).max() else { break };
                 let names = summary(&Vec::from_iter(pods.iter().map(title)));
                 ensure!(
@@ -179,9 +187,10 @@ impl SourceCluster {
             for (root, plural) in stop::COLLECTIONS {
                 let collection = format!("{root}/namespaces/{namespace}/{plural}");
                 for workload in self.list(&collection)? {
+                    warn_if_damaged(&workload);
                     let Some(patch) = stop::restarting_patch(&workload) else { continue };
                     if !args.dry_run {
-                        self.write(Method::Patch, &format!("{collection}/{}", name(&workload)), &patch)?;
+                        self.writer(&collection).patch(workload.name(), Patch::Merge(&patch))?;
                     }
                     eprintln!("  start     {}", title(&workload));
                     count += 1;

@@ -4,8 +4,7 @@ use super::*;
 use crate::offsite::restore::namespace::marks::{RESTORED_FROM, RESTORING, STARTED};
 use crate::offsite::restore::namespace::target::{NODES, Target, claims_path};
 use clap::{Args, FromArgMatches};
-use kubus_proto::json::text;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -34,12 +33,12 @@ impl locate::Directories for Host {
     }
 }
 
-fn exported() -> Vec<Value> {
+fn exported() -> Vec<Object> {
     export::objects_in(EXPORT.as_bytes()).expect("a valid export")
 }
 
 /// The preview and the refusals, for a cluster with one node and these claims.
-fn planned(objects: Vec<Value>, flags: &str, claims: &[Value]) -> (String, String) {
+fn planned(objects: Vec<Object>, flags: &str, claims: &[Value]) -> (String, String) {
     let words = ["import", "shop"].into_iter().chain(flags.split(' '));
     let matches =
         ImportArgs::augment_args(clap::Command::new("import")).try_get_matches_from(words).expect("valid flags");
@@ -48,10 +47,15 @@ fn planned(objects: Vec<Value>, flags: &str, claims: &[Value]) -> (String, Strin
     let node = json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "Ready", "status": "True"}],
         "addresses": [{"address": "203.0.113.1"}]}});
     let gateway_class = json!({"metadata": {"name": "edge"}, "spec": {"controllerName": "kubus.io/gateway"}});
-    target.add(compatibility::GATEWAY_CLASSES, json!({"items": [gateway_class]}));
-    target.add(compatibility::CSI_DRIVERS, json!({"items": [{"metadata": {"name": "nfs.csi.k8s.io"}}]}));
-    target.add(NODES, json!({"items": [node]}));
-    target.add(&claims_path("shop"), json!({"items": claims}));
+    let list = |api_version: &str, kind: &str, items: &[Value]| json!({"apiVersion": api_version, "kind": kind, "items": items});
+    let driver = json!({"metadata": {"name": "nfs.csi.k8s.io"}});
+    target.add(
+        compatibility::GATEWAY_CLASSES,
+        list("gateway.networking.k8s.io/v1", "GatewayClassList", &[gateway_class]),
+    );
+    target.add(compatibility::CSI_DRIVERS, list("storage.k8s.io/v1", "CSIDriverList", &[driver]));
+    target.add(NODES, list("v1", "NodeList", &[node]));
+    target.add(&claims_path("shop"), list("v1", "PersistentVolumeClaimList", claims));
     let listing = serde_json::from_value(json!({"directory": "/v", "names": [], "deleted": []}));
     target.survey.listings.insert("a".to_owned(), listing.expect("a listing"));
     let selection = Selection::new(objects, &[], &args);
@@ -81,16 +85,16 @@ fn quota_precedes_workloads_unless_it_counts_them() {
     for (resource, is_first) in [("pods", true), ("limits.cpu", true), ("count/statefulsets.apps", false)] {
         let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "spec": {"hard": {resource: "1"}},
             "metadata": {"name": "q", "namespace": "shop", "uid": "q"}});
-        let workload = exported().into_iter().find(|object| object["kind"] == "StatefulSet").expect("a workload");
-        assert_eq!(plan::phase(&quota) < plan::phase(&workload), is_first, "{resource}");
+        let workload = exported().into_iter().find(|object| object.kind() == "StatefulSet").expect("a workload");
+        assert_eq!(plan::phase(&Object::from(quota)) < plan::phase(&workload), is_first, "{resource}");
     }
 }
 
 #[test]
 fn limit_range_follows_the_pods_that_it_would_change_and_precedes_workloads() {
-    let phase = |api_version, kind| plan::phase(&json!({"apiVersion": api_version, "kind": kind}));
+    let phase = |api_version, kind| plan::phase(&Object::from(json!({"apiVersion": api_version, "kind": kind})));
     assert!(phase("v1", "Pod") < phase("v1", "LimitRange"));
-    let workload = exported().into_iter().find(|object| object["kind"] == "StatefulSet").expect("a workload");
+    let workload = exported().into_iter().find(|object| object.kind() == "StatefulSet").expect("a workload");
     assert!(phase("v1", "LimitRange") < plan::phase(&workload));
 }
 
@@ -116,8 +120,8 @@ fn kind_of_two_groups_is_read_from_its_current_one() {
     let objects = listed.map(|(api_version, kind)| {
         json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "web", "namespace": "shop"}})
     });
-    let objects = export::without_duplicates(objects.into()).expect("no conflict");
-    let kinds = objects.iter().map(|object| (text(&object["apiVersion"]), text(&object["kind"])));
+    let objects = export::without_duplicates(objects.map(Object::from).into()).expect("no conflict");
+    let kinds = objects.iter().map(|object| (object.api_version(), object.kind()));
     assert_eq!(BTreeSet::from_iter(kinds), expected);
 }
 
@@ -154,6 +158,20 @@ fn damaged_export_is_refused_with_the_object() {
 }
 
 #[test]
+fn source_object_with_a_field_of_the_wrong_type_is_refused_by_its_name() {
+    for (original, damaged, expected) in [
+        ("replicas: 1", "replicas: many", "statefulset/db in shop: cannot decode /spec/replicas"),
+        ("phase: Bound", "phase: [Bound]", "persistentvolumeclaim/data-db-0 in shop: cannot decode /status/phase"),
+        ("claimName: data-db-0", "claimName: [data-db-0]", "pod/db-0 in shop: cannot decode /spec/volumes"),
+    ] {
+        let objects = export::objects_in(EXPORT.replace(original, damaged).as_bytes()).expect("a valid shape");
+        let (_, refusals) = planned(objects, OFFLINE, &[]);
+        assert!(refusals.contains(expected), "{expected}: {refusals}");
+    }
+    assert_plan(&bound("a", json!({"nfs": "nas"})), "", "!persistentvolume/pvc-a: cannot decode /spec/nfs");
+}
+
+#[test]
 fn missing_or_misspelled_flags_are_refused() {
     for (flags, expected) in [
         ("--from k3s", "pod/db-0 in shop uses it in the source; pass --stop-source"),
@@ -182,7 +200,8 @@ fn repeated_import_fills_only_its_own_unfinished_claim() {
         (json!({RESTORED_FROM: "import/data"}), OFFLINE, "keeps its present data"),
         (json!({RESTORED_FROM: "import/data"}), "--from k3s --stop-source", "has used it since its import"),
     ] {
-        let mut claim = exported().into_iter().find(|object| name(object) == "data-db-0").expect("the claim");
+        let claim = exported().into_iter().find(|object| object.name() == "data-db-0").expect("the claim");
+        let mut claim = claim.json().clone();
         claim["metadata"]["annotations"] = annotations;
         let (preview, refusals) = planned(exported(), flags, &[claim]);
         assert!(preview.contains(expected) || refusals.contains(expected), "{expected}: {preview}\n{refusals}");
@@ -191,14 +210,15 @@ fn repeated_import_fills_only_its_own_unfinished_claim() {
 
 #[test]
 fn stopped_statefulset_keeps_its_claims_and_is_imported_as_it_was() {
-    let original = exported().into_iter().find(|object| name(object) == "db").expect("the StatefulSet");
+    let original = exported().into_iter().find(|object| object.name() == "db").expect("the StatefulSet");
     let patch = stop::stopping_patch(&original).expect("a workload");
     assert_eq!(patch["spec"], json!({"replicas": 0, "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Retain"}}));
-    let mut stopped = original.clone();
+    let mut stopped = original.json().clone();
     stopped["metadata"]["annotations"] = patch["metadata"]["annotations"].clone();
     for field in ["replicas", "persistentVolumeClaimRetentionPolicy"] {
         stopped["spec"][field] = patch["spec"][field].clone();
     }
+    let mut stopped = Object::from(stopped);
     assert_eq!(stop::restarting_patch(&stopped).expect("it is stopped")["spec"]["replicas"], 1);
     stop::undo(&mut stopped);
     assert_eq!(stopped, original);
@@ -208,7 +228,8 @@ fn stopped_statefulset_keeps_its_claims_and_is_imported_as_it_was() {
 /// a preview without any.
 fn assert_plan(objects: &[Value], flags: &str, expected: &str) {
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
-    let (preview, refusals) = planned([&[namespace], objects].concat(), format!("-f export {flags}").trim(), &[]);
+    let objects = [&[namespace], objects].concat().into_iter().map(Object::from).collect();
+    let (preview, refusals) = planned(objects, format!("-f export {flags}").trim(), &[]);
     let holds = match expected.strip_prefix('!') {
         Some(refusal) => refusals.contains(refusal),
         None => refusals.is_empty() && preview.contains(expected),

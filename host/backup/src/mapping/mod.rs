@@ -3,14 +3,21 @@
 
 pub mod helm;
 pub mod hold;
+mod object;
 pub mod owners;
 mod rename;
 pub mod selection;
 #[cfg(test)]
 mod tests;
+mod view;
 
+pub use object::Object;
+pub use view::Viewed;
+
+use k8s_openapi::api::core::v1::{Secret, Service};
 use kubus_api::recreate::{self, SERVER_METADATA, remove};
-use kubus_proto::json::{items, text};
+use kubus_client::HasMetadata;
+use kubus_proto::json::items;
 use kubus_proto::kinds;
 use kubus_proto::storage::CLASS_ANNOTATION;
 use rename::Rename;
@@ -51,17 +58,9 @@ pub struct Mapping {
 #[derive(Debug)]
 pub struct Mapped {
     /// Without owners and managed fields, which [`owners`] returns to it once all objects exist.
-    pub object: Value,
+    pub object: Object,
     /// What the user should know about it.
     pub notes: Vec<String>,
-}
-
-pub fn name(object: &Value) -> &str {
-    text(&object["metadata"]["name"])
-}
-
-pub fn group(object: &Value) -> &str {
-    text(&object["apiVersion"]).split_once('/').map_or("", |(group, _)| group)
 }
 
 /// The group that a kind has moved to, if `api_version` is in another: `apps` for the Deployments of `extensions`.
@@ -70,34 +69,31 @@ pub fn current_group(api_version: &str, kind: &str) -> Option<&'static str> {
     kinds::by_kind(api_version, kind).map(|row| row.group).filter(|current| *current != group)
 }
 
-/// Empty for a custom resource, which may have the kind `Service` or `Job` too.
-pub fn builtin_kind(object: &Value) -> &'static str {
-    kinds::by_kind(text(&object["apiVersion"]), text(&object["kind"])).map_or("", |row| row.kind)
-}
-
 /// Such as `deployment/web`.
-pub fn label(object: &Value) -> String {
-    format!("{}/{}", text(&object["kind"]).to_lowercase(), name(object))
+pub fn label(object: &Object) -> String {
+    format!("{}/{}", object.kind().to_lowercase(), object.name())
 }
 
-/// The spec of a workload's pods; null for other objects.
-pub fn pod_spec(object: &Value) -> &Value {
-    let row = kinds::by_kind(text(&object["apiVersion"]), text(&object["kind"]));
-    // A PodTemplate runs no pods. A custom workload may have its template where a Deployment has.
-    let template = row.filter(|row| row.kind != "PodTemplate").and_then(|row| row.pod_template_in(object));
-    &template.unwrap_or(&object["spec"]["template"])["spec"]
+/// Reports the fields that a plan cannot take into account. [`Mapping::map`] refuses to copy them.
+pub fn warn_if_damaged(object: &Object) {
+    if let Err(error) = object.check() {
+        eprintln!("Warning: {}: {error}", label(object));
+    }
+}
+
+fn is_token(object: &Object) -> bool {
+    object.typed::<Secret>().is_some_and(|secret| secret.type_.as_deref() == Some(TOKEN_TYPE))
 }
 
 /// The value of [`Mapping::allocated`].
-pub fn allocations(services: &[Value]) -> BTreeMap<String, String> {
+pub fn allocations(services: &[Service]) -> BTreeMap<String, String> {
     let mut allocated = BTreeMap::new();
     for service in services {
-        let spec = &service["spec"];
-        let holder = format!("{}/{}", text(&service["metadata"]["namespace"]), name(service));
-        let ports = items(&spec["ports"]).map(|port| &port["nodePort"]).chain([&spec["healthCheckNodePort"]]);
-        let ports = ports.filter(|port| port.is_number()).map(Value::to_string);
-        let addresses = items(&spec["clusterIPs"]).map(|address| text(address).to_owned());
-        allocated.extend(ports.chain(addresses).map(|value| (value, holder.clone())));
+        let Some(spec) = &service.spec else { continue };
+        let holder = format!("{}/{}", service.namespace(), service.name());
+        let ports = spec.ports.iter().flatten().filter_map(|port| port.node_port).chain(spec.health_check_node_port);
+        let values = ports.map(|port| port.to_string()).chain(spec.cluster_ips.iter().flatten().cloned());
+        allocated.extend(values.map(|value| (value, holder.clone())));
     }
     allocated
 }
@@ -107,9 +103,10 @@ impl Mapping {
         self.is_other_cluster || self.from != self.to
     }
 
-    /// Fails if the object is a Helm release that cannot be read.
-    pub fn map(&self, original: &Value) -> anyhow::Result<Mapped> {
-        let mut object = without_instance(original);
+    /// Fails if the object has a field that cannot be decoded, or is a Helm release that cannot be read.
+    pub fn map(&self, original: &Object) -> anyhow::Result<Mapped> {
+        let mut object = Object::from(without_instance(original));
+        object.check()?;
         let mut notes = Vec::new();
         if self.from != self.to {
             let rename = Rename::new(self);
@@ -120,85 +117,91 @@ impl Mapping {
         if self.is_held {
             notes.extend(hold::restrict(&mut object));
         }
-        if builtin_kind(&object) == "Service" {
+        if object.builtin_kind() == "Service" {
             notes.extend(self.release_allocations(&mut object));
         }
-        if object["type"] == TOKEN_TYPE {
+        if is_token(&object) {
             notes.push("it gets a new token; give that to its users".to_owned());
         }
-        if builtin_kind(&object) == "Job" {
+        if object.builtin_kind() == "Job" {
             notes.push("it had not finished, and runs again".to_owned());
         }
-        if items(&pod_spec(&object)["volumes"]).any(|volume| volume["hostPath"].is_object()) {
+        if object.pod_volumes().iter().any(|volume| volume.host_path.is_some()) {
             notes.push("Warning: the data of its hostPath volume is not restored".to_owned());
         }
         Ok(Mapped { object, notes })
     }
 
     /// The classes for this kind of object, and JSON pointers to the fields that may name one.
-    fn class_fields(&self, object: &Value) -> (&BTreeMap<String, String>, Vec<String>) {
+    fn class_fields(&self, object: &Object) -> (&BTreeMap<String, String>, Vec<String>) {
         let of_claim = |prefix: &str| {
             let annotation = CLASS_ANNOTATION.replace('/', "~1");
             vec![format!("{prefix}/spec/storageClassName"), format!("{prefix}/metadata/annotations/{annotation}")]
         };
-        match builtin_kind(object) {
+        match object.builtin_kind() {
             CLAIM => (&self.storage_classes, of_claim("")),
             "Ingress" => {
                 let pointers = ["/spec/ingressClassName", "/metadata/annotations/kubernetes.io~1ingress.class"];
                 (&self.ingress_classes, pointers.map(str::to_owned).into())
             }
-            _ => (&self.storage_classes, claim_templates(object).iter().flat_map(|prefix| of_claim(prefix)).collect()),
+            _ => (
+                &self.storage_classes,
+                claim_templates(object.json()).iter().flat_map(|prefix| of_claim(prefix)).collect(),
+            ),
         }
     }
 
     /// The IngressClasses that an Ingress names, or the StorageClasses that another object does.
-    pub fn classes(object: &Value) -> Vec<&str> {
+    pub fn classes(object: &Object) -> Vec<&str> {
         let pointers = Self::default().class_fields(object).1;
         pointers
             .iter()
-            .filter_map(|pointer| object.pointer(pointer)?.as_str())
+            .filter_map(|pointer| object.json().pointer(pointer)?.as_str())
             .filter(|class| !class.is_empty())
             .collect()
     }
 
     /// The mapped classes that none of the objects has.
-    pub fn unused_classes<'a>(&self, objects: impl Iterator<Item = &'a Value>) -> Vec<&String> {
+    pub fn unused_classes<'a>(&self, objects: impl Iterator<Item = &'a Object>) -> Vec<&String> {
         let mut unused: Vec<&String> = self.storage_classes.keys().chain(self.ingress_classes.keys()).collect();
         for object in objects {
             let (classes, pointers) = self.class_fields(object);
-            let named = pointers.iter().filter_map(|pointer| object.pointer(pointer)?.as_str());
+            let named = pointers.iter().filter_map(|pointer| object.json().pointer(pointer)?.as_str());
             named.filter(|class| classes.contains_key(*class)).for_each(|class| unused.retain(|other| *other != class));
         }
         unused
     }
 
-    fn map_classes(&self, object: &mut Value) -> Vec<String> {
+    fn map_classes(&self, object: &mut Object) -> Vec<String> {
         let (classes, pointers) = self.class_fields(object);
         let mut notes = Vec::new();
-        for pointer in pointers {
-            if let Some(Value::String(class)) = object.pointer_mut(&pointer)
-                && let Some(mapped) = classes.get(class.as_str())
-            {
-                notes.push(format!("the class {class} becomes {mapped}"));
-                class.clone_from(mapped);
+        object.edit(|json| {
+            for pointer in pointers {
+                if let Some(Value::String(class)) = json.pointer_mut(&pointer)
+                    && let Some(mapped) = classes.get(class.as_str())
+                {
+                    notes.push(format!("the class {class} becomes {mapped}"));
+                    class.clone_from(mapped);
+                }
             }
-        }
+        });
         notes.dedup();
         notes
     }
 
-    fn release_allocations(&self, service: &mut Value) -> Vec<String> {
+    fn release_allocations(&self, service: &mut Object) -> Vec<String> {
         // Another cluster may have another range, and an original that returns wants its addresses back.
         if self.is_copy() {
-            recreate::release_addresses(service);
+            service.edit(recreate::release_addresses);
         }
-        if self.is_other_cluster && service["spec"]["ipFamilyPolicy"] == "PreferDualStack" {
-            remove(service, &["spec", "ipFamilies"]);
+        let policy = service.service_spec().and_then(|spec| spec.ip_family_policy.as_deref());
+        if self.is_other_cluster && policy == Some("PreferDualStack") {
+            service.remove(&["spec"], &["ipFamilies"]);
         }
-        let holder = format!("{}/{}", self.to, name(service));
+        let holder = format!("{}/{}", self.to, service.name());
         let is_taken = |value: &str| value != "None" && self.allocated.get(value).is_some_and(|other| *other != holder);
-        let lost =
-            recreate::release_taken(service, is_taken, |port| self.from != self.to || is_taken(&port.to_string()));
+        let is_port_taken = |port: i64| self.from != self.to || is_taken(&port.to_string());
+        let lost = service.edit(|json| recreate::release_taken(json, is_taken, is_port_taken));
         lost.iter().map(|lost| format!("{lost} is replaced by a new one")).collect()
     }
 }
@@ -216,10 +219,10 @@ fn claim_templates(object: &Value) -> Vec<String> {
 }
 
 /// The object without what its cluster has assigned to it, except for a Service's addresses.
-fn without_instance(original: &Value) -> Value {
-    let mut object = original.clone();
+fn without_instance(original: &Object) -> Value {
+    let mut object = original.json().clone();
     // A custom resource without a status subresource keeps its status. The API server drops that of the others.
-    if let Some(row) = kinds::by_kind(text(&original["apiVersion"]), text(&original["kind"])) {
+    if let Some(row) = original.row() {
         recreate::forget_assigned(row, &mut object);
         remove(&mut object, &["status"]);
     }
@@ -228,8 +231,8 @@ fn without_instance(original: &Value) -> Value {
         remove(&mut object, &["metadata", key]);
     }
     INSTANCE_ANNOTATIONS.into_iter().for_each(|key| remove(&mut object, &["metadata", "annotations", key]));
-    match builtin_kind(original) {
-        "Secret" if original["type"] == TOKEN_TYPE => {
+    match original.builtin_kind() {
+        "Secret" if is_token(original) => {
             ["token", "ca.crt", "namespace"].into_iter().for_each(|key| remove(&mut object, &["data", key]));
         }
         "Pod" => remove(&mut object, &["spec", "priority"]),
@@ -239,29 +242,30 @@ fn without_instance(original: &Value) -> Value {
 }
 
 /// Whether an existing object differs from a mapped one in more than what the cluster has assigned.
-pub fn differs(mapped: &Value, existing: &Value) -> bool {
-    let comparable = |object: &Value| {
-        let mut object = without_instance(object);
-        remove(&mut object, &["status"]);
-        match builtin_kind(&object) {
-            "Service" => _ = recreate::release_taken(&mut object, |_| true, |_| true),
-            "Pod" => remove(&mut object, &["spec", "nodeName"]),
+pub fn differs(mapped: &Object, existing: &Object) -> bool {
+    let comparable = |object: &Object| {
+        let mut json = without_instance(object);
+        remove(&mut json, &["status"]);
+        match object.builtin_kind() {
+            "Service" => _ = recreate::release_taken(&mut json, |_| true, |_| true),
+            "Pod" => remove(&mut json, &["spec", "nodeName"]),
             _ => {}
         }
-        object
+        json
     };
     comparable(mapped) != comparable(existing)
 }
 
 /// A mapped object as an update of the one that exists.
-pub fn as_update(mapped: &Value, existing: &Value) -> Value {
-    let mut update = mapped.clone();
+pub fn as_update(mapped: &Object, existing: &Object) -> Value {
+    let mut update = mapped.json().clone();
+    let existing = existing.json();
     for key in ["resourceVersion", "finalizers", "ownerReferences"] {
         if let Some(value) = existing["metadata"].get(key) {
             update["metadata"][key] = value.clone();
         }
     }
-    match builtin_kind(mapped) {
+    match mapped.builtin_kind() {
         // An update that omits them keeps them.
         "Service" => recreate::release_addresses(&mut update),
         "Pod" => {

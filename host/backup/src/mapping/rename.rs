@@ -1,6 +1,6 @@
 //! Points an object's references to its own namespace at the namespace's new name.
 
-use super::{Mapping, builtin_kind};
+use super::{Mapping, Object};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kubus_proto::json::text;
@@ -28,7 +28,13 @@ impl<'a> Rename<'a> {
     }
 
     /// Returns notes, which quote no Secret.
-    pub fn apply(&self, object: &mut Value) -> BTreeSet<String> {
+    pub fn apply(&self, object: &mut Object) -> BTreeSet<String> {
+        let kind = object.builtin_kind();
+        object.edit(|json| self.apply_to_json(kind, json))
+    }
+
+    /// `kind` is empty unless `object` is of a built-in kind.
+    pub fn apply_to_json(&self, kind: &str, object: &mut Value) -> BTreeSet<String> {
         let mut notes = BTreeSet::new();
         if let Some(applied) = object.pointer_mut(LAST_APPLIED)
             && let Ok(mut manifest) = text(applied).parse::<Value>()
@@ -37,7 +43,7 @@ impl<'a> Rename<'a> {
             *applied = format!("{manifest}\n").into();
         }
         self.visit(object, "", "", &mut notes);
-        match (builtin_kind(object), object.get_mut("data")) {
+        match (kind, object.get_mut("data")) {
             ("Namespace", _) => object["metadata"]["name"] = self.to.into(),
             ("Secret", Some(Value::Object(data))) => {
                 for value in data.values_mut() {

@@ -1,10 +1,14 @@
 //! Which objects are created again, in which order, and what they need from their cluster.
 
-use super::{CLAIM, builtin_kind, group, name, pod_spec};
+use super::{CLAIM, Object};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
+use k8s_openapi::api::networking::v1::Ingress;
 use kubus_api::GROUP;
-use kubus_api::recreate::{controller, is_derived, is_terminating};
-use kubus_proto::json::{items, text};
-use serde_json::Value;
+use kubus_api::recreate::is_derived;
+use kubus_client::HasMetadata;
+use kubus_proto::pod::is_finished;
+use kubus_proto::storage::HOSTNAME;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Omission {
@@ -14,30 +18,33 @@ pub enum Omission {
     Because(&'static str),
 }
 
-pub fn omission(object: &Value) -> Option<Omission> {
-    let kind = builtin_kind(object);
+pub fn omission(object: &Object) -> Option<Omission> {
+    let kind = object.builtin_kind();
     let is_generated = match kind {
         "Event" | "Lease" => true,
-        "Service" | "Endpoints" if object["metadata"]["namespace"] == "default" && name(object) == "kubernetes" => true,
+        "Service" | "Endpoints" if object.namespace() == "default" && object.name() == "kubernetes" => true,
         CLAIM | "Pod" | "ReplicaSet" | "ControllerRevision" | "Job" | "Endpoints" | "EndpointSlice"
-        | "ResourceClaim" => is_derived(object),
+        | "ResourceClaim" => is_derived(object.json()),
         // An operator would create its other objects again too, but with new passwords for the old data.
-        _ => group(object) == GROUP || (is_derived(object) && controller(object).is_none()),
+        _ => object.group() == GROUP || (is_derived(object.json()) && object.controller().is_none()),
     };
     if is_generated {
         return Some(Omission::Derived);
     }
-    let is_final =
-        |condition: &Value| matches!(text(&condition["type"]), "Complete" | "Failed") && condition["status"] == "True";
     Some(Omission::Because(match kind {
         // A deleted claim stays for as long as a pod uses it.
         CLAIM => return None,
-        "Job" if items(&object["status"]["conditions"]).any(is_final) => "it had finished",
-        "Pod" if matches!(text(&object["status"]["phase"]), "Succeeded" | "Failed") => "it had finished",
-        _ if is_terminating(object) => "it was being deleted",
-        _ if group(object).ends_with("snapshot.storage.k8s.io") => "a snapshot's data is not copied",
+        "Job" if object.typed::<Job>().is_some_and(has_ended) => "it had finished",
+        "Pod" if object.typed::<Pod>().is_some_and(is_finished) => "it had finished",
+        _ if object.is_terminating() => "it was being deleted",
+        _ if object.group().ends_with("snapshot.storage.k8s.io") => "a snapshot's data is not copied",
         _ => return None,
     }))
+}
+
+fn has_ended(job: &Job) -> bool {
+    let mut conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| matches!(condition.type_.as_str(), "Complete" | "Failed") && condition.status == "True")
 }
 
 /// The order of creation. Claims and their data precede all of these.
@@ -57,43 +64,52 @@ pub enum Stage {
     ObjectQuotas,
 }
 
-pub fn stage(object: &Value) -> Stage {
-    match builtin_kind(object) {
+pub fn stage(object: &Object) -> Stage {
+    match object.builtin_kind() {
         "ServiceAccount" | "Role" => Stage::Identities,
         "Pod" => Stage::Pods,
-        "ResourceQuota" if counts_later_objects(object) => Stage::ObjectQuotas,
+        "ResourceQuota" if object.typed::<ResourceQuota>().is_some_and(counts_later_objects) => Stage::ObjectQuotas,
         "ResourceQuota" | "LimitRange" => Stage::Quotas,
         "" => Stage::CustomResources,
         "HorizontalPodAutoscaler" | "Ingress" => Stage::Workloads,
-        _ if pod_spec(object).is_object() => Stage::Workloads,
+        _ if object.pod_spec().is_some() => Stage::Workloads,
         _ => Stage::Configuration,
     }
 }
 
-fn counts_later_objects(quota: &Value) -> bool {
-    let mut resources = quota["spec"]["hard"].as_object().into_iter().flat_map(|hard| hard.keys());
+fn counts_later_objects(quota: &ResourceQuota) -> bool {
+    let mut resources = quota.spec.iter().filter_map(|spec| spec.hard.as_ref()).flat_map(|hard| hard.keys());
     resources.any(|name| name.starts_with("count/") && name.contains('.') || name.ends_with("replicationcontrollers"))
 }
 
 /// The cluster-scoped objects that it names, each as the path of its collection and its name.
-pub fn requirements(object: &Value) -> Vec<(&'static str, &str)> {
-    let pod = pod_spec(object);
-    let mut named = vec![
-        ("/apis/scheduling.k8s.io/v1/priorityclasses", &pod["priorityClassName"]),
-        ("/apis/node.k8s.io/v1/runtimeclasses", &pod["runtimeClassName"]),
-        ("/api/v1/nodes", &pod["nodeName"]),
-        ("/api/v1/nodes", &pod["nodeSelector"][kubus_proto::storage::HOSTNAME]),
-        ("/apis/gateway.networking.k8s.io/v1/gatewayclasses", &object["spec"]["gatewayClassName"]),
-    ];
-    for template in items(&object["spec"]["volumeClaimTemplates"]) {
-        named.push(("/apis/storage.k8s.io/v1/storageclasses", &template["spec"]["storageClassName"]));
+pub fn requirements(object: &Object) -> Vec<(&'static str, &str)> {
+    let mut named: Vec<(&'static str, Option<&String>)> = Vec::new();
+    if let Some(pod) = object.pod_spec() {
+        named.extend([
+            ("/apis/scheduling.k8s.io/v1/priorityclasses", pod.priority_class_name.as_ref()),
+            ("/apis/node.k8s.io/v1/runtimeclasses", pod.runtime_class_name.as_ref()),
+            ("/api/v1/nodes", pod.node_name.as_ref()),
+            ("/api/v1/nodes", pod.node_selector.as_ref().and_then(|labels| labels.get(HOSTNAME))),
+        ]);
+    }
+    let gateway_class = object.custom_spec().and_then(|spec| spec.gateway_class_name.as_ref());
+    named.push(("/apis/gateway.networking.k8s.io/v1/gatewayclasses", gateway_class));
+    for spec in object.claim_templates().iter().filter_map(|template| template.spec.as_ref()) {
+        named.push(("/apis/storage.k8s.io/v1/storageclasses", spec.storage_class_name.as_ref()));
     }
     // Kubus serves this class without an IngressClass.
-    if object["spec"]["ingressClassName"] != kubus_proto::ingress::CLASS {
-        named.push(("/apis/networking.k8s.io/v1/ingressclasses", &object["spec"]["ingressClassName"]));
+    let ingress_class = ingress_class_name(object).filter(|class| *class != kubus_proto::ingress::CLASS);
+    named.push(("/apis/networking.k8s.io/v1/ingressclasses", ingress_class));
+    let cluster_role = object.role_ref().filter(|role| role.kind == "ClusterRole");
+    named.push(("/apis/rbac.authorization.k8s.io/v1/clusterroles", cluster_role.map(|role| &role.name)));
+    let present = named.into_iter().filter_map(|(collection, name)| Some((collection, name?.as_str())));
+    present.filter(|(_, name)| !name.is_empty()).collect()
+}
+
+fn ingress_class_name(object: &Object) -> Option<&String> {
+    match object.typed::<Ingress>() {
+        Some(ingress) => ingress.spec.as_ref()?.ingress_class_name.as_ref(),
+        None => object.custom_spec()?.ingress_class_name.as_ref(),
     }
-    if object["roleRef"]["kind"] == "ClusterRole" {
-        named.push(("/apis/rbac.authorization.k8s.io/v1/clusterroles", &object["roleRef"]["name"]));
-    }
-    named.into_iter().map(|(collection, name)| (collection, text(name))).filter(|(_, name)| !name.is_empty()).collect()
 }

@@ -4,12 +4,12 @@ use super::selection::{Omission, omission};
 use super::*;
 use serde_json::json;
 
-fn object(api_version: &str, kind: &str, mut fields: Value) -> Value {
+fn object(api_version: &str, kind: &str, mut fields: Value) -> Object {
     fields["apiVersion"] = json!(api_version);
     fields["kind"] = json!(kind);
     fields["metadata"]["name"] = json!("db");
     fields["metadata"]["namespace"] = json!("shop");
-    fields
+    fields.into()
 }
 
 fn mapping(to: &str) -> Mapping {
@@ -27,7 +27,7 @@ fn references_follow_the_new_name_and_lookalikes_stay() {
             "others": ["db.workshop.svc", "db.shop.example.com", "db.shop:80"]})
     };
     let mapped = mapping("copy").map(&object("a.example/v1", "A", json!({"spec": spec("shop")}))).expect("maps");
-    assert_eq!(mapped.object["spec"], spec("copy"));
+    assert_eq!(mapped.object.json()["spec"], spec("copy"));
     assert_eq!(mapped.notes.len(), 2, "{:?}", mapped.notes);
 }
 
@@ -36,13 +36,14 @@ fn service_keeps_free_addresses_only_in_place() {
     let spec = json!({"type": "LoadBalancer", "loadBalancerIP": "192.0.2.1", "clusterIP": "10.0.0.1",
         "clusterIPs": ["10.0.0.1"], "ports": [{"port": 1, "nodePort": 30001}, {"port": 2, "nodePort": 30002}]});
     let service = object("v1", "Service", json!({"spec": spec}));
-    let allocated = allocations(&[json!({"spec": {"ports": [{"nodePort": 30002}]}})]);
+    let other = json!({"apiVersion": "v1", "kind": "Service", "spec": {"ports": [{"nodePort": 30002}]}});
+    let allocated = allocations(&[serde_json::from_value(other).expect("a Service")]);
     let in_place = Mapping { allocated, ..mapping("shop") }.map(&service).expect("maps").object;
-    assert_eq!(in_place["spec"]["clusterIP"], "10.0.0.1");
-    assert_eq!(in_place["spec"]["ports"], json!([{"port": 1, "nodePort": 30001}, {"port": 2}]));
+    assert_eq!(in_place.json()["spec"]["clusterIP"], "10.0.0.1");
+    assert_eq!(in_place.json()["spec"]["ports"], json!([{"port": 1, "nodePort": 30001}, {"port": 2}]));
     assert!(!differs(&in_place, &service));
     let copy = mapping("copy").map(&service).expect("maps").object;
-    assert_eq!(copy["spec"], json!({"type": "ClusterIP", "ports": [{"port": 1}, {"port": 2}]}));
+    assert_eq!(copy.json()["spec"], json!({"type": "ClusterIP", "ports": [{"port": 1}, {"port": 2}]}));
     assert_eq!(hold::activation(&service)["spec"], json!({"type": "LoadBalancer", "loadBalancerIP": "192.0.2.1"}));
 }
 
@@ -78,5 +79,42 @@ fn copied_helm_release_names_nothing_of_the_original() {
         helm::write(&mut record, &release).expect("encodes");
         let copy = helm::read(&mapping("copy").map(&record).expect("maps").object).expect("decodes").to_string();
         assert!(copy.contains("namespace: copy") && !copy.contains("shop"), "{copy}");
+    }
+}
+
+#[test]
+fn fields_of_a_newer_kubernetes_are_copied() {
+    let spec = json!({"future": {"a": 1}, "resources": {"future": true}});
+    let claim = object("v1", CLAIM, json!({"spec": spec, "metadata": {"future": "b"}}));
+    let copy = mapping("copy").map(&claim).expect("maps").object;
+    assert_eq!(copy.json()["spec"], spec);
+    assert_eq!(copy.json()["metadata"]["future"], "b");
+}
+
+#[test]
+fn field_of_the_wrong_type_is_refused_by_its_name() {
+    let pod = object("v1", "Pod", json!({"spec": {"hostNetwork": "yes"}}));
+    let error = mapping("copy").map(&pod).expect_err("a damaged pod");
+    assert!(error.to_string().contains("hostNetwork"), "{error}");
+}
+
+#[test]
+fn custom_workload_with_fields_of_its_own_types_is_copied_and_held() {
+    let template = json!({"spec": {"hostNetwork": true, "priority": "high"}});
+    let workload = object("a.example/v1", "A", json!({"spec": {"template": template, "issuerRef": "own"}}));
+    assert!(mapping("copy").map(&workload).is_ok());
+    assert!(hold::reason_to_withhold(&workload).is_some());
+}
+
+#[test]
+fn every_built_in_workload_has_its_pod_spec_in_the_view() {
+    for row in kubus_proto::KIND_TABLE.iter().filter(|row| row.kind != "PodTemplate") {
+        let Some(pointer) = row.pod_template else { continue };
+        let template = json!({"spec": {"hostNetwork": true}});
+        let keys = pointer.rsplit('/').filter(|key| !key.is_empty());
+        let fields = keys.fold(template, |inner, key| json!({key: inner}));
+        let api_version = if row.group.is_empty() { "v1".to_owned() } else { format!("{}/v1", row.group) };
+        let workload = object(&api_version, row.kind, fields);
+        assert_eq!(workload.pod_spec().and_then(|pod| pod.host_network), Some(true), "{}", row.kind);
     }
 }

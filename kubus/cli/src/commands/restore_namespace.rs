@@ -6,9 +6,12 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
+use futures::FutureExt;
 use kubus_backup::{Author, NamespaceArgs, restore_namespace};
-use kubus_client::BusError;
+use kubus_client::{BusError, Server};
 use kubus_host::Home;
+use kubus_proto::{ApiError, ApiRequest, Reason};
+use std::sync::Arc;
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct RestoreNamespaceArgs {
@@ -41,11 +44,16 @@ pub(super) async fn control_plane(global: &GlobalArgs, context: &Context) -> Res
 
 pub(super) fn author(context: &Context) -> Author {
     let context = context.clone();
-    let runtime = tokio::runtime::Handle::current();
-    let send = move |request| match runtime.block_on(context.send_and_decode(request)) {
-        Ok(response) => Ok(response),
-        Err(CliError::Api(refusal)) => Err(BusError::Api(refusal).into()),
-        Err(error) => Err(anyhow::anyhow!("{error}")),
+    let send = move |request: ApiRequest| {
+        let context = context.clone();
+        async move { context.send(request).await.map_err(bus_error) }.boxed()
     };
-    Author(Box::new(send))
+    Author(Server::Delegate(Arc::new(send)))
+}
+
+fn bus_error(error: CliError) -> BusError {
+    match error {
+        CliError::Api(refusal) => refusal.into(),
+        error => ApiError::new(Reason::Unknown, error.to_string()).into(),
+    }
 }

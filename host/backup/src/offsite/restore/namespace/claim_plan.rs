@@ -1,19 +1,19 @@
 //! Decides what happens to each claim of a namespace. Pure.
 
 use super::NamespaceArgs;
-use super::contents::{Contents, is_bound};
-use super::marks::{self, DATA_REPLACED, RESTORED_FROM, RESTORING};
+use super::contents::{Contents, is_bound, volume_object};
+use super::marks::{DATA_REPLACED, Marks, RESTORED_FROM, RESTORING};
 use super::placement::{Place, Placement, class_of};
 use super::target::{Target, claims_path, pods_path};
-use crate::mapping::{Mapping, name};
+use crate::mapping::{Mapping, Object};
 use crate::offsite::survey::{LocalVolume, Presence, uses_claim};
 use crate::volume_move::capacity_bytes;
 use anyhow::{Context, bail, ensure};
-use kubus_api::recreate::{is_terminating, remove};
+use k8s_openapi::api::core::v1::Pod;
+use kubus_client::HasMetadata;
 use kubus_host::summary;
-use kubus_proto::json::text;
+use kubus_proto::pod::is_finished;
 use kubus_proto::sized_volumes::SIZED_SUFFIX;
-use serde_json::Value;
 
 #[derive(Debug)]
 pub enum ClaimAction {
@@ -32,9 +32,9 @@ pub enum ClaimAction {
 }
 
 pub struct ClaimStep<'a> {
-    pub original: &'a Value,
-    pub mapped: Value,
-    pub existing: Option<&'a Value>,
+    pub original: &'a Object,
+    pub mapped: Object,
+    pub existing: Option<&'a Object>,
     /// Its volume in the backup, and the node whose archive has that.
     pub data: Option<(&'a LocalVolume, &'a str)>,
     pub action: ClaimAction,
@@ -60,35 +60,38 @@ impl<'a> ClaimPlanner<'a> {
         planner
     }
 
-    fn existing(&self, original: &Value) -> Option<&'a Value> {
-        self.target.get(&claims_path(self.args.target()), self.args.new_claim.as_deref().unwrap_or(name(original)))
+    fn existing(&self, original: &Object) -> Option<&'a Object> {
+        self.target.get(&claims_path(self.args.target()), self.args.new_claim.as_deref().unwrap_or(original.name()))
     }
 
-    fn live_volume(&self, claim: &Value) -> Option<&'a LocalVolume> {
+    fn live_volume(&self, claim: &Object) -> Option<&'a LocalVolume> {
         self.target.survey.volumes.iter().find(|volume| is_bound(volume, claim))
     }
 
     /// An error refuses the whole restore.
-    pub fn plan(&mut self, original: &'a Value, mapping: &Mapping) -> anyhow::Result<ClaimStep<'a>> {
-        let claim = name(original);
+    pub fn plan(&mut self, original: &'a Object, mapping: &Mapping) -> anyhow::Result<ClaimStep<'a>> {
+        let claim = original.name();
         let existing = self.existing(original);
-        ensure!(!existing.is_some_and(is_terminating), "it is being deleted; stop its pods, and run this again");
+        ensure!(
+            !existing.is_some_and(Object::is_terminating),
+            "it is being deleted; stop its pods, and run this again"
+        );
         let is_emptied = self.args.empty_claim.iter().any(|empty| empty == claim);
         let data = self.contents.data_of(original).filter(|_| !is_emptied);
         let result = mapping.map(original)?;
         let mut notes = result.notes;
         let mut mapped = result.object;
-        mapped["metadata"]["name"] = self.args.new_claim.as_deref().unwrap_or(claim).into();
-        [RESTORING, RESTORED_FROM].into_iter().for_each(|key| remove(&mut mapped, &["metadata", "annotations", key]));
-        remove(&mut mapped, &["spec", "volumeName"]);
+        mapped.edit(|json| json["metadata"]["name"] = self.args.new_claim.as_deref().unwrap_or(claim).into());
+        mapped.remove(&["metadata", "annotations"], &[RESTORING, RESTORED_FROM]);
+        mapped.remove(&["spec"], &["volumeName"]);
         if data.is_some() || is_emptied {
-            ["dataSource", "dataSourceRef", "selector"].into_iter().for_each(|key| remove(&mut mapped, &["spec", key]));
+            mapped.remove(&["spec"], &["dataSource", "dataSourceRef", "selector"]);
         }
         if let Some((volume, _)) = data {
             let origin = format!("{}/{}/{claim}", self.contents.from.backup.name(), self.args.source);
-            mapped["metadata"]["annotations"][RESTORED_FROM] = origin.into();
+            mapped.annotate(RESTORED_FROM, &origin);
             if existing.is_none() && !mapping.is_copy() && self.args.new_claim.is_none() {
-                notes.extend(self.check_newer_data(volume)?);
+                notes.extend(self.check_newer_data(claim, volume)?);
             }
         }
         if self.args.new_claim.is_none() {
@@ -101,7 +104,7 @@ impl<'a> ClaimPlanner<'a> {
             (Some(existing), Some((volume, holder))) => self.for_existing(existing, &mapped, volume, holder)?,
             (Some(existing), None) => {
                 ensure!(
-                    !marks::is_unfinished(existing),
+                    !Marks::of(existing).is_unfinished(),
                     "it waits for the data of an earlier restore; first delete it"
                 );
                 ClaimAction::Done
@@ -109,7 +112,7 @@ impl<'a> ClaimPlanner<'a> {
             (None, None) => {
                 let is_unused = self.contents.volume_of(original).is_some_and(|volume| !volume.is_used());
                 ensure!(
-                    is_emptied || is_unused || text(&original["spec"]["volumeName"]).is_empty(),
+                    is_emptied || is_unused || original.volume_name().is_empty(),
                     "the backup does not have its data; choose another backup, create the claim yourself, or pass --empty-claim {claim}"
                 );
                 notes.extend(class_of(&mapped, self.target).err().map(|error| format!("Warning: {error}")));
@@ -120,7 +123,7 @@ impl<'a> ClaimPlanner<'a> {
     }
 
     /// A node may have kept a deleted claim's data. The backup's takes its place only if the user has chosen a backup.
-    fn check_newer_data(&self, volume: &LocalVolume) -> anyhow::Result<Option<String>> {
+    fn check_newer_data(&self, claim: &str, volume: &LocalVolume) -> anyhow::Result<Option<String>> {
         // A claim that was restored or created again since the backup has another UID after this prefix.
         let prefix = format!("{}_", volume.claim().replace('/', "_"));
         for (node, listing) in &self.target.survey.listings {
@@ -128,8 +131,8 @@ impl<'a> ClaimPlanner<'a> {
             if let Some(kept) = directories.find(|kept| *kept == volume.directory() || kept.starts_with(&prefix)) {
                 let age = if kept == volume.directory() { "is newer" } else { "may be newer" };
                 let undone = match self.target.namespace {
-                    Value::Null => format!("namespace/{}", self.args.source),
-                    _ => format!("pvc/{} -n {}", text(&volume.object["spec"]["claimRef"]["name"]), self.args.source),
+                    None => format!("namespace/{}", self.args.source),
+                    Some(_) => format!("pvc/{claim} -n {}", self.args.source),
                 };
                 ensure!(
                     self.args.names_backup() || self.target.earlier_backup(self.args).is_some(),
@@ -145,13 +148,14 @@ impl<'a> ClaimPlanner<'a> {
 
     fn for_existing(
         &mut self,
-        existing: &Value,
-        mapped: &Value,
+        existing: &Object,
+        mapped: &Object,
         original: &LocalVolume,
         holder: &str,
     ) -> anyhow::Result<ClaimAction> {
-        let is_unfinished = marks::is_unfinished(existing) && marks::origin(existing).1 == marks::origin(mapped).1;
-        let is_from_backup = marks::origin(existing) == marks::origin(mapped);
+        let is_unfinished =
+            Marks::of(existing).is_unfinished() && Marks::of(existing).origin.1 == Marks::of(mapped).origin.1;
+        let is_from_backup = Marks::of(existing).origin == Marks::of(mapped).origin;
         let volume = self.live_volume(existing);
         if is_unfinished && volume.is_none() {
             return Ok(ClaimAction::Create(self.placement.place(existing, original, holder)?));
@@ -167,7 +171,7 @@ impl<'a> ClaimPlanner<'a> {
             );
             return Ok(ClaimAction::Fill);
         }
-        if is_from_backup && self.args.claim.is_none() && marks::stage(&self.target.namespace) == DATA_REPLACED {
+        if is_from_backup && self.args.claim.is_none() && self.target.marks().stage == DATA_REPLACED {
             return Ok(ClaimAction::Done);
         }
         if self.args.overwrite {
@@ -180,7 +184,7 @@ impl<'a> ClaimPlanner<'a> {
             return Ok(ClaimAction::Done);
         }
         let is_same =
-            volume.directory() == original.directory() || marks::origin(existing).1 == marks::origin(mapped).1;
+            volume.directory() == original.directory() || Marks::of(existing).origin.1 == Marks::of(mapped).origin.1;
         if !is_same || is_unfinished || self.args.claim.is_some() {
             bail!("a claim of this name has other data; --overwrite replaces that with the backup's");
         }
@@ -191,13 +195,12 @@ impl<'a> ClaimPlanner<'a> {
         let is_smaller =
             volume.directory().ends_with(SIZED_SUFFIX) && capacity_bytes(volume) < capacity_bytes(original);
         ensure!(
-            !is_smaller && volume.object["spec"]["volumeMode"] == original.object["spec"]["volumeMode"],
+            !is_smaller && volume_object(volume).is_block() == volume_object(original).is_block(),
             "it is smaller than in the backup, or has another volumeMode; first delete it"
         );
-        let is_user =
-            |pod: &&Value| uses_claim(pod, volume) && !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed");
+        let is_user = |pod: &&Object| uses_claim(pod.json(), volume) && !pod.typed::<Pod>().is_some_and(is_finished);
         let pods: Vec<String> =
-            self.target.list(&pods_path(self.args.target())).filter(is_user).map(|pod| name(pod).to_owned()).collect();
+            self.target.list(&pods_path(self.args.target())).filter(is_user).map(|pod| pod.name().to_owned()).collect();
         ensure!(pods.is_empty(), "first stop the pods that use it: {}", summary(&pods));
         Ok(())
     }

@@ -1,10 +1,11 @@
 //! Finds the backup that has a namespace, and reads the namespace from it. Manifests name no namespace, so each backup
 //! that is tried has to be decrypted.
 
+use super::NamespaceArgs;
+use super::marks::Marks;
 use super::target::Target;
-use super::{NamespaceArgs, marks};
 use crate::mapping::selection::omission;
-use crate::mapping::{CLAIM, builtin_kind, name};
+use crate::mapping::{CLAIM, Object, warn_if_damaged};
 use crate::offsite::catalog::State;
 use crate::offsite::manifest::fingerprint;
 use crate::offsite::restic::Policy;
@@ -14,11 +15,11 @@ use crate::offsite::survey::LocalVolume;
 use crate::offsite::{known_signers, signing};
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
-use kubus_api::recreate::is_terminating;
+use kubus_client::HasMetadata;
+use kubus_client::api::collection_path;
 use kubus_host::{Admin, OBJECTS_FILE, process, step};
-use kubus_proto::json::{items, text};
-use kubus_proto::path::encode;
-use serde_json::Value;
+use serde_json::{Value, json};
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -30,43 +31,37 @@ const KEYS_FILE: &str = "pki/encryption.yaml";
 #[derive(Debug, serde::Deserialize)]
 pub struct Item {
     pub plural: String,
-    pub object: Value,
+    pub object: Object,
 }
 
 impl Item {
     /// `namespace` is empty for a cluster-scoped object.
     pub fn collection(&self, namespace: &str) -> String {
-        let version = text(&self.object["apiVersion"]);
-        let root = if version.contains('/') { "apis" } else { "api" };
-        let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
-        format!("/{root}/{version}{scope}/{}", self.plural)
-    }
-
-    pub fn path(&self, namespace: &str) -> String {
-        format!("{}/{}", self.collection(namespace), encode(name(&self.object)))
+        let scope = if namespace.is_empty() { None } else { Some(namespace) };
+        collection_path(self.object.api_version(), scope, &self.plural)
     }
 }
 
 /// One namespace in one backup.
 pub struct Contents {
     pub from: Candidate,
-    /// Null if the backup lacks it.
-    pub namespace: Value,
-    pub claims: Vec<Value>,
+    /// Without any field if the backup lacks it.
+    pub namespace: Object,
+    pub claims: Vec<Object>,
     /// With `--claim`: the other claims of its pods.
     pub companions: BTreeSet<String>,
     /// Its other objects.
     pub items: Vec<Item>,
     /// The whole cluster's local volumes and ClusterRoleBindings.
     pub volumes: Vec<LocalVolume>,
-    pub bindings: Vec<Value>,
+    pub bindings: Vec<Object>,
 }
 
 impl Contents {
     pub fn new(from: &Candidate, exported: Vec<Item>, only_claim: Option<&str>) -> Self {
         let mut contents = Self {
             from: from.clone(),
-            namespace: Value::Null,
+            namespace: Object::from(Value::Null),
             claims: Vec::new(),
             companions: BTreeSet::new(),
             items: Vec::new(),
@@ -74,10 +69,10 @@ impl Contents {
             bindings: Vec::new(),
         };
         for item in exported {
-            let is_selected = only_claim.map_or(omission(&item.object).is_none(), |only| only == name(&item.object));
-            match builtin_kind(&item.object) {
+            let is_selected = only_claim.map_or(omission(&item.object).is_none(), |only| only == item.object.name());
+            match item.object.builtin_kind() {
                 "Namespace" => contents.namespace = item.object,
-                "PersistentVolume" => contents.volumes.extend(LocalVolume::from_object(&item.object, &[].into())),
+                "PersistentVolume" => contents.volumes.extend(LocalVolume::from_object(item.object.json(), &[].into())),
                 CLAIM if is_selected => contents.claims.push(item.object),
                 _ if only_claim.is_some() => contents.companions.extend(companions(&item.object, only_claim)),
                 "ClusterRoleBinding" => contents.bindings.push(item.object),
@@ -87,12 +82,12 @@ impl Contents {
         contents
     }
 
-    pub fn volume_of(&self, claim: &Value) -> Option<&LocalVolume> {
+    pub fn volume_of(&self, claim: &Object) -> Option<&LocalVolume> {
         self.volumes.iter().find(|volume| is_bound(volume, claim))
     }
 
     /// The claim's volume and the node whose archive has it, if the backup has its data.
-    pub fn data_of(&self, claim: &Value) -> Option<(&LocalVolume, &str)> {
+    pub fn data_of(&self, claim: &Object) -> Option<(&LocalVolume, &str)> {
         let volume = self.volume_of(claim)?;
         Some((volume, self.from.holder(volume.directory(), &volume.node)?.as_str()))
     }
@@ -106,7 +101,7 @@ impl Contents {
     fn has_subject(&self, args: &NamespaceArgs) -> bool {
         match args.claim {
             Some(_) => self.claims.iter().any(|claim| self.data_of(claim).is_some()),
-            None => !self.namespace.is_null() && !is_terminating(&self.namespace),
+            None => !self.namespace.name().is_empty() && !self.namespace.is_terminating(),
         }
     }
 
@@ -120,27 +115,38 @@ impl Contents {
 
     /// A claim whose backup has failed.
     fn failed_claim(&self, args: &NamespaceArgs) -> Option<&str> {
-        let has_failed = |claim: &&Value| {
+        let has_failed = |claim: &&Object| {
             self.volume_of(claim).is_some_and(LocalVolume::is_used)
                 && self.data_of(claim).is_none()
-                && !Policy::from_claim(claim).is_excluded
-                && args.empty_claim.iter().all(|empty| empty != name(claim))
+                && !Policy::from_claim(claim.json()).is_excluded
+                && args.empty_claim.iter().all(|empty| empty != claim.name())
         };
-        self.claims.iter().find(has_failed).filter(|_| self.from.backup.state == State::Partial).map(name)
+        self.claims.iter().find(has_failed).filter(|_| self.from.backup.state == State::Partial).map(Object::name)
     }
 }
 
 /// The other claims of a pod that uses `claim`.
-fn companions(pod: &Value, claim: Option<&str>) -> Vec<String> {
-    let used =
-        items(&pod["spec"]["volumes"]).filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
-    let (selected, others): (Vec<_>, Vec<_>) = used.map(str::to_owned).partition(|name| Some(name.as_str()) == claim);
+fn companions(pod: &Object, claim: Option<&str>) -> Vec<String> {
+    if pod.builtin_kind() != "Pod" {
+        return Vec::new();
+    }
+    let (selected, others): (Vec<_>, Vec<_>) =
+        pod.pod_claims().map(str::to_owned).partition(|name| Some(name.as_str()) == claim);
     if selected.is_empty() { Vec::new() } else { others }
 }
 
 /// Both sides must agree, since anyone can name another's volume in a claim.
-pub fn is_bound(volume: &LocalVolume, claim: &Value) -> bool {
-    claim["spec"]["volumeName"] == volume.name() && volume.object["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"]
+pub fn is_bound(volume: &LocalVolume, claim: &Object) -> bool {
+    if claim.volume_name() != volume.name() {
+        return false;
+    }
+    let volume = volume_object(volume);
+    let reference = volume.volume_spec().and_then(|spec| spec.claim_ref.as_ref());
+    reference.is_some_and(|reference| reference.uid == claim.meta().uid)
+}
+
+pub fn volume_object(volume: &LocalVolume) -> Object {
+    Object::from(json!(volume.object))
 }
 
 pub fn choose(admin: &Admin, source: &Source, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Contents> {
@@ -185,17 +191,15 @@ fn subject(args: &NamespaceArgs) -> String {
 fn search(source: &Source, signer: Option<&str>, args: &NamespaceArgs) -> anyhow::Result<Contents> {
     choice::warnings(&source.candidates, Timestamp::now()).for_each(|warning| eprintln!("{warning}"));
     let mut partial = None;
-    // For this command, `--cluster` is the kubeconfig's.
-    let series = choice::series(&source.candidates, args.from_cluster.as_deref(), signer)
-        .map_err(|error| anyhow::Error::msg(error.to_string().replace("--cluster", "--from-cluster")))?;
+    let series = choice::series(&source.candidates, args.from_cluster.as_deref(), signer)?;
     for candidate in series.into_iter().filter(|candidate| args.at.is_none_or(|at| candidate.backup.time <= at)) {
         let backup = candidate.backup.name();
         let contents = read(source, candidate, args)?;
         if !contents.has_subject(args) || args.at.is_some_and(|at| contents.latest_time() > at) {
             continue;
         }
-        if args.claim.is_none() && marks::is_unfinished(&contents.namespace) {
-            let (earlier, _) = marks::origin(&contents.namespace);
+        if args.claim.is_none() && Marks::of(&contents.namespace).is_unfinished() {
+            let (earlier, _) = Marks::of(&contents.namespace).origin;
             bail!("{backup} was taken during an unfinished restore from {earlier}; choose one with --backup NAME");
         }
         let Some(claim) = contents.failed_claim(args) else { return Ok(contents) };
@@ -208,7 +212,9 @@ fn search(source: &Source, signer: Option<&str>, args: &NamespaceArgs) -> anyhow
 
 fn read(source: &Source, from: &Candidate, args: &NamespaceArgs) -> anyhow::Result<Contents> {
     let unreadable = || format!("cannot read the backup {}", from.backup.name());
-    Ok(Contents::new(from, export(source, from, &args.source).with_context(unreadable)?, args.claim.as_deref()))
+    let exported = export(source, from, &args.source).with_context(unreadable)?;
+    exported.iter().for_each(|item| warn_if_damaged(&item.object));
+    Ok(Contents::new(from, exported, args.claim.as_deref()))
 }
 
 fn export(source: &Source, from: &Candidate, namespace: &str) -> anyhow::Result<Vec<Item>> {

@@ -1,74 +1,37 @@
-//! Creates claims and fills their volumes. A claim names its volume from the start, and the volume's directory appears
-//! only with all of its data, so a pod can only wait.
+//! Creates a namespace's claims, and fills their volumes from the backup.
 
 use super::claim_plan::{ClaimAction, ClaimStep};
-use super::contents::is_bound;
-use super::marks::{RESTORED_FROM, RESTORING, STARTED};
+use super::contents::volume_object;
+use super::marks::{RESTORED_FROM, RESTORING};
 use super::objects::fail_with;
-use super::placement::Place;
-use super::target::{Author, claims_path};
 use super::unpack;
-use crate::mapping::{label, name};
+use super::volumes::Volumes;
+use crate::mapping::{Object, label};
 use crate::offsite::restic::{self, Restore};
 use crate::offsite::restore::choice::Candidate;
 use crate::offsite::restore::source::Source;
-use crate::offsite::restore::{beside, facts, reservation, transfer};
-use crate::offsite::survey::{LocalVolume, Presence, Survey, VOLUMES_PATH};
+use crate::offsite::restore::transfer;
+use crate::offsite::survey::{LocalVolume, Presence};
 use anyhow::{Context, ensure};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kubus_client::{HasMetadata, Patch};
 use kubus_host::archive::{Selection, Written};
 use kubus_host::{Admin, Request, step};
-use kubus_proto::json::text;
-use kubus_proto::quantity::Quantity;
-use kubus_proto::request::Method;
-use kubus_proto::sized_volumes::{FORMAT, SIZED_SUFFIX};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::Read;
 
-/// With a namespace, a UID and a suffix, this much of a claim's name fits into a directory's name.
-const NAME_LIMIT_BYTES: usize = 140;
-
 pub struct Restorer<'a> {
-    pub admin: &'a Admin,
-    pub controller: &'a Admin,
-    pub author: &'a Author,
+    pub volumes: Volumes<'a>,
     pub source: &'a Source,
     pub from: &'a Candidate,
-    pub survey: &'a Survey,
-}
-
-fn collection(claim: &Value) -> String {
-    claims_path(text(&claim["metadata"]["namespace"]))
-}
-
-/// Gives a claim a volume like `spec`, whose directory does not exist yet.
-pub fn create_volume(
-    admin: &Admin,
-    controller: &Admin,
-    survey: &Survey,
-    claim: &Value,
-    spec: &Value,
-    place: &Place,
-) -> anyhow::Result<()> {
-    let [namespace, name, uid] = ["namespace", "name", "uid"].map(|key| text(&claim["metadata"][key]));
-    let suffix = if place.format.is_some() { SIZED_SUFFIX } else { "" };
-    let directory = format!("{namespace}_{}_{uid}{suffix}", name.get(..NAME_LIMIT_BYTES).unwrap_or(name));
-    let mut volume = beside::new_volume(admin, survey, spec, &place.node, &directory)?;
-    volume["metadata"]["name"] = claim["spec"]["volumeName"].clone();
-    if let Some(format) = place.format {
-        volume["metadata"]["annotations"][FORMAT] = json!(format.name());
-        volume["spec"]["capacity"]["storage"] = json!(Quantity::from_bytes(place.bytes.try_into()?).to_string());
-    }
-    volume["spec"]["storageClassName"] = json!(place.class);
-    volume["spec"]["claimRef"] =
-        json!({"apiVersion": "v1", "kind": claim["kind"], "namespace": namespace, "name": name, "uid": uid});
-    controller.api(Method::Post, VOLUMES_PATH, &volume).map(drop)
 }
 
 impl Restorer<'_> {
     /// A claim that fails delays no other.
     pub fn run(&self, steps: &[ClaimStep<'_>]) -> anyhow::Result<()> {
         // All names are taken first, before a StatefulSet that still exists can create empty claims.
-        let claims: Vec<_> = steps.iter().map(|step| self.claim(step)).collect();
+        let claims: Vec<_> =
+            steps.iter().map(|step| self.volumes.claim(step.existing, &step.mapped, step.data.is_some())).collect();
         let mut failures = Vec::new();
         for (step, claim) in steps.iter().zip(claims) {
             let result = claim.and_then(|claim| self.restore(step, &claim));
@@ -77,46 +40,24 @@ impl Restorer<'_> {
         fail_with(&failures)
     }
 
-    fn claim(&self, step: &ClaimStep<'_>) -> anyhow::Result<Value> {
-        if let Some(existing) = step.existing {
-            return Ok(existing.clone());
-        }
-        let mut claim = step.mapped.clone();
-        if step.data.is_some() {
-            claim["spec"]["volumeName"] = json!(format!("pvc-{}", uuid::Uuid::new_v4()));
-            claim["metadata"]["annotations"][RESTORING] = json!(STARTED);
-        }
-        self.author.write(Method::Post, &collection(&claim), &claim)
-    }
-
-    fn restore(&self, step: &ClaimStep<'_>, claim: &Value) -> anyhow::Result<()> {
+    fn restore(&self, step: &ClaimStep<'_>, claim: &Object) -> anyhow::Result<()> {
         let Some((original, holder)) = step.data else { return Ok(()) };
         match &step.action {
             ClaimAction::Keep | ClaimAction::Done | ClaimAction::CreateEmpty => return Ok(()),
-            ClaimAction::Create(place) => {
-                create_volume(self.admin, self.controller, self.survey, claim, &original.object["spec"], place)?
-            }
+            ClaimAction::Create(place) => self.volumes.create(claim, &volume_object(original).json()["spec"], place)?,
             ClaimAction::Fill | ClaimAction::Replace => {}
         }
-        let find = |survey: &Survey| survey.volumes.iter().find(|volume| is_bound(volume, claim)).cloned();
-        let volume = find(&Survey::of_objects(self.admin)?).context("it was deleted meanwhile")?;
-        reservation::during(self.admin, &[&volume], |admin| {
-            // Another operation, or another run of this command, may have had the claim first.
-            let survey = facts::refresh(admin, self.survey, &volume.node)?;
-            ensure!(
-                find(&survey).is_some_and(|current| current.node == volume.node),
-                "it was moved or deleted meanwhile"
-            );
-            let has_data = survey.presence(&volume) != Presence::Lost;
+        self.volumes.while_reserved(claim, |admin, volume, presence| {
+            let has_data = presence != Presence::Lost;
             if !has_data || matches!(step.action, ClaimAction::Replace) {
-                self.download(admin, original, holder, &volume, has_data)?;
+                self.download(admin, original, holder, volume, has_data)?;
             }
-            unpack::run(admin, self.controller, &volume)
+            unpack::run(admin, self.volumes.controller, volume)
         })?;
-        let annotations =
-            json!({RESTORING: null, RESTORED_FROM: step.mapped["metadata"]["annotations"][RESTORED_FROM]});
-        let patch = json!({"metadata": {"uid": claim["metadata"]["uid"], "annotations": annotations}});
-        self.controller.api(Method::Patch, &format!("{}/{}", collection(claim), name(claim)), &patch).map(drop)
+        let annotations = json!({RESTORING: null, RESTORED_FROM: step.mapped.annotation(RESTORED_FROM)});
+        let patch = json!({"metadata": {"uid": claim.uid(), "annotations": annotations}});
+        let claims = self.volumes.controller.namespaced::<PersistentVolumeClaim>(claim.namespace());
+        claims.patch(claim.name(), Patch::Merge(&patch)).map(drop)
     }
 
     fn download(
@@ -129,7 +70,7 @@ impl Restorer<'_> {
     ) -> anyhow::Result<()> {
         let node = &volume.node;
         let directory = volume.directory();
-        let host = self.survey.host_of(node).with_context(|| format!("no host with the node {node} responds"))?;
+        let host = self.volumes.host(node)?;
         let progress = step(format!("Restoring {} on {node}", volume.claim()));
         let check_idle = || {
             ensure!(!has_data || volume.pods(admin)?.is_empty(), "a pod has begun to use it");

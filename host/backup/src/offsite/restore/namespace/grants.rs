@@ -1,17 +1,15 @@
 //! Keeps a namespace's restore from granting access that was taken away after the backup.
 
+use super::NamespaceArgs;
 use super::contents::{Contents, Item};
 use super::target::{NAMESPACES, Target};
-use super::{NamespaceArgs, marks};
-use crate::mapping::{builtin_kind, name};
+use crate::mapping::Object;
 use jiff::Timestamp;
-use kubus_api::recreate::is_terminating;
-use kubus_host::{Admin, Grants, unless};
+use kubus_client::{HasMetadata, Unless};
+use kubus_host::{Admin, Grants, Objects};
+use kubus_proto::Reason;
 use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
-use kubus_proto::json::text;
-use kubus_proto::path::encode;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +27,7 @@ pub struct Later {
     /// Those that were deleted, other than with their namespace.
     deleted: BTreeSet<Id>,
     /// The last known version of the others in the original namespace.
-    versions: BTreeMap<Id, Value>,
+    versions: BTreeMap<Id, Object>,
     /// Whether every deletion since the backup is known.
     is_complete: bool,
     /// Whether the target has another name than the original, whose later revocations do not reach it.
@@ -40,22 +38,23 @@ pub struct Later {
 pub enum Verdict {
     Restore,
     /// Restore this version instead, which has the later rules or subjects.
-    Narrow(Value),
+    Narrow(Object),
     Skip(&'static str),
 }
 
-pub fn is_grant(object: &Value) -> bool {
-    matches!(builtin_kind(object), "Role" | "RoleBinding")
+pub fn is_grant(object: &Object) -> bool {
+    matches!(object.builtin_kind(), "Role" | "RoleBinding")
 }
 
 /// Whether the role or binding `first` has a rule, a subject or a role that `second` lacks.
-pub fn exceeds(first: &Value, second: &Value) -> bool {
+pub fn exceeds(first: &Object, second: &Object) -> bool {
     // A binding's role cannot be changed, even if it has no subjects.
-    Grants::from_object(first).exceeds(&Grants::from_object(second)) || first["roleRef"] != second["roleRef"]
+    Grants::from_object(first.json()).exceeds(&Grants::from_object(second.json()))
+        || first.role_ref() != second.role_ref()
 }
 
 fn id(item: &Item) -> Id {
-    (item.plural.clone(), name(&item.object).to_owned())
+    (item.plural.clone(), item.object.name().to_owned())
 }
 
 impl Later {
@@ -65,8 +64,8 @@ impl Later {
             return Verdict::Skip("it was deleted after the backup, which revoked its access");
         }
         let later = self.versions.get(&id(item)).filter(|later| exceeds(&item.object, later));
-        let restored = Grants::from_object(later.unwrap_or(&item.object));
-        let binds_outsider = restored.binds_outsider(text(&item.object["metadata"]["namespace"]));
+        let restored = Grants::from_object(later.unwrap_or(&item.object).json());
+        let binds_outsider = restored.binds_outsider(item.object.namespace());
         if self.is_renamed && binds_outsider {
             return Verdict::Skip(
                 "it admits others than the copy's own ServiceAccounts, and would outlast its revocation in the original",
@@ -78,14 +77,16 @@ impl Later {
             );
         }
         let Some(later) = later else { return Verdict::Restore };
-        let mut narrowed = item.object.clone();
+        let mut narrowed = item.object.json().clone();
         if let Value::Object(fields) = &mut narrowed {
             fields.retain(|field, _| !GRANTING_FIELDS.contains(&field.as_str()));
             fields.extend(
-                GRANTING_FIELDS.iter().filter_map(|field| Some(((*field).to_owned(), later.get(field)?.clone()))),
+                GRANTING_FIELDS
+                    .iter()
+                    .filter_map(|field| Some(((*field).to_owned(), later.json().get(field)?.clone()))),
             );
         }
-        Verdict::Narrow(narrowed)
+        Verdict::Narrow(narrowed.into())
     }
 
     /// Reads the original namespace if it still exists, and otherwise its history. `target` must have its collections.
@@ -95,15 +96,14 @@ impl Later {
         if grants.is_empty() {
             return Ok(later);
         }
-        let get = |path: String| unless(Reason::NotFound, admin.api(Method::Get, &path, &Value::Null));
-        let original = get(format!("{NAMESPACES}/{}", args.source))?.unwrap_or_default();
+        let original = admin.at::<Object>(NAMESPACES).get_opt(&args.source)?;
         let is_alive =
-            original["metadata"]["uid"] == contents.namespace["metadata"]["uid"] && !is_terminating(&original);
+            original.is_some_and(|original| original.uid() == contents.namespace.uid() && !original.is_terminating());
         let is_own = contents.from.backup.cluster == target.cluster;
         if is_alive {
             later.is_complete = true;
             for item in &grants {
-                later.note(id(item), get(item.path(&args.source))?);
+                later.note(id(item), admin.at::<Object>(item.collection(&args.source)).get_opt(item.object.name())?);
             }
         } else if is_own && let Some(changes) = last_changes(admin, &args.source)? {
             later.is_complete = changes.since.is_some_and(|since| since <= contents.from.backup.time);
@@ -124,17 +124,16 @@ impl Later {
         }
         // Without history, only this shows a deletion after an earlier run with the same backup.
         let origin = (contents.from.backup.name(), args.source.as_str());
-        if marks::origin(&target.namespace) == (origin.0.as_str(), origin.1) && !marks::is_unfinished(&target.namespace)
-        {
-            let is_absent = |item: &&Item| target.get(&item.collection(args.target()), name(&item.object)).is_none();
+        if target.marks().origin == (origin.0.as_str(), origin.1) && !target.marks().is_unfinished() {
+            let is_absent = |item: &&Item| target.get(&item.collection(args.target()), item.object.name()).is_none();
             later.deleted.extend(grants.iter().copied().filter(is_absent).map(id));
         }
         Ok(later)
     }
 
-    fn note(&mut self, id: Id, version: Option<Value>) {
+    fn note(&mut self, id: Id, version: Option<Object>) {
         match version {
-            Some(version) if !is_terminating(&version) => _ = self.versions.insert(id, version),
+            Some(version) if !version.is_terminating() => _ = self.versions.insert(id, version),
             _ => _ = self.deleted.insert(id),
         }
     }
@@ -156,9 +155,11 @@ fn last_changes(admin: &Admin, namespace: &str) -> anyhow::Result<Option<Changes
         let mut token = String::new();
         loop {
             // The namespace controller's deletions revoke nothing.
-            let query =
-                format!("group={GROUP}&resource={resource}&namespace={namespace}&controllers=false&continue={token}");
-            let Some(page) = read_history(admin, HISTORY_PATH, query)? else { return Ok(None) };
+            let request = history::<Value>(admin, HISTORY_PATH, resource, namespace)
+                .parameter("controllers", "false")
+                .parameter("continue", &token);
+            let Some(page) = request.document().unless(Reason::Gone)? else { return Ok(None) };
+            // The client would skip a change that it cannot decode, which may be a revocation.
             let page: History = serde_json::from_value(page)?;
             for change in page.items {
                 changes
@@ -176,15 +177,14 @@ fn last_changes(admin: &Admin, namespace: &str) -> anyhow::Result<Option<Changes
     Ok(Some(changes))
 }
 
-fn version(admin: &Admin, namespace: &str, item: &Item, revision: &str) -> anyhow::Result<Option<Value>> {
-    let object = format!("resource={}&namespace={namespace}&name={}", item.plural, encode(name(&item.object)));
-    read_history(admin, HISTORY_OBJECT_PATH, format!("group={GROUP}&{object}&at={revision}"))
+/// `None` if it is not retained.
+fn version(admin: &Admin, namespace: &str, item: &Item, revision: &str) -> anyhow::Result<Option<Object>> {
+    let request = history::<Object>(admin, HISTORY_OBJECT_PATH, &item.plural, namespace);
+    request.parameter("name", item.object.name()).parameter("at", revision).document().unless(Reason::Gone)
 }
 
-/// `None` if it is not retained.
-fn read_history(admin: &Admin, path: &str, query: String) -> anyhow::Result<Option<Value>> {
-    let response = admin.wait(admin.bus.request_ok(ApiRequest { query, ..ApiRequest::new(Method::Get, path) }));
-    unless(Reason::Gone, response.map_err(anyhow::Error::from))?.map(|body| Ok(codec::decode(&body)?)).transpose()
+fn history<'a, K: DeserializeOwned>(admin: &'a Admin, path: &str, resource: &str, namespace: &str) -> Objects<'a, K> {
+    admin.at::<K>(path).parameter("group", GROUP).parameter("resource", resource).parameter("namespace", namespace)
 }
 
 #[cfg(test)]
@@ -193,13 +193,14 @@ mod tests {
     use serde_json::json;
 
     /// A name that starts with `sa` is one of the namespace's ServiceAccounts.
-    fn binding(subjects: &[&str]) -> Value {
+    fn binding(subjects: &[&str]) -> Object {
         let subject = |name: &&str| match name.starts_with("sa") {
             true => json!({"kind": "ServiceAccount", "namespace": "shop", "name": name}),
             false => json!({"kind": "User", "name": name}),
         };
-        json!({"metadata": {"namespace": "shop", "name": "b"}, "roleRef": {"name": "edit"},
-            "subjects": subjects.iter().map(subject).collect::<Vec<_>>()})
+        Object::from(json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding",
+            "metadata": {"namespace": "shop", "name": "b"}, "roleRef": {"name": "edit"},
+            "subjects": subjects.iter().map(subject).collect::<Vec<_>>()}))
     }
 
     #[test]
@@ -226,6 +227,8 @@ mod tests {
         let judge = |plural: &str, object| later.judge(&Item { plural: plural.to_owned(), object });
         assert!(matches!(judge("rolebindings", binding(&["sa", "jane"])), Verdict::Skip(_)));
         assert_eq!(judge("rolebindings", binding(&["sa"])), Verdict::Restore);
-        assert_eq!(judge("roles", json!({"metadata": {"name": "r"}, "rules": [{"verbs": ["get"]}]})), Verdict::Restore);
+        let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "r"},
+            "rules": [{"verbs": ["get"]}]});
+        assert_eq!(judge("roles", role.into()), Verdict::Restore);
     }
 }

@@ -1,8 +1,9 @@
 //! The annotations of a namespace or a claim from which a repeated restore continues. They go with their object.
 //! They are changed with the controllers' identity, so that an undo does not take that for a user's last change.
 
+use crate::mapping::Object;
 use crate::mapping::hold::HELD;
-use kubus_proto::json::text;
+use kubus_client::HasMetadata;
 use serde_json::Value;
 
 /// `BACKUP/NAMESPACE`, and on a claim `BACKUP/NAMESPACE/CLAIM`.
@@ -15,23 +16,39 @@ pub const STARTED: &str = "started";
 /// `--overwrite` has replaced all data, and pods may have written to it since.
 pub const DATA_REPLACED: &str = "data-replaced";
 
-pub fn stage(object: &Value) -> &str {
-    text(&object["metadata"]["annotations"][RESTORING])
+#[derive(Clone, Copy, Default)]
+pub struct Marks<'a> {
+    /// The backup that it was restored from, and its name there. Both are empty if it was not restored.
+    pub origin: (&'a str, &'a str),
+    /// The value of [`RESTORING`], or empty.
+    pub stage: &'a str,
+    hold: Option<&'a str>,
 }
 
-pub fn is_unfinished(object: &Value) -> bool {
-    !stage(object).is_empty()
+impl<'a> Marks<'a> {
+    pub fn of(object: &'a impl HasMetadata) -> Self {
+        let annotation = |key: &str| object.meta().annotations.as_ref()?.get(key).map(String::as_str);
+        Self {
+            origin: annotation(RESTORED_FROM).and_then(|origin| origin.split_once('/')).unwrap_or_default(),
+            stage: annotation(RESTORING).unwrap_or_default(),
+            hold: annotation(HELD),
+        }
+    }
+
+    pub fn is_unfinished(&self) -> bool {
+        !self.stage.is_empty()
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.hold == Some("true")
+    }
+
+    pub fn is_activated(&self) -> bool {
+        self.hold == Some("false")
+    }
 }
 
-pub fn is_held(namespace: &Value) -> bool {
-    namespace["metadata"]["annotations"][HELD] == "true"
-}
-
-pub fn is_activated(namespace: &Value) -> bool {
-    namespace["metadata"]["annotations"][HELD] == "false"
-}
-
-/// The backup that it was restored from, and its name there. Both are empty if it was not restored.
-pub fn origin(object: &Value) -> (&str, &str) {
-    text(&object["metadata"]["annotations"][RESTORED_FROM]).split_once('/').unwrap_or_default()
+/// Whether a restore or an import of the claim is unfinished.
+pub fn is_being_restored(claim: &Value) -> bool {
+    Marks::of(&Object::from(claim.clone())).is_unfinished()
 }

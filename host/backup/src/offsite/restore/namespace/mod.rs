@@ -3,19 +3,22 @@
 
 mod claim_plan;
 pub mod contents;
-pub mod data;
+mod data;
 mod grants;
 pub mod marks;
 pub mod objects;
 pub mod placement;
 pub mod plan;
+mod preview;
+pub mod step;
 pub mod target;
 #[cfg(test)]
 mod tests;
 mod unfinished;
 pub mod unpack;
+pub mod volumes;
 
-pub use marks::is_unfinished as is_being_restored;
+pub use marks::is_being_restored;
 pub use target::Author;
 pub use unfinished::Unfinished;
 
@@ -28,6 +31,7 @@ use kubus_proto::selector::is_dns_label;
 use plan::Plan;
 use std::path::PathBuf;
 use target::Target;
+use volumes::Volumes;
 
 /// These have the cluster's own keys, members and leases.
 pub const SYSTEM_NAMESPACES: [&str; 3] = ["kube-system", "kube-public", "kube-node-lease"];
@@ -135,7 +139,7 @@ fn run(admin: &Admin, author: &Author, args: &NamespaceArgs) -> anyhow::Result<(
     target.read_related(admin, author, &contents, args)?;
     let mut plan = Plan::new(&contents, &target, args);
     plan.refusals.extend(objects::check(author, &plan, &target, args)?);
-    plan.lines.iter().for_each(|line| eprintln!("{line}"));
+    plan.preview.lines.iter().for_each(|line| eprintln!("{line}"));
     ensure!(plan.refusals.is_empty(), "nothing was changed:\n  {}", plan.refusals.join("\n  "));
     if args.dry_run {
         eprintln!("Nothing was changed (dry run)");
@@ -146,12 +150,12 @@ fn run(admin: &Admin, author: &Author, args: &NamespaceArgs) -> anyhow::Result<(
     let controller = &admin.as_controller()?;
     let execute = || {
         objects::begin(author, controller, &plan, &target, args)?;
-        data::Restorer { admin, controller, author, source: &source, from: &contents.from, survey: &target.survey }
-            .run(&plan.claims)?;
+        let volumes = Volumes { admin, controller, author, survey: &target.survey };
+        data::Restorer { volumes, source: &source, from: &contents.from }.run(&plan.claims)?;
         objects::restore(author, controller, &plan, args)
     };
     execute()
         .map_err(|error| anyhow::anyhow!("{error:#}\nThe restore is unfinished; fix the cause and run this again"))?;
-    plan.closing_lines.iter().for_each(|line| eprintln!("{line}"));
+    plan.preview.closing_lines.iter().for_each(|line| eprintln!("{line}"));
     Ok(())
 }

@@ -2,21 +2,25 @@
 
 use super::NamespaceArgs;
 use super::marks::{DATA_REPLACED, RESTORING};
-use super::plan::{Action, Plan, Step, is_initial_account};
+use super::plan::{Plan, is_initial_account};
+use super::step::{Action, Step};
 use super::target::{Author, MANAGER, NAMESPACES, Target, claims_path};
 use crate::mapping::owners::{self, Uids};
 use crate::mapping::selection::Stage;
-use crate::mapping::{as_update, differs, group, hold, label, name};
-use anyhow::{bail, ensure};
-use kubus_host::{Admin, step, unless};
+use crate::mapping::{Object, as_update, differs, hold, label};
+use anyhow::{Context, bail, ensure};
+use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
+use k8s_openapi::api::core::v1::Namespace;
+use kubus_client::{HasMetadata, Patch, Unless};
+use kubus_host::{Admin, Objects, step};
 use kubus_proto::Reason;
-use kubus_proto::json::{items, text};
-use kubus_proto::request::Method;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// How often an update is repeated after a controller's has come first.
 const CONFLICT_LIMIT: usize = 10;
+const REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 
 pub fn fail_with(failures: &[String]) -> anyhow::Result<()> {
     ensure!(failures.is_empty(), "not restored:\n  {}", failures.join("\n  "));
@@ -28,27 +32,31 @@ pub fn check(author: &Author, plan: &Plan<'_>, target: &Target, args: &Namespace
     let namespace = args.target();
     let mut refusals = Vec::new();
     let mut rights = BTreeSet::new();
-    let mut record = |object: &Value, result: anyhow::Result<Value>| {
-        refusals.extend(unless(Reason::Conflict, result).err().map(|error| format!("{}: {error:#}", label(object))));
+    let mut record = |object: &Object, result: anyhow::Result<IgnoredAny>| {
+        refusals.extend(result.unless(Reason::Conflict).err().map(|error| format!("{}: {error:#}", label(object))));
     };
-    if target.namespace.is_null() {
-        record(&plan.namespace, author.dry_run(Method::Post, NAMESPACES, &plan.namespace));
+    if let Some(wanted) = &plan.namespace {
+        if target.namespace.is_none() {
+            record(wanted, author.dry_run(NAMESPACES).create(wanted.json()));
+        }
+        rights.insert(("patch", "", "namespaces"));
     }
-    rights.extend((!plan.namespace.is_null()).then_some(("patch", "", "namespaces")));
     for claim in &plan.claims {
         let verbs = ["create", "patch"].into_iter().chain(args.overwrite.then_some("delete"));
         rights.extend(verbs.map(|verb| (verb, "", "persistentvolumeclaims")));
-        if claim.existing.is_none() && !target.namespace.is_null() {
-            match author.dry_run(Method::Post, &claims_path(namespace), &claim.mapped) {
+        if claim.existing.is_none() && target.namespace.is_some() {
+            match author.dry_run(&claims_path(namespace)).create(claim.mapped.json()) {
                 Err(error) if plan.steps.iter().any(|step| step.lifts(&format!("{error:#}"))) => {}
                 result => record(&claim.mapped, result),
             }
         }
     }
     for step in plan.steps.iter().filter(|step| step.action != Action::Keep) {
-        rights.extend(["create", "patch"].map(|verb| (verb, group(&step.mapped), step.item.plural.as_str())));
+        rights.extend(["create", "patch"].map(|verb| (verb, step.mapped.group(), step.item.plural.as_str())));
         if let Some(existing) = step.existing.filter(|_| step.action == Action::Replace) {
-            let result = author.dry_run(Method::Put, &step.item.path(namespace), &as_update(&step.mapped, existing));
+            let result = author
+                .dry_run(&step.item.collection(namespace))
+                .replace(existing.name(), &as_update(&step.mapped, existing));
             record(
                 existing,
                 result.map_err(|error| error.context("it cannot be replaced, so delete it or pass --exclude")),
@@ -57,8 +65,8 @@ pub fn check(author: &Author, plan: &Plan<'_>, target: &Target, args: &Namespace
     }
     for (verb, group, resource) in rights {
         let review = json!({"spec": {"resourceAttributes": {"verb": verb, "group": group, "resource": resource, "namespace": namespace}}});
-        let review = author.write(Method::Post, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &review)?;
-        if review["status"]["allowed"] != true {
+        let review = author.at::<SelfSubjectAccessReview>(REVIEWS).create(&review)?;
+        if !review.status.is_some_and(|status| status.allowed) {
             refusals.push(format!("Forbidden: you cannot {verb} {resource} in {namespace}"));
         }
     }
@@ -73,29 +81,37 @@ pub fn begin(
     target: &Target,
     args: &NamespaceArgs,
 ) -> anyhow::Result<()> {
-    let path = format!("{NAMESPACES}/{}", args.target());
-    if target.namespace.is_null() {
-        author.write(Method::Post, NAMESPACES, &plan.namespace)?;
-        return_managers(author, &path, &plan.original, &Uids::new())?;
-    } else if !plan.namespace.is_null() {
-        author.write(Method::Patch, &path, &plan.namespace)?;
+    let namespace = args.target();
+    if let Some(wanted) = &plan.namespace {
+        let namespaces = author.writer(NAMESPACES);
+        if target.namespace.is_none() {
+            namespaces.create(wanted.json())?;
+            return_managers(&namespaces, namespace, plan.original, &Uids::new())?;
+        } else {
+            namespaces.patch(namespace, Patch::Merge(wanted.json()))?;
+        }
     }
     if !plan.marks.is_null() {
-        controller.api(Method::Patch, &path, &json!({"metadata": {"annotations": plan.marks}}))?;
+        mark_namespace(controller, namespace, &plan.marks)?;
     }
     for step in &plan.steps {
         if let Some(patch) = step.raised_limits() {
-            author.write(Method::Patch, &step.item.path(args.target()), &patch)?;
+            author.writer(&step.item.collection(namespace)).patch(step.mapped.name(), Patch::Merge(&patch))?;
         }
     }
     Ok(())
 }
 
+pub fn mark_namespace(controller: &Admin, name: &str, annotations: &Value) -> anyhow::Result<()> {
+    let patch = json!({"metadata": {"annotations": annotations}});
+    controller.all::<Namespace>().patch(name, Patch::Merge(&patch)).map(drop)
+}
+
 /// An object of the backup that the cluster has.
 pub struct Present<'a> {
-    pub path: String,
-    pub original: &'a Value,
-    pub current: Value,
+    pub collection: String,
+    pub original: &'a Object,
+    pub current: Object,
     pub is_written: bool,
 }
 
@@ -104,16 +120,15 @@ pub fn restore(author: &Author, controller: &Admin, plan: &Plan<'_>, args: &Name
     let namespace = args.target();
     let mut present = Vec::new();
     for claim in &plan.claims {
-        let path = format!("{}/{}", claims_path(namespace), name(&claim.mapped));
-        present.push(Present { current: author.get(&path)?, path, original: claim.original, is_written: false });
+        let collection = claims_path(namespace);
+        let current = author.at::<Object>(&collection).get_opt(claim.mapped.name())?;
+        let current = current.with_context(|| format!("{} was deleted meanwhile", label(&claim.mapped)))?;
+        present.push(Present { collection, original: claim.original, current, is_written: false });
     }
     if args.claim.is_some() {
         return return_owners(author, &present);
     }
-    let mark = |stage: Option<&str>| {
-        let patch = json!({"metadata": {"annotations": {RESTORING: stage}}});
-        controller.api(Method::Patch, &format!("{NAMESPACES}/{namespace}"), &patch).map(drop)
-    };
+    let mark = |stage: Option<&str>| mark_namespace(controller, namespace, &json!({RESTORING: stage}));
     if args.overwrite {
         mark(Some(DATA_REPLACED))?;
     }
@@ -128,14 +143,8 @@ pub fn restore(author: &Author, controller: &Admin, plan: &Plan<'_>, args: &Name
         }
         for step in steps {
             progress.update(&label(&step.mapped));
-            let path = step.item.path(namespace);
             match write(author, step, namespace) {
-                Ok(current) => present.push(Present {
-                    path,
-                    original: &step.item.object,
-                    current,
-                    is_written: step.action != Action::Keep,
-                }),
+                Ok(object) => present.push(object),
                 Err(error) => {
                     failures.push(format!("{}: {error:#}", label(&step.mapped)));
                     lacks_protection |= stage < Stage::Pods || stage == Stage::Quotas;
@@ -150,21 +159,26 @@ pub fn restore(author: &Author, controller: &Admin, plan: &Plan<'_>, args: &Name
     mark(None)
 }
 
-pub fn write(author: &Author, step: &Step<'_>, namespace: &str) -> anyhow::Result<Value> {
-    let path = step.item.path(namespace);
+pub fn write<'a>(author: &Author, step: &Step<'a>, namespace: &str) -> anyhow::Result<Present<'a>> {
+    let collection = step.item.collection(namespace);
+    let current = execute(&author.writer(&collection), step)?;
+    Ok(Present { collection, original: &step.item.object, current, is_written: step.action != Action::Keep })
+}
+
+fn execute(objects: &Objects<'_, Object>, step: &Step<'_>) -> anyhow::Result<Object> {
+    let name = step.mapped.name();
     match step.action {
-        Action::Keep => return Ok(step.existing.cloned().unwrap_or_default()),
-        Action::Activate => return author.write(Method::Patch, &path, &hold::activation(&step.mapped)),
+        Action::Keep => return step.existing.cloned().context("it does not exist"),
+        Action::Activate => return objects.patch(name, Patch::Merge(&hold::activation(&step.mapped))),
         Action::Create => {
-            let created = author.write(Method::Post, &step.item.collection(namespace), &step.mapped);
-            if let Some(created) = unless(Reason::AlreadyExists, created)? {
+            if let Some(created) = objects.create(step.mapped.json()).unless(Reason::AlreadyExists)? {
                 return Ok(created);
             }
         }
         Action::Replace => {}
     }
     for _ in 0..CONFLICT_LIMIT {
-        let existing = author.get(&path)?;
+        let existing = objects.get_opt(name)?.context("it was deleted meanwhile")?;
         if !differs(&step.mapped, &existing) {
             return Ok(existing);
         }
@@ -172,9 +186,7 @@ pub fn write(author: &Author, step: &Step<'_>, namespace: &str) -> anyhow::Resul
             step.action == Action::Replace || is_initial_account(&existing),
             "another client has created it meanwhile"
         );
-        if let Some(updated) =
-            unless(Reason::Conflict, author.write(Method::Put, &path, &as_update(&step.mapped, &existing)))?
-        {
+        if let Some(updated) = objects.replace(name, &as_update(&step.mapped, &existing)).unless(Reason::Conflict)? {
             return Ok(updated);
         }
     }
@@ -183,34 +195,33 @@ pub fn write(author: &Author, step: &Step<'_>, namespace: &str) -> anyhow::Resul
 
 /// Finishes the objects that this run or an interrupted one has written.
 pub fn return_owners(author: &Author, present: &[Present<'_>]) -> anyhow::Result<()> {
-    let uid = |object: &Value| text(&object["metadata"]["uid"]).to_owned();
+    let uid = |object: &Object| object.uid().to_owned();
     let uids: Uids = present.iter().map(|object| (uid(object.original), uid(&object.current))).collect();
     let mut failures = Vec::new();
-    for Present { path, original, current, is_written } in present {
-        if !is_written && items(&current["metadata"]["managedFields"]).all(|entry| entry["manager"] != MANAGER) {
+    for Present { collection, original, current, is_written } in present {
+        if !is_written && !current.has_manager(MANAGER) {
             continue;
         }
+        let objects = author.writer(collection);
         let finish = || {
             let references = owners::references(original, &uids);
-            let is_unowned = current["metadata"]["ownerReferences"].is_null();
-            if is_unowned && references.len() < items(&original["metadata"]["ownerReferences"]).len() {
+            let is_unowned = current.owners().is_empty();
+            if is_unowned && references.len() < original.owners().len() {
                 eprintln!("Warning: {} had an owner that was not restored", label(original));
             }
             if is_unowned && !references.is_empty() {
-                author.write(Method::Patch, path, &json!({"metadata": {"ownerReferences": references}}))?;
+                objects.patch(current.name(), Patch::Merge(&json!({"metadata": {"ownerReferences": references}})))?;
             }
-            return_managers(author, path, original, &uids)
+            return_managers(&objects, current.name(), original, &uids)
         };
         // A Job may have finished and been deleted by now.
-        failures
-            .extend(unless(Reason::NotFound, finish()).err().map(|error| format!("{}: {error:#}", label(original))));
+        failures.extend(finish().unless(Reason::NotFound).err().map(|error| format!("{}: {error:#}", label(original))));
     }
     ensure!(failures.is_empty(), "cannot set the owners and field managers of:\n  {}", failures.join("\n  "));
     Ok(())
 }
 
-fn return_managers(author: &Author, path: &str, original: &Value, uids: &Uids) -> anyhow::Result<()> {
-    author
-        .write(Method::Patch, path, &json!({"metadata": {"managedFields": owners::managed_fields(original, uids)}}))
-        .map(drop)
+fn return_managers(objects: &Objects<'_, Object>, name: &str, original: &Object, uids: &Uids) -> anyhow::Result<()> {
+    let patch = json!({"metadata": {"managedFields": owners::managed_fields(original, uids)}});
+    objects.patch(name, Patch::Merge(&patch)).map(drop)
 }

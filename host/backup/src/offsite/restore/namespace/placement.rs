@@ -1,16 +1,15 @@
 //! Chooses the node and the format of each new volume. Pure.
 
 use super::target::{CLASSES, NODES, Target};
-use crate::mapping::name;
+use crate::mapping::Object;
 use crate::offsite::survey::LocalVolume;
 use crate::volume_move::capacity_bytes;
 use anyhow::{Context, ensure};
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kubus_client::stored::from_value;
-use kubus_proto::json::{items, text};
-use kubus_proto::sized_volumes::{CAPACITY, Capacity, Format, SIZED_SUFFIX, format_for};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
+use kubus_client::HasMetadata;
+use kubus_proto::sized_volumes::{Capacity, Format, SIZED_SUFFIX, format_for};
 use kubus_proto::storage::{LOCAL_PROVISIONER, class_of_claim};
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// A volume to create.
@@ -31,9 +30,8 @@ pub struct Placement<'a> {
     placed: BTreeMap<String, u64>,
 }
 
-pub fn class_of<'a>(claim: &Value, target: &'a Target) -> anyhow::Result<&'a Value> {
-    let claim: PersistentVolumeClaim = from_value(claim)?;
-    let class = class_of_claim(&claim);
+pub fn class_of<'a>(claim: &Object, target: &'a Target) -> anyhow::Result<&'a Object> {
+    let class = class_of_claim(claim.typed::<PersistentVolumeClaim>().context("it is not a claim")?);
     target
         .get(CLASSES, class)
         .with_context(|| format!("there is no StorageClass {class:?}; create it, or pass --storage-class {class}=NAME"))
@@ -49,7 +47,7 @@ impl<'a> Placement<'a> {
         self.successors.insert(earlier.to_owned(), node.to_owned());
     }
 
-    pub fn place(&mut self, claim: &Value, original: &LocalVolume, earlier: &str) -> anyhow::Result<Place> {
+    pub fn place(&mut self, claim: &Object, original: &LocalVolume, earlier: &str) -> anyhow::Result<Place> {
         let class = class_of(claim, self.target)?;
         let node =
             self.node_for(earlier).context("no node is ready for it; choose one with --to-node NODE")?.to_owned();
@@ -57,12 +55,13 @@ impl<'a> Placement<'a> {
         self.place_on(&node, claim, class, capacity_bytes(original))
     }
 
-    pub fn place_on(&mut self, node: &str, claim: &Value, class: &Value, bytes: u64) -> anyhow::Result<Place> {
-        let format = format_for(&from_value(class)?, &from_value(claim)?)?;
+    pub fn place_on(&mut self, node: &str, claim: &Object, class: &Object, bytes: u64) -> anyhow::Result<Place> {
+        let class = class.typed::<StorageClass>().context("its class is not a StorageClass")?;
+        let format = format_for(class, claim.typed::<PersistentVolumeClaim>().context("it is not a claim")?)?;
         ensure!(
-            class["provisioner"] == LOCAL_PROVISIONER && (format.is_some() || claim["spec"]["volumeMode"] != "Block"),
+            class.provisioner == LOCAL_PROVISIONER && (format.is_some() || !claim.is_block()),
             "the StorageClass {} cannot take its data; choose a suitable one of {LOCAL_PROVISIONER} with --storage-class",
-            name(class)
+            class.name()
         );
         let bytes = format.map_or(bytes, |format| format.image_bytes(bytes));
         ensure!(self.responds(node), "no host with the node {node} responds; choose a node with --to-node NODE");
@@ -75,15 +74,17 @@ impl<'a> Placement<'a> {
             );
             *self.placed.entry(node.to_owned()).or_default() += bytes;
         }
-        Ok(Place { node: node.to_owned(), class: name(class).to_owned(), format, bytes })
+        Ok(Place { node: node.to_owned(), class: class.name().to_owned(), format, bytes })
     }
 
-    pub fn is_usable(&self, node: &Value, earlier: &str) -> bool {
+    pub fn is_usable(&self, node: &Object, earlier: &str) -> bool {
+        let spec = node.typed::<Node>().and_then(|node| node.spec.as_ref());
+        let taints = spec.and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
         // The claim's pods have tolerated the taints of their own node.
-        let is_tolerated =
-            name(node) == earlier || items(&node["spec"]["taints"]).all(|taint| taint["effect"] == "PreferNoSchedule");
-        let is_ready = kubus_proto::kinds::node::is_ready(node) == Some(true);
-        is_tolerated && is_ready && node["spec"]["unschedulable"] != true && self.responds(name(node))
+        let is_tolerated = node.name() == earlier || taints.iter().all(|taint| taint.effect == "PreferNoSchedule");
+        let is_cordoned = spec.is_some_and(|spec| spec.unschedulable == Some(true));
+        let is_ready = kubus_proto::kinds::node::is_ready(node.json()) == Some(true);
+        is_tolerated && is_ready && !is_cordoned && self.responds(node.name())
     }
 
     fn node_for(&self, earlier: &str) -> Option<&str> {
@@ -91,7 +92,7 @@ impl<'a> Placement<'a> {
             .target
             .list(NODES)
             .filter(|node| self.is_usable(node, earlier))
-            .map(name)
+            .map(Object::name)
             .max_by_key(|node| (*node == earlier, self.room(node)));
         self.to_node.or(self.successors.get(earlier).map(String::as_str)).or(best)
     }
@@ -101,9 +102,7 @@ impl<'a> Placement<'a> {
     }
 
     fn capacity(&self, node: &str) -> Capacity {
-        let annotation =
-            self.target.get(NODES, node).map_or("", |node| text(&node["metadata"]["annotations"][CAPACITY]));
-        serde_json::from_str(annotation).unwrap_or_default()
+        self.target.get(NODES, node).and_then(Object::typed::<Node>).and_then(Capacity::from_node).unwrap_or_default()
     }
 
     fn room(&self, node: &str) -> u64 {

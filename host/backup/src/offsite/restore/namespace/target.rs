@@ -2,15 +2,17 @@
 
 use super::contents::Contents;
 use super::grants::Later;
-use super::{NamespaceArgs, marks, plan};
+use super::marks::Marks;
+use super::{NamespaceArgs, plan};
 use crate::mapping::selection::{omission, requirements};
-use crate::mapping::{allocations, name};
+use crate::mapping::{Object, allocations, warn_if_damaged};
 use crate::offsite::survey::Survey;
 use anyhow::ensure;
-use kubus_api::recreate::is_terminating;
-use kubus_host::{Admin, ClusterSpec, step, unless};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use k8s_openapi::api::core::v1::Service;
+use kubus_client::{Api, HasMetadata, Server, Unless};
+use kubus_host::{Admin, ClusterSpec, Objects, step};
+use kubus_proto::Reason;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,32 +21,22 @@ pub const MANAGER: &str = "kubus-restore";
 pub const NAMESPACES: &str = "/api/v1/namespaces";
 pub const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 pub const NODES: &str = "/api/v1/nodes";
+pub const VOLUMES: &str = "/api/v1/persistentvolumes";
 
-/// Sends a request as the command's user. It blocks, and returns a refusal as a `BusError`.
-pub struct Author(pub Box<dyn Fn(ApiRequest) -> anyhow::Result<Value> + Send>);
+/// An API server that takes requests as the command's user.
+pub struct Author(pub Server);
 
 impl Author {
-    /// Null if there is nothing at `path`.
-    pub(crate) fn get(&self, path: &str) -> anyhow::Result<Value> {
-        Ok(unless(Reason::NotFound, self.0(ApiRequest::new(Method::Get, path)))?.unwrap_or_default())
+    pub(crate) fn at<K: DeserializeOwned>(&self, path: &str) -> Objects<'static, K> {
+        Objects::from_api(Api::over(self.0.clone(), path))
     }
 
-    /// A patch is a merge patch.
-    pub(crate) fn write(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.send(method, path, format!("fieldManager={MANAGER}"), body)
+    pub(crate) fn writer(&self, collection: &str) -> Objects<'static, Object> {
+        self.at::<Object>(collection).parameter("fieldManager", MANAGER)
     }
 
-    pub(crate) fn dry_run(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.send(method, path, "dryRun=All".to_owned(), body)
-    }
-
-    pub(crate) fn send(&self, method: Method, path: &str, query: String, body: &Value) -> anyhow::Result<Value> {
-        let mut request = ApiRequest::new(method, path);
-        let content_type = if method == Method::Patch { "application/merge-patch+json" } else { codec::JSON };
-        content_type.clone_into(&mut request.content_type);
-        request.query = query;
-        request.body = codec::encode(body)?.into();
-        self.0(request)
+    pub(crate) fn dry_run(&self, collection: &str) -> Objects<'static, IgnoredAny> {
+        self.at::<IgnoredAny>(collection).parameter("dryRun", "All")
     }
 }
 
@@ -56,14 +48,18 @@ pub fn pods_path(namespace: &str) -> String {
     format!("{NAMESPACES}/{namespace}/pods")
 }
 
+/// The items of a list. Those of a built-in kind need not name their kind, so they get the list's.
+pub fn listed(list: Value) -> Vec<Object> {
+    kubus_manifest::objects(list).into_iter().map(Object::from).collect()
+}
+
 #[derive(Default)]
 pub struct Target {
     /// The cluster's ID.
     pub cluster: String,
-    /// Null if it does not exist.
-    pub namespace: Value,
+    pub namespace: Option<Object>,
     /// Objects by their collection's path and their name. A collection that is not served is absent.
-    pub collections: BTreeMap<String, BTreeMap<String, Value>>,
+    pub collections: BTreeMap<String, BTreeMap<String, Object>>,
     pub allocated: BTreeMap<String, String>,
     /// With a listing for every node that responds.
     pub survey: Survey,
@@ -74,10 +70,13 @@ impl Target {
     /// What the choice of a backup depends on.
     pub fn read(admin: &Admin, author: &Author, args: &NamespaceArgs) -> anyhow::Result<Self> {
         let name = args.target();
-        let namespace = author.get(&format!("{NAMESPACES}/{name}"))?;
-        ensure!(!is_terminating(&namespace), "the namespace {name} is being deleted; run this again when it is gone");
+        let namespace = author.at::<Object>(NAMESPACES).get_opt(name)?;
+        ensure!(
+            !namespace.as_ref().is_some_and(Object::is_terminating),
+            "the namespace {name} is being deleted; run this again when it is gone"
+        );
         let mut target = Self { cluster: ClusterSpec::existing(&admin.home)?.id, namespace, ..Self::default() };
-        target.add(&claims_path(name), author.get(&claims_path(name))?);
+        target.read_collection(author, &claims_path(name))?;
         Ok(target)
     }
 
@@ -99,10 +98,10 @@ impl Target {
             shared.extend(requirements(&item.object).into_iter().map(|(collection, _)| collection));
         }
         for path in namespaced {
-            self.add(&path, author.get(&path)?);
+            self.read_collection(author, &path)?;
         }
         for path in shared.into_iter().chain([plan::CLUSTER_BINDINGS]) {
-            self.add(path, unless(Reason::NotFound, admin.api(Method::Get, path, &Value::Null))?.unwrap_or_default());
+            self.add_if_served(path, &admin.at(path))?;
         }
         self.later = Later::read(admin, contents, self, args)?;
         self.read_allocations(admin)?;
@@ -113,8 +112,7 @@ impl Target {
     }
 
     pub fn read_allocations(&mut self, admin: &Admin) -> anyhow::Result<()> {
-        let services = admin.api(Method::Get, "/api/v1/services", &Value::Null)?;
-        self.allocated = allocations(kubus_proto::json::list(&services["items"]));
+        self.allocated = allocations(&admin.all::<Service>().list()?);
         Ok(())
     }
 
@@ -125,24 +123,35 @@ impl Target {
         Ok(())
     }
 
-    pub fn add(&mut self, collection: &str, mut list: Value) {
-        let Value::Array(objects) = list["items"].take() else { return };
+    pub fn read_collection(&mut self, author: &Author, collection: &str) -> anyhow::Result<()> {
+        self.add_if_served(collection, &author.at(collection))
+    }
+
+    fn add_if_served(&mut self, collection: &str, objects: &Objects<'_, Value>) -> anyhow::Result<()> {
+        if let Some(list) = objects.document().unless(Reason::NotFound)? {
+            self.add(collection, list);
+        }
+        Ok(())
+    }
+
+    pub fn add(&mut self, collection: &str, list: Value) {
         let known = self.collections.entry(collection.to_owned()).or_default();
-        for mut object in objects {
-            // The items of a built-in kind's list need not name their kind.
-            if object["kind"].is_null() {
-                object["apiVersion"] = list["apiVersion"].clone();
-                object["kind"] = list["kind"].as_str().and_then(|kind| kind.strip_suffix("List")).into();
-            }
-            known.insert(name(&object).to_owned(), object);
+        for object in listed(list) {
+            warn_if_damaged(&object);
+            known.insert(object.name().to_owned(), object);
         }
     }
 
-    pub fn get(&self, collection: &str, name: &str) -> Option<&Value> {
+    /// The marks of its namespace.
+    pub fn marks(&self) -> Marks<'_> {
+        self.namespace.as_ref().map(Marks::of).unwrap_or_default()
+    }
+
+    pub fn get(&self, collection: &str, name: &str) -> Option<&Object> {
         self.collections.get(collection)?.get(name)
     }
 
-    pub fn list(&self, collection: &str) -> impl Iterator<Item = &Value> + use<'_> {
+    pub fn list(&self, collection: &str) -> impl Iterator<Item = &Object> + use<'_> {
         self.collections.get(collection).into_iter().flat_map(BTreeMap::values)
     }
 
@@ -153,11 +162,11 @@ impl Target {
                 let name = args.new_claim.as_ref().unwrap_or(claim);
                 (self.get(&claims_path(args.target()), name)?, format!("{}/{claim}", args.source))
             }
-            None => (&self.namespace, args.source.clone()),
+            None => (self.namespace.as_ref()?, args.source.clone()),
         };
-        let (backup, origin) = marks::origin(marked);
+        let (backup, origin) = Marks::of(marked).origin;
         let is_foreign = (args.bucket.is_given() || args.from_cluster.is_some()) && !backup.ends_with(&self.cluster);
         let is_copy = args.target() != args.source || is_foreign;
-        (origin == source && (marks::is_unfinished(marked) || (is_copy && !args.overwrite))).then_some(backup)
+        (origin == source && (Marks::of(marked).is_unfinished() || (is_copy && !args.overwrite))).then_some(backup)
     }
 }

@@ -2,14 +2,21 @@
 
 use super::contents::{Contents, Item};
 use super::marks::{DATA_REPLACED, RESTORED_FROM, RESTORING, STARTED};
+use super::step::{Action, Step};
 use super::target::{CLASSES, NODES, claims_path, pods_path};
 use super::*;
+use crate::mapping::Object;
 use crate::mapping::hold::HELD;
 use crate::offsite::catalog::Backup;
 use crate::offsite::restore::choice::{Candidate, Proof};
 use crate::offsite::survey::LocalVolume;
 use kubus_proto::storage::{LOCAL_FINALIZER, LOCAL_PROVISIONER};
 use serde_json::{Value, json};
+
+/// `items` is an array, or null for none.
+fn list(api_version: &str, kind: &str, items: Value) -> Value {
+    json!({"apiVersion": api_version, "kind": format!("{kind}List"), "items": items})
+}
 
 fn claim(uid: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"namespace": "shop", "name": "data", "uid": uid},
@@ -28,9 +35,9 @@ fn outcome(facts: &str) -> String {
     let nodes = Vec::from_iter((!has("unsaved")).then(|| "a".to_owned()));
     let from = Candidate { backup: Backup { nodes, ..Backup::new(Timestamp::UNIX_EPOCH, "") }, proof: Proof::Unsigned };
     let origin = format!("{}/shop", from.backup.name());
-    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
-    let exported =
-        [namespace.clone(), claim("old"), volume("old")].map(|object| Item { plural: String::new(), object });
+    let mut namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
+    let exported = [namespace.clone(), claim("old"), volume("old")]
+        .map(|object| Item { plural: String::new(), object: object.into() });
     let contents = Contents::new(&from, exported.into(), None);
 
     let uid = if has("original") { "old" } else { "new" };
@@ -40,14 +47,14 @@ fn outcome(facts: &str) -> String {
     let pod = json!({"metadata": {"namespace": "shop"}, "spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]}});
     let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "standard"}, "provisioner": LOCAL_PROVISIONER});
     let node = json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
-    let mut target = Target { namespace, ..Target::default() };
     if has("replaced") {
-        target.namespace["metadata"]["annotations"] = json!({RESTORED_FROM: origin, RESTORING: DATA_REPLACED});
+        namespace["metadata"]["annotations"] = json!({RESTORED_FROM: origin, RESTORING: DATA_REPLACED});
     }
-    target.add(&claims_path("shop"), json!({"items": has("claim").then_some([existing])}));
-    target.add(&pods_path("shop"), json!({"items": has("pod").then_some([pod])}));
-    target.add(CLASSES, json!({"items": [class]}));
-    target.add(NODES, json!({"items": [node]}));
+    let mut target = Target { namespace: Some(namespace.into()), ..Target::default() };
+    target.add(&claims_path("shop"), list("v1", "PersistentVolumeClaim", json!(has("claim").then_some([existing]))));
+    target.add(&pods_path("shop"), list("v1", "Pod", json!(has("pod").then_some([pod]))));
+    target.add(CLASSES, list("storage.k8s.io/v1", "StorageClass", json!([class])));
+    target.add(NODES, list("v1", "Node", json!([node])));
     target.survey.volumes.extend(LocalVolume::from_object(&volume(uid), &[].into()).filter(|_| has("volume")));
     let kept = has("kept").then_some("old").or(has("successor-kept").then_some("shop_data_new"));
     let listing =
@@ -109,13 +116,13 @@ fn copy_is_held_unless_that_would_fail_or_cut_off_other_pods() {
         ("shop", Some("true"), false, kubus_proto::VERSION, "true"),
         ("shop", None, true, "v1.36.0+kubus.0.5.0", "null"),
     ] {
-        let exported = vec![Item { plural: String::new(), object: namespace("shop", was_held) }];
+        let exported = vec![Item { plural: String::new(), object: namespace("shop", was_held).into() }];
         let contents = Contents::new(&from, exported, None);
-        let mut target = Target { namespace: namespace(into, None), ..Target::default() };
+        let mut target = Target { namespace: Some(namespace(into, None).into()), ..Target::default() };
         let status =
             json!({"conditions": [{"type": "Ready", "status": "True"}], "nodeInfo": {"kubeletVersion": version}});
-        target.add(NODES, json!({"items": [{"status": status}]}));
-        target.add(&pods_path(into), json!({"items": has_pod.then_some([json!({})])}));
+        target.add(NODES, list("v1", "Node", json!([{"status": status}])));
+        target.add(&pods_path(into), list("v1", "Pod", json!(has_pod.then_some([json!({})]))));
         let args = NamespaceArgs { source: "shop".to_owned(), into: Some(into.to_owned()), ..NamespaceArgs::default() };
         let plan = Plan::new(&contents, &target, &args);
         let outcome = plan.refusals.first().cloned().unwrap_or_else(|| plan.marks[HELD].to_string());
@@ -130,45 +137,49 @@ fn job_that_is_gone_from_a_live_namespace_does_not_run_again() {
         |uid: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop", "uid": uid}});
     let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"namespace": "shop", "name": "pay"}});
     for (uid, overwrite, created) in [("original", false, 0), ("original", true, 1), ("later", false, 1)] {
-        let job = Item { plural: "jobs".to_owned(), object: job.clone() };
-        let mut target = Target { namespace: namespace(uid), ..Target::default() };
-        target.add(&job.collection("shop"), json!({"items": []}));
-        let exported = vec![Item { plural: String::new(), object: namespace("original") }, job];
+        let job = Item { plural: "jobs".to_owned(), object: job.clone().into() };
+        let mut target = Target { namespace: Some(namespace(uid).into()), ..Target::default() };
+        target.add(&job.collection("shop"), list("batch/v1", "Job", json!([])));
+        let exported = vec![Item { plural: String::new(), object: namespace("original").into() }, job];
         let contents = Contents::new(&from, exported, None);
         let args = NamespaceArgs { source: "shop".to_owned(), overwrite, ..NamespaceArgs::default() };
         let plan = Plan::new(&contents, &target, &args);
-        assert_eq!((plan.steps.len(), plan.refusals.len()), (created, 0), "{uid} {overwrite}: {:?}", plan.lines);
+        assert_eq!(
+            (plan.steps.len(), plan.refusals.len()),
+            (created, 0),
+            "{uid} {overwrite}: {:?}",
+            plan.preview.lines
+        );
     }
 }
 
 #[test]
 fn replaced_quota_is_only_raised_before_the_objects() {
-    let quota = |hard| json!({"apiVersion": "v1", "kind": "ResourceQuota", "spec": {"hard": hard}});
+    let quota =
+        |hard: Value| Object::from(json!({"apiVersion": "v1", "kind": "ResourceQuota", "spec": {"hard": hard}}));
     let item = Item { plural: String::new(), object: quota(json!({"secrets": "10", "pods": "1", "memory": "1Gi"})) };
     let raised = |hard, action| {
         let existing = quota(hard);
-        plan::Step { item: &item, mapped: item.object.clone(), existing: Some(&existing), action }.raised_limits()
+        Step { item: &item, mapped: item.object.clone(), existing: Some(&existing), action }.raised_limits()
     };
     let mixed = json!({"secrets": "9", "pods": "5", "memory": "1024Mi", "services": "0"});
     let expected = json!({"spec": {"hard": {"secrets": "10", "services": null}}});
-    assert_eq!(raised(mixed.clone(), plan::Action::Replace), Some(expected));
-    assert_eq!(raised(mixed, plan::Action::Keep), None);
-    assert_eq!(raised(json!({"pods": "5"}), plan::Action::Replace), None);
+    assert_eq!(raised(mixed.clone(), Action::Replace), Some(expected));
+    assert_eq!(raised(mixed, Action::Keep), None);
+    assert_eq!(raised(json!({"pods": "5"}), Action::Replace), None);
 }
 
 #[test]
 fn raised_quota_lifts_only_its_own_refusals_for_the_raised_resources() {
-    let quota =
-        |hard| json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"}, "spec": {"hard": hard}});
+    let quota = |hard: Value| {
+        Object::from(
+            json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"}, "spec": {"hard": hard}}),
+        )
+    };
     let item =
         Item { plural: String::new(), object: quota(json!({"persistentvolumeclaims": "2", "requests.storage": "1"})) };
     let existing = quota(json!({"persistentvolumeclaims": "0", "requests.storage": "1"}));
-    let step = plan::Step {
-        item: &item,
-        mapped: item.object.clone(),
-        existing: Some(&existing),
-        action: plan::Action::Replace,
-    };
+    let step = Step { item: &item, mapped: item.object.clone(), existing: Some(&existing), action: Action::Replace };
     let lifts = |name, limits| step.lifts(&format!("exceeded quota: {name}, requested: …, used: …, limited: {limits}"));
     assert!(lifts("q", "persistentvolumeclaims=0"));
     assert!(!lifts("other", "persistentvolumeclaims=0"));
@@ -177,9 +188,9 @@ fn raised_quota_lifts_only_its_own_refusals_for_the_raised_resources() {
 
 #[test]
 fn limit_range_precedes_pods_only_if_it_replaces_another() {
-    let item = Item { plural: String::new(), object: json!({"apiVersion": "v1", "kind": "LimitRange"}) };
-    for (action, is_before_pods) in [(plan::Action::Create, false), (plan::Action::Replace, true)] {
-        let step = plan::Step { item: &item, mapped: item.object.clone(), existing: None, action };
+    let item = Item { plural: String::new(), object: json!({"apiVersion": "v1", "kind": "LimitRange"}).into() };
+    for (action, is_before_pods) in [(Action::Create, false), (Action::Replace, true)] {
+        let step = Step { item: &item, mapped: item.object.clone(), existing: None, action };
         assert_eq!(step.stage() < crate::mapping::selection::Stage::Pods, is_before_pods, "{action:?}");
     }
 }

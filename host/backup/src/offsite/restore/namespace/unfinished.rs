@@ -1,12 +1,9 @@
 //! The restores that `kubus status` reports, since only their command can finish them.
 
-use super::marks;
-use super::target::NAMESPACES;
-use crate::mapping::name;
+use super::marks::{IMPORT, Marks};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
+use kubus_client::HasMetadata;
 use kubus_host::Admin;
-use kubus_proto::json::{items, text};
-use kubus_proto::request::Method;
-use serde_json::Value;
 
 #[derive(Default)]
 pub struct Unfinished {
@@ -17,26 +14,26 @@ pub struct Unfinished {
 
 impl Unfinished {
     pub fn read(admin: &Admin) -> anyhow::Result<Self> {
-        let marked = |path: &str| -> anyhow::Result<Vec<Value>> {
-            let list = admin.api(Method::Get, path, &Value::Null)?;
-            Ok(items(&list["items"]).filter(|object| marks::is_unfinished(object)).cloned().collect())
-        };
-        let problem = |kind: &str, name: &str, object: &Value| {
-            let (backup, _) = marks::origin(object);
+        let problem = |kind: &str, name: &str, marks: Marks<'_>| {
+            let (backup, _) = marks.origin;
             let work = match backup {
-                marks::IMPORT => format!("import of the {kind} {name}"),
+                IMPORT => format!("import of the {kind} {name}"),
                 _ => format!("restore of the {kind} {name} from {backup:?}"),
             };
             format!("the {work} is unfinished; if its command has ended, run that again")
         };
         let mut unfinished = Self::default();
-        let namespaces = marked(NAMESPACES)?;
-        unfinished.problems.extend(namespaces.iter().map(|namespace| problem("namespace", name(namespace), namespace)));
-        for claim in marked("/api/v1/persistentvolumeclaims")? {
-            let namespace = text(&claim["metadata"]["namespace"]);
-            let full_name = format!("{namespace}/{}", name(&claim));
-            if namespaces.iter().all(|reported| name(reported) != namespace) {
-                unfinished.problems.push(problem("claim", &full_name, &claim));
+        let mut namespaces = admin.all::<Namespace>().list()?;
+        namespaces.retain(|namespace| Marks::of(namespace).is_unfinished());
+        for namespace in &namespaces {
+            unfinished.problems.push(problem("namespace", namespace.name(), Marks::of(namespace)));
+        }
+        let claims = admin.all::<PersistentVolumeClaim>().list()?;
+        for claim in claims.iter().filter(|claim| Marks::of(*claim).is_unfinished()) {
+            let namespace = claim.namespace();
+            let full_name = format!("{namespace}/{}", claim.name());
+            if namespaces.iter().all(|reported| reported.name() != namespace) {
+                unfinished.problems.push(problem("claim", &full_name, Marks::of(claim)));
             }
             unfinished.claims.push(full_name);
         }
