@@ -143,6 +143,12 @@ impl<K> Api<K> {
         self
     }
 
+    /// Lets any API server respond to gets and lists from its own copy, which needs no quorum and may be stale.
+    pub fn last_known(mut self) -> Self {
+        self.collection.is_last_known = true;
+        self
+    }
+
     /// Sends all requests but those of watches as another user.
     pub fn impersonate(mut self, user: UserInfo) -> Self {
         self.collection.impersonated = Some(user);
@@ -170,7 +176,7 @@ impl<K> Api<K> {
 
 impl<K: DeserializeOwned> Api<K> {
     pub async fn get(&self, name: &str) -> Result<K> {
-        self.send(self.collection.named(Method::Get, name)?).await
+        self.send(self.collection.read(self.collection.named(Method::Get, name)?)).await
     }
 
     /// `None` if the object does not exist.
@@ -190,7 +196,7 @@ impl<K: DeserializeOwned> Api<K> {
     /// Also returns the resourceVersion of the list.
     pub async fn list_with_version(&self) -> Result<(Vec<K>, String)> {
         let request = ApiRequest { query: self.collection.selectors(), ..self.collection.request(Method::Get) };
-        let list = self.server.request_ok(request).await?;
+        let list = self.server.request_ok(self.collection.read(request)).await?;
         let (items, metadata) = watch::split(&list).map_err(|error| BusError::Codec(error.into()))?;
         let objects = items.iter().map(decode).collect::<Result<_>>()?;
         Ok((objects, metadata.resource_version.unwrap_or_default()))
@@ -296,6 +302,7 @@ struct Collection {
     user_agent: String,
     parameters: Vec<String>,
     impersonated: Option<UserInfo>,
+    is_last_known: bool,
 }
 
 impl Collection {
@@ -320,6 +327,14 @@ impl Collection {
             path = format!("{path}/{}", self.subresource);
         }
         Ok(ApiRequest { path, ..self.request(method) })
+    }
+
+    fn read(&self, mut request: ApiRequest) -> ApiRequest {
+        if self.is_last_known {
+            let separator = if request.query.is_empty() { "" } else { "&" };
+            request.query = format!("{}{separator}resourceVersion=0", request.query);
+        }
+        request
     }
 
     fn patch(&self, name: &str, patch: Patch<'_>) -> Result<ApiRequest> {
