@@ -303,7 +303,7 @@ pub fn bus_error(error: BusError) -> ApiError {
     };
     match error {
         BusError::Api(error) => error,
-        BusError::Unreachable { .. } | BusError::Refused { .. } | BusError::Https(_) => {
+        BusError::Unreachable { .. } | BusError::Refused { .. } | BusError::Https(_) | BusError::Delegate(_) => {
             retry(Reason::ServiceUnavailable, error.to_string())
         }
         BusError::NoLeader { .. } => retry(Reason::Timeout, error.to_string()),

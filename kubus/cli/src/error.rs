@@ -163,6 +163,10 @@ impl From<BusError> for CliError {
                 waited_ms as f64 / 1000.0
             )),
             BusError::Https(error) => CliError::Message(error.to_string()),
+            BusError::Delegate(error) => match error.downcast::<CliError>() {
+                Ok(error) => *error,
+                Err(error) => CliError::Message(error.to_string()),
+            },
             BusError::Codec(error) => CliError::Message(format!("cannot decode the API server's response: {error}")),
         }
     }

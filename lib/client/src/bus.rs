@@ -63,6 +63,9 @@ pub enum BusError {
     /// A request over HTTPS failed.
     #[error(transparent)]
     Https(#[from] crate::https::HttpsError),
+    /// A request over [`crate::Server::Delegate`] failed.
+    #[error("{0}")]
+    Delegate(Box<dyn std::error::Error + Send + Sync>),
     /// The API server rejected the request.
     #[error(transparent)]
     Api(#[from] ApiError),

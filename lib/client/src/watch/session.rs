@@ -336,7 +336,9 @@ impl WatchError {
             WatchError::Expired(_) => false,
             WatchError::Bus(BusError::Api(error)) => error.reason.retryable(),
             WatchError::Bus(BusError::Unreachable { .. } | BusError::NoLeader { .. }) => true,
-            WatchError::Bus(BusError::Refused { .. } | BusError::Codec(_) | BusError::Https(_)) => false,
+            WatchError::Bus(
+                BusError::Refused { .. } | BusError::Codec(_) | BusError::Https(_) | BusError::Delegate(_),
+            ) => false,
         }
     }
 }
