@@ -2,17 +2,16 @@
 
 use crate::Home;
 use anyhow::Context;
-use kubus_client::{Bus, Credentials};
-use kubus_proto::json::items;
-use kubus_proto::kinds::node;
+use k8s_openapi::api::core::v1::Node;
+use kubus_client::{Api, Bus, Credentials, HasMetadata};
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{STATUS_PATH, ServerStatus};
 use kubus_proto::{ApiRequest, typed};
-use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
+pub const SYSTEM_NAMESPACE: &str = "kube-system";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,23 +31,31 @@ pub async fn ready_nodes(bus: &Bus) -> anyhow::Result<Vec<String>> {
 
 /// Those that were reported Ready at or after `since`. A restored Node has the status of its backup.
 pub async fn ready_nodes_since(bus: &Bus, since: Option<jiff::Timestamp>) -> anyhow::Result<Vec<String>> {
-    let is_current = |node: &&Value| {
-        let ready = items(&node["status"]["conditions"]).find(|condition| condition["type"] == "Ready");
-        since <= ready.and_then(|ready| ready["lastHeartbeatTime"].as_str()?.parse().ok())
-    };
-    let response = bus.request(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?;
-    let list: Value = typed::decode(&response.body)?;
-    Ok(ready_names(items(&list["items"]).filter(is_current)))
+    Ok(ready_names(&Api::<Node>::all(bus).list().await?, since))
 }
 
-pub fn ready_names<'a>(nodes: impl Iterator<Item = &'a Value>) -> Vec<String> {
-    let ready = nodes.filter(|node| node::is_ready(node) == Some(true));
-    ready.filter_map(|node| Some(node["metadata"]["name"].as_str()?.to_owned())).collect()
+/// Like [`ready_nodes`] for a worker, which may read only its own Node.
+pub async fn own_ready_node(bus: &Bus, name: &str) -> anyhow::Result<Vec<String>> {
+    Ok(ready_names(&[Api::<Node>::all(bus).get(name).await?], None))
+}
+
+fn ready_names(nodes: &[Node], since: Option<jiff::Timestamp>) -> Vec<String> {
+    let is_ready = |node: &&Node| {
+        let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let Some(ready) = conditions.find(|condition| condition.type_ == "Ready") else { return false };
+        ready.status == "True" && since <= ready.last_heartbeat_time.as_ref().map(|time| time.0)
+    };
+    nodes.iter().filter(is_ready).map(|node| node.name().to_owned()).collect()
 }
 
 /// Connects as the admin user.
 pub async fn connect(home: &Home) -> anyhow::Result<Bus> {
     Ok(Bus::connect(&Credentials::load(&home.credentials("admin"))?).await?)
+}
+
+/// Connects as a component, so that history and `kubus undo` do not take the writes for a user's.
+pub async fn connect_as_controllers(home: &Home, replica: u64) -> anyhow::Result<Bus> {
+    Ok(Bus::connect(&Credentials::load(&home.credentials(&format!("controllers-{replica}")))?).await?)
 }
 
 /// Connects as the admin user, retrying for up to `limit` while NATS is down.

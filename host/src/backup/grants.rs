@@ -2,11 +2,11 @@
 
 use super::rbac::Grants;
 use crate::config::revocation::{Remedy, Revocation};
-use crate::refusal::unless;
 use crate::remote::Admin;
+use kubus_api::ObjectMeta;
+use kubus_client::api::collection_path;
+use kubus_client::{DynamicObject, Patch, Unless};
 use kubus_proto::Reason;
-use kubus_proto::path::encode;
-use kubus_proto::request::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,30 +77,34 @@ impl Revocation {
     /// It can be repeated. It is an ordinary write, so `kubus undo` takes it back.
     pub fn execute(&self, admin: &Admin) -> anyhow::Result<()> {
         let is_core = matches!(self.resource.as_str(), "serviceaccounts" | "secrets");
-        let root = if is_core { "/api/v1" } else { "/apis/rbac.authorization.k8s.io/v1" };
-        let scope = if self.namespace.is_empty() { String::new() } else { format!("/namespaces/{}", self.namespace) };
-        let collection = format!("{root}{scope}/{}", self.resource);
-        let path = format!("{collection}/{}", encode(&self.name));
-        let send = |method, body: &Value| unless(Reason::NotFound, admin.api(method, &path, body));
+        let api_version = if is_core { "v1" } else { "rbac.authorization.k8s.io/v1" };
+        let namespace = Some(self.namespace.as_str()).filter(|namespace| !namespace.is_empty());
+        let objects = admin.at::<DynamicObject>(collection_path(api_version, namespace, &self.resource));
+        let patch = |patch: &Value| objects.patch(&self.name, Patch::Merge(patch)).unless(Reason::NotFound);
         if let Remedy::Narrow(grants) = &self.remedy {
             let field = if self.resource.ends_with("bindings") { "subjects" } else { "rules" };
             let entries: Vec<Value> = Grants(grants.clone()).pairs().map(|(entry, _)| entry).collect();
-            return send(Method::Patch, &json!({field: entries})).map(drop);
+            return patch(&json!({field: entries})).map(drop);
         }
         // An object that waits for a finalizer still grants access.
-        let stored = send(Method::Patch, &json!({"metadata": {"finalizers": null}}))?;
-        send(Method::Delete, &Value::Null)?;
+        let stored = patch(&json!({"metadata": {"finalizers": null}}))?;
+        objects.delete(&self.name).unless(Reason::NotFound)?;
         if let Some(mut account) = stored.filter(|_| self.remedy == Remedy::Renew) {
-            if let Value::Object(metadata) = &mut account["metadata"] {
-                metadata.retain(|key, _| ["name", "labels", "annotations", "ownerReferences"].contains(&key.as_str()));
-            }
+            account.metadata = for_recreation(&account.metadata);
+            let account = json!(account);
             // The controller manager creates a namespace's default account by itself.
-            if unless(Reason::AlreadyExists, admin.api(Method::Post, &collection, &account))?.is_none() {
-                send(Method::Patch, &account)?;
+            if objects.create(&account).unless(Reason::AlreadyExists)?.is_none() {
+                patch(&account)?;
             }
         }
         Ok(())
     }
+}
+
+/// The metadata with which a deleted object is created again in its namespace.
+pub(super) fn for_recreation(metadata: &ObjectMeta) -> ObjectMeta {
+    let ObjectMeta { name, labels, annotations, owner_references, .. } = metadata.clone();
+    ObjectMeta { name, labels, annotations, owner_references, ..ObjectMeta::default() }
 }
 
 #[cfg(test)]

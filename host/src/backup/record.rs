@@ -1,17 +1,13 @@
 //! Reads and writes the BackupLedgers, in which the control planes share the state of the off-site backups.
 
 use crate::config::settings::Settings;
-use crate::refusal::unless;
 use crate::remote::Admin;
 use jiff::Timestamp;
-use kubus_api::List;
 use kubus_api::backups::{BackupLedger, LedgerSpec, LedgerStatus, UPLOADS_LEDGER};
-use kubus_client::Bus;
 use kubus_client::backup_hold::Hold;
+use kubus_client::{Api, Bus, Unless};
 use kubus_os::retry::Backoff;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
-use serde_json::{Value, json};
+use kubus_proto::Reason;
 use std::time::Duration;
 
 /// How often a write is tried while other control planes change the object.
@@ -40,8 +36,8 @@ impl Record {
     /// For a store that has just been restored, and may be from a release without BackupLedgers.
     pub async fn read_when_served(bus: &Bus) -> anyhow::Result<Self> {
         for delay in SERVED_BACKOFF.within(SERVED_TIMEOUT) {
-            let read = unless(Reason::NotFound, Self::read(bus).await);
-            if let Some(record) = unless(Reason::ServiceUnavailable, read)?.flatten() {
+            let read = Self::read(bus).await.unless(Reason::NotFound);
+            if let Some(record) = read.unless(Reason::ServiceUnavailable)?.flatten() {
                 return Ok(record);
             }
             tokio::time::sleep(delay).await;
@@ -111,7 +107,7 @@ fn pause(record: &mut LedgerStatus) {
 /// Repeats a read and a write while another writer comes between them.
 pub fn retry_conflicts<T>(mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     for _ in 1..WRITE_ATTEMPTS {
-        if let Some(result) = unless(Reason::AlreadyExists, unless(Reason::Conflict, attempt()))?.flatten() {
+        if let Some(result) = attempt().unless(Reason::Conflict).unless(Reason::AlreadyExists)?.flatten() {
             return Ok(result);
         }
     }
@@ -121,11 +117,8 @@ pub fn retry_conflicts<T>(mut attempt: impl FnMut() -> anyhow::Result<T>) -> any
 /// The ledger of this name, or an empty one.
 pub async fn read_ledger(bus: &Bus, name: &str) -> anyhow::Result<BackupLedger> {
     // Unlike a get, a list tells a missing ledger from a kind that is not served yet.
-    let query = format!("fieldSelector=metadata.name%3D{name}");
-    let request = ApiRequest { query, ..ApiRequest::new(Method::Get, BackupLedger::collection_path("")) };
-    let list: Value = codec::decode(&bus.request_ok(request).await?)?;
-    let mut list: List<LedgerSpec> = serde_json::from_value(list)?;
-    Ok(list.items.pop().unwrap_or_else(|| BackupLedger::new("", name, LedgerSpec {})))
+    let mut list = Api::<BackupLedger>::all(bus).fields(&format!("metadata.name={name}")).list().await?;
+    Ok(list.pop().unwrap_or_else(|| BackupLedger::new("", name, LedgerSpec {})))
 }
 
 /// Gives a result of [`read_ledger`] this status, unless the ledger has changed since.
@@ -133,12 +126,14 @@ pub fn write_ledger(admin: &Admin, mut ledger: BackupLedger, status: LedgerStatu
     if ledger.status == status {
         return Ok(());
     }
+    // Unlike those of `Admin::all`, these writes also record the outcome of work that was cancelled.
+    let ledgers = Api::<BackupLedger>::all(&admin.bus);
     if ledger.uid().is_empty() {
-        ledger =
-            serde_json::from_value(admin.api(Method::Post, &BackupLedger::collection_path(""), &json!(ledger))?)?;
+        ledger = admin.wait(ledgers.create(&ledger))?;
     }
     ledger.status = status;
-    admin.api(Method::Put, &ledger.status_path(), &json!(ledger)).map(drop)
+    admin.wait(ledgers.replace_status(ledger.name(), &ledger))?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,20 +1,20 @@
 //! The steps of `kubus up --restore` that an off-site restore adds. A replacement gets the original's ID, and a drill is
 //! cut off from the original before its nodes start.
 
+use super::grants::for_recreation;
 use super::progress::Progress;
 use crate::backup::progress::Purpose;
 use crate::backup::record::Record;
 use crate::config::spec::ClusterSpec;
 use crate::home::OFFSITE_DIRECTORY;
-use crate::refusal::unless;
 use crate::remote::Admin;
 use crate::{Home, Runtime};
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod, PodSpec, Service};
 use kubus_api::hold::{HELD, WHOLE_CLUSTER};
-use kubus_api::recreate::controller;
-use kubus_proto::json::{items, text};
-use kubus_proto::request::Method;
+use kubus_client::api::DeleteOptions;
+use kubus_client::{Api, HasMetadata, Patch, Unless};
 use kubus_proto::{POOL_CONDITION, Reason};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::Path;
 
 /// The files in a cluster's archive, beside `pki/`.
@@ -93,28 +93,29 @@ pub async fn settle(spec: &ClusterSpec, home: &Home) -> anyhow::Result<bool> {
 /// Begins or ends the hold that keeps a drill's pods from reaching anything outside it.
 pub fn hold_cluster(admin: &Admin, is_held: bool) -> anyhow::Result<()> {
     let patch = json!({"metadata": {"annotations": {HELD: is_held.then_some("true")}}});
-    admin.api(Method::Patch, &format!("/api/v1/namespaces/{WHOLE_CLUSTER}"), &patch).map(drop)
+    admin.all::<Namespace>().patch(WHOLE_CLUSTER, Patch::Merge(&patch)).map(drop)
 }
 
 /// Removes the original's addresses from the objects: nodes would announce the pool's, and route to the hosts'.
 fn isolate(admin: &Admin, spec: &ClusterSpec) -> anyhow::Result<()> {
-    let services = admin.api(Method::Get, "/api/v1/services", &Value::Null)?;
-    let is_of_pool =
-        |service: &&Value| items(&service["status"]["conditions"]).any(|condition| condition["type"] == POOL_CONDITION);
-    for service in items(&services["items"]).filter(is_of_pool) {
-        let [namespace, name] = ["namespace", "name"].map(|field| text(&service["metadata"][field]));
-        let cleared = json!({"status": {"conditions": null, "loadBalancer": {"ingress": null}}});
-        admin.api(Method::Patch, &format!("/api/v1/namespaces/{namespace}/services/{name}/status"), &cleared)?;
+    for service in admin.all::<Service>().list()? {
+        let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        if conditions.any(|condition| condition.type_ == POOL_CONDITION) {
+            let cleared = json!({"status": {"conditions": null, "loadBalancer": {"ingress": null}}});
+            admin.namespaced::<Service>(service.namespace()).patch_status(service.name(), Patch::Merge(&cleared))?;
+        }
     }
-    let nodes = admin.api(Method::Get, "/api/v1/nodes", &Value::Null)?;
-    let names = items(&nodes["items"]).map(|node| text(&node["metadata"]["name"]));
-    for name in names.filter(|name| spec.nodes.iter().all(|own| own.name != *name)) {
-        admin.api(Method::Patch, &format!("/api/v1/nodes/{name}/status"), &json!({"status": {"addresses": null}}))?;
+    let nodes = admin.all::<Node>().list()?;
+    for node in nodes.iter().filter(|node| spec.nodes.iter().all(|own| own.name != node.name())) {
+        admin.all::<Node>().patch_status(node.name(), Patch::Merge(&json!({"status": {"addresses": null}})))?;
     }
     let machine = std::fs::read_to_string(MACHINE_ID_FILE).unwrap_or_default();
-    let was_here = |node: &&Value| text(&node["status"]["nodeInfo"]["machineID"]) == machine.trim();
-    for node in items(&nodes["items"]).filter(was_here) {
-        if let Some(own) = spec.nodes.iter().find(|own| own.stopped && node["metadata"]["name"] == own.name) {
+    let was_here = |node: &&Node| {
+        let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+        info.map_or("", |info| info.machine_id.as_str()) == machine.trim()
+    };
+    for node in nodes.iter().filter(was_here) {
+        if let Some(own) = spec.nodes.iter().find(|own| own.stopped && own.name == node.name()) {
             renew_pods(admin, &own.name)?;
         }
     }
@@ -124,28 +125,27 @@ fn isolate(admin: &Admin, spec: &ClusterSpec) -> anyhow::Result<()> {
 /// Gives a node's pods new uids. Their containers and directories are named after those, and the original may be using
 /// them on this machine.
 fn renew_pods(admin: &Admin, node: &str) -> anyhow::Result<()> {
-    let mut pods = admin.api(Method::Get, "/api/v1/pods", &Value::Null)?;
-    for pod in pods["items"].as_array_mut().into_iter().flatten() {
-        if pod["spec"]["nodeName"] != node || matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed") {
+    let no_finalizers = json!({"metadata": {"finalizers": null}});
+    let at_once = DeleteOptions { grace_period_seconds: Some(0), ..DeleteOptions::default() };
+    for pod in admin.all::<Pod>().list()? {
+        let Some(spec) = &pod.spec else { continue };
+        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+        if spec.node_name.as_deref() != Some(node) || matches!(phase, Some("Succeeded" | "Failed")) {
             continue;
         }
-        let collection = format!("/api/v1/namespaces/{}/pods", text(&pod["metadata"]["namespace"]));
-        let path = format!("{collection}/{}", text(&pod["metadata"]["name"]));
-        unless(Reason::NotFound, admin.api(Method::Patch, &path, &json!({"metadata": {"finalizers": null}})))?;
-        unless(Reason::NotFound, admin.api(Method::Delete, &path, &json!({"gracePeriodSeconds": 0})))?;
-        if controller(pod).is_some() || !pod["metadata"]["deletionTimestamp"].is_null() {
+        let namespace = pod.namespace();
+        let name = pod.name();
+        let pods = Api::<Pod>::namespaced(&admin.bus, namespace);
+        admin.wait(pods.patch(name, Patch::Merge(&no_finalizers))).unless(Reason::NotFound)?;
+        admin.wait(pods.delete(name, &at_once)).unless(Reason::NotFound)?;
+        let has_controller = pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true));
+        if has_controller || pod.metadata.deletion_timestamp.is_some() {
             continue;
         }
-        if let Value::Object(metadata) = &mut pod["metadata"] {
-            metadata.retain(|key, _| ["name", "labels", "annotations", "ownerReferences"].contains(&key.as_str()));
-        }
-        if let Value::Object(spec) = &mut pod["spec"] {
-            spec.remove("ephemeralContainers");
-        }
-        if let Err(error) =
-            admin.api(Method::Post, &collection, &json!({"metadata": pod["metadata"], "spec": pod["spec"]}))
-        {
-            eprintln!("Warning: this drill lacks {path}, which cannot be created again: {error:#}");
+        let spec = PodSpec { ephemeral_containers: None, ..spec.clone() };
+        let renewed = Pod { metadata: for_recreation(&pod.metadata), spec: Some(spec), status: None };
+        if let Err(error) = admin.wait(pods.create(&renewed)) {
+            eprintln!("Warning: this drill lacks the pod {namespace}/{name}, which cannot be created again: {error}");
         }
     }
     Ok(())

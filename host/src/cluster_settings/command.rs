@@ -3,7 +3,7 @@
 use super::adoption::Adoption;
 use super::exchange::{Exchange, Session};
 use super::memory::{Memory, fingerprints};
-use super::{api, credentials, hosts, restart, values};
+use super::{credentials, hosts, restart, values};
 use crate::backup::takeover;
 use crate::config::field::Field;
 use crate::config::options::Request;
@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use kubus_api::condition;
 use kubus_api::host::{ClusterHost, SETTINGS_APPLIED};
 use kubus_api::settings::{ClusterSettings, NAME};
-use kubus_client::{Bus, BusError};
+use kubus_client::{Api, Bus, BusError};
 use kubus_os::retry::Backoff;
 use kubus_proto::Reason;
 use kubus_proto::server_status::Health;
@@ -113,7 +113,7 @@ pub fn postpone_restart(name: &str, spec: &ClusterSpec, home: &Home) -> anyhow::
 
 /// The spec of a joining control plane with the cluster's current settings, which also override its file.
 pub async fn inherit(spec: &ClusterSpec, request: &Request, home: &Home, bus: &Bus) -> anyhow::Result<ClusterSpec> {
-    let stored: Option<ClusterSettings> = api::get(bus, &ClusterSettings::path_of("", NAME)).await?;
+    let stored = Api::<ClusterSettings>::all(bus).get_opt(NAME).await?;
     let Some(settings) = stored else { return Ok(spec.clone()) };
     let secret = credentials::read_secret(bus).await?;
     let memory = Memory { epoch: Some(spec.epoch), standing: fingerprints(&request.standing), ..Memory::default() };

@@ -1,22 +1,21 @@
 //! The bucket's credentials, which travel in a Secret. A host that has a file of its own keeps reading that file until
 //! the Secret changes, and a change of the file changes the Secret.
 
-use super::api;
 use super::memory::{self, Memory};
 use super::values::{self, BUCKET, CREDENTIALS};
 use crate::config::spec::ClusterSpec;
+use crate::connection::SYSTEM_NAMESPACE;
 use crate::{Home, bucket};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use k8s_openapi::api::core::v1::Secret;
 use kubus_api::settings::CREDENTIALS_SECRET;
-use kubus_client::Bus;
+use kubus_client::{Api, Bus, Patch};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-pub const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
-
-pub fn path() -> String {
-    format!("{SECRETS}/{CREDENTIALS_SECRET}")
+pub fn secrets(bus: &Bus) -> Api<Secret> {
+    Api::namespaced(bus, SYSTEM_NAMESPACE)
 }
 
 /// The file that `spec` uses.
@@ -32,8 +31,9 @@ pub fn read_file(file: &Path) -> Option<String> {
 
 /// The credentials in the Secret, in the same form.
 pub async fn read_secret(bus: &Bus) -> anyhow::Result<Option<String>> {
-    let Some(secret) = api::get::<Value>(bus, &path()).await? else { return Ok(None) };
-    let value = |name: &str| String::from_utf8(STANDARD.decode(secret["data"][name].as_str()?).ok()?).ok();
+    let Some(secret) = secrets(bus).get_opt(CREDENTIALS_SECRET).await? else { return Ok(None) };
+    let data = secret.data.unwrap_or_default();
+    let value = |name: &str| String::from_utf8(data.get(name)?.0.clone()).ok();
     Ok(Some(lines(bucket::VARIABLES.map(value).each_ref().map(|value| value.as_deref()))))
 }
 
@@ -51,8 +51,12 @@ pub async fn write_secret(bus: &Bus, lines: &str, exists: bool) -> anyhow::Resul
         data[name] = STANDARD.encode(value).into();
     }
     let secret = json!({"metadata": {"name": CREDENTIALS_SECRET}, "data": data});
-    let written = if exists { api::patch(bus, &path(), secret).await } else { api::create(bus, SECRETS, secret).await };
-    written.map(|_: Value| ())
+    if exists {
+        secrets(bus).patch(CREDENTIALS_SECRET, Patch::Merge(&secret)).await?;
+    } else {
+        secrets(bus).create(&secret).await?;
+    }
+    Ok(())
 }
 
 /// The credentials that this host should write into the Secret, which it notes in `memory`.

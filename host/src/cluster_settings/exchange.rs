@@ -3,15 +3,17 @@
 use super::memory::Memory;
 use super::proposal::Situation;
 use super::values::{self, BUCKET};
-use super::{api, credentials, hosts};
+use super::{credentials, hosts};
 use crate::config::spec::ClusterSpec;
 use crate::membership::members;
 use crate::{Home, connection};
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use kubus_api::host::{ClusterHost, control_plane_name};
-use kubus_api::settings::{ClusterSettings, ClusterSettingsSpec, NAME, Values};
-use kubus_client::{Bus, Credentials};
+use kubus_api::settings::{CREDENTIALS_SECRET, ClusterSettings, ClusterSettingsSpec, NAME, Values};
+use kubus_client::api::DeleteOptions;
+use kubus_client::{Api, Bus, BusError, Patch, Unless};
+use kubus_proto::Reason;
 use serde_json::json;
 use std::time::Duration;
 
@@ -44,8 +46,7 @@ impl Session {
     pub async fn open(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Self> {
         let replica = spec.replica().context("this host is not a control plane")?;
         let admin = connection::connect(home).await?.with_deadline(REQUEST_TIMEOUT);
-        let credentials = Credentials::load(&home.credentials(&format!("controllers-{replica}")))?;
-        let bus = Bus::connect(&credentials).await?.with_deadline(REQUEST_TIMEOUT);
+        let bus = connection::connect_as_controllers(home, replica).await?.with_deadline(REQUEST_TIMEOUT);
         Ok(Self { home: home.clone(), replica, admin, bus })
     }
 
@@ -59,8 +60,7 @@ impl Session {
         let ids = self.member_ids(&spec).await?;
         let all = self.current_hosts(&spec, &ids).await?;
         let find = |id: u64| all.iter().find(|host| host.member() == Some(id));
-        let stored: Option<ClusterSettings> = api::get(bus, &ClusterSettings::path_of("", NAME)).await?;
-        let stored = stored.unwrap_or_default();
+        let stored = Api::<ClusterSettings>::all(bus).get_opt(NAME).await?.unwrap_or_default();
         let is_restored = memory.epoch != Some(spec.epoch);
         let report = |id: &u64| find(*id).map(|host| &host.status.settings).filter(|values| !values.is_empty());
         let peers = ids.iter().filter(|id| **id != self.replica).map(report).collect();
@@ -73,7 +73,10 @@ impl Session {
         let mut secret = credentials::read_secret(bus).await?;
         let has_same_bucket = changes.get(BUCKET).or(stored.spec.values.get(BUCKET)) == saved.get(BUCKET);
         if is_restored && spec.offsite.is_none() && secret.take().is_some() {
-            api::delete(bus, &credentials::path(), json!({})).await?;
+            credentials::secrets(bus)
+                .delete(CREDENTIALS_SECRET, &DeleteOptions::default())
+                .await
+                .unless(Reason::NotFound)?;
         } else if has_same_bucket
             && let Some(lines) = credentials::proposed(&spec, home, &mut memory, is_restored || secret.is_none())
             && secret.as_ref() != Some(&lines)
@@ -117,21 +120,23 @@ impl Session {
         };
         let (current, gone): (Vec<_>, Vec<_>) = hosts::list(&self.bus).await?.into_iter().partition(is_current);
         for host in gone {
-            api::delete(&self.bus, &host.path(), json!({"uid": host.uid()})).await?;
+            let deleted = Api::<ClusterHost>::all(&self.bus).delete_with_uid(host.name(), host.uid()).await;
+            deleted.unless(Reason::NotFound).unless(Reason::Conflict)?;
         }
         Ok(current)
     }
 
-    async fn write(&self, stored: ClusterSettings, changes: &Values) -> anyhow::Result<ClusterSettings> {
+    async fn write(&self, stored: ClusterSettings, changes: &Values) -> Result<ClusterSettings, BusError> {
+        let api = Api::<ClusterSettings>::all(&self.bus);
         match stored.metadata.resource_version.clone() {
             None => {
                 let object = ClusterSettings::new("", NAME, ClusterSettingsSpec { values: changes.clone() });
-                api::create(&self.bus, &ClusterSettings::collection_path(""), json!(object)).await
+                api.create(&object).await
             }
             Some(_) if changes.is_empty() => Ok(stored),
             Some(version) => {
                 let patch = json!({"metadata": {"resourceVersion": version}, "spec": changes});
-                api::patch(&self.bus, &stored.path(), patch).await
+                api.patch(NAME, Patch::Merge(&patch)).await
             }
         }
     }

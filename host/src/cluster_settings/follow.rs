@@ -4,13 +4,13 @@ use super::adoption::Adoption;
 use super::exchange::{Exchange, Session};
 use super::memory::{self, Memory};
 use super::restart::{self, Restarter, Restarts};
-use super::{api, credentials, hosts};
+use super::{credentials, hosts};
 use crate::backup::record::Record;
 use crate::config::retention;
 use crate::config::spec::ClusterSpec;
 use crate::processes::{components, configuration, process};
-use crate::refusal::unless;
 use crate::remote::Admin;
+use crate::security::stored_keys::SYSTEM_SECRETS;
 use crate::{Home, connection, home};
 use anyhow::{Context, ensure};
 use futures::StreamExt;
@@ -19,11 +19,11 @@ use jiff::Timestamp;
 use kubus_api::host::{ClusterHost, RESTARTING, SETTINGS_APPLIED};
 use kubus_api::settings::{APPLIED, CREDENTIALS_SECRET, ClusterSettings};
 use kubus_api::{Condition, condition};
-use kubus_client::Bus;
 use kubus_client::watch::{EventType, WatchError, WatchEvent, watch};
+use kubus_client::{Api, Bus, Patch, Unless};
 use kubus_os::retry::Backoff;
 use kubus_proto::Reason;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -164,7 +164,7 @@ impl Watched {
         let events = select_all([
             watch(&bus, &ClusterSettings::collection_path(""), "", None),
             watch(&bus, &ClusterHost::collection_path(""), "", None),
-            watch(&bus, credentials::SECRETS, &secret, None),
+            watch(&bus, SYSTEM_SECRETS, &secret, None),
         ]);
         Ok(Self { bus, events: events.boxed() })
     }
@@ -251,14 +251,15 @@ async fn report(
     hosts::report(bus, host, spec, home, Some((settings.revision(), applied))).await?;
 
     // In this order, a summary of outdated reports conflicts with the write of a newer one.
-    let Some(current) = api::get::<ClusterSettings>(bus, &settings.path()).await? else { return Ok(()) };
+    let api = Api::<ClusterSettings>::all(bus);
+    let Some(current) = api.get_opt(settings.name()).await? else { return Ok(()) };
     let all = hosts::list(bus).await?;
     let mut conditions = current.status.conditions.clone();
     condition::set(&mut conditions, hosts::summary(&current, &all, ids, Timestamp::now()));
     if conditions != current.status.conditions {
         let metadata = json!({"resourceVersion": current.metadata.resource_version});
         let patch = json!({"metadata": metadata, "status": {"conditions": conditions}});
-        unless(Reason::Conflict, api::patch::<Value>(bus, &current.status_path(), patch).await)?;
+        api.patch_status(current.name(), Patch::Merge(&patch)).await.unless(Reason::Conflict)?;
     }
     Ok(())
 }

@@ -1,17 +1,15 @@
 //! Reads and writes `ClusterHost` objects.
 
-use super::{api, values};
+use super::values;
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use crate::refusal::unless;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Event, Node};
 use kubus_api::host::{ClusterHost, ClusterHostSpec, RESTARTING, Role, SETTINGS_APPLIED, worker_name};
 use kubus_api::settings::{APPLIED, ClusterSettings};
 use kubus_api::{API_VERSION, Condition, ConditionStatus, Kind, condition};
-use kubus_client::Bus;
-use kubus_proto::json::{items, text};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason};
+use kubus_client::{Api, Bus, HasMetadata, Patch, Unless};
+use kubus_proto::Reason;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -20,33 +18,24 @@ const MESSAGE_LIMIT_BYTES: usize = 1_000;
 
 /// All hosts that have reported.
 pub async fn list(bus: &Bus) -> anyhow::Result<Vec<ClusterHost>> {
-    let list: Option<Value> = api::get(bus, &ClusterHost::collection_path("")).await?;
-    Ok(from_list(&list.unwrap_or_default()))
+    Ok(Api::<ClusterHost>::all(bus).list().await.unless(Reason::NotFound)?.unwrap_or_default())
 }
 
-/// A worker writes its own object, so one that cannot be decoded must not hide the others.
-pub fn from_list(list: &Value) -> Vec<ClusterHost> {
-    items(&list["items"]).filter_map(|host| serde_json::from_value(host.clone()).ok()).collect()
-}
-
-/// The names of those in the list of `nodes` whose hosts are workers. It needs no quorum.
-pub async fn workers(bus: &Bus, nodes: &Value) -> anyhow::Result<Vec<String>> {
-    let query = "resourceVersion=0".to_owned();
-    let request = ApiRequest { query, ..ApiRequest::new(Method::Get, ClusterHost::collection_path("")) };
-    let hosts: Value = unless(Reason::NotFound, api::send(bus, request).await)?.unwrap_or_default();
-    let reported: BTreeSet<&str> = items(&hosts["items"]).map(|host| text(&host["metadata"]["name"])).collect();
-    let name_if_worker = |node: &Value| {
-        let name = text(&node["metadata"]["name"]);
-        reported.contains(worker_name(name).as_str()).then(|| name.to_owned())
-    };
-    Ok(items(&nodes["items"]).filter_map(name_if_worker).collect())
+/// The names of the nodes whose hosts are workers. It needs no quorum.
+pub async fn workers(bus: &Bus) -> anyhow::Result<Vec<String>> {
+    let nodes = Api::<Node>::all(bus).last_known().list().await?;
+    let hosts = Api::<ClusterHost>::all(bus).last_known().list().await.unless(Reason::NotFound)?.unwrap_or_default();
+    let reported: BTreeSet<&str> = hosts.iter().map(|host| host.name()).collect();
+    let names = nodes.iter().map(|node| node.name().to_owned());
+    Ok(names.filter(|name| reported.contains(worker_name(name).as_str())).collect())
 }
 
 /// Creates a host's object, or changes its owners.
 pub(super) async fn apply(bus: &Bus, name: &str, owners: Value) -> anyhow::Result<ClusterHost> {
     let object = json!({"apiVersion": API_VERSION, "kind": ClusterHostSpec::KIND,
         "metadata": {"name": name, "ownerReferences": owners}});
-    api::apply(bus, &ClusterHost::path_of("", name), MANAGER, object).await
+    let patch = Patch::Apply { manager: MANAGER, force: true, object: &object };
+    Ok(Api::<ClusterHost>::all(bus).patch(name, patch).await?)
 }
 
 /// Writes this host's status if it has changed. `outcome` is a revision of the settings and the host's condition for it.
@@ -73,7 +62,8 @@ pub(super) async fn report(
         let fields = json!({"role": status.role, "version": status.version, "address": status.address,
             "node": status.node, "settings": status.settings, "stoppedNodes": status.stopped_nodes,
             "observedSettings": status.observed_settings, "conditions": status.conditions});
-        *host = api::patch(bus, &host.status_path(), json!({"status": fields})).await?;
+        let patch = json!({"status": fields});
+        *host = Api::<ClusterHost>::all(bus).patch_status(host.name(), Patch::Merge(&patch)).await?;
     }
     Ok(())
 }
@@ -91,7 +81,7 @@ pub(super) async fn record(bus: &Bus, host: &ClusterHost, kind: &str, reason: &s
         "type": kind, "reason": reason, "message": shortened(message), "source": {"component": MANAGER},
         "firstTimestamp": now, "lastTimestamp": now, "count": 1});
     // The log has it too.
-    _ = api::create::<Value>(bus, "/api/v1/namespaces/default/events", event).await;
+    _ = Api::<Event>::namespaced(bus, "default").create(&event).await;
 }
 
 /// Why a control plane does not run with the settings that it has seen, unless it is just restarting.

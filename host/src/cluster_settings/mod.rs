@@ -5,7 +5,6 @@
 //! both, and `restart` then restarts the affected processes on one host at a time.
 
 mod adoption;
-mod api;
 pub mod command;
 mod credentials;
 mod exchange;

@@ -1,22 +1,23 @@
 //! Restarts the processes whose settings have changed. A Lease lets one host do so at a time.
 
-use super::api;
 use super::exchange::Session;
 use super::memory::Memory;
 use crate::config::spec::ClusterSpec;
+use crate::connection::SYSTEM_NAMESPACE;
 use crate::membership::members;
 use crate::processes::control::RESTART_GRACE;
 use crate::processes::process::{self, Process};
 use crate::processes::{apiserver, components};
-use crate::refusal::unless;
 use crate::{Home, home};
+use k8s_openapi::api::coordination::v1::Lease;
 use kubus_api::host::control_plane_name;
+use kubus_client::api::{DeleteOptions, Preconditions};
+use kubus_client::{Api, Patch, Unless};
 use kubus_proto::Reason;
 use kubus_proto::server_status::{Health, Member};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::{Duration, Instant};
 
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 /// It exists only while a host restarts.
 const LEASE: &str = "kubus-settings";
 /// After this time without a renewal, the holder is taken for dead. Its API server's health still guards the quorum.
@@ -53,7 +54,7 @@ fn member_of(process: &str) -> Option<u64> {
 #[derive(Default)]
 pub struct Restarter {
     /// The version of another host's Lease, and since when it has had it.
-    observed: Option<(Value, Instant)>,
+    observed: Option<(String, Instant)>,
 }
 
 impl Restarter {
@@ -64,12 +65,13 @@ impl Restarter {
         let mut memory = Memory::load(&spec, home);
         let wanted = components::all(&spec, home)?;
         memory.restarts.retain(|name, id| process::running(home, name) == Some(*id));
+        let leases = Api::<Lease>::namespaced(&session.bus, SYSTEM_NAMESPACE);
         let mut held = None;
         for name in memory.restarts.clone().into_keys() {
             if !is_safe(session, &name).await? {
                 continue;
             }
-            held = self.acquire(session).await?;
+            held = self.acquire(&leases, &control_plane_name(session.replica)).await?;
             if held.is_none() {
                 return Ok(Restarts::AwaitTurn);
             }
@@ -80,32 +82,32 @@ impl Restarter {
             }
         }
         if let Some(version) = held {
-            api::delete(&session.bus, &format!("{LEASES}/{LEASE}"), json!({"resourceVersion": version})).await?;
+            let preconditions = Preconditions { resource_version: Some(version), uid: None };
+            let options = DeleteOptions { preconditions: Some(preconditions), ..DeleteOptions::default() };
+            leases.delete(LEASE, &options).await.unless(Reason::NotFound).unless(Reason::Conflict)?;
         }
         memory.save(home)?;
         Ok(if memory.restarts.is_empty() { Restarts::Done } else { Restarts::AwaitQuorum })
     }
 
     /// Takes or renews the Lease, and returns its version.
-    async fn acquire(&mut self, session: &Session) -> anyhow::Result<Option<Value>> {
-        let bus = &session.bus;
-        let path = format!("{LEASES}/{LEASE}");
-        let holder = control_plane_name(session.replica);
-        let version_of = |lease: &Value| lease["metadata"]["resourceVersion"].clone();
+    async fn acquire(&mut self, leases: &Api<Lease>, holder: &str) -> anyhow::Result<Option<String>> {
+        let version_of = |lease: &Lease| lease.metadata.resource_version.clone().unwrap_or_default();
         let mut lease = json!({"metadata": {"name": LEASE}, "spec": {"holderIdentity": holder,
             "leaseDurationSeconds": LEASE_DURATION.as_secs(), "renewTime": format!("{:.6}", jiff::Timestamp::now())}});
-        let Some(stored) = api::get::<Value>(bus, &path).await? else {
-            let created: Option<Value> = unless(Reason::AlreadyExists, api::create(bus, LEASES, lease).await)?;
+        let Some(stored) = leases.get_opt(LEASE).await? else {
+            let created = leases.create(&lease).await.unless(Reason::AlreadyExists)?;
             return Ok(created.as_ref().map(version_of));
         };
         let version = version_of(&stored);
         self.observed.take_if(|(known, _)| *known != version);
         let (_, since) = self.observed.get_or_insert_with(|| (version.clone(), Instant::now()));
-        if stored["spec"]["holderIdentity"] != holder && since.elapsed() < LEASE_DURATION {
+        let stored_holder = stored.spec.and_then(|spec| spec.holder_identity);
+        if stored_holder.as_deref() != Some(holder) && since.elapsed() < LEASE_DURATION {
             return Ok(None);
         }
-        lease["metadata"]["resourceVersion"] = version;
-        let patched: Option<Value> = unless(Reason::Conflict, api::patch(bus, &path, lease).await)?;
+        lease["metadata"]["resourceVersion"] = version.into();
+        let patched = leases.patch(LEASE, Patch::Merge(&lease)).await.unless(Reason::Conflict)?;
         Ok(patched.as_ref().map(version_of))
     }
 }

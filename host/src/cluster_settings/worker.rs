@@ -1,14 +1,15 @@
 //! A worker's `ClusterHost`. Its Node owns it, so that both are deleted together.
 
-use super::{api, hosts};
+use super::hosts;
 use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::security::identity;
 use anyhow::Context;
+use k8s_openapi::api::core::v1::Node;
 use kubus_api::host::{ClusterHost, worker_name};
-use kubus_client::{Bus, Credentials};
+use kubus_client::{Api, Bus, Credentials, HasMetadata};
 use kubus_os::retry::Backoff;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::Duration;
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
@@ -18,11 +19,11 @@ const INTERVAL: Duration = Duration::from_secs(600);
 /// Reports this worker.
 pub async fn publish(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<()> {
     let node_name = &spec.nodes.first().context("this host has no node")?.name;
-    let node: Option<Value> = api::get(bus, &format!("/api/v1/nodes/{node_name}")).await?;
+    let node = Api::<Node>::all(bus).get_opt(node_name).await?;
     let node = node.context("the node has not registered yet")?;
     let name = worker_name(node_name);
-    let owners = json!([{"apiVersion": "v1", "kind": "Node", "name": node_name, "uid": node["metadata"]["uid"]}]);
-    let stored: Option<ClusterHost> = api::get(bus, &ClusterHost::path_of("", &name)).await?;
+    let owners = json!([{"apiVersion": "v1", "kind": "Node", "name": node_name, "uid": node.uid()}]);
+    let stored = Api::<ClusterHost>::all(bus).get_opt(&name).await?;
     let mut host = match stored.filter(|host| json!(host.metadata.owner_references) == owners) {
         Some(host) => host,
         None => hosts::apply(bus, &name, owners).await?,

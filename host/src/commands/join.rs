@@ -14,11 +14,11 @@ use crate::membership::tokens::{JoinToken, content};
 use crate::membership::{api_address, members, survey};
 use crate::processes::{control, nat, nats};
 use crate::progress::step;
-use crate::refusal::unless;
 use crate::security::{credentials, pki};
 use crate::{Home, LeaveArgs, home};
 use anyhow::{Context, bail};
-use kubus_client::{Bus, BusError, Credentials};
+use k8s_openapi::api::core::v1::Node;
+use kubus_client::{Api, Bus, BusError, Credentials, Unless};
 use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_PATH, JoinRequest, JoinResponse, JoiningNode};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, subject, typed};
@@ -298,7 +298,7 @@ async fn is_still_node(name: &str, home: &Home) -> bool {
     let read = async {
         let credentials = Credentials::load(&home.credentials(&subject::node_identity(name)))?;
         let bus = Bus::connect(&credentials).await?.with_deadline(LIST_TIMEOUT);
-        anyhow::Ok(bus.request_ok(ApiRequest::new(Method::Get, format!("/api/v1/nodes/{name}"))).await?)
+        anyhow::Ok(Api::<Node>::all(&bus).get(name).await?)
     };
     read.await.is_ok()
 }
@@ -314,7 +314,7 @@ async fn connect_as_admin(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Bus
 
 async fn revoked_keys(bus: &Bus) -> anyhow::Result<Vec<String>> {
     // The first release has no registry.
-    let registry = unless(Reason::NotFound, credentials::registry(bus).await)?;
+    let registry = credentials::registry(bus).await.unless(Reason::NotFound)?;
     Ok(registry.unwrap_or_default().revoked().cloned().collect())
 }
 

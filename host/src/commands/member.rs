@@ -35,7 +35,7 @@ async fn require_quorum(home: &Home) -> anyhow::Result<Bus> {
 async fn remove(home: &Home, id: u64) -> anyhow::Result<()> {
     let bus = require_quorum(home).await?;
     if !list(&bus).await?.iter().any(|member| member.id == id)
-        && hosts::list(&bus, "").await?["data"][id.to_string()].is_null()
+        && hosts::list(&bus).await?.iter().all(|listed| listed.id != id)
     {
         bail!("there is no member {id}; see: kubus member list");
     }
@@ -62,8 +62,8 @@ async fn repair(home: &Home, id: u64) -> anyhow::Result<()> {
         "member {id} is not on this host; see: kubus member list"
     );
     let (held, paused) = (home::lock(home)?, supervise::pause(home)?);
-    let listed = hosts::list(&require_quorum(home).await?, "").await?;
-    original::check_listed(&ClusterSpec::existing(home)?, &listed, home).await?;
+    let listed = hosts::list(&require_quorum(home).await?).await?;
+    original::check_listed(&ClusterSpec::existing(home)?, listed, home).await?;
     change(home, Method::Post, id).await?;
     process::stop(home, &[format!("apiserver-{id}")], GRACE)?;
     let mut spec = ClusterSpec::existing(home)?;

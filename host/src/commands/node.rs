@@ -8,9 +8,10 @@ use crate::progress::{print_line, step};
 use crate::security::pki;
 use crate::{Home, NodeArgs, NodeCommand, Runtime, connection, home};
 use anyhow::{Context, bail};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, subject, typed};
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Node;
+use kubus_client::api::DeleteOptions;
+use kubus_client::{Api, HasMetadata, Unless};
+use kubus_proto::{Reason, subject};
 use std::time::{Duration, Instant};
 
 /// Timeout for a new node to become Ready.
@@ -90,20 +91,17 @@ fn agent(node: &str) -> String {
 async fn list(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     // The names come from the spec. If the API server is down, the addresses show as `<none>`.
     let nodes = objects(home).await.unwrap_or_default();
-    let items = || nodes["items"].as_array().into_iter().flatten();
     for node in &spec.nodes {
-        let object = items().find(|o| o["metadata"]["name"] == node.name.as_str());
-        let addresses = object.and_then(|o| o["status"]["addresses"].as_array()).into_iter().flatten();
-        let address = addresses.into_iter().find(|a| a["type"] == "InternalIP").and_then(|a| a["address"].as_str());
-        print_line!("{}\t{}", node.name, address.unwrap_or("<none>"));
+        let status = nodes.iter().find(|object| object.name() == node.name).and_then(|object| object.status.as_ref());
+        let mut addresses = status.into_iter().flat_map(|status| status.addresses.iter().flatten());
+        let internal = addresses.find(|entry| entry.type_ == "InternalIP");
+        print_line!("{}\t{}", node.name, internal.map_or("<none>", |entry| entry.address.as_str()));
     }
     Ok(())
 }
 
-async fn objects(home: &Home) -> anyhow::Result<Value> {
-    let bus = connection::connect(home).await?;
-    let response = bus.request(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?;
-    Ok(typed::decode(&response.body)?)
+async fn objects(home: &Home) -> anyhow::Result<Vec<Node>> {
+    Ok(Api::<Node>::all(&connection::connect(home).await?).list().await?)
 }
 
 async fn start_agent(spec: &ClusterSpec, home: &Home, name: &str) -> anyhow::Result<()> {
@@ -124,10 +122,6 @@ async fn start_agent(spec: &ClusterSpec, home: &Home, name: &str) -> anyhow::Res
 
 async fn delete_object(home: &Home, name: &str) -> anyhow::Result<()> {
     let bus = connection::connect(home).await?;
-    let response = bus.request(ApiRequest::new(Method::Delete, format!("/api/v1/nodes/{name}"))).await?;
-    if response.code >= 400 && response.code != 404 {
-        let status: Value = typed::decode(&response.body).context("cannot decode the API server's response")?;
-        bail!("cannot delete node {name}: {}", status["message"].as_str().unwrap_or("no reason given"));
-    }
-    Ok(())
+    let deleted = Api::<Node>::all(&bus).delete(name, &DeleteOptions::default()).await;
+    deleted.unless(Reason::NotFound).map(drop).with_context(|| format!("cannot delete node {name}"))
 }

@@ -7,7 +7,7 @@ use crate::cluster_settings::{command, worker};
 use crate::config::offsite;
 use crate::config::options::Request;
 use crate::config::spec::ClusterSpec;
-use crate::connection::{connect, ready_names, ready_nodes_since, status};
+use crate::connection::{connect, own_ready_node, ready_nodes_since, status};
 use crate::health::network;
 use crate::membership::{api_address, hosts, members};
 use crate::processes::{apiserver, components, control, manifests, process, startup};
@@ -19,11 +19,11 @@ use crate::supervisor::role;
 use crate::{Home, Runtime, home};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
-use kubus_client::{Bus, Credentials};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use kubus_client::{Api, Bus, BusError, Credentials};
+use kubus_proto::ApiRequest;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::BOOTSTRAP_ROLES_PATH;
-use kubus_proto::{ApiRequest, typed};
-use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -170,9 +170,9 @@ async fn amend(home: &Home, is_locked: bool, change: impl FnOnce(&mut ClusterSpe
 
 /// Adopts the Service CIDR of a restored backup, whose Services already have their addresses.
 async fn adopt_service_cidr(spec: &ClusterSpec, home: &Home, is_locked: bool) -> anyhow::Result<()> {
-    let path = format!("/apis/networking.k8s.io/v1/servicecidrs/{}", kubus_proto::network::SERVICE_CIDR);
-    let stored: Value = typed::decode(&connect(home).await?.request_ok(ApiRequest::new(Method::Get, path)).await?)?;
-    let stored = stored["spec"]["cidrs"][0].as_str().and_then(|cidr| cidr.parse().ok());
+    let stored = Api::<ServiceCIDR>::all(&connect(home).await?).get(kubus_proto::network::SERVICE_CIDR).await?;
+    let cidrs = stored.spec.and_then(|spec| spec.cidrs).unwrap_or_default();
+    let stored = cidrs.first().and_then(|cidr| cidr.parse().ok());
     let Some(cidr) = stored.filter(|cidr| *cidr != spec.network.services()) else { return Ok(()) };
     eprintln!("Using the backup's Service CIDR {cidr} instead of {}", spec.network.services());
     let adopted = amend(home, is_locked, |spec| spec.network.service_cidr = Some(cidr)).await?;
@@ -297,7 +297,7 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus, since: Optio
         }
         let ready = match spec.is_control_plane() {
             true => ready_nodes_since(bus, since).await,
-            false => is_ready(bus, wanted.first().copied().unwrap_or_default()).await,
+            false => own_ready_node(bus, wanted.first().copied().unwrap_or_default()).await,
         };
         if let Ok(ready) = ready {
             let ready: std::collections::HashSet<String> = ready.into_iter().collect();
@@ -322,11 +322,9 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus, since: Optio
 /// Sets the control-plane role label before the command returns; the supervisor does so only later.
 async fn mark_control_plane(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
     let Some(node) = role::node(spec) else { return Ok(()) };
-    bus.request(role::request(node)?).await.with_context(|| format!("cannot label node {node}")).map(drop)
-}
-
-/// Like [`ready_nodes_since`] for a worker, which may read only its own Node.
-async fn is_ready(bus: &Bus, node: &str) -> anyhow::Result<Vec<String>> {
-    let response = bus.request(ApiRequest::new(Method::Get, format!("/api/v1/nodes/{node}"))).await?;
-    Ok(ready_names([&typed::decode(&response.body)?].into_iter()))
+    match role::label(bus, node).await {
+        // The supervisor tries again, and logs a refusal.
+        Err(BusError::Api(_)) => Ok(()),
+        result => result.with_context(|| format!("cannot label node {node}")),
+    }
 }

@@ -14,9 +14,6 @@ use crate::security::identity;
 use crate::{Home, connection, home, installation};
 use anyhow::{Context, bail, ensure};
 use kubus_client::{Bus, Credentials};
-use kubus_proto::kinds::node;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
 use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
 
@@ -178,12 +175,9 @@ async fn ready_nodes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Stri
         if spec.is_control_plane() {
             return connection::ready_nodes(&connection::connect(home).await?).await;
         }
-        // A worker may read only its own Node.
         let bus = Bus::connect(&Credentials::load(&home.credentials(&identity::own_node(spec)?))?).await?;
         let name = &spec.nodes.first().context("this host has no node")?.name;
-        let body = bus.request_ok(ApiRequest::new(Method::Get, format!("/api/v1/nodes/{name}"))).await?;
-        let is_ready = node::is_ready(&codec::decode::<serde_json::Value>(&body)?) == Some(true);
-        Ok(is_ready.then(|| name.clone()).into_iter().collect())
+        connection::own_ready_node(&bus, name).await
     };
     let mut ready = tokio::time::timeout(NODES_TIMEOUT, request).await.context("the API does not respond")??;
     ready.retain(|name| spec.nodes.iter().any(|node| node.name == *name && !node.stopped));

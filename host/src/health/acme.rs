@@ -1,20 +1,18 @@
 //! Automatic certificates in `kubus status`, from the ACME controller's saved state.
 
+use crate::connection::SYSTEM_NAMESPACE;
 use crate::progress::print_line;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kubus_api::ConditionStatus;
 use kubus_api::acme::{AcmeLedger, AutoCertificate, Record, Saved};
-use kubus_client::{Bus, BusError, stored};
-use kubus_proto::json::items;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
+use kubus_client::{Api, Bus};
 use serde_json::Value;
 
 /// With this part of its lifetime left, a certificate is a problem even if the controller has recorded no failure.
 const OVERDUE_DIVISOR: i32 = 8;
 /// Its holder runs the ACME controller.
-const LEASE_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
+const LEASE: &str = "kube-controller-manager";
 /// For a failover or a restart, and for the difference between clocks.
 const LEASE_GRACE_S: i64 = 30;
 
@@ -23,19 +21,14 @@ pub async fn status(bus: &Bus) -> Vec<String> {
     print(bus).await.unwrap_or_else(|error| vec![format!("cannot list the automatic certificates: {error:#}")])
 }
 
-async fn list(bus: &Bus, path: &str) -> Result<Vec<Value>, BusError> {
-    let body = bus.request_ok(ApiRequest::new(Method::Get, path)).await?;
-    Ok(items(&codec::decode::<Value>(&body)?["items"]).cloned().collect())
-}
-
 /// Since when, and why, the saved state is out of date.
 async fn staleness(bus: &Bus) -> anyhow::Result<Option<String>> {
-    let lease: Lease = stored::decode(&bus.request_ok(ApiRequest::new(Method::Get, LEASE_PATH)).await?)?;
+    let lease = Api::<Lease>::namespaced(bus, SYSTEM_NAMESPACE).get(LEASE).await?;
     if let Some(since) = abandoned_since(&lease, Timestamp::now()) {
         return Ok(Some(format!("unknown since {since:.0}: no controller manager is running; run: kubus up")));
     }
-    for object in list(bus, &AutoCertificate::collection_path("")).await? {
-        let mut conditions = stored::from_value::<AutoCertificate>(&object)?.status.conditions.into_iter();
+    for certificate in Api::<AutoCertificate>::all(bus).list().await? {
+        let mut conditions = certificate.status.conditions.into_iter();
         if let Some(unknown) = conditions.find(|condition| condition.status == ConditionStatus::Unknown) {
             return Ok(Some(unknown.message));
         }
@@ -51,7 +44,8 @@ fn abandoned_since(lease: &Lease, now: Timestamp) -> Option<Timestamp> {
 }
 
 async fn print(bus: &Bus) -> anyhow::Result<Vec<String>> {
-    let saved = Saved::new(&list(bus, &AcmeLedger::collection_path("")).await?);
+    // Undecoded, so that a damaged ledger is reported.
+    let saved = Saved::new(&Api::<AcmeLedger>::all(bus).cast::<Value>().list().await?);
     let staleness = staleness(bus).await?;
     let no_problem = if staleness.is_some() { "unknown" } else { "-" };
     let mut problems = saved.damage;

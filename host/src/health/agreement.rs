@@ -8,7 +8,7 @@ use kubus_api::host::{ClusterHost, worker_name};
 use kubus_api::settings::Values;
 use kubus_client::Bus;
 use kubus_proto::INGRESS_ROLE;
-use kubus_proto::json::{items, text};
+use kubus_proto::json::text;
 use kubus_proto::kinds::node;
 use kubus_proto::server_status::{Health, Member};
 use serde_json::Value;
@@ -21,7 +21,7 @@ struct Report {
 }
 
 /// The problems with the settings of the `members`, and of the Ready workers in the list of `nodes`.
-pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: &Value) -> Vec<String> {
+pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: &[Value]) -> Vec<String> {
     let read = async {
         let mut hosts = hosts::list(bus).await?;
         if spec.is_on_one_machine() {
@@ -33,7 +33,7 @@ pub async fn problems(spec: &ClusterSpec, bus: &Bus, members: &[Member], nodes: 
     read.await.unwrap_or_else(|error| vec![format!("cannot compare the hosts' settings: {error:#}")])
 }
 
-pub(super) fn compare(hosts: &[ClusterHost], members: &[Member], nodes: &Value) -> Vec<String> {
+pub(super) fn compare(hosts: &[ClusterHost], members: &[Member], nodes: &[Value]) -> Vec<String> {
     let report_of =
         |host: &ClusterHost| Report { host: host.status.address.clone(), settings: host.status.settings.clone() };
     let mut reports: Vec<Report> = hosts.iter().filter(|host| host.member().is_some()).map(report_of).collect();
@@ -44,7 +44,7 @@ pub(super) fn compare(hosts: &[ClusterHost], members: &[Member], nodes: &Value) 
         reports.retain(|report| report.host != host.status.address);
     }
     let by_name: BTreeMap<&str, &ClusterHost> = hosts.iter().map(|host| (host.name(), host)).collect();
-    for object in items(&nodes["items"]).filter(|object| node::is_ready(object) == Some(true)) {
+    for object in nodes.iter().filter(|object| node::is_ready(object) == Some(true)) {
         let name = text(&object["metadata"]["name"]);
         let report = by_name.get(worker_name(name).as_str()).copied().map(report_of);
         // A worker writes this itself, and may have become a control plane since.

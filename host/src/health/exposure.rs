@@ -14,8 +14,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 const ENCRYPT: &str = "install wireguard-tools, and run on every host: kubus up --network-backend wireguard";
 
 /// The problem of a cluster whose list of `nodes` has several public addresses, and that does not use WireGuard.
-pub fn unencrypted(spec: &ClusterSpec, nodes: &Value) -> Option<String> {
-    let addresses = items(&nodes["items"]).flat_map(|node| items(&node["status"]["addresses"]));
+pub fn unencrypted(spec: &ClusterSpec, nodes: &[Value]) -> Option<String> {
+    let addresses = nodes.iter().flat_map(|node| items(&node["status"]["addresses"]));
     let internal = addresses.filter(|entry| entry["type"] == "InternalIP").map(|entry| text(&entry["address"]));
     let public: BTreeSet<&str> = internal.filter(|address| address.parse().is_ok_and(is_public)).collect();
     let public: Vec<String> = public.into_iter().map(str::to_owned).collect();
@@ -128,7 +128,7 @@ mod tests {
         ] {
             let spec = spec_of(&format!("{{address: 203.0.113.1, network-backend: {backend}}}")).expect("valid");
             let node = |address| json!({"status": {"addresses": [{"type": "InternalIP", "address": address}]}});
-            let nodes = json!({"items": [node("203.0.113.1"), node(second)]});
+            let nodes = [node("203.0.113.1"), node(second)];
             assert_eq!(unencrypted(&spec, &nodes).is_some(), expected, "{backend} {second}");
         }
     }

@@ -1,10 +1,8 @@
 //! The published findings of the control planes, which are in the status of their ClusterHosts.
 
-use crate::Home;
+use crate::{Home, connection};
 use kubus_api::host::{ClusterHost, FailedCheck, control_plane_name};
-use kubus_client::{Bus, Credentials};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
+use kubus_client::{Api, Bus, Patch};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -37,25 +35,13 @@ impl Store<'_> {
     }
 
     pub async fn write(&self, scope: Scope, checks: &[FailedCheck]) -> anyhow::Result<()> {
-        self.send(patch(scope, checks)?).await
-    }
-
-    /// Sends as a component, so that `kubus undo` does not take the write for a user's change.
-    async fn send(&self, request: ApiRequest) -> anyhow::Result<()> {
-        let credentials = Credentials::load(&self.home.credentials(&format!("controllers-{}", self.replica)))?;
-        Bus::connect(&credentials).await?.request_ok(request).await?;
+        let (member, field) = match scope {
+            Scope::Host(member) => (member, "failedChecks"),
+            Scope::Cluster(member) => (member, "failedClusterChecks"),
+        };
+        let patch = json!({"status": {field: checks}});
+        let bus = connection::connect_as_controllers(self.home, self.replica).await?;
+        Api::<ClusterHost>::all(&bus).patch_status(&control_plane_name(member), Patch::Merge(&patch)).await?;
         Ok(())
     }
-}
-
-fn patch(scope: Scope, checks: &[FailedCheck]) -> anyhow::Result<ApiRequest> {
-    let (member, field) = match scope {
-        Scope::Host(member) => (member, "failedChecks"),
-        Scope::Cluster(member) => (member, "failedClusterChecks"),
-    };
-    Ok(ApiRequest {
-        content_type: "application/merge-patch+json".to_owned(),
-        body: codec::encode(&json!({"status": {field: checks}}))?.into(),
-        ..ApiRequest::new(Method::Patch, format!("{}/status", ClusterHost::path_of("", &control_plane_name(member))))
-    })
 }

@@ -12,14 +12,12 @@ use std::net::IpAddr;
 pub struct Overview {
     pub members: Vec<Member>,
     hosts: Vec<ClusterHost>,
-    /// The list of Nodes.
-    nodes: Value,
+    nodes: Vec<Value>,
 }
 
 impl Overview {
-    /// From the lists of ClusterHosts and Nodes.
-    pub fn new(members: Vec<Member>, hosts: &Value, nodes: Value) -> Self {
-        Self { members, hosts: crate::cluster_settings::hosts::from_list(hosts), nodes }
+    pub fn new(members: Vec<Member>, hosts: Vec<ClusterHost>, nodes: Vec<Value>) -> Self {
+        Self { members, hosts, nodes }
     }
 
     /// The tables of the members and the hosts.
@@ -83,7 +81,7 @@ impl Overview {
 
     /// `unknown since…` for a control plane whose API server is silent, and for a worker whose node is.
     fn silence(&self, host: &ClusterHost) -> Option<String> {
-        let node = items(&self.nodes["items"]).find(|node| node["metadata"]["name"] == host.status.node);
+        let node = self.nodes.iter().find(|node| node["metadata"]["name"] == host.status.node);
         let mut conditions = node.into_iter().flat_map(|node| items(&node["status"]["conditions"]));
         let unknown = conditions.find(|found| found["type"] == "Ready" && found["status"] == "Unknown");
         let since = unknown.map(|found| format!("unknown since {}", text(&found["lastTransitionTime"])));

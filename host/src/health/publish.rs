@@ -145,7 +145,7 @@ async fn check_cluster<F: Future<Output = Vec<String>>>(
         checks.extend(failed("encryption", "PodTrafficNotEncrypted", super::exposure::unencrypted(spec, &nodes)));
         checks.extend(failed("settings", "SettingsDiffer", agreement::problems(spec, bus, members, &nodes).await));
     } else if is_due("settings") {
-        let problems = agreement::problems(spec, bus, members, &serde_json::Value::Null).await;
+        let problems = agreement::problems(spec, bus, members, &[]).await;
         checks.extend(failed("settings", "SettingsDiffer", problems));
     }
     // The links to an unreachable member would repeat its problem.

@@ -9,14 +9,13 @@ use crate::progress::print_line;
 use crate::security::identity;
 use crate::{Home, connection};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
 use kubus_client::heartbeat::{DUPLICATE_AGENT, POD_SYNC_STALLED};
-use kubus_client::{Bus, Credentials, backups, bus_token, certificate};
+use kubus_client::{Api, Bus, Credentials, backups, bus_token, certificate};
 use kubus_proto::duration::human;
 use kubus_proto::json::{items, text};
 use kubus_proto::kinds::node;
-use kubus_proto::request::Method;
 use kubus_proto::server_status::{Health, Member};
-use kubus_proto::{ApiRequest, codec};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -243,14 +242,14 @@ pub fn is_overdue(spec: &ClusterSpec, age_s: i64) -> bool {
     interval > 0 && age_s.unsigned_abs().saturating_sub(BACKUP_SLACK_S) / 2 > interval
 }
 
-pub(super) async fn list_nodes(bus: &Bus) -> anyhow::Result<Value> {
-    Ok(codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?)?)
+pub(super) async fn list_nodes(bus: &Bus) -> anyhow::Result<Vec<Value>> {
+    Ok(Api::<Node>::all(bus).cast::<Value>().list().await?)
 }
 
 /// Names the nodes that take no pods, by cause, except those that `kubus node stop` has stopped.
-pub(super) fn node_problems(list: &Value, is_stopped: impl Fn(&str) -> bool) -> Vec<String> {
+pub(super) fn node_problems(list: &[Value], is_stopped: impl Fn(&str) -> bool) -> Vec<String> {
     let mut groups: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
-    for object in items(&list["items"]) {
+    for object in list {
         let message = |kind: &str, status: &str| {
             let mut conditions = items(&object["status"]["conditions"]);
             conditions

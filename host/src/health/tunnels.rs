@@ -14,14 +14,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const NODES_LIMIT: usize = 3;
 
 /// The healthy `members` that this host cannot connect to, and the Ready `nodes` whose tunnel fails.
-pub async fn problems(spec: &ClusterSpec, members: &[Member], nodes: &Value) -> Vec<String> {
+pub async fn problems(spec: &ClusterSpec, members: &[Member], nodes: &[Value]) -> Vec<String> {
     if spec.network.backend != Some(PodBackend::Wireguard) {
         return Vec::new();
     }
     let is_healthy = |id| members.iter().any(|member| member.id == id && member.health == Health::Healthy);
     let probes = spec.control_planes.iter().filter(|member| is_healthy(member.id)).map(unreachable);
     let mut problems: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
-    problems.extend(items(&nodes["items"]).filter_map(broken_tunnel).take(NODES_LIMIT));
+    problems.extend(nodes.iter().filter_map(broken_tunnel).take(NODES_LIMIT));
     problems
 }
 

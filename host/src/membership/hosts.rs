@@ -3,11 +3,11 @@
 use crate::config::spec::{ClusterSpec, ControlPlane};
 use crate::{Home, connection};
 use anyhow::{Context, bail};
-use kubus_client::{Bus, BusError};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kubus_client::{Api, Bus, BusError, Patch};
+use kubus_proto::Reason;
 use kubus_proto::join::{CONTROL_PLANES, NEXT_ID};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec, typed};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -32,16 +32,13 @@ pub async fn register(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Res
     }
     let mut data: BTreeMap<String, String> =
         spec.local().map(|one| (one.id.to_string(), one.address.to_string())).collect();
-    let listed = list(bus, "").await?;
-    if data.iter().any(|(id, address)| listed["data"].get(id).is_some_and(|old| old != address)) {
+    let listed = list(bus).await?;
+    if spec.local().any(|own| listed.iter().any(|old| old.id == own.id && old.address != own.address)) {
         // A restored list names the hosts of the cluster that made the backup.
         if spec.restore.is_none() {
-            super::original::check_listed(spec, &listed, home).await?;
+            super::original::check_listed(spec, listed, home).await?;
         }
-        let (body, content_type) =
-            (codec::encode(&json!({"data": data}))?.into(), "application/merge-patch+json".to_owned());
-        let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");
-        bus.request_ok(ApiRequest { body, content_type, ..ApiRequest::new(Method::Patch, path) }).await?;
+        config_maps(bus).patch(CONTROL_PLANES, Patch::Merge(&json!({"data": data}))).await?;
     }
     if spec.joined {
         return Ok(());
@@ -49,12 +46,9 @@ pub async fn register(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Res
     let next = spec.local().map(|one| one.id).max().unwrap_or(0) + 1;
     data.insert(NEXT_ID.to_owned(), next.to_string());
     let list = json!({"metadata": {"name": CONTROL_PLANES}, "data": data});
-    let path = "/api/v1/namespaces/kube-system/configmaps";
-    let body = codec::encode(&list)?.into();
-    let request = ApiRequest { body, ..ApiRequest::new(Method::Post, path) };
     let deadline = Instant::now() + NAMESPACE_TIMEOUT;
     loop {
-        match bus.request_ok(request.clone()).await {
+        match config_maps(bus).create(&list).await {
             // The existing list is authoritative.
             Err(BusError::Api(error)) if error.reason == Reason::AlreadyExists => return Ok(()),
             // A new leader creates the namespace shortly after its election.
@@ -66,12 +60,21 @@ pub async fn register(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Res
     }
 }
 
-/// Fetches the ConfigMap that lists the control planes' addresses.
-pub async fn list(bus: &Bus, query: &str) -> anyhow::Result<Value> {
-    let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");
-    Ok(typed::decode(
-        &bus.request(ApiRequest { query: query.to_owned(), ..ApiRequest::new(Method::Get, path) }).await?.body,
-    )?)
+fn config_maps(bus: &Bus) -> Api<ConfigMap> {
+    Api::namespaced(bus, connection::SYSTEM_NAMESPACE)
+}
+
+/// The control planes that the cluster lists. A cluster on one machine lists none.
+pub async fn list(bus: &Bus) -> anyhow::Result<Vec<ControlPlane>> {
+    Ok(control_planes(&config_maps(bus).get_opt(CONTROL_PLANES).await?.unwrap_or_default()))
+}
+
+/// Like [`list`], for diagnoses: it needs no quorum, and is empty if the API server cannot serve it.
+pub async fn last_known(bus: &Bus) -> anyhow::Result<Vec<ControlPlane>> {
+    match config_maps(bus).last_known().get(CONTROL_PLANES).await {
+        Err(BusError::Api(_)) => Ok(Vec::new()),
+        listed => Ok(control_planes(&listed?)),
+    }
 }
 
 /// Updates the saved control planes from the cluster's list. NATS servers connect to the routes in their configuration
@@ -92,7 +95,7 @@ pub async fn look_up_control_planes(spec: &mut ClusterSpec, home: &Home) -> anyh
 
 /// Like [`refresh_control_planes`], over an open connection and without saving.
 pub async fn refresh_control_planes_from(spec: &mut ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
-    let mut known = control_planes(&list(bus, "").await?);
+    let mut known = list(bus).await?;
     // Any earlier control plane at this address is gone.
     known.retain(|one| one.address != spec.advertised_address() || spec.control_planes.contains(one));
     // A list without this host is either missing or one that this host was removed from.
@@ -103,9 +106,9 @@ pub async fn refresh_control_planes_from(spec: &mut ClusterSpec, bus: &Bus) -> a
 }
 
 /// Parses the control planes in the ConfigMap, sorted by ID. The next-ID entry has no address and is skipped.
-pub fn control_planes(list: &Value) -> Vec<ControlPlane> {
-    let all = list["data"].as_object().into_iter().flatten();
-    let one = |(id, at): (&String, &Value)| Some(ControlPlane::on_host(id.parse().ok()?, at.as_str()?.parse().ok()?));
+fn control_planes(list: &ConfigMap) -> Vec<ControlPlane> {
+    let all = list.data.iter().flatten();
+    let one = |(id, at): (&String, &String)| Some(ControlPlane::on_host(id.parse().ok()?, at.parse().ok()?));
     let mut all: Vec<ControlPlane> = all.filter_map(one).collect();
     all.sort_by_key(|one| one.id);
     all
@@ -118,8 +121,9 @@ mod tests {
     #[test]
     fn control_planes_are_those_with_an_address() {
         let list = json!({"data": {"10": "10.0.0.3", "2": "10.0.0.2", "next": "11"}});
+        let list: ConfigMap = serde_json::from_value(list).expect("a ConfigMap");
         let at = |id, address: &str| ControlPlane::on_host(id, address.parse().expect("an address"));
         assert_eq!(control_planes(&list), [at(2, "10.0.0.2"), at(10, "10.0.0.3")]);
-        assert!(control_planes(&json!({"kind": "Status", "code": 404})).is_empty());
+        assert!(control_planes(&ConfigMap::default()).is_empty());
     }
 }

@@ -4,7 +4,8 @@ use crate::membership::hosts;
 use crate::progress::{print_line, step};
 use crate::{Home, connection};
 use anyhow::Context;
-use kubus_client::{Bus, BusError};
+use k8s_openapi::api::core::v1::Namespace;
+use kubus_client::{Api, Bus, BusError};
 use kubus_proto::join::MEMBERS_PATH;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{Health, Member};
@@ -24,8 +25,7 @@ pub async fn connect_to_quorum(home: &Home) -> anyhow::Result<Bus> {
 }
 
 pub async fn read_from_quorum(bus: &Bus) -> Result<(), BusError> {
-    let read = ApiRequest::new(Method::Get, "/api/v1/namespaces/kube-system");
-    bus.with_deadline(QUORUM_TIMEOUT).request_ok(read).await.map(drop)
+    Api::<Namespace>::all(&bus.with_deadline(QUORUM_TIMEOUT)).get(connection::SYSTEM_NAMESPACE).await.map(drop)
 }
 
 /// The members. An API server of format 1 cannot list them, and is asked for its status instead.
@@ -58,10 +58,12 @@ pub fn health_text(member: &Member) -> String {
 
 /// Prints the table of members and returns them. It needs no quorum.
 pub async fn print(bus: &Bus) -> anyhow::Result<Vec<Member>> {
-    let (members, addresses) = (list(bus).await?, hosts::list(bus, "resourceVersion=0").await?);
+    let members = list(bus).await?;
+    let listed = hosts::last_known(bus).await?;
     print_line!("{:<6} {:<40} {:<8} {:<12} LAG", "ID", "ADDRESS", "LEADER", "HEALTH");
     for member @ Member { id, is_leader, lag, .. } in &members {
-        let address = addresses["data"][id.to_string()].as_str().unwrap_or("127.0.0.1");
+        let host = listed.iter().find(|host| host.id == *id);
+        let address = host.map_or_else(|| "127.0.0.1".to_owned(), |host| host.address.to_string());
         let health = health_text(member);
         print_line!(
             "{id:<6} {address:<40} {is_leader:<8} {health:<12} {}",

@@ -1,12 +1,11 @@
 //! Keeps a copy of a control plane's disk from taking the place of its original. Two API servers with one member ID would
 //! have two votes.
 
-use super::{hosts, link};
+use super::link;
 use crate::Home;
 use crate::config::spec::{ClusterSpec, ControlPlane};
 use anyhow::ensure;
 use kubus_client::{Bus, BusError, Credentials};
-use serde_json::Value;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -19,8 +18,8 @@ pub async fn check_move(old: &ClusterSpec, new: &ClusterSpec, home: &Home) -> an
 }
 
 /// Fails if the cluster's `list` has this host's member at another address, and it runs there.
-pub async fn check_listed(spec: &ClusterSpec, list: &Value, home: &Home) -> anyhow::Result<()> {
-    let mut listed = listed_elsewhere(spec, hosts::control_planes(list));
+pub async fn check_listed(spec: &ClusterSpec, list: Vec<ControlPlane>, home: &Home) -> anyhow::Result<()> {
+    let mut listed = listed_elsewhere(spec, list);
     listed.retain(|member| !is_local(member.address));
     refuse_if_running(listed, home).await
 }

@@ -245,12 +245,12 @@ pub async fn split(spec: &ClusterSpec, home: &Home, members: &[Member]) -> Optio
 /// The saved members, and those that joined or moved so recently that only an API server has their address.
 async fn known_members(spec: &ClusterSpec, home: &Home) -> Vec<ControlPlane> {
     let mut known = spec.control_planes.clone();
-    let list = async { hosts::list(&connection::connect(home).await?, "resourceVersion=0").await };
+    let list = async { hosts::last_known(&connection::connect(home).await?).await };
     if !spec.is_on_one_machine()
         && let Ok(Ok(list)) = timeout(PROBE_TIMEOUT, list).await
     {
         let is_new = |listed: &ControlPlane| spec.control_planes.iter().all(|saved| saved.address != listed.address);
-        known.extend(hosts::control_planes(&list).into_iter().filter(is_new));
+        known.extend(list.into_iter().filter(is_new));
     }
     known
 }

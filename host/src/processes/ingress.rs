@@ -6,10 +6,10 @@ use crate::processes::process::{Process, binary_path};
 use crate::{Home, home};
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_client::{Bus, Credentials, bus_token};
+use k8s_openapi::api::core::v1::Node;
+use kubus_client::{Api, Bus, BusError, Credentials, bus_token};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, INGRESS_ROLE, INGRESS_TOKEN_PATH, codec, subject};
-use serde_json::Value;
 use std::time::Duration;
 
 /// How often a worker checks its label.
@@ -63,14 +63,14 @@ pub async fn follow_label(home: &Home, bus: &Bus) {
 }
 
 async fn apply_label(home: &Home, bus: &Bus, renew_at: &mut Timestamp) -> anyhow::Result<()> {
-    let path = format!("/api/v1/nodes/{}", subject::node_of(bus.identity()).unwrap_or_default());
-    let request = ApiRequest { query: "resourceVersion=0".to_owned(), ..ApiRequest::new(Method::Get, path) };
-    let response = bus.request(request).await?;
-    // The agent registers the node shortly.
-    let Some(node) = (response.code == 200).then(|| codec::decode::<Value>(&response.body)).transpose()? else {
-        return Ok(());
+    let node_name = subject::node_of(bus.identity()).unwrap_or_default();
+    let node = match Api::<Node>::all(bus).last_known().get(node_name).await {
+        // The agent registers the node shortly.
+        Err(BusError::Api(_)) => return Ok(()),
+        node => node?,
     };
-    let (is_wanted, name) = (node["metadata"]["labels"].get(INGRESS_ROLE).is_some(), "ingress-0".to_owned());
+    let is_wanted = node.metadata.labels.is_some_and(|labels| labels.contains_key(INGRESS_ROLE));
+    let name = "ingress-0".to_owned();
     if is_wanted && *renew_at <= Timestamp::now() {
         let own = Credentials::load(&home.credentials(bus.identity()))?;
         let request =

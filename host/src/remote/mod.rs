@@ -197,8 +197,8 @@ impl Admin {
     /// A connection whose writes history and undo do not take for a user's.
     pub fn as_controller(&self) -> anyhow::Result<Self> {
         let replica = ClusterSpec::existing(&self.home)?.replica().context("this host is not a control plane")?;
-        let credentials = kubus_client::Credentials::load(&self.home.credentials(&format!("controllers-{replica}")))?;
-        Ok(Self { bus: self.guard.fence(self.wait(Bus::connect(&credentials))?), ..self.clone() })
+        let bus = self.wait(connection::connect_as_controllers(&self.home, replica))?;
+        Ok(Self { bus: self.guard.fence(bus), ..self.clone() })
     }
 
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {

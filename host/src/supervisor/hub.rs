@@ -5,16 +5,16 @@ use crate::backup::takeover;
 use crate::config::spec::ClusterSpec;
 use crate::processes::{federation, process};
 use crate::{Home, home};
-use kubus_client::Bus;
-use kubus_proto::ApiRequest;
-use kubus_proto::request::Method;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use kubus_client::{Api, Bus};
+use serde::de::IgnoredAny;
 
-const MEMBERS_CRD: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/memberclusters.federation.kubus.io";
+const MEMBERS_CRD: &str = "memberclusters.federation.kubus.io";
 
 /// Whether a member has ever joined the cluster. The members of a drill are the original's, so it is no hub.
 pub async fn is_hub(bus: &Bus) -> bool {
-    let request = ApiRequest { query: "resourceVersion=0".to_owned(), ..ApiRequest::new(Method::Get, MEMBERS_CRD) };
-    bus.request_ok(request).await.is_ok() && Record::read(bus).await.is_ok_and(|record| record.drill_of.is_none())
+    let definitions = Api::<CustomResourceDefinition>::all(bus).cast::<IgnoredAny>().last_known();
+    definitions.get(MEMBERS_CRD).await.is_ok() && Record::read(bus).await.is_ok_and(|record| record.drill_of.is_none())
 }
 
 /// Starts this host's controller. The other control planes start theirs when they see the CRD.

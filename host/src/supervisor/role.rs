@@ -4,10 +4,9 @@ use crate::config::spec::ClusterSpec;
 use crate::{Home, connection};
 use anyhow::Context;
 use futures::StreamExt;
+use k8s_openapi::api::core::v1::Node;
 use kubus_client::watch::{EventType, watch};
-use kubus_client::{Bus, Credentials};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
+use kubus_client::{Api, Bus, BusError, Patch};
 use serde_json::json;
 use std::time::Duration;
 
@@ -20,13 +19,10 @@ pub fn node(spec: &ClusterSpec) -> Option<&str> {
     spec.nodes.first().filter(|node| spec.is_control_plane() && !node.stopped).map(|node| node.name.as_str())
 }
 
-/// The request that sets the label. A node may not set it itself.
-pub fn request(node: &str) -> anyhow::Result<ApiRequest> {
-    Ok(ApiRequest {
-        content_type: "application/merge-patch+json".to_owned(),
-        body: codec::encode(&json!({"metadata": {"labels": {LABEL: ""}}}))?.into(),
-        ..ApiRequest::new(Method::Patch, format!("/api/v1/nodes/{node}"))
-    })
+/// Sets the label, which a node may not set itself.
+pub async fn label(bus: &Bus, node: &str) -> Result<(), BusError> {
+    let patch = json!({"metadata": {"labels": {LABEL: ""}}});
+    Api::<Node>::all(bus).patch(node, Patch::Merge(&patch)).await.map(drop)
 }
 
 /// Runs until it is dropped.
@@ -53,9 +49,7 @@ async fn label_new_nodes(home: &Home, node: &str) -> anyhow::Result<()> {
         let event = event.context("the watch has ended")??;
         if event.r#type == EventType::Added && event.object["metadata"]["labels"][LABEL].is_null() {
             let replica = ClusterSpec::existing(home)?.replica().context("this host is not a control plane")?;
-            // As a component, so that `kubus undo` does not take the write for a user's.
-            let credentials = Credentials::load(&home.credentials(&format!("controllers-{replica}")))?;
-            Bus::connect(&credentials).await?.request_ok(request(node)?).await?;
+            label(&connection::connect_as_controllers(home, replica).await?, node).await?;
         }
     }
     Ok(())

@@ -9,20 +9,17 @@ use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use k8s_openapi::api::rbac::v1::RoleBinding;
 use kubus_api::hold;
-use kubus_client::BusError;
-use kubus_proto::Reason;
+use kubus_client::{HasMetadata, Unless};
 use kubus_proto::ingress::{foreign_https_only, is_served};
 use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
-use kubus_proto::typed::from_value;
+use kubus_proto::{ApiRequest, Reason, typed};
 use serde_json::Value;
 
 const HEADING: &str = "Changed defaults (see \"After upgrading from 0.5.0\" in docs/operate/upgrades.md):";
 /// The minor version of the first release with these defaults.
 const FIRST_MINOR: u32 = 6;
-const NETWORKING: &str = "/apis/networking.k8s.io/v1";
 const PLACEMENT_POLICIES: &str = "/apis/federation.kubus.io/v1alpha1/placementpolicies";
-const ROLE_BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/rolebindings";
 const BACKUP_ANNOTATION: &str = "kubus.io/backup";
 const KUBECONFIG_LABEL: &str = "kubus.io/kubeconfig";
 const POD_SECURITY_LABEL: &str = "pod-security.kubernetes.io/enforce";
@@ -50,7 +47,7 @@ struct Objects {
 
 /// The list as text, unless the cluster has these defaults already.
 pub fn notice(admin: &Admin) -> anyhow::Result<Option<String>> {
-    let version = get(admin, "/version")?;
+    let version: Value = typed::decode(&admin.wait(admin.bus.request_ok(ApiRequest::new(Method::Get, "/version")))?)?;
     let version = text(&version["gitVersion"]);
     release::check_rolling_upgrade(version)?;
     if !is_earlier(version) {
@@ -67,32 +64,17 @@ fn is_earlier(version: &str) -> bool {
     release::is_before(version, FIRST_MINOR)
 }
 
-/// Null if it does not exist, as a kind of federation may not.
-fn get(admin: &Admin, path: &str) -> anyhow::Result<Value> {
-    admin.api(Method::Get, path, &Value::Null).or_else(|error| match error.downcast_ref::<BusError>() {
-        Some(BusError::Api(refusal)) if refusal.reason == Reason::NotFound => Ok(Value::Null),
-        _ => Err(error),
-    })
-}
-
-fn served_ingresses(admin: &Admin) -> anyhow::Result<Vec<Ingress>> {
-    let classes = get(admin, &format!("{NETWORKING}/ingressclasses"))?;
-    let classes = Vec::from_iter(items(&classes["items"]).filter_map(|class| from_value::<IngressClass>(class).ok()));
-    let all = get(admin, &format!("{NETWORKING}/ingresses"))?;
-    let ingresses = items(&all["items"]).filter_map(|object| from_value::<Ingress>(object).ok());
-    Ok(ingresses.filter(|ingress| is_served(ingress, &classes)).collect())
-}
-
 fn read_objects(admin: &Admin) -> anyhow::Result<Objects> {
-    let namespaces = get(admin, "/api/v1/namespaces")?;
-    let claims = get(admin, "/api/v1/persistentvolumeclaims")?;
-    let bindings = get(admin, ROLE_BINDINGS)?;
+    let classes = admin.all::<IngressClass>().list()?;
+    let mut ingresses = admin.all::<Ingress>().list()?;
+    ingresses.retain(|ingress| is_served(ingress, &classes));
     Ok(Objects {
-        ingresses: served_ingresses(admin)?,
-        claims: items(&claims["items"]).map(from_value).collect::<Result<_, _>>()?,
-        namespaces: items(&namespaces["items"]).map(from_value).collect::<Result<_, _>>()?,
-        bindings: items(&bindings["items"]).map(from_value).collect::<Result<_, _>>()?,
-        policies: items(&get(admin, PLACEMENT_POLICIES)?["items"]).cloned().collect(),
+        ingresses,
+        claims: admin.all::<PersistentVolumeClaim>().list()?,
+        namespaces: admin.all::<Namespace>().list()?,
+        bindings: admin.all::<RoleBinding>().list()?,
+        // Only a hub has this kind.
+        policies: admin.at::<Value>(PLACEMENT_POLICIES).list().unless(Reason::NotFound)?.unwrap_or_default(),
     })
 }
 
@@ -133,17 +115,17 @@ fn of_objects(objects: &Objects, spec: &ClusterSpec) -> Vec<String> {
     for ingress in
         objects.ingresses.iter().filter(|ingress| !spec.network.https_redirect && starts_redirecting(ingress))
     {
-        let namespace = ingress.metadata.namespace.as_deref().unwrap_or_default();
-        let name = ingress.metadata.name.as_deref().unwrap_or_default();
+        let namespace = ingress.namespace();
+        let name = ingress.name();
         lines.push(format!("ingress {namespace}/{name} redirects HTTP to HTTPS."));
     }
     for claim in objects.claims.iter().filter(|claim| has_full_backups && is_excluded(claim)) {
-        let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
-        let name = claim.metadata.name.as_deref().unwrap_or_default();
+        let namespace = claim.namespace();
+        let name = claim.name();
         lines.push(format!("claim {namespace}/{name} is left out of backups, since {BACKUP_ANNOTATION} is false."));
     }
     for namespace in &objects.namespaces {
-        let name = namespace.metadata.name.as_deref().unwrap_or_default();
+        let name = namespace.name();
         if hold::is_held(&namespace.metadata) {
             lines.push(format!(
                 "namespace {name} is a held copy, so its pods reach nothing outside it until --activate."
@@ -197,6 +179,7 @@ fn divides_cron_jobs(policy: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubus_proto::typed::from_value;
     use serde_json::json;
 
     #[test]

@@ -1,18 +1,17 @@
 //! Keeps two upgrades from restarting hosts at the same time, which could cost the quorum.
 
 use crate::config::spec::ClusterSpec;
+use crate::connection::SYSTEM_NAMESPACE;
 use crate::file_lock;
-use crate::refusal::unless;
 use crate::remote::Admin;
 use anyhow::{Context, ensure};
+use k8s_openapi::api::coordination::v1::Lease;
+use kubus_client::Unless;
 use kubus_proto::Reason;
-use kubus_proto::json::text;
-use kubus_proto::request::Method;
 use nix::fcntl::Flock;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::fs::File;
 
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 const NAME: &str = "kubus-upgrade";
 
 /// A Lease excludes other hosts, and a file this host's other commands. So a command that was killed can be repeated on
@@ -28,11 +27,11 @@ impl<'a> UpgradeLock<'a> {
         let file = file.context("another `kubus upgrade` is running on this host")?;
         let host = ClusterSpec::existing(&admin.home)?.address.to_string();
         let lease = json!({"metadata": {"name": NAME}, "spec": {"holderIdentity": host}});
-        match unless(Reason::AlreadyExists, admin.api(Method::Post, LEASES, &lease)) {
+        let leases = admin.namespaced::<Lease>(SYSTEM_NAMESPACE);
+        match leases.create(&lease).unless(Reason::AlreadyExists) {
             Ok(Some(_)) => {}
             Ok(None) => {
-                let held = admin.api(Method::Get, &format!("{LEASES}/{NAME}"), &Value::Null)?;
-                let holder = text(&held["spec"]["holderIdentity"]);
+                let holder = leases.get(NAME)?.spec.and_then(|spec| spec.holder_identity).unwrap_or_default();
                 ensure!(
                     holder == host,
                     "{holder} is upgrading the cluster. If that was interrupted, repeat it there, or first run: \
@@ -49,6 +48,6 @@ impl<'a> UpgradeLock<'a> {
 impl Drop for UpgradeLock<'_> {
     fn drop(&mut self) {
         // If this fails, the next upgrade from another host names the Lease.
-        _ = self.admin.api(Method::Delete, &format!("{LEASES}/{NAME}"), &Value::Null);
+        _ = self.admin.namespaced::<Lease>(SYSTEM_NAMESPACE).delete(NAME);
     }
 }

@@ -5,8 +5,12 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use crate::known_kinds::KnownKinds;
 use crate::server::{Server, user_agent};
+use futures::FutureExt;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use k8s_openapi::Resource;
+use kubus_client::api::collection_path;
+use kubus_client::{Api, BusError};
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, codec};
@@ -130,6 +134,24 @@ impl Context {
             return Err(CliError::Api(ApiError::from_status(&status)));
         }
         Ok(response)
+    }
+
+    /// The objects of a known kind, in all namespaces if `namespace` is empty. The requests go through [`Self::send`].
+    pub fn api<K: Resource>(&self, namespace: &str) -> Api<K> {
+        let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
+        Api::over(self.api_server(), collection_path(K::API_VERSION, namespace, K::URL_PATH_SEGMENT))
+    }
+
+    fn api_server(&self) -> kubus_client::Server {
+        let context = self.clone();
+        kubus_client::Server::Delegate(Arc::new(move |request: ApiRequest| {
+            let context = context.clone();
+            let to_bus_error = |error: CliError| match error {
+                CliError::Api(refusal) => BusError::Api(refusal),
+                other => BusError::Delegate(Box::new(other)),
+            };
+            async move { context.send(request).await.map_err(to_bus_error) }.boxed()
+        }))
     }
 
     pub(crate) async fn send_and_decode(&self, request: ApiRequest) -> Result<Value> {

@@ -17,9 +17,9 @@ use crate::{Home, remote};
 use exchange::Missing;
 use findings::Report;
 use futures::future::{join_all, select_ok};
-use kubus_client::{Bus, BusError, Credentials};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use k8s_openapi::api::core::v1::Node;
+use kubus_client::{Api, Bus, BusError, Credentials};
+use kubus_proto::Reason;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -110,9 +110,9 @@ async fn check_from_worker(spec: &ClusterSpec, home: &Home, credentials: &Creden
             Ok(bus) => bus.with_deadline(members::QUORUM_TIMEOUT),
             Err(error) => return (Err(error), Err(Missing::NotListening)),
         };
-        let read = bus.request_ok(ApiRequest::new(Method::Get, format!("/api/v1/nodes/{node}")));
         // The read goes first, since it moves the connection off a server that has lost its routes.
-        (read.await, exchange::request_overview(&bus, node).await)
+        let read = Api::<Node>::all(&bus).cast::<Value>().get(node).await;
+        (read, exchange::request_overview(&bus, node).await)
     };
     let servers = servers(credentials);
     let (mut local, (read, overview)) = tokio::join!(observe(spec, home, &servers), ask_cluster);
@@ -132,10 +132,9 @@ async fn check_from_worker(spec: &ClusterSpec, home: &Home, credentials: &Creden
     }
     let mut findings = overview.findings();
     findings.problems.extend(match read {
-        Ok(body) => super::status::node_problems(
-            &serde_json::json!({"items": Vec::from_iter(codec::decode::<Value>(&body).ok())}),
-            |name| spec.nodes.iter().any(|local| local.stopped && local.name == name),
-        ),
+        Ok(object) => super::status::node_problems(&[object], |name| {
+            spec.nodes.iter().any(|local| local.stopped && local.name == name)
+        }),
         Err(BusError::Api(error)) if error.reason == Reason::NotFound => vec![format!("node {node} is not registered")],
         Err(error @ BusError::Refused { .. }) => vec![format!("the control planes reject this host: {error}")],
         Err(error) => vec![format!("this host reaches no leader: {error}; run `kubus status` on a control plane")],
@@ -187,17 +186,14 @@ async fn collect(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>, with_worker
 
 /// An interrupted join leaves an address in the list, but no member.
 async fn list_members(bus: &Bus) -> Option<Vec<ControlPlane>> {
-    let (list, members) = tokio::try_join!(hosts::list(bus, "resourceVersion=0"), members::list(bus)).ok()?;
-    let mut listed = hosts::control_planes(&list);
+    let (mut listed, members) = tokio::try_join!(hosts::last_known(bus), members::list(bus)).ok()?;
     listed.retain(|listed| members.iter().any(|member| member.id == listed.id));
     (!listed.is_empty()).then_some(listed)
 }
 
 /// The nodes whose hosts have reported as workers.
 async fn list_workers(spec: &ClusterSpec, bus: &Bus) -> Option<Vec<String>> {
-    let request = ApiRequest { query: "resourceVersion=0".to_owned(), ..ApiRequest::new(Method::Get, "/api/v1/nodes") };
-    let list: Value = codec::decode(&bus.request_ok(request).await.ok()?).ok()?;
-    let names = crate::cluster_settings::hosts::workers(bus, &list).await.ok()?.into_iter();
+    let names = crate::cluster_settings::hosts::workers(bus).await.ok()?.into_iter();
     Some(names.filter(|name| spec.nodes.iter().all(|local| local.name != *name)).collect())
 }
 

@@ -4,12 +4,11 @@ use super::complaints::{self, Verdict};
 use super::decision::{ACCEPT_TIMEOUT, Action, DURATION, HOLD_LIMIT, Observed, QUIET_RENEWAL, decide, is_own};
 use crate::Home;
 use crate::config::spec::ClusterSpec;
-use anyhow::Context;
-use kubus_client::{Bus, BusError};
+use crate::connection::SYSTEM_NAMESPACE;
+use k8s_openapi::api::coordination::v1::Lease;
+use kubus_client::{Api, Bus, Patch};
 use kubus_os::starvation::{is_starved, stretch};
 use kubus_proto::json::text;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -17,7 +16,6 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 const NAME: &str = "kubus-api-address";
 /// How long counting the members may delay a renewal.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(100);
@@ -189,14 +187,14 @@ impl Candidate {
         self.annotate(&key, value.into()).await
     }
 
+    fn leases(&self, deadline: Duration) -> Api<Value> {
+        Api::<Lease>::namespaced(&self.bus.with_deadline(deadline), SYSTEM_NAMESPACE).cast()
+    }
+
     async fn annotate(&mut self, key: &str, value: Value) -> anyhow::Result<()> {
-        let request = ApiRequest {
-            body: codec::encode(&json!({"metadata": {"annotations": {key: value}}}))?.into(),
-            content_type: "application/merge-patch+json".to_owned(),
-            ..ApiRequest::new(Method::Patch, format!("{LEASES}/{NAME}"))
-        };
-        let body = self.bus.with_deadline(DURATION).request_ok(request).await?;
-        self.remember(codec::decode(&body)?);
+        let patch = json!({"metadata": {"annotations": {key: value}}});
+        let lease = self.leases(DURATION).patch(NAME, Patch::Merge(&patch)).await?;
+        self.remember(lease);
         Ok(())
     }
 
@@ -216,12 +214,9 @@ impl Candidate {
 
     async fn read(&mut self) -> anyhow::Result<()> {
         let deadline = if self.failed_reads < SHORT_READS { DURATION } else { REQUEST_TIMEOUT };
-        let bus = self.bus.with_deadline(stretch(deadline).min(HOLD_LIMIT));
+        let leases = self.leases(stretch(deadline).min(HOLD_LIMIT));
         self.failed_reads = self.failed_reads.saturating_add(1);
-        let lease = match bus.request_ok(ApiRequest::new(Method::Get, format!("{LEASES}/{NAME}"))).await {
-            Err(BusError::Api(error)) if error.reason == Reason::NotFound => Value::Null,
-            body => codec::decode(&body?)?,
-        };
+        let lease = leases.get_opt(NAME).await?.unwrap_or_default();
         self.failed_reads = 0;
         self.remember(lease);
         Ok(())
@@ -239,18 +234,16 @@ impl Candidate {
         if !is_takeover && old["acquireTime"].is_string() {
             spec["acquireTime"] = old["acquireTime"].clone();
         }
-        let (request, mut metadata) = match self.lease.get("metadata") {
-            Some(metadata) => (ApiRequest::new(Method::Put, format!("{LEASES}/{NAME}")), metadata.clone()),
-            None => (ApiRequest::new(Method::Post, LEASES), json!({"name": NAME})),
-        };
+        let mut metadata = self.lease.get("metadata").cloned().unwrap_or_else(|| json!({"name": NAME}));
         if is_takeover {
             complaints::clear(&mut metadata);
         }
         let lease =
             json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
-        let request = ApiRequest { body: codec::encode(&lease)?.into(), ..request };
-        let body = self.bus.with_deadline(stretch(REQUEST_TIMEOUT).min(HOLD_LIMIT)).request_ok(request).await?;
-        self.remember(codec::decode(&body).context("the Lease cannot be decoded")?);
+        let leases = self.leases(stretch(REQUEST_TIMEOUT).min(HOLD_LIMIT));
+        let written =
+            if self.lease.is_null() { leases.create(&lease).await? } else { leases.replace(NAME, &lease).await? };
+        self.remember(written);
         Ok(())
     }
 

@@ -3,13 +3,14 @@
 use super::operation;
 use super::restore_namespace::{self, RestoreNamespaceArgs};
 use crate::connection::{self, Client};
-use crate::context::{Context, Query};
+use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
 use kubus_api::Phase;
 use kubus_api::backups::{Action, BackupLedger, ClusterBackup, ListedBackup, UPLOADS_LEDGER};
 use kubus_backup::{BucketArgs, RestoreArgs, create_key};
+use kubus_client::Unless;
 use kubus_host::{ClusterSpec, Home, Progress, local, step};
 use kubus_proto::Reason;
 use kubus_proto::duration::human;
@@ -103,14 +104,12 @@ pub(super) fn selected_home(global: &GlobalArgs, context: &Context) -> Option<Ho
 
 /// The list that a control plane has stored, for users without the bucket's credentials.
 async fn published_backups(context: &Context) -> Result<Vec<ListedBackup>> {
-    let listing =
-        match context.get_typed::<BackupLedger>(&BackupLedger::path_of("", UPLOADS_LEDGER), Query::new()).await {
-            Err(error) if error.is(Reason::NotFound) => None,
-            Err(CliError::Connection(cause)) => {
-                return Err(CliError::Connection(format!("{cause}\nTo list backups without a cluster, pass --bucket")));
-            }
-            ledger => ledger?.status.listing,
-        };
+    let listing = match context.api::<BackupLedger>("").get_opt(UPLOADS_LEDGER).await.map_err(CliError::from) {
+        Err(CliError::Connection(cause)) => {
+            return Err(CliError::Connection(format!("{cause}\nTo list backups without a cluster, pass --bucket")));
+        }
+        ledger => ledger?.and_then(|ledger| ledger.status.listing),
+    };
     let Some(listing) = listing else {
         fail!("the cluster has listed no bucket; pass --bucket, or set one with: kubus up --backup-bucket URL")
     };
@@ -125,14 +124,9 @@ async fn request(action: Action, global: &GlobalArgs, context: &Context) -> Resu
     if selected_home(global, context).is_some_and(|home| Progress::is_running(&home)) {
         fail!("the restore has not finished; first run `kubus backup restore` again");
     }
-    let collection = ClusterBackup::collection_path("");
-    let created = match operation::create(&collection, &ClusterBackup::request(action, false), context).await {
-        Err(error) if error.is(Reason::NotFound) => {
-            fail!(
-                "the leading control plane's release is older than this command; finish the upgrade, or run this there"
-            )
-        }
-        created => created?,
+    let created = context.api::<ClusterBackup>("").create(&ClusterBackup::request(action, false)).await;
+    let Some(created) = created.unless(Reason::NotFound)? else {
+        fail!("the leading control plane's release is older than this command; finish the upgrade, or run this there")
     };
     wait_for_start(&created, context).await?;
     let title = format!("clusterbackup/{}, which continues if you interrupt this", created.name());
@@ -147,7 +141,7 @@ async fn request(action: Action, global: &GlobalArgs, context: &Context) -> Resu
         spinner.get_or_insert_with(|| step(title.as_str())).update(&status.message);
         Ok(status.phase.is_finished())
     };
-    let status = operation::follow(&created.path(), context, show).await?.status;
+    let status = operation::follow(&created, context, show).await?.status;
     if status.phase == Phase::Succeeded { Ok(()) } else { Err(CliError::Message(status.message)) }
 }
 
@@ -159,10 +153,10 @@ async fn wait_for_start(created: &ClusterBackup, context: &Context) -> Result<()
     loop {
         let deadline = Instant::now() + LOOK_INTERVAL;
         let is_over = |backup: &ClusterBackup| Ok(has_started(backup) || Instant::now() >= deadline);
-        if has_started(&operation::follow(&created.path(), context, is_over).await?) {
+        if has_started(&operation::follow(created, context, is_over).await?) {
             return Ok(());
         }
-        let all: Vec<ClusterBackup> = operation::list(&ClusterBackup::collection_path(""), context).await?;
+        let all: Vec<ClusterBackup> = operation::list("", context).await?;
         let is_idle = all.iter().all(|backup| backup.status.phase != Phase::Running);
         if is_idle && was_idle {
             fail!(

@@ -2,6 +2,7 @@
 
 use crate::context::Query;
 use clap::{Args, ValueEnum};
+use kubus_client::Api;
 
 /// The mode of `--dry-run`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -39,6 +40,11 @@ impl DryRunArgs {
     /// The query of a write request.
     pub fn query(&self) -> Query {
         Query::new().with("dryRun", if self.dry_run == DryRun::Server { "All" } else { "" })
+    }
+
+    /// Like [`Self::query`], for the writes of `api`.
+    pub fn applied_to<K>(&self, api: Api<K>) -> Api<K> {
+        if self.dry_run == DryRun::Server { api.parameter("dryRun", "All") } else { api }
     }
 
     /// Appends the dry-run suffix to a result such as `configured`.

@@ -1,18 +1,18 @@
 //! `kubus notify`: sets, tests and silences the receivers of problems.
 
 use super::problems::{self, columns, local};
-use crate::context::{Context, Query, Target};
+use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use kubus_api::List;
+use k8s_openapi::api::core::v1::Secret;
 use kubus_api::problems::*;
+use kubus_client::{Api, Unless};
 use kubus_formats::parse_duration;
+use kubus_proto::Reason;
 use kubus_proto::json::text;
-use kubus_proto::kinds::secret;
 use kubus_proto::time_span::{self, TimeSpan};
-use kubus_proto::{KindRow, Reason};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::de::DeserializeOwned;
@@ -149,34 +149,33 @@ fn unknown(what: &str, name: &str) -> CliError {
     CliError::message(format!("there is no {what} {name:?}; see: kubus notify list"))
 }
 
-/// Null if the object does not exist.
-async fn get(row: &KindRow, name: &str, context: &Context) -> Result<Value> {
-    match context.get(row, NAMESPACE, name).await {
-        Err(error) if error.is(Reason::NotFound) => Ok(Value::Null),
-        other => other,
-    }
+fn secrets(context: &Context) -> Api<Value> {
+    context.api::<Secret>(NAMESPACE).cast()
+}
+
+/// Null if there is none.
+async fn stored_settings(context: &Context) -> Result<Value> {
+    Ok(secrets(context).get_opt(SETTINGS_NAME).await?.unwrap_or_default())
 }
 
 async fn statuses(context: &Context) -> Result<BTreeMap<String, ReceiverStatus>> {
-    let receivers: List<ProblemReceiverSpec> =
-        context.get_typed(&ProblemReceiver::collection_path(""), Query::new()).await?;
-    Ok(receivers.items.into_iter().map(|receiver| (receiver.name().to_owned(), receiver.status)).collect())
+    let receivers = context.api::<ProblemReceiver>("").list().await?;
+    Ok(receivers.into_iter().map(|receiver| (receiver.name().to_owned(), receiver.status)).collect())
 }
 
 async fn edit(context: &Context, change: &(dyn Fn(&mut Settings) -> Result<()> + Sync)) -> Result<()> {
     for _ in 0..ATTEMPTS_LIMIT {
-        let stored = get(&secret::ROW, SETTINGS_NAME, context).await?;
+        let stored = stored_settings(context).await?;
         let mut settings = Settings::from_secret(&stored)?;
         settings.silences.retain(|_, silence| silence.until > context.now());
         change(&mut settings)?;
         settings.check()?;
         let object = settings.to_secret(&stored);
-        let written = match stored.is_null() {
-            true => context.create(&secret::ROW, NAMESPACE, &object, Query::new()).await,
-            false => context.replace(&Target::of(&secret::ROW, NAMESPACE, SETTINGS_NAME), &object).await,
-        };
-        if !written.as_ref().is_err_and(|error| error.is(Reason::Conflict) || error.is(Reason::AlreadyExists)) {
-            return written.map(drop);
+        let api = secrets(context);
+        let written =
+            if stored.is_null() { api.create(&object).await } else { api.replace(SETTINGS_NAME, &object).await };
+        if written.unless(Reason::Conflict).unless(Reason::AlreadyExists)?.flatten().is_some() {
+            return Ok(());
         }
     }
     fail!("the notification settings keep changing; run this again")
@@ -240,7 +239,7 @@ async fn set(args: &SetArgs, context: &Context) -> Result<String> {
 }
 
 async fn list(context: &Context) -> Result<String> {
-    let mut settings = Settings::from_secret(&get(&secret::ROW, SETTINGS_NAME, context).await?)?;
+    let mut settings = Settings::from_secret(&stored_settings(context).await?)?;
     settings.silences.retain(|_, silence| silence.until > context.now());
     let statuses = statuses(context).await?;
     let receivers = settings.receivers.iter().map(|(name, receiver)| {

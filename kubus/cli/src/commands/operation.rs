@@ -1,17 +1,15 @@
 //! Creates the objects that give Kubus' controllers work, and follows their progress.
 
-use crate::context::{Context, Query};
+use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
-use kubus_api::Phase;
 use kubus_api::volume_operation::{VolumeOperation, VolumeOperationSpec};
+use kubus_api::{Kind, Object, Phase};
+use kubus_client::Unless;
+use kubus_client::api::DeleteOptions;
 use kubus_host::step;
 use kubus_os::retry::Backoff;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use kubus_proto::Reason;
 use std::time::{Duration, Instant};
 
 const POLL: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
@@ -20,41 +18,29 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// After this long, a command says that no controller has started its operation.
 const START_WARNING_DELAY: Duration = Duration::from_secs(30);
 
-pub async fn create<T: Serialize + DeserializeOwned>(collection: &str, object: &T, context: &Context) -> Result<T> {
-    let mut request = ApiRequest::new(Method::Post, collection);
-    request.content_type = codec::JSON.to_owned();
-    request.body = codec::encode(&json!(object)).map_err(|error| CliError::message(error.to_string()))?.into();
-    serde_json::from_value(context.send_and_decode(request).await?)
-        .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))
-}
-
-pub async fn list<T: DeserializeOwned>(collection: &str, context: &Context) -> Result<Vec<T>> {
-    #[derive(Deserialize)]
-    struct List<T> {
-        items: Vec<T>,
-    }
-    match context.get_typed::<List<T>>(collection, Query::new()).await {
-        Err(error) if error.is(Reason::NotFound) => {
-            fail!("the cluster's release is older than this command; see: kubus upgrade --help")
-        }
-        listed => Ok(listed?.items),
+/// An empty `namespace` lists all.
+pub async fn list<K: Kind>(namespace: &str, context: &Context) -> Result<Vec<Object<K>>> {
+    match context.api::<Object<K>>(namespace).list().await.unless(Reason::NotFound)? {
+        Some(objects) => Ok(objects),
+        None => fail!("the cluster's release is older than this command; see: kubus upgrade --help"),
     }
 }
 
-/// Reads the object at `path` until `is_done`. The work outlasts a control plane, and so does this.
-pub async fn follow<T: DeserializeOwned>(
-    path: &str,
+/// Reads the object again until `is_done`. The work outlasts a control plane, and so does this.
+pub async fn follow<K: Kind>(
+    started: &Object<K>,
     context: &Context,
-    mut is_done: impl FnMut(&T) -> Result<bool>,
-) -> Result<T> {
+    mut is_done: impl FnMut(&Object<K>) -> Result<bool>,
+) -> Result<Object<K>> {
+    let api = context.api::<Object<K>>(started.namespace());
     let mut last_response = Instant::now();
     let mut delay = POLL.first;
     loop {
-        match context.get_typed(path, Query::new()).await {
+        match api.get(started.name()).await.map_err(CliError::from) {
             Ok(object) if is_done(&object)? => return Ok(object),
             Ok(_) => last_response = Instant::now(),
             Err(error) if error.is(Reason::NotFound) => {
-                fail!("{} was deleted, which cancels it", path.rsplit('/').next().unwrap_or(path))
+                fail!("{} was deleted, which cancels it", started.name())
             }
             Err(error) if is_outage(&error) && last_response.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) => return Err(error),
@@ -76,8 +62,7 @@ pub fn is_active(operation: &VolumeOperation) -> bool {
 
 /// Creates the operation, or returns the active one with the same request.
 pub async fn start(operation: VolumeOperation, context: &Context) -> Result<VolumeOperation> {
-    let collection = VolumeOperation::collection_path(operation.namespace());
-    let mut active: Vec<VolumeOperation> = list(&collection, context).await?;
+    let mut active: Vec<VolumeOperation> = list(operation.namespace(), context).await?;
     let is_same =
         |other: &VolumeOperation| VolumeOperationSpec { author: None, ..other.spec.clone() } == operation.spec;
     let shares_claim =
@@ -90,7 +75,7 @@ pub async fn start(operation: VolumeOperation, context: &Context) -> Result<Volu
         context.console.error_line(&format!("Following volumeoperation/{}, which is under way", running.name()));
         return Ok(running);
     }
-    create(&collection, &operation, context).await
+    Ok(context.api::<VolumeOperation>(operation.namespace()).create(&operation).await?)
 }
 
 /// Prints the operation's log until it has finished, and fails unless it has succeeded.
@@ -119,10 +104,13 @@ pub async fn finish(started: &VolumeOperation, context: &Context) -> Result<()> 
         spinner.get_or_insert_with(|| step(title.as_str())).update(detail);
         Ok(status.phase.is_finished())
     };
-    let finished: VolumeOperation = follow(&started.path(), context, show).await?;
+    let finished: VolumeOperation = follow(started, context, show).await?;
     if finished.spec.dry_run {
         // Otherwise the controller deletes it.
-        _ = context.send(ApiRequest::new(Method::Delete, finished.path())).await;
+        _ = context
+            .api::<VolumeOperation>(finished.namespace())
+            .delete(finished.name(), &DeleteOptions::default())
+            .await;
     }
     outcome(finished)
 }

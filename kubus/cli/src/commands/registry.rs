@@ -1,16 +1,17 @@
 //! `kubus registry`: stores, shows and removes the cluster's registry settings.
 
 use super::dry_run::DryRunArgs;
-use crate::context::{Context, PatchKind, Target};
+use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
+use k8s_openapi::api::core::v1::Secret;
+use kubus_client::api::DeleteOptions;
+use kubus_client::{Api, Patch, Unless};
 use kubus_images::{FILE_LIMIT_BYTES, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, parse};
 use kubus_proto::Reason;
-use kubus_proto::json::text;
-use kubus_proto::kinds::secret;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -42,8 +43,8 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<()> {
     }
 }
 
-fn target() -> Target<'static> {
-    Target::of(&secret::ROW, SECRET_NAMESPACE, SECRET_NAME)
+fn secrets(context: &Context) -> Api<Secret> {
+    context.api(SECRET_NAMESPACE)
 }
 
 async fn set(file: &Path, dry_run: &DryRunArgs, context: &Context) -> Result<()> {
@@ -62,8 +63,8 @@ async fn set(file: &Path, dry_run: &DryRunArgs, context: &Context) -> Result<()>
             "metadata": {"name": SECRET_NAME, "namespace": SECRET_NAMESPACE},
             "data": {SECRET_KEY: STANDARD.encode(json!(parsed.registries).to_string())},
         });
-        let query = dry_run.query().with("fieldManager", "kubus-registry").with("force", "true");
-        context.patch(&target(), PatchKind::Apply, &object, query).await?;
+        let patch = Patch::Apply { manager: "kubus-registry", force: true, object: &object };
+        dry_run.applied_to(secrets(context)).patch(SECRET_NAME, patch).await?;
     }
     parsed.registries.describe().iter().for_each(|line| context.console.line(line));
     context.console.line(&dry_run.message("The next pull on each node uses these settings"));
@@ -71,14 +72,11 @@ async fn set(file: &Path, dry_run: &DryRunArgs, context: &Context) -> Result<()>
 }
 
 async fn show(context: &Context) -> Result<()> {
-    let secret = match context.get_as(&target()).await {
-        Err(error) if error.is(Reason::NotFound) => {
-            context.console.error_line(NO_SETTINGS);
-            return Ok(());
-        }
-        secret => secret?,
+    let Some(secret) = secrets(context).get_opt(SECRET_NAME).await? else {
+        context.console.error_line(NO_SETTINGS);
+        return Ok(());
     };
-    let stored = STANDARD.decode(text(&secret["data"][SECRET_KEY])).unwrap_or_default();
+    let stored = secret.data.unwrap_or_default().remove(SECRET_KEY).unwrap_or_default().0;
     let Ok(registries) = serde_json::from_slice::<Registries>(&stored) else {
         fail!("the Secret {SECRET_NAMESPACE}/{SECRET_NAME} is invalid, so pulls fail; run: kubus registry set FILE");
     };
@@ -87,16 +85,17 @@ async fn show(context: &Context) -> Result<()> {
 }
 
 async fn reset(dry_run: &DryRunArgs, context: &Context) -> Result<()> {
-    let result = match dry_run.is_client() {
-        true => context.get_as(&target()).await,
-        false => {
-            context.delete(&target(), &json!({"dryRun": dry_run.is_dry().then_some(["All"])}), dry_run.query()).await
-        }
+    let secrets = dry_run.applied_to(secrets(context));
+    let result = if dry_run.is_client() {
+        secrets.get(SECRET_NAME).await.map(drop)
+    } else {
+        let options =
+            DeleteOptions { dry_run: dry_run.is_dry().then(|| vec!["All".to_owned()]), ..DeleteOptions::default() };
+        secrets.delete(SECRET_NAME, &options).await
     };
-    match result {
-        Ok(_) => context.console.line(&dry_run.message("Removed the registry settings")),
-        Err(error) if error.is(Reason::NotFound) => context.console.error_line(NO_SETTINGS),
-        Err(error) => return Err(error),
+    match result.unless(Reason::NotFound)? {
+        Some(()) => context.console.line(&dry_run.message("Removed the registry settings")),
+        None => context.console.error_line(NO_SETTINGS),
     }
     Ok(())
 }

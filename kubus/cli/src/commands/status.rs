@@ -5,14 +5,15 @@ use crate::error::Result;
 use crate::grammar::Operation;
 use crate::invocation::Invocation;
 use crate::{fail, release};
+use k8s_openapi::api::core::v1::Node;
 use kubus_api::backups::{BackupLedger, UPLOADS_LEDGER};
 use kubus_api::host::ClusterHost;
 use kubus_api::problems::checker::{ELECTION_POLL_INTERVAL, ELECTION_TIMEOUT};
 use kubus_api::problems::{PROBLEMS_PATH, ProblemList};
+use kubus_client::Unless;
 use kubus_host::{Home, HostCommand, Overview, is_run_by_root};
 use kubus_proto::Reason;
 use kubus_proto::join::MEMBERS_PATH;
-use serde::de::DeserializeOwned;
 use std::time::Instant;
 
 /// Whether the command is `status`, and either a flag selects its cluster or only a kubeconfig has one.
@@ -41,15 +42,16 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
 
 async fn check(problems: &mut Vec<String>, context: &Context) -> Result<()> {
     let members = context.get_typed(MEMBERS_PATH, Query::new()).await?;
-    let hosts: serde_json::Value = last_known(&ClusterHost::collection_path(""), context).await?;
-    let overview = Overview::new(members, &hosts, last_known("/api/v1/nodes", context).await?);
+    let hosts = context.api::<ClusterHost>("").last_known().list().await.unless(Reason::NotFound)?;
+    let nodes = context.api::<Node>("").cast::<serde_json::Value>().last_known().list().await?;
+    let overview = Overview::new(members, hosts.unwrap_or_default(), nodes);
     overview.lines().iter().for_each(|line| context.console.line(line));
     problems.extend(overview.problems());
     // Without a leader, each further read would wait for its deadline.
     if !overview.members.iter().any(|member| member.is_leader) {
         return Ok(());
     }
-    let ledger: BackupLedger = last_known(&BackupLedger::path_of("", UPLOADS_LEDGER), context).await?;
+    let ledger = context.api::<BackupLedger>("").last_known().get_opt(UPLOADS_LEDGER).await?.unwrap_or_default();
     if let Some(time) = ledger.status.last_complete {
         context.console.line(&format!("\nLast complete off-site backup: {time:.0}"));
     }
@@ -67,13 +69,5 @@ async fn check(problems: &mut Vec<String>, context: &Context) -> Result<()> {
             return Ok(());
         }
         tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
-    }
-}
-
-/// A read that needs no quorum. What does not exist reads as empty.
-async fn last_known<T: DeserializeOwned + Default>(path: &str, context: &Context) -> Result<T> {
-    match context.get_typed(path, Query::new().with("resourceVersion", 0)).await {
-        Err(error) if error.is(Reason::NotFound) => Ok(T::default()),
-        result => result,
     }
 }

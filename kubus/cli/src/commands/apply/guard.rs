@@ -10,9 +10,7 @@ use crate::watching::parse_duration;
 use clap::Args;
 use kubus_api::release_guard::{Member, ReleaseGuard, ReleaseGuardSpec, Step, percentage, whole_seconds};
 use kubus_proto::history::{HISTORY_PATH, History};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec, kinds, names, rng};
-use serde_json::{Value, json};
+use kubus_proto::{Reason, kinds, names, rng};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -93,7 +91,7 @@ pub(super) async fn prepare(spec: ReleaseGuardSpec, context: &Context) -> Result
         let guard = ReleaseGuard::new(namespace, &name, spec.clone());
         match dry_run(&guard, context).await {
             // An older API server sets no author.
-            Ok(stored) if stored["spec"]["author"].is_null() => break,
+            Ok(stored) if stored.spec.author.is_none() => break,
             Ok(_) => return Ok(Some(guard)),
             Err(error) if error.is(Reason::NotFound) => {}
             Err(CliError::Api(error)) if !error.reason.retryable() => _ = refusal.get_or_insert(error.message),
@@ -108,8 +106,7 @@ pub(super) async fn prepare(spec: ReleaseGuardSpec, context: &Context) -> Result
 pub(super) async fn find_earlier(release: &Release, context: &Context) -> Result<Option<ReleaseGuard>> {
     let is_repeated = release.commit.is_none() && release.pruned.is_empty();
     let Some(repeated) = release.guard.as_ref().filter(|_| is_repeated) else { return Ok(None) };
-    let path = ReleaseGuard::collection_path(repeated.namespace());
-    match operation::list(&path, context).await {
+    match operation::list(repeated.namespace(), context).await {
         Ok(guards) => Ok(newest_that_can_undo(guards, repeated)),
         Err(error) if error.is(Reason::Forbidden) => Ok(None),
         Err(error) => Err(error),
@@ -138,16 +135,10 @@ pub(super) fn report_local(reason: &str, context: &Context) {
 }
 
 /// Fails unless the user can create the guard and follow it.
-async fn dry_run(guard: &ReleaseGuard, context: &Context) -> Result<Value> {
-    match context.get_typed::<Value>(&guard.path(), Query::new()).await {
-        Err(error) if !error.is(Reason::NotFound) => return Err(error),
-        _ => {}
-    }
-    let mut request = ApiRequest::new(Method::Post, ReleaseGuard::collection_path(guard.namespace()));
-    request.query = Query::new().with("dryRun", "All").into_string();
-    request.content_type = codec::JSON.to_owned();
-    request.body = codec::encode(&json!(guard)).map_err(|error| CliError::message(error.to_string()))?.into();
-    context.send_and_decode(request).await
+async fn dry_run(guard: &ReleaseGuard, context: &Context) -> Result<ReleaseGuard> {
+    let guards = context.api::<ReleaseGuard>(guard.namespace());
+    guards.get_opt(guard.name()).await?;
+    Ok(guards.parameter("dryRun", "All").create(guard).await?)
 }
 
 #[cfg(test)]

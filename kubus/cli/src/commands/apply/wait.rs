@@ -10,10 +10,9 @@ use crate::why::Diagnosis;
 use jiff::Timestamp;
 use kubus_api::Phase;
 use kubus_api::release_guard::{Member, Outcome, ReleaseGuard, Step};
+use kubus_client::api::DeleteOptions;
 use kubus_guard::{Guard, POLL_INTERVAL, WARNING, read_member};
-use kubus_proto::ApiRequest;
 use kubus_proto::history::{HISTORY_PATH, History};
-use kubus_proto::request::Method;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -64,7 +63,7 @@ async fn await_earlier_undo(release: &Release, context: &Context) -> Result<Opti
     }
     if let Some(own) = &release.guard {
         // A user who may not delete it only has one more record.
-        _ = context.send(ApiRequest::new(Method::Delete, own.path())).await;
+        _ = context.api::<ReleaseGuard>(own.namespace()).delete(own.name(), &DeleteOptions::default()).await;
     }
     Ok(Some(finished))
 }
@@ -90,7 +89,7 @@ async fn follow(mut guard: ReleaseGuard, context: &Context) -> Result<ReleaseGua
             }
             Ok(read.status != guard.status)
         };
-        guard = operation::follow(&guard.path(), context, has_changed).await?;
+        guard = operation::follow(&guard, context, has_changed).await?;
         printer.print(&guard, context).await;
     }
     Ok(guard)

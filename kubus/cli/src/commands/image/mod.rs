@@ -4,17 +4,17 @@ mod plan;
 mod source;
 mod transfer;
 
-use crate::context::{Context, PatchKind, Query};
+use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use clap::builder::NonEmptyStringValueParser;
 use futures::stream::{self, StreamExt};
+use k8s_openapi::api::core::v1::Node;
 use kubus_api::image::{ClusterImage, ClusterImageSpec, ImageNode, canonical_name};
+use kubus_client::api::DeleteOptions;
+use kubus_client::{Api, Patch, Unless};
 use kubus_host::step;
-use kubus_proto::json::entries;
-use kubus_proto::kinds::node;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, codec};
+use kubus_proto::Reason;
 use plan::{object_name, plan};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -56,8 +56,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<()> {
 }
 
 async fn load(arguments: Vec<String>, any_platform: bool, context: &Context) -> Result<()> {
-    let list = context.list(&node::ROW, "", Query::new()).await?["items"].take();
-    let nodes = ImageNode::select(serde_json::from_value(list).map_err(|error| CliError::message(error.to_string()))?);
+    let nodes = ImageNode::select(context.api::<Node>("").list().await?);
     let Some(first) = nodes.first() else { fail!("no node of this cluster runs containers") };
     transfer::check_permission(first, context).await?;
 
@@ -74,15 +73,16 @@ async fn load(arguments: Vec<String>, any_platform: bool, context: &Context) -> 
     let spec =
         |(image, platforms)| ClusterImageSpec { image, platforms, loaded_at: loaded_at.clone(), node: String::new() };
     let mut specs: Vec<ClusterImageSpec> = plan.images.into_iter().map(spec).collect();
+    let images = context.api::<ClusterImage>("");
     for spec in &specs {
-        apply(spec, Query::new().with("dryRun", "All"), context).await?;
+        apply(spec, &images.clone().parameter("dryRun", "All")).await?;
     }
 
     // No name changes before a node has all of the data.
     let receiver = transfer::upload(&nodes, &Vec::from_iter(plan.chunks), &spool, context).await?;
     for spec in &mut specs {
         spec.node.clone_from(&receiver);
-        apply(spec, Query::new(), context).await?;
+        apply(spec, &images).await?;
     }
     let mut failures = Vec::new();
     for spec in &specs {
@@ -96,19 +96,15 @@ async fn load(arguments: Vec<String>, any_platform: bool, context: &Context) -> 
 
 /// The architectures for which a name is loaded now.
 async fn loaded_architectures(image: &str, context: &Context) -> Result<BTreeSet<String>> {
-    match context.get_path(&ClusterImage::path_of("", &object_name(image)), Query::new(), codec::JSON).await {
-        Err(error) if error.is(Reason::NotFound) => Ok(BTreeSet::new()),
-        object => Ok(entries(&object?["spec"]["platforms"]).map(|(name, _)| name.to_owned()).collect()),
-    }
+    let loaded = context.api::<ClusterImage>("").get_opt(&object_name(image)).await?;
+    Ok(loaded.unwrap_or_default().spec.platforms.into_keys().collect())
 }
 
-async fn apply(spec: &ClusterImageSpec, query: Query, context: &Context) -> Result<()> {
-    let image = ClusterImage::new("", &object_name(&spec.image), spec.clone());
-    let mut request = ApiRequest::new(Method::Patch, image.path());
-    request.query = query.with("fieldManager", "kubus-image").with("force", "true").into_string();
-    request.content_type = PatchKind::Apply.content_type().to_owned();
-    request.body = codec::encode(&json!(image)).map_err(|error| CliError::message(error.to_string()))?.into();
-    context.send(request).await.map(drop)
+async fn apply(spec: &ClusterImageSpec, images: &Api<ClusterImage>) -> Result<()> {
+    let name = object_name(&spec.image);
+    let object = json!(ClusterImage::new("", &name, spec.clone()));
+    images.patch(&name, Patch::Apply { manager: "kubus-image", force: true, object: &object }).await?;
+    Ok(())
 }
 
 /// Returns a line for each node that has not loaded the image.
@@ -134,12 +130,13 @@ async fn distribute(spec: &ClusterImageSpec, nodes: &[ImageNode], context: &Cont
 async fn remove(images: &[String], context: &Context) -> Result<()> {
     let mut errors = Vec::new();
     for image in images.iter().map(|image| canonical_name(image)) {
-        match context.send(ApiRequest::new(Method::Delete, ClusterImage::path_of("", &object_name(&image)))).await {
-            Ok(_) => context.console.line(&format!("Removed {image}; nodes keep their copy as if they had pulled it")),
-            Err(error) if error.is(Reason::NotFound) => {
-                errors.push(CliError::message(format!("{image} is not loaded; see: kubus get clusterimages")));
+        let deleted = context.api::<ClusterImage>("").delete(&object_name(&image), &DeleteOptions::default()).await;
+        match deleted.unless(Reason::NotFound) {
+            Ok(Some(())) => {
+                context.console.line(&format!("Removed {image}; nodes keep their copy as if they had pulled it"))
             }
-            Err(error) => errors.push(error),
+            Ok(None) => errors.push(CliError::message(format!("{image} is not loaded; see: kubus get clusterimages"))),
+            Err(error) => errors.push(error.into()),
         }
     }
     CliError::all(errors)

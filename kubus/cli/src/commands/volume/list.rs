@@ -1,15 +1,15 @@
 //! `kubus volume list`: where each local claim's data is, how much there is, and its newest backup.
 
-use super::{is_provisioned, list};
+use super::objects::{claim_of, local_volumes, node_of, phase, reclaim_policy};
 use crate::commands::raw::get_proxied;
-use crate::context::{Context, Query};
+use crate::context::Context;
 use crate::error::Result;
 use crate::printer::tabwriter::TabWriter;
 use futures::{StreamExt, stream};
-use kubus_api::backups::{newest_backup, volumes_ledger_path};
+use kubus_api::backups::{BackupLedger, VOLUMES_LEDGER, newest_backup};
+use kubus_client::HasMetadata;
 use kubus_proto::json::{items, text};
-use kubus_proto::kinds::persistent_volume;
-use kubus_proto::local_data::{MOVING_TO, move_target};
+use kubus_proto::local_data::{MOVING_TO, annotation, move_target};
 use kubus_proto::sized_volumes::FORMAT;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,18 +23,17 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(namespace: Option<&str>, context: &Context) -> Result<()> {
     let mut volumes = BTreeMap::new();
     let mut nodes = BTreeSet::new();
-    for volume in list(&persistent_volume::ROW, context).await? {
-        let claim = claim_of(&volume["spec"]["claimRef"]);
-        if !is_provisioned(&volume) || namespace.is_some_and(|own| own != claim.0) {
+    for volume in local_volumes(context).await? {
+        let (claim_namespace, claim) = claim_of(&volume);
+        if namespace.is_some_and(|wanted| wanted != claim_namespace) {
             continue;
         }
-        let is_retained = volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
-        if volume["status"]["phase"] == "Bound" {
-            nodes.insert((persistent_volume::ROW.scope)(&volume));
-            volumes.insert(claim, volume);
-        } else if volume["status"]["phase"] == "Released" && is_retained {
+        if phase(&volume) == Some("Bound") {
+            nodes.insert(node_of(&volume));
+            volumes.insert((claim_namespace.to_owned(), claim.to_owned()), volume);
+        } else if phase(&volume) == Some("Released") && reclaim_policy(&volume) == Some("Retain") {
             // Another claim may have the name of its former one.
-            volumes.insert((claim.0, format!("persistentvolume/{}", text(&volume["metadata"]["name"]))), volume);
+            volumes.insert((claim_namespace.to_owned(), format!("persistentvolume/{}", volume.name())), volume);
         }
     }
     if volumes.is_empty() {
@@ -45,25 +44,25 @@ pub async fn run(namespace: Option<&str>, context: &Context) -> Result<()> {
     let mut summaries = stream::iter(nodes).map(|node| summary(node, context)).buffered(NODES_IN_FLIGHT);
     while let Some(summary) = summaries.next().await {
         for volume in items(&summary["pods"]).flat_map(|pod| items(&pod["volume"])) {
-            used.extend(volume["usedBytes"].as_u64().map(|bytes| (claim_of(&volume["pvcRef"]), bytes)));
+            used.extend(volume["usedBytes"].as_u64().map(|bytes| (reported_claim(&volume["pvcRef"]), bytes)));
         }
     }
-    let ledger = context.get_typed::<Value>(&volumes_ledger_path(), Query::new()).await;
-    let is_unknown = ledger.as_ref().is_err_and(|error| !error.is(kubus_proto::Reason::NotFound));
-    let ledger = ledger.unwrap_or_default();
+    let ledger = context.api::<BackupLedger>("").cast::<Value>().get_opt(VOLUMES_LEDGER).await;
+    let is_unknown = ledger.is_err();
+    let ledger = ledger.ok().flatten().unwrap_or_default();
     let mut table = TabWriter::for_tables();
     table.write("NAMESPACE\tCLAIM\tNODE\tFORMAT\tCAPACITY\tUSED\tNEWEST BACKUP\n");
     for (claim, volume) in &volumes {
-        let annotations = &volume["metadata"]["annotations"];
-        let mut node = (persistent_volume::ROW.scope)(volume);
-        node.extend(annotations[MOVING_TO].as_str().map(|hold| format!(" (moving to {})", move_target(hold))));
-        let backup = newest_backup(&ledger, text(&volume["metadata"]["name"]));
+        let mut node = node_of(volume);
+        node.extend(annotation(&volume.metadata, MOVING_TO).map(|hold| format!(" (moving to {})", move_target(hold))));
+        let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
+        let backup = newest_backup(&ledger, volume.name());
         let cells = [
             claim.0.as_str(),
             &claim.1,
             &node,
-            annotations[FORMAT].as_str().unwrap_or("directory"),
-            text(&volume["spec"]["capacity"]["storage"]),
+            annotation(&volume.metadata, FORMAT).unwrap_or("directory"),
+            capacity.map_or("", |quantity| quantity.0.as_str()),
             &used.get(claim).map_or_else(|| "<unknown>".to_owned(), |bytes| format!("{}Mi", bytes.div_ceil(1 << 20))),
             backup.unwrap_or(if is_unknown { "<unknown>" } else { "<none>" }),
         ];
@@ -73,7 +72,7 @@ pub async fn run(namespace: Option<&str>, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn claim_of(reference: &Value) -> (String, String) {
+fn reported_claim(reference: &Value) -> (String, String) {
     (text(&reference["namespace"]).to_owned(), text(&reference["name"]).to_owned())
 }
 

@@ -2,6 +2,7 @@
 
 mod list;
 mod moving;
+mod objects;
 mod purge;
 pub(crate) mod restore;
 
@@ -9,19 +10,18 @@ pub(super) use moving::{Destination, move_claims_of};
 
 use super::dry_run::DryRunArgs;
 use super::operation;
-use crate::context::{Context, PatchKind, Query, Target};
+use crate::context::Context;
 use crate::error::Result;
 use crate::fail;
 use crate::grammar::GlobalArgs;
-use crate::selection::{CHUNK_SIZE, list_all};
 use clap::Subcommand;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kubus_api::volume_operation::{AdoptSpec, OperationType, VolumeOperationSpec};
-use kubus_proto::json::{items, text};
-use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
-use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
-use kubus_proto::{KindRow, Reason};
+use kubus_client::Patch;
+use kubus_proto::storage::CREATE_DIRECTORY;
+use objects::{belongs_to, bound_volume, is_provisioned, node_of};
 use purge::Selection;
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
@@ -123,47 +123,28 @@ pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context
     }
 }
 
-async fn list(row: &'static KindRow, context: &Context) -> Result<Vec<Value>> {
-    Ok(list_all(context, row, "", Query::new(), CHUNK_SIZE).await?.items)
-}
-
-async fn find(row: &KindRow, namespace: &str, name: &str, context: &Context) -> Result<Option<Value>> {
-    match context.get(row, namespace, name).await {
-        Err(error) if error.is(Reason::NotFound) => Ok(None),
-        found => found.map(Some),
-    }
-}
-
-fn is_provisioned(volume: &Value) -> bool {
-    items(&volume["metadata"]["finalizers"]).any(|name| name == LOCAL_FINALIZER)
-}
-
 async fn start_empty(name: &str, dry_run: &DryRunArgs, context: &Context) -> Result<()> {
-    let claim = context.get(&persistent_volume_claim::ROW, context.namespace(), name).await?;
+    let claim = context.api::<PersistentVolumeClaim>(context.namespace()).get(name).await?;
     let otherwise = "to start empty, delete the claim and create it again";
-    if claim["status"]["phase"] != "Bound" {
-        fail!("the claim {name:?} is not bound; {otherwise}");
-    }
-    let volume_name = text(&claim["spec"]["volumeName"]);
-    let volume = context.get(&persistent_volume::ROW, "", volume_name).await?;
-    if volume["spec"]["claimRef"]["uid"] != claim["metadata"]["uid"] {
+    let Some(volume_name) = bound_volume(&claim) else { fail!("the claim {name:?} is not bound; {otherwise}") };
+    let volumes = context.api::<PersistentVolume>("");
+    let volume = volumes.get(volume_name).await?;
+    if !belongs_to(&volume, &claim) {
         fail!("the volume {volume_name} belongs to another claim; {otherwise}");
     }
-    if !is_provisioned(&volume) && volume["spec"]["local"].is_null() {
+    if !is_provisioned(&volume) && volume.spec.as_ref().is_none_or(|spec| spec.local.is_none()) {
         fail!("the volume {volume_name} is not a local one; {otherwise}");
     }
-    let host = (persistent_volume::ROW.scope)(&volume);
+    let host = node_of(&volume);
     if host.is_empty() {
         fail!("the volume {volume_name} is not tied to one node; create its directory yourself");
     }
-    if find(&node::ROW, "", &host, context).await?.is_none() {
+    if context.api::<Node>("").get_opt(&host).await?.is_none() {
         fail!("the node {host} of the volume no longer exists; {otherwise}");
     }
     if !dry_run.is_client() {
-        let patch = json!({"metadata": {"uid": volume["metadata"]["uid"], "annotations": {CREATE_DIRECTORY: "empty"}}});
-        context
-            .patch(&Target::object(&persistent_volume::ROW, &volume), PatchKind::Merge, &patch, dry_run.query())
-            .await?;
+        let patch = json!({"metadata": {"uid": volume.metadata.uid, "annotations": {CREATE_DIRECTORY: "empty"}}});
+        dry_run.applied_to(volumes).patch(volume_name, Patch::Merge(&patch)).await?;
     }
     let result = format!("persistentvolumeclaim/{name} gets an empty directory on {host}, unless it still has its own");
     context.console.line(&dry_run.message(&result));

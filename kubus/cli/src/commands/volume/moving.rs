@@ -1,16 +1,15 @@
 //! `kubus volume move`, and the same for `kubus drain`: one VolumeOperation for each set of claims that pods share.
 
-use super::{is_provisioned, list};
+use super::objects::{belongs_to, bound_volume, claim_of, is_provisioned, list, local_volumes, node_of, phase};
 use crate::commands::dry_run::DryRunArgs;
 use crate::commands::operation;
-use crate::context::{Context, Query};
+use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::selection::{CHUNK_SIZE, list_all};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kubus_api::volume_operation::{MoveSpec, OperationType, VolumeOperation, VolumeOperationSpec};
+use kubus_client::{BusError, HasMetadata, stored};
 use kubus_proto::Reason;
-use kubus_proto::json::{items, text};
-use kubus_proto::kinds::{persistent_volume, persistent_volume_claim, pod};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -22,17 +21,15 @@ pub struct Destination<'a> {
 }
 
 /// The volume of a claim, if the local provisioner has made it.
-async fn local_volume(namespace: &str, name: &str, context: &Context) -> Result<Option<Value>> {
-    let claim = context.get(&persistent_volume_claim::ROW, namespace, name).await?;
-    if claim["status"]["phase"] != "Bound" {
-        return Ok(None);
-    }
-    let volume = context.get(&persistent_volume::ROW, "", text(&claim["spec"]["volumeName"])).await?;
-    Ok((is_provisioned(&volume) && volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"]).then_some(volume))
+async fn local_volume(namespace: &str, name: &str, context: &Context) -> Result<Option<PersistentVolume>> {
+    let claim = context.api::<PersistentVolumeClaim>(namespace).get(name).await?;
+    let Some(volume_name) = bound_volume(&claim) else { return Ok(None) };
+    let volume = context.api::<PersistentVolume>("").get(volume_name).await?;
+    Ok((is_provisioned(&volume) && belongs_to(&volume, &claim)).then_some(volume))
 }
 
 /// The same for a claim that the user has named.
-async fn named_volume(name: &str, context: &Context) -> Result<Value> {
+async fn named_volume(name: &str, context: &Context) -> Result<PersistentVolume> {
     match local_volume(context.namespace(), name, context).await {
         Ok(Some(volume)) => Ok(volume),
         Err(error) if error.is(Reason::NotFound) => {
@@ -66,13 +63,14 @@ impl<'a> Groups<'a> {
 }
 
 /// Not its ephemeral volumes, which go with the pod.
-fn claims_of(pod: &Value) -> impl Iterator<Item = &str> {
-    items(&pod["spec"]["volumes"]).filter_map(|source| source["persistentVolumeClaim"]["claimName"].as_str())
+fn claims_of(pod: &Pod) -> impl Iterator<Item = &str> {
+    let sources = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    sources.filter_map(|source| Some(source.persistent_volume_claim.as_ref()?.claim_name.as_str()))
 }
 
 pub async fn move_claims(claims: &[String], destination: Destination<'_>, context: &Context) -> Result<()> {
     let namespace = context.namespace();
-    let pods = list_all(context, &pod::ROW, namespace, Query::new(), CHUNK_SIZE).await?.items;
+    let pods: Vec<Pod> = list(namespace, context).await?;
     let mut groups = Groups::default();
     for name in claims {
         named_volume(name, context).await?;
@@ -86,19 +84,21 @@ pub async fn move_claims(claims: &[String], destination: Destination<'_>, contex
 
 /// Moves the local claims of those pods that have one on `node`.
 pub async fn move_claims_of(node: &str, pods: &[Value], destination: Destination<'_>, context: &Context) -> Result<()> {
-    let is_on_node = |volume: &Value| is_provisioned(volume) && (persistent_volume::ROW.scope)(volume) == node;
-    let operations: Vec<VolumeOperation> = operation::list(&VolumeOperation::collection_path(""), context).await?;
+    let pods = pods.iter().map(stored::from_value::<Pod>).collect::<Result<Vec<_>, _>>().map_err(BusError::from)?;
+    let operations: Vec<VolumeOperation> = operation::list("", context).await?;
     let mut groups = Groups::default();
-    for pod in pods {
-        let namespace = text(&pod["metadata"]["namespace"]);
+    for pod in &pods {
+        let namespace = pod.namespace();
         let mut local = Vec::new();
-        for name in claims_of(pod) {
+        let claims: Vec<&str> = claims_of(pod).collect();
+        for name in claims {
             match local_volume(namespace, name, context).await {
                 Err(error) if error.is(Reason::NotFound) => {}
                 found => local.extend(found?.map(|volume| (name, volume))),
             }
         }
-        if pod["spec"]["nodeName"] == node || local.iter().any(|(_, volume)| is_on_node(volume)) {
+        let pod_node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+        if pod_node == Some(node) || local.iter().any(|(_, volume)| node_of(volume) == node) {
             groups.join(namespace, local.into_iter().map(|(name, _)| name));
         }
     }
@@ -110,12 +110,13 @@ pub async fn move_claims_of(node: &str, pods: &[Value], destination: Destination
             groups.join(earlier.namespace(), earlier.spec.claims.iter().map(String::as_str));
         }
     }
-    let stays = |volume: &Value| {
-        let claim = &volume["spec"]["claimRef"];
-        let is_bound = volume["status"]["phase"] == "Bound";
-        is_on_node(volume) && !(is_bound && groups.contains(text(&claim["namespace"]), text(&claim["name"])))
+    let volumes = local_volumes(context).await?;
+    let stays = |volume: &&PersistentVolume| {
+        let (namespace, claim) = claim_of(volume);
+        let is_moved = phase(volume) == Some("Bound") && groups.contains(namespace, claim);
+        node_of(volume) == node && !is_moved
     };
-    let left = list(&persistent_volume::ROW, context).await?.into_iter().filter(stays).count();
+    let left = volumes.iter().filter(stays).count();
     if left > 0 {
         let warning = format!(
             "Warning: {left} local volume(s) that no evicted pod uses stay on {node}; see: kubus volume list -A"

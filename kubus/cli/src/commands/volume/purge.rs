@@ -1,15 +1,15 @@
 //! `kubus volume deleted` and `kubus volume purge`
 
-use super::{find, is_provisioned, list};
+use super::objects::{belongs_to, claim_of, list, local_volumes, reclaim_policy};
 use crate::commands::dry_run::DryRunArgs;
 use crate::commands::operation;
-use crate::context::{Context, PatchKind, Target};
+use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::printer::tabwriter::TabWriter;
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use kubus_api::kept_data::{self, Entry, Kind};
 use kubus_api::volume_operation::{OperationType, PurgeSpec, VolumeOperation, VolumeOperationSpec};
-use kubus_proto::json::text;
-use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
+use kubus_client::{HasMetadata, Patch};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -51,10 +51,9 @@ struct Kept {
 
 async fn kept(selection: &Selection<'_>, context: &Context) -> Result<Vec<Kept>> {
     let mut all = Vec::new();
-    for node in list(&node::ROW, context).await? {
-        let metadata = serde_json::from_value(node["metadata"].clone()).unwrap_or_default();
-        for (uid, Entry { kind, namespace, claim, volume, until }) in kept_data::entries(&metadata) {
-            let node = text(&node["metadata"]["name"]).to_owned();
+    for node in list::<Node>("", context).await? {
+        for (uid, Entry { kind, namespace, claim, volume, until }) in kept_data::entries(&node.metadata) {
+            let node = node.name().to_owned();
             let volume = if volume.is_empty() { uid.clone() } else { volume };
             let until = until.unwrap_or_else(|| "<purge>".to_owned());
             all.push(Kept { kind, namespace, claim, volume, node, until, uid });
@@ -83,19 +82,14 @@ pub async fn print(selection: &Selection<'_>, context: &Context) -> Result<()> {
 /// The volumes of deleted claims that their nodes have yet to move aside.
 async fn being_deleted(selection: &Selection<'_>, context: &Context) -> Result<Vec<String>> {
     let mut names = Vec::new();
-    for volume in list(&persistent_volume::ROW, context).await? {
-        let reference = &volume["spec"]["claimRef"];
-        let [namespace, name] = ["namespace", "name"].map(|key| text(&reference[key]));
-        if volume["spec"]["persistentVolumeReclaimPolicy"] != "Delete"
-            || !is_provisioned(&volume)
-            || name.is_empty()
-            || !selection.includes(namespace, name)
-        {
+    for volume in local_volumes(context).await? {
+        let (namespace, name) = claim_of(&volume);
+        if reclaim_policy(&volume) != Some("Delete") || name.is_empty() || !selection.includes(namespace, name) {
             continue;
         }
-        let claim = find(&persistent_volume_claim::ROW, namespace, name, context).await?.unwrap_or_default();
-        if claim["metadata"]["uid"] != reference["uid"] || claim["metadata"]["deletionTimestamp"].is_string() {
-            names.push(text(&volume["metadata"]["name"]).to_owned());
+        let claim = context.api::<PersistentVolumeClaim>(namespace).get_opt(name).await?;
+        if claim.is_none_or(|claim| !belongs_to(&volume, &claim) || claim.metadata.deletion_timestamp.is_some()) {
+            names.push(volume.name().to_owned());
         }
     }
     Ok(names)
@@ -161,9 +155,7 @@ async fn request(kept: &Kept, dry_run: &DryRunArgs, context: &Context) -> Result
     if dry_run.is_dry() {
         if !dry_run.is_client() {
             // The permission that the controller would check.
-            context
-                .patch(&Target::of(&node::ROW, "", &kept.node), PatchKind::Merge, &json!({}), dry_run.query())
-                .await?;
+            dry_run.applied_to(context.api::<Node>("")).patch(&kept.node, Patch::Merge(&json!({}))).await?;
         }
         return Ok(None);
     }
@@ -192,5 +184,5 @@ async fn finish(kept: &Kept, started: &VolumeOperation, deadline: Instant, conte
         }
         Ok(is_finished)
     };
-    operation::outcome(operation::follow(&started.path(), context, is_done).await?)
+    operation::outcome(operation::follow(started, context, is_done).await?)
 }

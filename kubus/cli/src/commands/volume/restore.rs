@@ -1,6 +1,6 @@
 //! `kubus volume restore` and `kubus backup restore`. A claim's restore is a VolumeOperation, which these follow.
 
-use super::{is_provisioned, list};
+use super::objects::{claim_of, local_volumes, node_of, phase};
 use crate::commands::backup::{failure, selected_home};
 use crate::commands::dry_run::DryRunArgs;
 use crate::commands::{history, operation, restore_namespace};
@@ -8,15 +8,16 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
+use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kubus_backup::{
     NamespaceArgs, Remainder, RestoreArgs as Request, is_being_restored, restore_cluster, restore_with_key,
 };
 use kubus_host::{ClusterSpec, Home};
 use kubus_proto::Reason;
-use kubus_proto::json::text;
-use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
+use kubus_proto::kinds::persistent_volume_claim;
 use kubus_proto::storage::HOSTNAME;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::PathBuf;
 
 /// The flags that only `kubus backup restore-namespace` has, and that its errors about one claim can suggest.
@@ -181,28 +182,24 @@ pub(crate) async fn home_for_key(global: &GlobalArgs, context: &Context) -> Resu
     }
     let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
         "spec": {"resourceAttributes": {"verb": "patch", "resource": "persistentvolumes"}}});
-    let review = operation::create("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &review, context).await?;
-    Ok(home.filter(|_| review["status"]["allowed"] == true))
+    let review = context.api::<SelfSubjectAccessReview>("").create(&review).await?;
+    if review.status.is_some_and(|status| status.allowed) { Ok(home) } else { Ok(None) }
 }
 
 /// The claims that the flags name, as `NAMESPACE/NAME`.
 async fn selected_claims(request: &Request, context: &Context) -> Result<Vec<String>> {
     let Some(name) = &request.volumes_of else { return Ok(request.claim.clone()) };
-    let found = match context.get(&node::ROW, "", name).await {
-        Err(error) if error.is(Reason::NotFound) => Value::Null,
-        found => found?,
-    };
-    let hostname = found["metadata"]["labels"][HOSTNAME].as_str().unwrap_or(name);
-    let mut volumes = list(&persistent_volume::ROW, context).await?;
-    volumes.retain(|volume| {
-        is_provisioned(volume)
-            && (persistent_volume::ROW.scope)(volume) == hostname
-            && volume["status"]["phase"] == "Bound"
-    });
+    let node = context.api::<Node>("").get_opt(name).await?.unwrap_or_default();
+    let hostname = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME)).unwrap_or(name);
+    let mut volumes = local_volumes(context).await?;
+    volumes.retain(|volume| node_of(volume) == *hostname && phase(volume) == Some("Bound"));
     if volumes.is_empty() {
         fail!("--volumes-of: no claim's local volume is on a node {name:?}; see: kubus get pv");
     }
-    let claim = |volume: &Value| ["namespace", "name"].map(|field| text(&volume["spec"]["claimRef"][field])).join("/");
+    let claim = |volume: &PersistentVolume| {
+        let (namespace, name) = claim_of(volume);
+        format!("{namespace}/{name}")
+    };
     Ok(volumes.iter().map(claim).collect())
 }
 
