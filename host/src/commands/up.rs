@@ -131,7 +131,7 @@ async fn execute(
     let started = Instant::now();
     let begun = start_all(&home, &all);
     // It counts as running, and would make the command wait without a reason.
-    for process in stalls::frozen(&home) {
+    for process in stalls::frozen(&home, |_| true) {
         eprintln!("Warning: {process}");
     }
     if !request.supervise {

@@ -97,12 +97,12 @@ async fn check_host(
     checks_stalls: bool,
 ) -> anyhow::Result<Vec<FailedCheck>> {
     let mut stopped = status::stopped_processes(spec, home)?;
-    // These show as the problem of a node or a member.
-    stopped.retain(|name| !name.starts_with("nodeagent-") && !name.starts_with("apiserver-"));
+    // The others show as the problem of a node or a member.
+    let is_published = |name: &str| !name.starts_with("nodeagent-") && !name.starts_with("apiserver-");
+    stopped.retain(|name| is_published(name));
     let mut stalled = Vec::new();
     if checks_stalls {
-        stalled = stalls::frozen(home);
-        stalled.retain(|problem| !problem.starts_with("nodeagent-") && !problem.starts_with("apiserver-"));
+        stalled = stalls::frozen(home, is_published);
         stalled.extend(stalls::starvation(home).await);
     }
     let checks = [

@@ -64,9 +64,11 @@ pub fn freeze_remedy(pid: i32) -> Option<String> {
     cgroups(pid, "freezer").into_iter().find(is_frozen).map(|cgroup| format!("thaw the cgroup {}", cgroup.display()))
 }
 
-pub fn frozen(home: &Home) -> Vec<String> {
+/// The frozen processes among those whose name `is_included`.
+pub fn frozen(home: &Home, is_included: impl Fn(&str) -> bool) -> Vec<String> {
     processes(home)
         .into_iter()
+        .filter(|(name, _)| is_included(name))
         .filter_map(|(name, pid)| Some(format!("{name} is frozen; {}", freeze_remedy(pid)?)))
         .collect()
 }

@@ -209,7 +209,7 @@ fn empty_report(spec: &ClusterSpec) -> Report {
 
 /// This host's report.
 async fn observe(spec: &ClusterSpec, home: &Home, members: &[ControlPlane]) -> Report {
-    let mut problems = stalls::frozen(home);
+    let mut problems = stalls::frozen(home, |_| true);
     problems.extend(spec.local().filter_map(|member| super::status::damaged_store(home, member.id)));
     if let Some(starvation) = stalls::starvation(home).await {
         // Its probes would time out, and blame the network.

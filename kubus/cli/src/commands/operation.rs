@@ -17,6 +17,8 @@ const POLL: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_mil
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// After this long, a command says that no controller has started its operation.
 const START_WARNING_DELAY: Duration = Duration::from_secs(30);
+/// A running operation reports its progress more often, so a message that stays this long is what it waits for.
+const WAIT_DELAY: Duration = Duration::from_secs(8);
 
 /// An empty `namespace` lists all.
 pub async fn list<K: Kind>(namespace: &str, context: &Context) -> Result<Vec<Object<K>>> {
@@ -85,13 +87,21 @@ pub async fn finish(started: &VolumeOperation, context: &Context) -> Result<()> 
     let mut spinner = None;
     let mut printed_lines = 0;
     let mut printed_wait = String::new();
+    let mut last_message = String::new();
+    let mut last_change = began;
     let show = |operation: &VolumeOperation| {
         let status = &operation.status;
         let is_ignored =
             status.phase == Phase::Pending && status.message.is_empty() && began.elapsed() > START_WARNING_DELAY;
         let message =
             if is_ignored { "Waiting for a control plane to start it; see: kubus status" } else { &status.message };
-        let is_new_wait = message.starts_with("Waiting") && message != printed_wait;
+        if message != last_message {
+            message.clone_into(&mut last_message);
+            last_change = Instant::now();
+        }
+        let is_waiting =
+            status.phase == Phase::Pending || (status.phase == Phase::Running && last_change.elapsed() > WAIT_DELAY);
+        let is_new_wait = is_waiting && !message.is_empty() && message != printed_wait;
         for line in status.log.iter().skip(printed_lines).map(String::as_str).chain(is_new_wait.then_some(message)) {
             spinner = None;
             context.console.error_line(line);

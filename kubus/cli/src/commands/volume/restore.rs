@@ -20,9 +20,6 @@ use kubus_proto::storage::HOSTNAME;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// The flags that only `kubus backup restore-namespace` has, and that its errors about one claim can suggest.
-const NAMESPACE_FLAGS: [&str; 2] = ["--storage-class", "--from-cluster"];
-
 #[derive(clap::Args, Debug)]
 pub(crate) struct RestoreArgs {
     /// Name of the claim
@@ -133,13 +130,12 @@ async fn restore_claims(mut request: Request, global: &GlobalArgs, context: &Con
     Ok(())
 }
 
-/// Names the command that has the flag which an error about a deleted claim suggests.
+/// Names the command that has the other flags, which an error about a deleted claim may suggest.
 fn with_namespace_command(error: CliError, claim: &str) -> CliError {
     let CliError::Message(message) = &error else { return error };
-    let Some(flag) = NAMESPACE_FLAGS.into_iter().find(|flag| message.contains(flag)) else { return error };
     let (namespace, name) = claim.split_once('/').unwrap_or_default();
     CliError::message(format!(
-        "{message}\n  For {flag}, run: kubus backup restore-namespace {namespace} --key FILE --claim {name}"
+        "{message}\n  For more flags, such as --storage-class, run: kubus backup restore-namespace {namespace} --key FILE --claim {name}"
     ))
 }
 
