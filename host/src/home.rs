@@ -16,6 +16,12 @@ pub const OFFSITE_DIRECTORY: &str = "offsite";
 /// Polling interval while another command holds the lock.
 const LOCK_POLL: Duration = Duration::from_millis(100);
 
+/// The user's directory for notes that must outlive a cluster's home. Without `HOME`, as in a systemd service, it is
+/// below the account's directory.
+pub fn state_directory() -> Option<PathBuf> {
+    Some(std::env::home_dir()?.join(".local/state/kubus"))
+}
+
 /// The home directory of one cluster (`$KUBUS_HOME`, `~/.kubus`).
 #[derive(Clone, Debug)]
 pub struct Home {

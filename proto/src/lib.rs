@@ -71,6 +71,7 @@ pub mod typed;
 pub mod unsupported;
 pub mod usage;
 pub mod user;
+pub mod version;
 
 pub use kinds::{KIND_TABLE, KindRow, Verb};
 pub use request::{ApiRequest, ApiResponse};
@@ -87,6 +88,14 @@ pub const FEDERATION_CONTROLLER: &str = "kubus-federation/controller";
 pub const IMPORTED_SUFFIX: &str = "-clusterset";
 /// The condition of a Service whose address is from Kubus' own pool. Nodes announce no other address.
 pub const POOL_CONDITION: &str = "kubus.io/PoolAddress";
+/// The label of a control plane's node. A node cannot set it itself.
+pub const CONTROL_PLANE_ROLE: &str = "node-role.kubernetes.io/control-plane";
+/// The label of a namespace with the Pod Security level that it enforces.
+pub const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
+/// The label, with the value `true`, of a namespace that `kubus create kubeconfig` has confined.
+pub const CONFINED_LABEL: &str = "kubus.io/confined";
+/// The label of the bindings of `kubus create kubeconfig`, with the kubeconfig's ID.
+pub const KUBECONFIG_LABEL: &str = "kubus.io/kubeconfig";
 /// The label of a worker that runs an Ingress controller. A node cannot set it itself.
 pub const INGRESS_ROLE: &str = "node-role.kubernetes.io/ingress";
 /// A node with that label posts a token of its own here, and gets one for its Ingress controller.

@@ -7,9 +7,11 @@ use crate::objects::{decode_stored, encode_for_store};
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use jiff::Timestamp;
+use kubus_api::settings::HOSTS_UPGRADED;
 use kubus_api::snapshot_api;
 use kubus_proto::kinds::custom_resource_definition::ROW;
 use kubus_proto::time::timestamp;
+use kubus_proto::version::release;
 use kubus_proto::{ApiError, clock, rng};
 use kubus_storage::state::{Action, Op, Outcome, RequestId, Require, State, Transaction};
 use kubus_validation::custom::definition::update_status;
@@ -18,8 +20,6 @@ use serde_json::{Value, json};
 
 /// The annotation of a CRD with the release that wrote its schema.
 const RELEASE: &str = "kubus.io/release";
-/// An annotation of the CRD of ClusterSettings. Without it, the hosts that still run 0.5.0 return to 0.4.0's ConfigMaps.
-const HOSTS_UPGRADED: &str = "kubus.io/hosts-upgraded";
 
 /// Whether the CRDs have been written. They are in one commit, so any of them tells.
 pub(crate) fn are_installed(state: &State) -> bool {
@@ -79,12 +79,6 @@ fn plan(file: &File, old: &Value, epoch: u64, now: Timestamp) -> Result<Option<V
     new["metadata"]["generation"] = json!(old["metadata"]["generation"].as_u64().unwrap_or_default() + 1);
     update_status(&mut new, Default::default(), now);
     Ok(Some(new))
-}
-
-/// The release in a version such as `v1.36.0+kubus.0.5.0`.
-fn release(version: &str) -> Option<[u32; 3]> {
-    let mut numbers = version.split_once("+kubus.")?.1.split(['.', '-']).map(|number| number.parse().ok());
-    Some([numbers.next()??, numbers.next()??, numbers.next()??])
 }
 
 /// This release's CRD, as a create would store it.

@@ -5,21 +5,15 @@ use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kubus_volumes::Disks;
-use nix::unistd::{User, geteuid};
 use ring::digest::{SHA256, digest};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-/// Where the records are in the user's directory.
-const DIRECTORY: &str = ".local/state/kubus/disks";
-
 fn record(home: &Home) -> Option<Disks> {
-    // A systemd service has no HOME.
-    let user = std::env::var_os("HOME").map(PathBuf::from).or_else(|| Some(User::from_uid(geteuid()).ok()??.dir))?;
     // A trailing slash must not change the name.
     let root: PathBuf = home.root().components().collect();
     let name = URL_SAFE_NO_PAD.encode(digest(&SHA256, root.as_os_str().as_bytes()));
-    Some(Disks::at(user.join(DIRECTORY).join(name)))
+    Some(Disks::at(crate::home::state_directory()?.join("disks").join(name)))
 }
 
 /// A host must also start if its user's directory is read-only, so a failure is not an error.

@@ -48,8 +48,7 @@ impl Release {
 
 /// Whether a text with a version, such as `v1.36.0+kubus.0.5.0`, names a release before 0.`minor`.
 pub fn is_before(version: &str, minor: u32) -> bool {
-    let found = version.split_once("+kubus.0.").and_then(|(_, rest)| rest.split('.').next()?.parse::<u32>().ok());
-    found.is_some_and(|found| found < minor)
+    kubus_proto::version::release(version).is_some_and(|release| release < [0, minor, 0])
 }
 
 /// Refuses a release whose processes cannot run beside those of this one. The error is one line, because an old

@@ -167,9 +167,7 @@ fn check_version(program: &Path) -> anyhow::Result<()> {
 
 /// The numbers in `nats-server: v2.15.1`, without a suffix such as `-dev`.
 fn version(text: &str) -> Option<[u32; 3]> {
-    let (_, version) = text.split_once(": v")?;
-    let mut numbers = version.split(|letter: char| !letter.is_ascii_digit()).map(|number| number.parse().ok());
-    Some([numbers.next()??, numbers.next()??, numbers.next()??])
+    kubus_proto::version::numbers(text.split_once(": v")?.1)
 }
 
 #[cfg(test)]

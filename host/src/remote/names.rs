@@ -3,8 +3,7 @@
 use super::Host;
 use k8s_openapi::api::core::v1::Node;
 use kubus_client::HasMetadata;
-
-const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+use kubus_proto::CONTROL_PLANE_ROLE;
 
 /// Gives the silent `members`, which are named by their addresses, their nodes among the silent `workers`.
 pub fn merge(mut members: Vec<Host>, mut workers: Vec<Host>, nodes: &[Node]) -> Vec<Host> {
@@ -12,7 +11,7 @@ pub fn merge(mut members: Vec<Host>, mut workers: Vec<Host>, nodes: &[Node]) -> 
         |worker: &Host| nodes.iter().find(|node| worker.description.is_err() && node.name() == worker.name);
     let has_label = |worker: &Host| {
         let labels = silent_node(worker).and_then(|node| node.metadata.labels.as_ref());
-        labels.is_some_and(|labels| labels.contains_key(CONTROL_PLANE_LABEL))
+        labels.is_some_and(|labels| labels.contains_key(CONTROL_PLANE_ROLE))
     };
     let mut unnamed = Vec::new();
     for member in members.iter_mut().filter(|member| member.description.is_err()) {
@@ -51,8 +50,8 @@ mod tests {
         let node = |name: &str, address: &str, labels: Value| json!({"metadata": {"name": name, "labels": labels}, "status": {"addresses": [{"address": address}]}});
         let nodes = json!([
             node("worker", "10.0.0.9", json!({})),
-            node("two", "10.0.0.2", json!({CONTROL_PLANE_LABEL: ""})),
-            node("three", "127.0.0.1", json!({CONTROL_PLANE_LABEL: ""})),
+            node("two", "10.0.0.2", json!({CONTROL_PLANE_ROLE: ""})),
+            node("three", "127.0.0.1", json!({CONTROL_PLANE_ROLE: ""})),
         ]);
         let nodes: Vec<Node> = serde_json::from_value(nodes).expect("nodes");
         let members = [2, 3].map(|id| Host::new(format!("10.0.0.{id}"), Some(id), None));

@@ -7,10 +7,10 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
 use kubus_client::watch::{EventType, watch};
 use kubus_client::{Api, Bus, BusError, Patch};
+use kubus_proto::CONTROL_PLANE_ROLE;
 use serde_json::json;
 use std::time::Duration;
 
-const LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// Delay before a failed watch or write is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -21,7 +21,7 @@ pub fn node(spec: &ClusterSpec) -> Option<&str> {
 
 /// Sets the label, which a node may not set itself.
 pub async fn label(bus: &Bus, node: &str) -> Result<(), BusError> {
-    let patch = json!({"metadata": {"labels": {LABEL: ""}}});
+    let patch = json!({"metadata": {"labels": {CONTROL_PLANE_ROLE: ""}}});
     Api::<Node>::all(bus).patch(node, Patch::Merge(&patch)).await.map(drop)
 }
 
@@ -47,7 +47,7 @@ async fn label_new_nodes(home: &Home, node: &str) -> anyhow::Result<()> {
     while bus.is_connected() {
         let Ok(event) = tokio::time::timeout(RETRY_DELAY, events.next()).await else { continue };
         let event = event.context("the watch has ended")??;
-        if event.r#type == EventType::Added && event.object["metadata"]["labels"][LABEL].is_null() {
+        if event.r#type == EventType::Added && event.object["metadata"]["labels"][CONTROL_PLANE_ROLE].is_null() {
             let replica = ClusterSpec::existing(home)?.replica().context("this host is not a control plane")?;
             label(&connection::connect_as_controllers(home, replica).await?, node).await?;
         }

@@ -13,7 +13,7 @@ use kubus_client::{HasMetadata, Unless};
 use kubus_proto::ingress::{foreign_https_only, is_served};
 use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, Reason, typed};
+use kubus_proto::{ApiRequest, ENFORCE_LABEL, KUBECONFIG_LABEL, Reason, typed};
 use serde_json::Value;
 
 const HEADING: &str = "Changed defaults (see \"After upgrading from 0.5.0\" in docs/operate/upgrades.md):";
@@ -21,8 +21,6 @@ const HEADING: &str = "Changed defaults (see \"After upgrading from 0.5.0\" in d
 const FIRST_MINOR: u32 = 6;
 const PLACEMENT_POLICIES: &str = "/apis/federation.kubus.io/v1alpha1/placementpolicies";
 const BACKUP_ANNOTATION: &str = "kubus.io/backup";
-const KUBECONFIG_LABEL: &str = "kubus.io/kubeconfig";
-const POD_SECURITY_LABEL: &str = "pod-security.kubernetes.io/enforce";
 const REDIRECT_ANNOTATIONS: [&str; 2] =
     ["nginx.ingress.kubernetes.io/ssl-redirect", "nginx.ingress.kubernetes.io/force-ssl-redirect"];
 /// What applies to every cluster, since Kubus cannot see its owner's scripts.
@@ -134,7 +132,7 @@ fn of_objects(objects: &Objects, spec: &ClusterSpec) -> Vec<String> {
         if has_unconfined_kubeconfig(namespace, &objects.bindings) {
             lines.push(format!(
                 "namespace {name} has an issued kubeconfig whose holder can still reach the hosts. Confine it: \
-                 kubus label --overwrite namespace {name} {POD_SECURITY_LABEL}=baseline"
+                 kubus label --overwrite namespace {name} {ENFORCE_LABEL}=baseline"
             ));
         }
     }
@@ -161,7 +159,7 @@ fn is_excluded(claim: &PersistentVolumeClaim) -> bool {
 }
 
 fn has_unconfined_kubeconfig(namespace: &Namespace, bindings: &[RoleBinding]) -> bool {
-    let level = namespace.metadata.labels.as_ref().and_then(|labels| labels.get(POD_SECURITY_LABEL));
+    let level = namespace.metadata.labels.as_ref().and_then(|labels| labels.get(ENFORCE_LABEL));
     let has_level = level.is_some_and(|level| level != "privileged");
     let is_issued = |binding: &RoleBinding| {
         binding.metadata.namespace == namespace.metadata.name
@@ -232,7 +230,7 @@ mod tests {
             namespaces: vec![
                 namespace(json!({"name": "copy", "annotations": {hold::HELD: "true"}})),
                 namespace(json!({"name": "open"})),
-                namespace(json!({"name": "confined", "labels": {POD_SECURITY_LABEL: "baseline"}})),
+                namespace(json!({"name": "confined", "labels": {ENFORCE_LABEL: "baseline"}})),
             ],
             bindings: vec![binding("copy", "view"), binding("open", "edit"), binding("confined", "edit")],
             policies: vec![policy("divided", "ByWeight"), policy("copied", "Duplicate")],

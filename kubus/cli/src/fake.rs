@@ -292,7 +292,7 @@ impl Server for FakeServer {
 }
 
 /// A stream writer that discards everything.
-struct Sink;
+pub(crate) struct Sink;
 
 impl StreamWriter for Sink {
     fn send(&mut self, _channel: u8, _data: Bytes) -> BoxFuture<'_, Result<()>> {

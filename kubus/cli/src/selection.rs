@@ -105,6 +105,21 @@ pub struct Selection<'a> {
     pub all_namespaces: bool,
 }
 
+/// Like [`select`], for a command that has no selectors and needs an object.
+pub async fn select_named(
+    context: &Context,
+    words: &[String],
+    files: &FileArgs,
+) -> Result<(Vec<Selected>, Vec<CliError>)> {
+    let selectors = SelectorArgs::default();
+    let selection = Selection { words, files, selectors: &selectors, all: false, all_namespaces: false };
+    let (objects, errors) = select(context, &selection).await?;
+    if objects.is_empty() && errors.is_empty() {
+        fail!("You must provide one or more resources by argument or filename.");
+    }
+    Ok((objects, errors))
+}
+
 /// Fetches the selected objects. Errors for single objects are returned separately, so that the command can continue
 /// with the others.
 pub async fn select(context: &Context, selection: &Selection<'_>) -> Result<(Vec<Selected>, Vec<CliError>)> {

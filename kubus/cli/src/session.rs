@@ -204,7 +204,7 @@ async fn send_size(writer: &mut dyn StreamWriter) -> Result<()> {
 mod tests {
     use super::*;
     use crate::console::Console;
-    use crate::fake::FakeServer;
+    use crate::fake::{FakeServer, Sink};
     use crate::server::StreamReader;
     use futures::future::BoxFuture;
     use std::io::{Write, empty, sink};
@@ -216,18 +216,6 @@ mod tests {
     impl StreamReader for Silent {
         fn next(&mut self) -> BoxFuture<'_, Result<Received>> {
             Box::pin(std::future::pending())
-        }
-    }
-
-    impl StreamWriter for Silent {
-        fn send(&mut self, _channel: u8, _data: Bytes) -> BoxFuture<'_, Result<()>> {
-            Box::pin(async { Ok(()) })
-        }
-        fn close(&mut self, _channel: u8) -> BoxFuture<'_, Result<()>> {
-            Box::pin(async { Ok(()) })
-        }
-        fn end(self: Box<Self>) -> BoxFuture<'static, Result<()>> {
-            Box::pin(async { Ok(()) })
         }
     }
 
@@ -260,7 +248,7 @@ mod tests {
         ] {
             let console = Console::new(Box::new(Failing(kind)), Box::new(sink()), Box::new(empty()), false);
             let context = Context { console: Arc::new(console), ..FakeServer::with(&[]).context() };
-            let duplex: Duplex = (Box::new(Silent), Box::new(Talker));
+            let duplex: Duplex = (Box::new(Sink), Box::new(Talker));
             let ended = relay(false, false, duplex, std::future::pending(), &context).await;
             let error = ended.expect_err("it does not end by itself");
             assert_eq!((error.exit_code(), error.to_string().as_str()), (code, text));
@@ -271,7 +259,7 @@ mod tests {
     async fn who_leaves_ends_the_command_too() {
         let context = FakeServer::with(&[]).context();
         for code in [129, 130, 143] {
-            let duplex: Duplex = (Box::new(Silent), Box::new(Silent));
+            let duplex: Duplex = (Box::new(Sink), Box::new(Silent));
             let ended = relay(false, false, duplex, std::future::ready(code), &context).await;
             assert!(matches!(ended, Err(CliError::Exit(left)) if left == code), "{ended:?}");
         }

@@ -11,6 +11,10 @@ use std::ops::RangeInclusive;
 pub const NAME: &str = "cluster";
 /// The Secret in `kube-system` with the bucket's credentials.
 pub const CREDENTIALS_SECRET: &str = "kubus-backup-credentials";
+/// The CRD of this kind.
+pub const DEFINITION: &str = "clustersettings.kubus.io";
+/// An annotation of that CRD. Unless it is `true`, the hosts that run 0.5.0 use 0.4.0's ConfigMaps.
+pub const HOSTS_UPGRADED: &str = "kubus.io/hosts-upgraded";
 /// The condition that every control plane runs with these settings.
 pub const APPLIED: &str = "Applied";
 

@@ -12,15 +12,14 @@ use kubus_proto::json::{items, text};
 use kubus_proto::kinds::{
     cluster_role, cluster_role_binding, namespace, persistent_volume, role, role_binding, service,
 };
-use kubus_proto::typed;
+use kubus_proto::{CONFINED_LABEL, ENFORCE_LABEL, typed};
 use kubus_storage::SelectableRef;
 use kubus_storage::state::{Key, Object, State};
-use kubus_validation::admission::confinement::{CONFINED_LABEL, is_account_of, leads_out};
+use kubus_validation::admission::confinement::{is_account_of, leads_out};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 const BINDINGS: &[Resource] = &[(&role_binding::ROW, ""), (&cluster_role_binding::ROW, "")];
 const ROLES: &[Resource] = &[(&role::ROW, ""), (&cluster_role::ROW, "")];

@@ -6,13 +6,9 @@ use k8s_openapi::api::rbac::v1::RoleBinding;
 use kubus_proto::history::needs_force;
 use kubus_proto::json::text;
 use kubus_proto::kinds::{namespace, role_binding};
-use kubus_proto::{ApiError, KindRow, typed};
+use kubus_proto::{ApiError, CONFINED_LABEL, ENFORCE_LABEL, KUBECONFIG_LABEL, KindRow, typed};
 use kubus_storage::state::State;
-use kubus_validation::admission::confinement::CONFINED_LABEL;
 use serde_json::Value;
-
-const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
-const KUBECONFIG_LABEL: &str = "kubus.io/kubeconfig";
 
 /// Fails with 409 if `wanted` ends the confinement of the `current` namespace, unless the request has `force`.
 pub(super) fn check(

@@ -3,8 +3,6 @@
 use k8s_openapi::api::rbac::v1::{PolicyRule, Subject};
 use kubus_proto::kinds::role;
 
-/// The label, with the value `true`, of a namespace that `kubus create kubeconfig` has confined.
-pub const CONFINED_LABEL: &str = "kubus.io/confined";
 /// Reading these gives credentials, or runs commands.
 const SENSITIVE: [&str; 9] =
     ["*", "secrets", "pods/exec", "*/exec", "pods/attach", "*/attach", "nodes/proxy", "*/proxy", "pods/portforward"];

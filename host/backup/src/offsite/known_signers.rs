@@ -8,12 +8,9 @@ use super::manifest::fingerprint;
 use kubus_host::home;
 use std::path::PathBuf;
 
-/// Below the user's home directory.
-const DIRECTORY: &str = ".local/state/kubus/signers";
-
 fn file(url: &str, recipient: &str) -> Option<PathBuf> {
     let name = fingerprint(format!("{} {recipient}", url.trim_end_matches('/')));
-    Some(std::env::home_dir()?.join(DIRECTORY).join(name))
+    Some(home::state_directory()?.join("signers").join(name))
 }
 
 /// The ID and the signer of the cluster that has uploaded from this machine to `url`.

@@ -6,7 +6,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use crate::manifest::FileArgs;
 use crate::printer::full_name;
-use crate::selection::{Selected, Selection, SelectorArgs, select};
+use crate::selection::{Selected, select_named};
 use clap::Args;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};
@@ -53,18 +53,7 @@ pub async fn run(args: AutoscaleArgs, context: &Context) -> Result<()> {
         fail!("--max=MAXPODS must be larger or equal to --min=MINPODS, max: {}, min: {}", args.max, args.min);
     }
     let metrics = metrics(&args)?;
-    let selectors = SelectorArgs::default();
-    let selection = Selection {
-        words: &args.resources,
-        files: &args.files,
-        selectors: &selectors,
-        all: false,
-        all_namespaces: false,
-    };
-    let (objects, mut errors) = select(context, &selection).await?;
-    if objects.is_empty() && errors.is_empty() {
-        fail!("You must provide one or more resources by argument or filename.");
-    }
+    let (objects, mut errors) = select_named(context, &args.resources, &args.files).await?;
     for selected in objects {
         let made = match autoscaler(&args, &metrics, &selected) {
             Ok(object) => create::made(&object, MANAGER, "autoscaled", &args.common, context).await,

@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use crate::manifest::FileArgs;
 use crate::printer::full_name;
-use crate::selection::{Selected, Selection, SelectorArgs, select};
+use crate::selection::{Selected, select_named};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -64,18 +64,7 @@ pub struct ExposeArgs {
 
 /// Runs the command.
 pub async fn run(args: ExposeArgs, context: &Context) -> Result<()> {
-    let selectors = SelectorArgs::default();
-    let selection = Selection {
-        words: &args.resources,
-        files: &args.files,
-        selectors: &selectors,
-        all: false,
-        all_namespaces: false,
-    };
-    let (objects, mut errors) = select(context, &selection).await?;
-    if objects.is_empty() && errors.is_empty() {
-        fail!("You must provide one or more resources by argument or filename.");
-    }
+    let (objects, mut errors) = select_named(context, &args.resources, &args.files).await?;
     for selected in objects {
         let made = match service(&args, &selected).and_then(|service| args.overrides.apply(service)) {
             Ok(service) => create::made(&service, MANAGER, "exposed", &args.common, context).await,

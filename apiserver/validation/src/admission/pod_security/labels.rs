@@ -1,6 +1,7 @@
 //! The namespace labels that select a Pod Security level.
 
-pub(super) const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
+use kubus_proto::ENFORCE_LABEL;
+
 const WARN_LABEL: &str = "pod-security.kubernetes.io/warn";
 
 /// A namespace with none of these labels is privileged.

@@ -6,12 +6,13 @@ pub(crate) mod labels;
 mod subject;
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
+use kubus_proto::ENFORCE_LABEL;
 use kubus_proto::json::text;
 use kubus_proto::pod::json::all_containers;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, KindRow, typed};
 use kubus_schema::causes;
-use labels::{ENFORCE_LABEL, LEVEL_LABELS};
+use labels::LEVEL_LABELS;
 use serde_json::Value;
 
 /// Prefix of the labels.

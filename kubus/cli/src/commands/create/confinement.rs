@@ -7,18 +7,17 @@ use crate::context::{Context, PatchKind, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleBinding};
-use kubus_proto::KindRow;
 use kubus_proto::json::{items, text};
 use kubus_proto::kinds::{
     cluster_role, cluster_role_binding, cron_job, daemon_set, deployment, job, namespace, pod, replica_set,
     replication_controller, role, role_binding, stateful_set,
 };
-use kubus_validation::admission::confinement::{CONFINED_LABEL, can_lift, is_account_of, is_harmless, leads_out};
+use kubus_proto::{CONFINED_LABEL, ENFORCE_LABEL, KindRow};
+use kubus_validation::admission::confinement::{can_lift, is_account_of, is_harmless, leads_out};
 use kubus_validation::admission::pod_security;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const WARN: &str = "pod-security.kubernetes.io/warn";
 const LEVEL: &str = "baseline";
 /// How many obstacles an error names.
@@ -48,8 +47,8 @@ pub(super) async fn confine(name: &str, role: &Value, context: &Context) -> Resu
     if name == "kube-system" {
         obstacles.push("its Secrets have the cluster's own credentials".to_owned());
     }
-    if labels[ENFORCE] == "privileged" {
-        obstacles.push(format!("it has the label {ENFORCE}=privileged"));
+    if labels[ENFORCE_LABEL] == "privileged" {
+        obstacles.push(format!("it has the label {ENFORCE_LABEL}=privileged"));
     }
     if rules.iter().any(can_lift) {
         obstacles.push(format!("the role {} can remove its Pod Security level; use admin or edit", name_of(role)));
@@ -66,15 +65,15 @@ pub(super) async fn confine(name: &str, role: &Value, context: &Context) -> Resu
         );
     }
     let mut patch = json!({"metadata": {"labels": {CONFINED_LABEL: "true"}}});
-    if labels[ENFORCE].is_null() {
-        patch["metadata"]["labels"][ENFORCE] = json!(LEVEL);
+    if labels[ENFORCE_LABEL].is_null() {
+        patch["metadata"]["labels"][ENFORCE_LABEL] = json!(LEVEL);
         // Without `warn`, a Deployment would be accepted without a word, and get no pods.
         patch["metadata"]["labels"][WARN] = json!(labels[WARN].as_str().unwrap_or(LEVEL));
     }
-    if labels[ENFORCE].is_null() || labels[CONFINED_LABEL] != "true" {
+    if labels[ENFORCE_LABEL].is_null() || labels[CONFINED_LABEL] != "true" {
         context.patch(&Target::of(&namespace::ROW, "", name), PatchKind::Merge, &patch, Query::new()).await?;
     }
-    if labels[ENFORCE].is_null() {
+    if labels[ENFORCE_LABEL].is_null() {
         context.console.error_line(&format!(
             "The namespace {name} now enforces the Pod Security level {LEVEL}, which its present workloads meet."
         ));

@@ -15,9 +15,9 @@ use clap::Args;
 use kubus_api::KUBECONFIG_GROUP_PREFIX;
 use kubus_formats::yaml::to_yaml;
 use kubus_os::files::write_private;
-use kubus_proto::KindRow;
 use kubus_proto::kinds::{certificate_signing_request, cluster_role, cluster_role_binding, role, role_binding};
 use kubus_proto::time_span::TimeSpan;
+use kubus_proto::{KUBECONFIG_LABEL, KindRow};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
@@ -28,8 +28,6 @@ use std::time::Duration;
 const LIFETIMES_S: RangeInclusive<u64> = 600..=365 * 24 * 3_600;
 /// How long the signer may take.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(60);
-/// Label of the bindings, so that they can be listed.
-const LABEL: &str = "kubus.io/kubeconfig";
 /// Annotation of a binding with the time from which it grants nothing.
 const EXPIRES: &str = "kubus.io/expires";
 
@@ -95,7 +93,7 @@ pub(super) async fn run(args: &KubeconfigArgs, context: &Context) -> Result<()> 
     let row: &KindRow = if args.all_namespaces { &cluster_role_binding::ROW } else { &role_binding::ROW };
     let binding = json!({
         "apiVersion": row.api_version(), "kind": row.kind,
-        "metadata": {"name": name, "labels": {LABEL: id}, "annotations": {EXPIRES: expires}},
+        "metadata": {"name": name, "labels": {KUBECONFIG_LABEL: id}, "annotations": {EXPIRES: expires}},
         "roleRef": {"apiGroup": row.group, "kind": role_row.kind, "name": role_name},
         "subjects": [{"apiGroup": row.group, "kind": "Group", "name": group}],
     });
