@@ -13,7 +13,7 @@ use kubus_client::{HasMetadata, Unless};
 use kubus_proto::ingress::{foreign_https_only, is_served};
 use kubus_proto::json::{items, text};
 use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, ENFORCE_LABEL, KUBECONFIG_LABEL, Reason, typed};
+use kubus_proto::{ApiRequest, CONFINED_LABEL, ENFORCE_LABEL, KUBECONFIG_LABEL, Reason, typed};
 use serde_json::Value;
 
 const HEADING: &str = "Changed defaults (see \"After upgrading from 0.5.0\" in docs/operate/upgrades.md):";
@@ -134,8 +134,8 @@ fn of_objects(objects: &Objects, spec: &ClusterSpec) -> Vec<String> {
         }
         if has_unconfined_kubeconfig(namespace, &objects.bindings) {
             lines.push(format!(
-                "namespace {name} has an issued kubeconfig whose holder can still reach the hosts. Confine it: \
-                 kubus label --overwrite namespace {name} {ENFORCE_LABEL}=baseline"
+                "namespace {name} has an issued kubeconfig whose holder can still reach the hosts. To confine it, issue a \
+                 new one after the upgrade: kubus create kubeconfig USER --clusterrole=edit -n {name}"
             ));
         }
     }
@@ -162,14 +162,15 @@ fn is_excluded(claim: &PersistentVolumeClaim) -> bool {
 }
 
 fn has_unconfined_kubeconfig(namespace: &Namespace, bindings: &[RoleBinding]) -> bool {
-    let level = namespace.metadata.labels.as_ref().and_then(|labels| labels.get(ENFORCE_LABEL));
-    let has_level = level.is_some_and(|level| level != "privileged");
+    let label = |key: &str| namespace.metadata.labels.as_ref().and_then(|labels| labels.get(key));
+    let has_level = label(ENFORCE_LABEL).is_some_and(|level| level != "privileged");
+    let is_confined = has_level && label(CONFINED_LABEL).is_some_and(|value| value == "true");
     let is_issued = |binding: &RoleBinding| {
         binding.metadata.namespace == namespace.metadata.name
             && binding.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(KUBECONFIG_LABEL))
             && binding.role_ref.name != "view"
     };
-    !has_level && bindings.iter().any(is_issued)
+    !is_confined && bindings.iter().any(is_issued)
 }
 
 fn divides_cron_jobs(policy: &Value) -> bool {
@@ -233,13 +234,19 @@ mod tests {
             namespaces: vec![
                 namespace(json!({"name": "copy", "annotations": {hold::HELD: "true"}})),
                 namespace(json!({"name": "open"})),
-                namespace(json!({"name": "confined", "labels": {ENFORCE_LABEL: "baseline"}})),
+                namespace(json!({"name": "baseline", "labels": {ENFORCE_LABEL: "baseline"}})),
+                namespace(json!({"name": "confined", "labels": {ENFORCE_LABEL: "baseline", CONFINED_LABEL: "true"}})),
             ],
-            bindings: vec![binding("copy", "view"), binding("open", "edit"), binding("confined", "edit")],
+            bindings: vec![
+                binding("copy", "view"),
+                binding("open", "edit"),
+                binding("baseline", "edit"),
+                binding("confined", "edit"),
+            ],
             policies: vec![policy("divided", "ByWeight"), policy("copied", "Duplicate")],
         };
         let lines = of_objects(&objects, &with_released_bucket());
         let named: Vec<&str> = lines.iter().filter_map(|line| line.split(' ').nth(1)).collect();
-        assert_eq!(named, ["shop/site", "shop/cache", "copy", "open", "shop/divided"]);
+        assert_eq!(named, ["shop/site", "shop/cache", "copy", "open", "baseline", "shop/divided"]);
     }
 }
