@@ -12,8 +12,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kubus_os::starvation::{is_starved, is_throttled, stretch};
 use kubus_proto::request::FencingToken;
 use kubus_proto::{clock, rng};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -39,6 +39,15 @@ const NAMESPACE: &str = "kube-system";
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for releasing the Lease at shutdown, in milliseconds.
 const RELEASE_TIMEOUT_MS: u64 = 1_000;
+
+/// Each election of this process holds a receiver until it has ended.
+static ELECTIONS: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::new(()));
+
+/// Waits until every election of this process has ended, and so has tried to release its Lease. It is for a process that
+/// has dropped its controllers, and exits next.
+pub async fn all_ended() {
+    ELECTIONS.closed().await;
+}
 
 /// The Lease, the candidate and the timing of an election.
 #[derive(Clone, Debug)]
@@ -142,7 +151,9 @@ fn start_as(
     let candidate = Candidate::new(role, bus, config, sender);
     let since = candidate.since.clone();
     let holding = FencingToken { lease: candidate.config.lease.clone(), holder: candidate.me.clone() };
+    let running = ELECTIONS.subscribe();
     let task = tokio::spawn(kubus_os::panics::fatal(async move {
+        let _running = running;
         tokio::select! {
             biased;
             () = ready => {}
