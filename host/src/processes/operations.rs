@@ -1,6 +1,6 @@
 //! The process of a control plane that runs backups, volume operations, release guards and the published checks.
 //!
-//! Unlike a component, it never outlives its supervisor: its standard input is a pipe that closes when the supervisor
+//! Unlike a component, it ends with its supervisor: its standard input is a pipe that closes when the supervisor
 //! exits or executes another binary. So it always has the supervisor's release, and a release that does not know it
 //! finds none running.
 
@@ -10,11 +10,15 @@ use super::supervise::{BACKOFF_RESET, RESTART_BACKOFF, pause_file};
 use crate::{Home, file_lock};
 use std::io::PipeReader;
 use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
 
 /// The name of its log and PID files.
 pub const PROCESS: &str = "operations";
 /// How often a start is tried while a command pauses the supervisor.
 const PAUSE_POLL: Duration = Duration::from_millis(200);
+/// How long a stopping process may take to release its Leases.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Keeps the process running until this is dropped, which ends it.
 pub(crate) async fn keep_running(home: Home) {
@@ -79,14 +83,27 @@ async fn wait_for_exit(home: &Home) {
     }
 }
 
-/// Makes the calling process exit when its supervisor's pipe closes. A thread waits for that, so that no busy task can
-/// delay it.
-pub fn exit_with_supervisor() -> std::io::Result<()> {
-    std::thread::Builder::new().name("supervisor-pipe".to_owned()).spawn(exit_at_end_of_input).map(drop)
+/// Runs the process's `work` until SIGTERM, or until the supervisor's pipe closes. It then releases its Leases, so that
+/// another control plane need not wait for their expiry.
+pub async fn until_stopped(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    let mut terminated = signal(SignalKind::terminate())?;
+    let (report_end, end_of_input) = oneshot::channel();
+    std::thread::Builder::new().name("supervisor-pipe".to_owned()).spawn(move || exit_at_end_of_input(report_end))?;
+    tokio::select! {
+        result = work => return result,
+        _ = terminated.recv() => {}
+        _ = end_of_input => {}
+    }
+    // A Lease that is not released expires.
+    _ = tokio::time::timeout(RELEASE_TIMEOUT, kubus_client::election::all_ended()).await;
+    Ok(())
 }
 
-fn exit_at_end_of_input() {
+/// Runs on a thread, so that no busy task can keep the process alive.
+fn exit_at_end_of_input(report_end: oneshot::Sender<()>) {
     _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+    _ = report_end.send(());
+    std::thread::sleep(RELEASE_TIMEOUT);
     kubus_os::process::flush_log();
     std::process::exit(0);
 }

@@ -16,7 +16,8 @@ use std::sync::Arc;
 /// Runs the process's command line and returns its exit code.
 pub fn main() -> i32 {
     // Logging is off unless requested, because it would mix with the command's output.
-    let is_controller = std::env::args_os().skip(1).take(2).eq(["federation", "run"]);
+    let starts_with = |words: [&str; 2]| std::env::args_os().skip(1).take(2).eq(words);
+    let is_controller = starts_with(["federation", "run"]) || starts_with(["supervise", "--operations"]);
     kubus_os::process::init_logging(if is_controller { "info" } else { "off" });
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,

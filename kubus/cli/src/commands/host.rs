@@ -23,14 +23,13 @@ pub(crate) async fn run(command: HostCommand, root: PathBuf, print: impl Fn(&str
             let found = Admin::run(&home, move |admin| kubus_backup::find_moved_claims(admin, since)).await;
             found.context("the cluster is recovered, but its claims could not be checked; see: kubus status")
         }
-        Remaining::Operations => Box::pin(run_operations(home)).await,
+        Remaining::Operations => operations::until_stopped(Box::pin(run_operations(home))).await,
     }
 }
 
 /// A control plane's `operations` process. The supervisor starts it again if a part ends or panics.
 async fn run_operations(home: Home) -> anyhow::Result<()> {
     kubus_os::process::queue_messages();
-    operations::exit_with_supervisor()?;
     let check_backups = |spec: ClusterSpec, bus: Bus| {
         let home = home.clone();
         async move { kubus_backup::status(&spec, &home, Some(&bus)).await }
