@@ -13,6 +13,7 @@ const ORDER: &[&str] = &[
     "bucket",
     "connection",
     "config",
+    "migrate",
     "security",
     "membership",
     "processes",
