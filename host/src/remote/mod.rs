@@ -11,7 +11,6 @@ mod serve;
 mod streams;
 mod transfer;
 
-pub use crate::refusal::UNKNOWN_REQUEST;
 pub use objects::Objects;
 pub use serve::follow;
 
@@ -28,11 +27,8 @@ use guard::Guard;
 use k8s_openapi::api::core::v1::Node;
 use kubus_client::{Bus, HasMetadata};
 use kubus_os::retry::{Backoff, BlockingRetryable};
-use kubus_proto::request::Method;
-use kubus_proto::{ApiRequest, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
 use std::time::Duration;
@@ -203,18 +199,6 @@ impl Admin {
 
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
-    }
-
-    /// Sends a request to the API. A patch is a merge patch.
-    pub fn api(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
-        let mut request = ApiRequest::new(method, path);
-        if method == Method::Patch {
-            "application/merge-patch+json".clone_into(&mut request.content_type);
-        }
-        if !body.is_null() {
-            request.body = codec::encode(body)?.into();
-        }
-        Ok(codec::decode(&self.wait(self.bus.request_ok(request))?)?)
     }
 
     /// All hosts, the control planes first.

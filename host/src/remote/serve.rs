@@ -154,7 +154,7 @@ async fn serve(
             let mut input = BufReader::new(Reader::until_close(&transfer, &runtime));
             let mut line = String::new();
             input.by_ref().take(REQUEST_LIMIT_BYTES).read_line(&mut line)?;
-            let request = serde_json::from_str(&line).context(super::UNKNOWN_REQUEST)?;
+            let request = serde_json::from_str(&line).context(crate::refusal::UNKNOWN_REQUEST)?;
             let mut output = Writer::new(&transfer, &runtime);
             execute(&home, request, &mut input, &mut output)?;
             io::copy(&mut input, &mut io::sink())?;

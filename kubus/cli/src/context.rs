@@ -142,7 +142,7 @@ impl Context {
         Api::over(self.api_server(), collection_path(K::API_VERSION, namespace, K::URL_PATH_SEGMENT))
     }
 
-    fn api_server(&self) -> kubus_client::Server {
+    pub(crate) fn api_server(&self) -> kubus_client::Server {
         let context = self.clone();
         kubus_client::Server::Delegate(Arc::new(move |request: ApiRequest| {
             let context = context.clone();

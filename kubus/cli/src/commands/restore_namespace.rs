@@ -3,15 +3,11 @@
 use super::backup::failure;
 use super::volume::restore::{home_for_key, restore_time};
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::fail;
 use crate::grammar::GlobalArgs;
-use futures::FutureExt;
 use kubus_backup::{Author, NamespaceArgs, restore_namespace};
-use kubus_client::{BusError, Server};
 use kubus_host::Home;
-use kubus_proto::{ApiError, ApiRequest, Reason};
-use std::sync::Arc;
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct RestoreNamespaceArgs {
@@ -43,17 +39,5 @@ pub(super) async fn control_plane(global: &GlobalArgs, context: &Context) -> Res
 }
 
 pub(super) fn author(context: &Context) -> Author {
-    let context = context.clone();
-    let send = move |request: ApiRequest| {
-        let context = context.clone();
-        async move { context.send(request).await.map_err(bus_error) }.boxed()
-    };
-    Author(Server::Delegate(Arc::new(send)))
-}
-
-fn bus_error(error: CliError) -> BusError {
-    match error {
-        CliError::Api(refusal) => refusal.into(),
-        error => ApiError::new(Reason::Unknown, error.to_string()).into(),
-    }
+    Author(context.api_server())
 }
