@@ -26,7 +26,7 @@ prints "cannot be placed" policy typo '{resources: [{kind: Deploymnet}]}'
 
 all='resources: [{kind: Deployment}, {kind: Service}], clusters: {matchLabels: {region: eu}}'
 policy web "{$all}" --as dev
-eventually reports "namespace default is not shared"
+eventually reports "default is not shared; run: kubus federation join east --share-namespaces default"
 lacks east deployment/web
 is_confined east
 prints Forbidden as_hub east get secrets
@@ -79,7 +79,24 @@ eventually prints "east   web" kubus get deployments --all-clusters --kubeconfig
 hub patch membercluster east --type=merge -p '{"spec": {"context": "kubus-main"}}'
 prints "east: error: your context kubus-main is not this member" kubus get deployments --all-clusters --context kubus-main
 
+# The list also ends a share that was made by hand.
+name=$(account east)
+on east create namespace hand
+on east label namespace hand "federation.kubus.io/hub=${name#kubus-hub-}"
 federation join east --share-namespaces ''
+is "" east namespace/hand '.metadata.labels.federation\.kubus\.io/hub'
 eventually reports "namespace default is not shared"
 is 2 east deployment/web .spec.replicas
 eventually prints Forbidden as_hub east get secrets
+
+# A share ends with the membership. A namespace that the hub created stays the hub's.
+hub create namespace made
+NAMESPACE=made policy zone '{resources: [{kind: ConfigMap, name: zone}]}'
+NAMESPACE=made hub create configmap zone
+NAMESPACE=made eventually on east get configmap zone
+federation join east --share-namespaces hand
+federation leave east
+is "" east namespace/hand '.metadata.labels.federation\.kubus\.io/hub'
+federation join east
+NAMESPACE=hand prints Forbidden as_hub east get secrets
+NAMESPACE=made eventually as_hub east get secrets

@@ -22,6 +22,13 @@ fn is_members_own(cluster: &Cluster<'_>, namespace: &Object) -> bool {
         || labels.any(|owned| owned.get(format!("f:{HUB_LABEL}")).is_some())
 }
 
+/// The names of the member's own namespaces that it shares with the hub.
+pub fn shares(cluster: &Cluster<'_>, hub_id: &str) -> Vec<String> {
+    let all = of_kind(&cluster.mirror.objects, Kind::Namespace).map(|(_, namespace)| namespace);
+    let shared = all.filter(|namespace| namespace.is_of_hub(hub_id) && is_members_own(cluster, namespace));
+    shared.map(|namespace| namespace.meta.name.clone()).collect()
+}
+
 pub fn update_labels<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>) {
     let view = plan.view;
     for (key, old) in of_kind(&cluster.mirror.objects, Kind::Namespace) {

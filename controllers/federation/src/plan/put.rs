@@ -66,8 +66,11 @@ impl<'a> Plan<'a> {
             return Err(self.request(cluster.name, &key, Operation::Create(object)));
         };
         if !namespace.is_of_hub(id) {
-            let command = format!("kubectl label --overwrite namespace {name} {HUB_LABEL}={id}");
-            return Err(Blocked::Problem(format!("its namespace {name} is not shared; there, run: {command}")));
+            // The flag replaces the list, so the advice repeats the present shares.
+            let mut names = namespaces::shares(cluster, id);
+            names.push(name.to_owned());
+            let command = format!("kubus federation join {} --share-namespaces {}", cluster.name, names.join(","));
+            return Err(Blocked::Problem(format!("its namespace {name} is not shared; run: {command}")));
         }
         if namespace.is_deleting() {
             return Err(Blocked::Problem(format!("its namespace {name} is being deleted")));

@@ -4,7 +4,7 @@
 use super::copies::Copy;
 use super::status::{condition, has_conditions};
 use super::{Blocked, Cluster, Operation, Plan};
-use crate::api::{HUB_LABEL, IMPORT_LABEL};
+use crate::api::IMPORT_LABEL;
 use crate::body::{Body, digest};
 use crate::client::Propagation;
 use crate::health::State;
@@ -88,7 +88,7 @@ fn exported<'a>(plan: &Plan<'a>, cluster: &Cluster<'a>, key: &Key) -> Result<&'a
     let selects_pods = |service: Service| !service.spec.selector.is_empty() && service.spec.r#type != "ExternalName";
     match cluster.get(&key.with_kind(Kind::Service)) {
         _ if !plan.is_shared(cluster, &key.namespace) => {
-            Err(("NamespaceNotShared", format!("the namespace lacks the label {HUB_LABEL}={}", plan.view.id)))
+            Err(("NamespaceNotShared", "share the namespace with: kubus federation join --share-namespaces".to_owned()))
         }
         None => Err(("NoService", "there is no Service with this name".to_owned())),
         Some(service) if !selects_pods(service.view()) => {

@@ -1,6 +1,6 @@
 //! `kubus federation join`. A setting that a repeated command omits keeps its value.
 
-use super::{all, retry};
+use super::{all, retry, shares};
 use crate::connection::{KubeconfigFiles, endpoint_in};
 use crate::https::HttpsServer;
 use crate::kubeconfig::Section;
@@ -22,7 +22,7 @@ use kubus_proto::Reason;
 use kubus_proto::json::text;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -155,7 +155,7 @@ pub async fn join(hub: &Client, home: &Home, args: &JoinArgs, print: impl Fn(&st
     }
     // A new member may still have the label from an earlier membership.
     if args.share_namespaces.is_some() || existing.is_none() {
-        share(&member, &hub_id, &earlier, &spec).await?;
+        share(&member, &hub_id, &earlier, &spec, &print).await?;
     }
     install::install_hub(hub).await?;
     let account = create_account(&member, &hub_id, &earlier, &spec).await.context("cannot create the hub's account")?;
@@ -208,8 +208,14 @@ async fn warn_of_host_access(member: &Client, hub_id: &str, print: &impl Fn(&str
     Ok(())
 }
 
-/// Labels the namespaces that `spec` shares, and unlabels those that an earlier `join` shared.
-async fn share(member: &Client, hub_id: &str, earlier: &MemberSpec, spec: &MemberSpec) -> anyhow::Result<()> {
+/// Labels the namespaces that `spec` shares, and ends the member's other shares.
+async fn share(
+    member: &Client,
+    hub_id: &str,
+    earlier: &MemberSpec,
+    spec: &MemberSpec,
+    print: &impl Fn(&str),
+) -> anyhow::Result<()> {
     let wanted = spec.shared_namespaces.as_deref().unwrap_or_default();
     let namespaces = all(member, Kind::Namespace).await?;
     let find = |name: &str| namespaces.iter().find(|namespace| namespace.meta.name == name);
@@ -221,16 +227,21 @@ async fn share(member: &Client, hub_id: &str, earlier: &MemberSpec, spec: &Membe
             .is_some_and(|id| find(&account::namespace_key(id).name).is_some_and(|account| !account.is_deleting()));
         ensure!(!is_taken, "the member shares its namespace {name} with another hub; leave that hub first");
     }
+    let mut shared = shares::list(member, hub_id).await?;
+    shared.extend(earlier.shared_namespaces.iter().flatten().cloned());
     for namespace in &namespaces {
         let name = &namespace.meta.name;
-        let was_shared = name == "default" || earlier.shared_namespaces.iter().flatten().any(|shared| shared == name);
-        let label = match (wanted.contains(name), namespace.is_of_hub(hub_id)) {
-            (true, false) => json!(hub_id),
-            (false, true) if was_shared => Value::Null,
-            _ => continue,
-        };
-        let patch = json!({"metadata": {"labels": {HUB_LABEL: label}}});
-        member.api(Kind::Namespace, "").patch(name, Patch::Merge(&patch)).await?;
+        match (wanted.contains(name), namespace.is_of_hub(hub_id)) {
+            (true, false) => {
+                let patch = json!({"metadata": {"labels": {HUB_LABEL: hub_id}}});
+                member.api(Kind::Namespace, "").patch(name, Patch::Merge(&patch)).await?;
+            }
+            (false, true) if name == "default" || shared.contains(name) => {
+                shares::end(member, name).await?;
+                print(&format!("The namespace {name} is no longer shared"));
+            }
+            _ => {}
+        }
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `kubus federation drain` and `leave`.
 
-use super::{all, member, retry};
+use super::{all, member, retry, shares};
 use anyhow::{Context, bail, ensure};
 use kubus_client::{Patch, Unless};
 use kubus_federation::account;
@@ -55,6 +55,10 @@ pub async fn leave(hub: &Client, name: &str, removes_workloads: bool, is_forced:
         for kind in kinds.into_iter().rev() {
             let copies = list_copies(&member, kind, &hub_id, &shared).await?;
             remove_copies(&member, copies, removes_workloads).await?;
+        }
+        for namespace in shares::list(&member, &hub_id).await? {
+            // The account of an early release lacks the right. The next `join` then ends the share.
+            shares::end(&member, &namespace).await.unless(Reason::Forbidden)?;
         }
         member.delete_named(&account::namespace_key(&hub_id)).await?;
     }

@@ -3,6 +3,7 @@
 mod differences;
 mod join;
 mod leave;
+mod shares;
 mod status;
 
 use anyhow::{Context, ensure};
