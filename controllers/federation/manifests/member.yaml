@@ -6,18 +6,27 @@ spec:
   failurePolicy: Fail
   matchConstraints:
     resourceRules:
-    - {apiGroups: [rbac.authorization.k8s.io], apiVersions: ["*"], resources: [rolebindings, clusterrolebindings], operations: [CREATE]}
+    - {apiGroups: [rbac.authorization.k8s.io], apiVersions: ["*"], resources: [rolebindings, clusterrolebindings], operations: [CREATE, UPDATE]}
   matchConditions:
   # With a grant for ClusterRoles, the hub could pass its right to bind the role on to another account.
   - name: by-the-hub-or-for-its-role
     expression: "request.userInfo.username == '$USER' || object.roleRef.name == '$ROLE'"
   validations:
   - expression: >-
-      request.kind.kind == 'ClusterRoleBinding' ? object.roleRef.name != '$ROLE' :
+      request.operation == 'UPDATE' ||
+      (request.kind.kind == 'ClusterRoleBinding' ? object.roleRef.name != '$ROLE' :
       (has(namespaceObject.metadata.labels) && 'federation.kubus.io/hub' in namespaceObject.metadata.labels &&
-      namespaceObject.metadata.labels['federation.kubus.io/hub'] == '$HUB')
+      namespaceObject.metadata.labels['federation.kubus.io/hub'] == '$HUB'))
     reason: Invalid
     message: the hub gets rights only in namespaces that are shared with it
+  # Another binding would outlast the share.
+  - expression: >-
+      request.userInfo.username != '$USER' || !has(object.subjects) ||
+      (object.metadata.name == '$NAME' && object.roleRef.name == '$ROLE') ||
+      !object.subjects.exists(subject, subject.name in ['$USER', 'system:serviceaccounts:$NAME'] ||
+      (has(subject.namespace) && subject.namespace == '$NAME'))
+    reason: Invalid
+    message: the hub may not bind another role to its own account
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -27,6 +27,18 @@ pub fn namespace_key(hub_id: &str) -> Key {
     Key::new(Kind::Namespace, "", &format!("kubus-hub-{hub_id}"))
 }
 
+/// Whether a subject of a binding names the account: as itself, as a user, or by the group of its namespace.
+pub fn is_subject(subject: &Value, hub_id: &str) -> bool {
+    let namespace = namespace_key(hub_id).name;
+    let name = text(&subject["name"]);
+    match text(&subject["kind"]) {
+        "ServiceAccount" => name == NAME && text(&subject["namespace"]) == namespace,
+        "User" => name == format!("system:serviceaccount:{namespace}:{NAME}"),
+        "Group" => name == format!("system:serviceaccounts:{namespace}"),
+        _ => false,
+    }
+}
+
 /// The names of those `namespaces` that the hub may use.
 pub fn shared<'a>(namespaces: impl IntoIterator<Item = &'a Object>, hub_id: &str) -> BTreeSet<String> {
     let shared = namespaces.into_iter().filter(|namespace| namespace.is_of_hub(hub_id) && !namespace.is_deleting());

@@ -83,7 +83,11 @@ prints "east: error: your context kubus-main is not this member" kubus get deplo
 name=$(account east)
 on east create namespace hand
 on east label namespace hand "federation.kubus.io/hub=${name#kubus-hub-}"
+as_hub east create role keep --verb=list --resource=secrets
+prints "its own account" as_hub east create rolebinding keep --role=keep --serviceaccount="$name:hub"
+on east create rolebinding keep --role=keep --group="system:serviceaccounts:$name"
 federation join east --share-namespaces ''
+lacks east rolebinding/keep
 is "" east namespace/hand '.metadata.labels.federation\.kubus\.io/hub'
 eventually reports "namespace default is not shared"
 is 2 east deployment/web .spec.replicas

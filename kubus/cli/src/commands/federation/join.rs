@@ -1,6 +1,6 @@
 //! `kubus federation join`. A setting that a repeated command omits keeps its value.
 
-use super::{all, retry, shares};
+use super::{all, leave, retry, shares};
 use crate::connection::{KubeconfigFiles, endpoint_in};
 use crate::https::HttpsServer;
 use crate::kubeconfig::Section;
@@ -237,7 +237,8 @@ async fn share(
                 member.api(Kind::Namespace, "").patch(name, Patch::Merge(&patch)).await?;
             }
             (false, true) if name == "default" || shared.contains(name) => {
-                shares::end(member, name).await?;
+                shares::end(member, hub_id, name).await?;
+                leave::remove_imports(member, hub_id, name).await?;
                 print(&format!("The namespace {name} is no longer shared"));
             }
             _ => {}

@@ -58,11 +58,20 @@ pub async fn leave(hub: &Client, name: &str, removes_workloads: bool, is_forced:
         }
         for namespace in shares::list(&member, &hub_id).await? {
             // The account of an early release lacks the right. The next `join` then ends the share.
-            shares::end(&member, &namespace).await.unless(Reason::Forbidden)?;
+            shares::end(&member, &hub_id, &namespace).await.unless(Reason::Forbidden)?;
         }
         member.delete_named(&account::namespace_key(&hub_id)).await?;
     }
     hub.delete_named(&secret).await.unless(Reason::NotFound)?;
+    Ok(())
+}
+
+/// Deletes the imported Services of a namespace in which the hub has lost the right to do so.
+pub async fn remove_imports(member: &Client, hub_id: &str, namespace: &str) -> anyhow::Result<()> {
+    let namespaces = BTreeSet::from([namespace.to_owned()]);
+    for kind in [Kind::EndpointSlice, Kind::Service, Kind::ServiceImport] {
+        remove_copies(member, list_copies(member, kind, hub_id, &namespaces).await?, false).await?;
+    }
     Ok(())
 }
 
