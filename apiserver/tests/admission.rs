@@ -378,6 +378,8 @@ async fn confined_namespace_keeps_its_level_and_its_accounts_stay_inside() {
     confine_default(&cluster).await;
     let lower = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "privileged"}}});
     assert!(cluster.merge("/api/v1/namespaces/default", lower).await.fails(403).contains("is confined"));
+    let older = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce-version": "v1.0"}}});
+    assert!(cluster.merge("/api/v1/namespaces/default", older).await.fails(403).contains("fewer checks"));
 
     let roles = format!("{RBAC}/clusterroles");
     let bindings = format!("{RBAC}/clusterrolebindings");

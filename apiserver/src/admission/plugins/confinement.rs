@@ -16,6 +16,7 @@ use kubus_proto::{CONFINED_LABEL, ENFORCE_LABEL, typed};
 use kubus_storage::SelectableRef;
 use kubus_storage::state::{Key, Object, State};
 use kubus_validation::admission::confinement::{is_account_of, leads_out};
+use kubus_validation::admission::pod_security::enforces_weaker_version;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,10 +60,17 @@ fn refusal(request: &Request<'_>, object: &Value, namespace: &str, why: &str) ->
 
 fn keep_level(request: &Request<'_>, namespace: &Value, _: &mut Output) -> Result<(), Stop> {
     let labels = &namespace["metadata"]["labels"];
-    if labels[CONFINED_LABEL] != "true" || matches!(text(&labels[ENFORCE_LABEL]), "baseline" | "restricted") {
+    if labels[CONFINED_LABEL] != "true" {
         return Ok(());
     }
-    Err(refusal(request, namespace, name_of(namespace), "must enforce the Pod Security level baseline or restricted"))
+    let why = if !matches!(text(&labels[ENFORCE_LABEL]), "baseline" | "restricted") {
+        "must enforce the Pod Security level baseline or restricted"
+    } else if enforces_weaker_version(namespace) {
+        "must not enforce a Pod Security version that has fewer checks than latest"
+    } else {
+        return Ok(());
+    };
+    Err(refusal(request, namespace, name_of(namespace), why))
 }
 
 /// Like Kubernetes' DenyServiceExternalIPs, it lets a Service keep the addresses that it has.

@@ -8,6 +8,7 @@ use kubus_proto::json::text;
 use kubus_proto::kinds::{namespace, role_binding};
 use kubus_proto::{ApiError, CONFINED_LABEL, ENFORCE_LABEL, KUBECONFIG_LABEL, KindRow, typed};
 use kubus_storage::state::State;
+use kubus_validation::admission::pod_security::enforces_weaker_version;
 use serde_json::Value;
 
 /// Fails with 409 if `wanted` ends the confinement of the `current` namespace, unless the request has `force`.
@@ -36,7 +37,8 @@ pub(super) fn check(
 
 fn ends_confinement(current: &Value, wanted: &Value) -> bool {
     let has_label = |namespace: &Value| namespace["metadata"]["labels"][CONFINED_LABEL] == "true";
-    (has_level(current) && !has_level(wanted)) || (has_label(current) && !has_label(wanted))
+    let loses_checks = !enforces_weaker_version(current) && enforces_weaker_version(wanted);
+    (has_level(current) && (!has_level(wanted) || loses_checks)) || (has_label(current) && !has_label(wanted))
 }
 
 fn has_level(namespace: &Value) -> bool {

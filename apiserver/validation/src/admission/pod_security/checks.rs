@@ -86,6 +86,11 @@ static BASELINE: &[(Check, Applies)] = &[
 /// The additional checks of the restricted level.
 static RESTRICTED: &[Check] = &[escalation, capabilities, unmasked_proc, volumes, non_root, user_zero, seccomp];
 
+/// Whether the policy of Kubernetes `v1.<minor>` lacks a check of the latest.
+pub(super) fn lacks_checks(minor: u32) -> bool {
+    BASELINE.iter().any(|(_, when)| matches!(when, Applies::Since(first) if minor < *first))
+}
+
 /// Returns a pod's violations of `level`, as of Kubernetes `v1.<minor>`.
 pub(super) fn violations(level: Level, minor: u32, pod: &Pod) -> Vec<String> {
     let applies = |when: &Applies| match when {

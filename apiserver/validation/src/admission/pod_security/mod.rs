@@ -72,6 +72,11 @@ fn wanted(namespace: &Value, level_label: &str) -> (Level, u32) {
     (level, label(&format!("{level_label}-version")).and_then(minor_version).unwrap_or(LATEST))
 }
 
+/// Whether a namespace enforces a policy version that lacks checks of the latest.
+pub fn enforces_weaker_version(namespace: &Value) -> bool {
+    checks::lacks_checks(wanted(namespace, ENFORCE_LABEL).1)
+}
+
 /// Validates a namespace's Pod Security labels.
 pub fn label_problems(namespace: &Value) -> Vec<Cause> {
     let labels = &namespace["metadata"]["labels"];

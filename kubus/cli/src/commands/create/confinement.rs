@@ -50,6 +50,9 @@ pub(super) async fn confine(name: &str, role: &Value, context: &Context) -> Resu
     if labels[ENFORCE_LABEL] == "privileged" {
         obstacles.push(format!("it has the label {ENFORCE_LABEL}=privileged"));
     }
+    if pod_security::enforces_weaker_version(&object) {
+        obstacles.push(format!("its label {ENFORCE_LABEL}-version turns checks off; remove it"));
+    }
     if rules.iter().any(can_lift) {
         obstacles.push(format!("the role {} can remove its Pod Security level; use admin or edit", name_of(role)));
     }
