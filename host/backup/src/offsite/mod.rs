@@ -74,6 +74,10 @@ impl BucketArgs {
 }
 
 pub fn configured(spec: &ClusterSpec) -> anyhow::Result<&Offsite> {
+    anyhow::ensure!(
+        spec.offsite.is_some() || spec.paused_offsite.is_none(),
+        "the off-site backups are paused; to resume them: kubus up --backup-bucket URL, as `kubus status` shows it"
+    );
     spec.offsite.as_ref().context("this host has no bucket; set one with: kubus up --backup-bucket URL")
 }
 

@@ -104,13 +104,16 @@ pub(super) fn selected_home(global: &GlobalArgs, context: &Context) -> Option<Ho
 
 /// The list that a control plane has stored, for users without the bucket's credentials.
 async fn published_backups(context: &Context) -> Result<Vec<ListedBackup>> {
-    let listing = match context.api::<BackupLedger>("").get_opt(UPLOADS_LEDGER).await.map_err(CliError::from) {
+    let status = match context.api::<BackupLedger>("").get_opt(UPLOADS_LEDGER).await.map_err(CliError::from) {
         Err(CliError::Connection(cause)) => {
             return Err(CliError::Connection(format!("{cause}\nTo list backups without a cluster, pass --bucket")));
         }
-        ledger => ledger?.and_then(|ledger| ledger.status.listing),
+        ledger => ledger?.map(|ledger| ledger.status).unwrap_or_default(),
     };
-    let Some(listing) = listing else {
+    let Some(listing) = status.listing else {
+        if let Some(url) = status.paused_bucket {
+            fail!("the off-site backups are paused; pass --bucket, or resume them with: kubus up --backup-bucket {url}")
+        }
         fail!("the cluster has listed no bucket; pass --bucket, or set one with: kubus up --backup-bucket URL")
     };
     let age = human(context.now().duration_since(listing.time).as_secs());
