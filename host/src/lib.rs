@@ -10,7 +10,7 @@ use kubus_proto::time_span::Unit;
 
 /// Replaces the standard macro, which panics or blocks if the supervisor's log is on a full or stalled disk.
 macro_rules! eprintln {
-    ($($argument:tt)*) => { kubus_os::process::print_message(format_args!($($argument)*)) };
+    ($($argument:tt)*) => { $crate::write_message(format_args!($($argument)*)) };
 }
 
 mod backup;
@@ -57,7 +57,7 @@ pub use home::{Home, OFFSITE_DIRECTORY};
 pub use installation::release::{FLAG as RELEASE_FLAG, Release};
 pub use membership::hosts;
 pub use processes::{operations, process};
-pub use progress::{Step, silently, step, summary, write_line};
+pub use progress::{Step, log_messages, silently, step, summary, write_line, write_message};
 pub use remote::{Admin, Host, Objects, Request};
 pub use security::stored_keys;
 pub use supervisor::hub;

@@ -2,11 +2,14 @@
 
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::{ErrorKind, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// How many items a message names.
 const NAMED_LIMIT: usize = 10;
+
+static ARE_MESSAGES_LOGGED: AtomicBool = AtomicBool::new(false);
 
 /// Like `println!`, which panics in `kubus status | head`.
 #[macro_export]
@@ -32,6 +35,20 @@ pub fn write_line(line: std::fmt::Arguments<'_>) {
     {
         eprintln!("error: write /dev/stdout: {error}");
         std::process::exit(1);
+    }
+}
+
+/// From now on, messages are events of the log, with their time.
+pub fn log_messages() {
+    ARE_MESSAGES_LOGGED.store(true, Ordering::Relaxed);
+}
+
+/// Writes a message of code that runs both in commands and in the `operations` process.
+pub fn write_message(message: std::fmt::Arguments<'_>) {
+    if ARE_MESSAGES_LOGGED.load(Ordering::Relaxed) {
+        tracing::info!(target: "operations", "{message}");
+    } else {
+        kubus_os::process::print_message(message);
     }
 }
 

@@ -3,7 +3,7 @@
 
 /// Replaces the standard macro, which panics or blocks if the log is on a full or stalled disk.
 macro_rules! eprintln {
-    ($($argument:tt)*) => { kubus_os::process::print_message(format_args!($($argument)*)) };
+    ($($argument:tt)*) => { kubus_host::write_message(format_args!($($argument)*)) };
 }
 
 mod cluster_backup;

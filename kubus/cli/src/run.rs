@@ -17,8 +17,15 @@ use std::sync::Arc;
 pub fn main() -> i32 {
     // Logging is off unless requested, because it would mix with the command's output.
     let starts_with = |words: [&str; 2]| std::env::args_os().skip(1).take(2).eq(words);
-    let is_controller = starts_with(["federation", "run"]) || starts_with(["supervise", "--operations"]);
-    kubus_os::process::init_logging(if is_controller { "info" } else { "off" });
+    let filter = if starts_with(["supervise", "--operations"]) {
+        // It connects often, and async_nats logs each connection at `info`.
+        "info,async_nats=warn"
+    } else if starts_with(["federation", "run"]) {
+        "info"
+    } else {
+        "off"
+    };
+    kubus_os::process::init_logging(filter);
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {

@@ -30,6 +30,7 @@ pub(crate) async fn run(command: HostCommand, root: PathBuf, print: impl Fn(&str
 /// A control plane's `operations` process. The supervisor starts it again if a part ends or panics.
 async fn run_operations(home: Home) -> anyhow::Result<()> {
     kubus_os::process::queue_messages();
+    kubus_host::log_messages();
     let check_backups = |spec: ClusterSpec, bus: Bus| {
         let home = home.clone();
         async move { kubus_backup::status(&spec, &home, Some(&bus)).await }
