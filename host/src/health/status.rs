@@ -228,11 +228,11 @@ pub(super) fn storage(spec: &ClusterSpec, home: &Home) -> Option<String> {
     }
     let interval = spec.settings.backup_interval_s;
     let Some((time, file)) = backups::list(&home.backups()).pop() else {
-        print_line!("Last backup: none{}", if interval == 0 { ", and none is scheduled" } else { " yet" });
+        print_line!("Last local backup: none{}", if interval == 0 { ", and none is scheduled" } else { " yet" });
         return None;
     };
     let age = Timestamp::now().duration_since(time).as_secs();
-    print_line!("Last backup: {} ({} ago)", file.display(), human(age));
+    print_line!("Last local backup: {} ({} ago)", file.display(), human(age));
     is_overdue(spec, age).then(|| "the scheduled backup is overdue; see the API server's log".to_owned())
 }
 
