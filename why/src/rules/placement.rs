@@ -88,6 +88,11 @@ pub fn diagnose(object: &Object) -> Finding {
         (_, Some(PodFailure { kind: kind @ FailureKind::CrashLoop, .. })) => {
             Finding::unhealthy(kind.reason(), phrase!("keeps crashing in a member of the federation")).next(next)
         }
+        // The message would name a member that is selected, but has failed.
+        ("NoCluster", _) if text(&placed["message"]).is_empty() => {
+            let summary = phrase!("is not placed, because its placement policy selects no cluster");
+            return Finding::unhealthy(reason, summary).next("kubus federation status");
+        }
         ("Complete", _) => Finding::healthy(phrase!("runs in the federation's members")),
         ("Progressing", _) => {
             Finding::progressing(reason, phrase!("is rolling out to the federation's members")).next(next)
