@@ -205,8 +205,10 @@ fn start(
         return Ok(());
     }
 
+    // A repeated run names fewer settings. In the same file, `up` would take the others for removed, and reset them.
+    let config_file = if existing.is_some() { unpacked.path() } else { directory.as_path() }.join(CONFIG_FILE);
     let mut up = up_command(home);
-    up.arg("--config").arg(directory.join(CONFIG_FILE));
+    up.arg("--config").arg(&config_file);
     progress.lacks_bucket = purpose == Purpose::Replacement && !fields.contains_key("backup-bucket");
     match existing {
         None => {
@@ -233,7 +235,7 @@ fn start(
         }
     }
     let config: String = fields.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
-    home::write_private(&directory.join(CONFIG_FILE), config.as_bytes())?;
+    home::write_private(&config_file, config.as_bytes())?;
     progress.backup = chosen.backup.name();
     progress.signer = chosen.signer().map(str::to_owned);
     progress.cluster.clone_from(&chosen.backup.cluster);
