@@ -84,18 +84,7 @@ pub fn measure(span: Duration, routes: &[usize]) -> anyhow::Result<()> {
             let [nginx, kubus] = medians(targets, &last, span)?;
             print_value(name, format!("{kubus:>7.0} requests/s   nginx: {nginx:.0}   vs nginx: {:.2}x", kubus / nginx));
         }
-        if count == routes[0] {
-            compare_clients(http, &last, span)?;
-        }
     }
-    Ok(())
-}
-
-/// Measures the proxy's own HTTP/1 client against hyper's, to which it leaves requests with a `TE` header.
-fn compare_clients(port: u16, host: &str, span: Duration) -> anyhow::Result<()> {
-    let targets = ["XX: trailers", "TE: trailers"].map(|header| vec![format!("--header={header}"), url("http", port)]);
-    let [own, hyper] = medians(targets, host, span)?;
-    print_value("GET by hyper's client", format!("{hyper:>7.0} requests/s   own: {own:.0}, {:.2}x", own / hyper));
     Ok(())
 }
 
