@@ -161,7 +161,7 @@ impl Proxy {
         front: Front,
     ) -> Self {
         let inner = Inner {
-            pool: Pool::new(),
+            pool: Arc::default(),
             workers,
             table,
             http2: Clients::default(),

@@ -11,6 +11,7 @@ use crate::table::Route;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, request, uri};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use hyper_util::client::legacy;
 use kubus_http::{Body, BoxError};
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
@@ -28,6 +29,16 @@ pub struct Failure {
     /// Whether no connection could be opened, so that the backend has not seen the request.
     is_connect: bool,
     error: BoxError,
+}
+
+impl Failure {
+    pub fn connect(error: impl Into<BoxError>) -> Self {
+        Self { is_connect: true, error: error.into() }
+    }
+
+    pub fn other(error: impl Into<BoxError>) -> Self {
+        Self { is_connect: false, error: error.into() }
+    }
 }
 
 /// Where a request goes.
@@ -155,32 +166,35 @@ impl Proxy {
     /// Makes one attempt. `pool` serves HTTP/1.1 without TLS.
     pub(super) async fn send_to_backend(
         &self,
-        pool: &Pool,
+        pool: &Arc<Pool>,
         head: &request::Parts,
         body: &RetryableBody<Incoming>,
         backend: SocketAddr,
         is_http2: bool,
         tls: Option<&BackendTls>,
     ) -> Result<Response<Body>, Failure> {
-        let request = || backend_request(head, body.clone(), backend, is_http2, tls.is_some());
-        let response = match tls {
+        let request = || backend_request(head, body.clone(), backend, is_http2);
+        let mut response = match tls {
             Some(tls) => {
-                let client = self.inner.tls.of(backend, tls, is_http2, Instant::now());
-                let client = client.map_err(|error| Failure { is_connect: false, error: error.into() })?;
-                client.request(request()).await
+                let client = self.inner.tls.of(backend, tls, is_http2, Instant::now()).map_err(Failure::other)?;
+                let sent = client.request(with_origin(request(), uri::Scheme::HTTPS, backend));
+                boxed(sent.await)?
             }
-            None if is_http2 => self.inner.http2.of(backend, Instant::now()).request(request()).await,
-            None => pool.send(request, is_repeatable(&head.method) && body.is_repeatable()).await,
+            None if is_http2 => {
+                let client = self.inner.http2.of(backend, Instant::now());
+                let sent = client.request(with_origin(request(), uri::Scheme::HTTP, backend));
+                boxed(sent.await)?
+            }
+            None => pool.send(backend, request, is_repeatable(&head.method) && body.is_repeatable()).await?,
         };
-        let mut response = response.map_err(|error| Failure { is_connect: error.is_connect(), error: error.into() })?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS && !head.headers.contains_key(header::UPGRADE) {
-            return Err(Failure { is_connect: false, error: "no upgrade was requested".into() });
+            return Err(Failure::other("no upgrade was requested"));
         }
         // The client must not read the body by a length that does not apply.
         if response.headers().contains_key(header::TRANSFER_ENCODING) {
             response.headers_mut().remove(header::CONTENT_LENGTH);
         }
-        Ok(response.map(|body| body.map_err(Into::into).boxed_unsync()))
+        Ok(response)
     }
 
     /// `route` with its current endpoints. The request must not move to another route, whose filters it has not passed.
@@ -200,34 +214,51 @@ fn is_repeatable(method: &Method) -> bool {
     method.is_idempotent()
 }
 
+/// A request whose target is only the path, as HTTP/1.1 sends it.
 fn backend_request(
     head: &request::Parts,
     body: RetryableBody<Incoming>,
     backend: SocketAddr,
     is_http2: bool,
-    is_tls: bool,
 ) -> Request<RetryableBody<Incoming>> {
-    let path = head.uri.path_and_query().cloned().unwrap_or_else(|| uri::PathAndQuery::from_static("/"));
     let mut request = Request::new(body);
     *request.method_mut() = head.method.clone();
     *request.headers_mut() = head.headers.clone();
-    // In HTTP/2 the URI's authority is the requested host. The per-pod client decides where to connect.
-    let name = head.headers.get(header::HOST).filter(|_| is_http2);
-    let name = name.and_then(|name| uri::Authority::try_from(name.as_bytes()).ok());
-    let authority = name.map_or_else(|| backend.to_string(), |name| name.to_string());
-    let target = Uri::builder()
-        .scheme(if is_tls { uri::Scheme::HTTPS } else { uri::Scheme::HTTP })
-        .authority(authority)
-        .path_and_query(path)
-        .build();
-    // All parts are valid, so building the URI cannot fail.
-    *request.uri_mut() = target.unwrap_or_default();
+    *request.uri_mut() = head.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
     if is_http2 {
         *request.version_mut() = Version::HTTP_2;
-    } else if !http_body::Body::is_end_stream(request.body()) && !request.headers().contains_key(header::CONTENT_LENGTH)
+        return request;
+    }
+    if !request.headers().contains_key(header::HOST)
+        && let Ok(host) = HeaderValue::try_from(backend.to_string())
     {
+        request.headers_mut().insert(header::HOST, host);
+    }
+    if !http_body::Body::is_end_stream(request.body()) && !request.headers().contains_key(header::CONTENT_LENGTH) {
         // Set this explicitly, or hyper omits a GET body of unknown length.
         request.headers_mut().insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
     request
+}
+
+/// Completes the URI, as hyper-util's client needs it. The per-pod client decides where to connect.
+fn with_origin<B>(mut request: Request<B>, scheme: uri::Scheme, backend: SocketAddr) -> Request<B> {
+    // In HTTP/2 the URI's authority is the requested host.
+    let name = request.headers().get(header::HOST).filter(|_| request.version() == Version::HTTP_2);
+    let name = name.and_then(|name| uri::Authority::try_from(name.as_bytes()).ok());
+    let mut target = std::mem::take(request.uri_mut()).into_parts();
+    target.scheme = Some(scheme);
+    target.authority = name.or_else(|| backend.to_string().parse().ok());
+    // All parts are valid, so building the URI cannot fail.
+    *request.uri_mut() = Uri::from_parts(target).unwrap_or_default();
+    request
+}
+
+/// Converts the result of hyper-util's client.
+fn boxed(result: Result<Response<Incoming>, legacy::Error>) -> Result<Response<Body>, Failure> {
+    match result {
+        Ok(response) => Ok(response.map(|body| body.map_err(Into::into).boxed_unsync())),
+        Err(error) if error.is_connect() => Err(Failure::connect(error)),
+        Err(error) => Err(Failure::other(error)),
+    }
 }

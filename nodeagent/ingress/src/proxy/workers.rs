@@ -23,7 +23,7 @@ impl Workers {
     pub fn start() -> std::io::Result<Self> {
         let start = |_| {
             let runtime = Builder::new_current_thread().enable_all().build()?;
-            let worker = Worker { runtime: runtime.handle().clone(), pool: Pool::new() };
+            let worker = Worker { runtime: runtime.handle().clone(), pool: Arc::default() };
             let run = move || runtime.block_on(std::future::pending::<()>());
             std::thread::Builder::new().name("proxy".to_owned()).spawn(run).map(|_| worker)
         };
