@@ -9,6 +9,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The file that an API server leaves in its data directory when it moves a damaged store aside.
+pub(crate) const DAMAGED_MARKER: &str = "DAMAGED";
+
 pub use kubus_os::files::write_private;
 
 /// The directory in the home for files on their way to or from the bucket.
@@ -88,6 +91,12 @@ impl Home {
     pub(crate) fn store_bytes(&self, id: u64) -> Option<u64> {
         let data = self.data(&format!("apiserver-{id}"));
         ["store/db", "store.2/db"].iter().filter_map(|file| Some(data.join(file).metadata().ok()?.len())).max()
+    }
+
+    /// Whether API server `id` has moved its store aside as damaged, or has a watermark and no store.
+    pub(crate) fn has_lost_store(&self, id: u64) -> bool {
+        let is_damaged = self.data(&format!("apiserver-{id}")).join(DAMAGED_MARKER).exists();
+        is_damaged || (self.watermark(id).exists() && self.store_bytes(id).is_none())
     }
 
     /// Scheduled backups.

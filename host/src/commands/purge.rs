@@ -56,7 +56,7 @@ fn is_ours(directory: &str, name: &str) -> bool {
 
 /// Whether an API server creates `name` in its data directory, which may be the root of a disk.
 pub fn is_store_file(name: &str) -> bool {
-    name == "store" || name == "DAMAGED" || name.starts_with("store.")
+    name == "store" || name == home::DAMAGED_MARKER || name.starts_with("store.")
 }
 
 /// On a terminal, asks before the nodes' data is deleted. Without one, `--purge` is the consent.

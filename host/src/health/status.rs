@@ -165,13 +165,11 @@ async fn member_problems(spec: &ClusterSpec, home: &Home, members: &[Member], ha
     problems
 }
 
-/// An API server that cannot open its store or its journal says so as it exits.
+/// A stopped API server whose store is lost. Other failures to open a store show only in its log.
 pub(super) fn damaged_store(home: &Home, id: u64) -> Option<String> {
     let name = format!("apiserver-{id}");
     let repair = format!("`kubus member repair {id}`");
-    let log = process::running(home, &name).is_none().then(|| process::log_tail(home, &name))?;
-    let last = log.lines().next_back()?;
-    (last.contains(&repair) || last.contains("cannot read store.journal")).then(|| {
+    (home.has_lost_store(id) && process::running(home, &name).is_none()).then(|| {
         format!(
             "the store of {name} is damaged or missing; see {}. If the other members have a quorum, run {repair} on that host",
             home.log(&name).display()
@@ -300,6 +298,21 @@ pub(super) fn expiries(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn store_is_lost_if_it_is_marked_or_missing_beside_its_watermark() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = Home::at(directory.path().to_owned());
+        let data = home.data("apiserver-1");
+        std::fs::create_dir_all(data.join("store")).expect("created");
+        assert_eq!(damaged_store(&home, 1), None, "a new member has no store yet");
+        std::fs::write(home.watermark(1), "").expect("written");
+        assert!(damaged_store(&home, 1).is_some_and(|problem| problem.contains("kubus member repair 1")));
+        std::fs::write(data.join("store/db"), "").expect("written");
+        assert_eq!(damaged_store(&home, 1), None);
+        std::fs::write(data.join(crate::home::DAMAGED_MARKER), "").expect("written");
+        assert!(damaged_store(&home, 1).is_some());
+    }
 
     #[test]
     fn unfinished_join_or_repair_is_a_problem() {
