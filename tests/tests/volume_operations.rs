@@ -83,6 +83,8 @@ fn operations_process_is_restarted_and_never_outlives_its_supervisor() {
     let first = successor_of(0);
     cluster.signal("operations", Signal::SIGKILL);
     let second = successor_of(first);
+    let status = cluster.run("kubus status");
+    assert!(status.contains(&format!("Process operations: Running (PID {second})")), "{status}");
 
     cluster.signal("supervisor", Signal::SIGKILL);
     cluster.wait("the end of the operations process", TIMEOUT, || (!is_running(second)).then_some(()));

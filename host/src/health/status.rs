@@ -4,7 +4,7 @@ use crate::config::spec::ClusterSpec;
 use crate::health::{agreement, network, quota, stalls, tunnels};
 use crate::membership::members;
 use crate::membership::survey::{self, Ports};
-use crate::processes::{components, process, supervise};
+use crate::processes::{components, operations, process, supervise};
 use crate::progress::print_line;
 use crate::security::identity;
 use crate::{Home, connection};
@@ -46,7 +46,11 @@ impl Status {
         print_line!("kubus {version}\n");
         super::exposure::print_notes(&spec);
         problems.extend(unfinished_membership(&spec));
-        problems.extend(process_problem(&stopped_processes(&spec, home)?, home));
+        let mut stopped = stopped_processes(&spec, home)?;
+        if spec.is_control_plane() {
+            stopped.extend(stopped_operations(home).await);
+        }
+        problems.extend(process_problem(&stopped, home));
         let links = tokio::spawn(network::check(spec.clone(), home.clone()));
         if spec.is_control_plane() {
             print_line!("");
@@ -142,6 +146,19 @@ pub(super) fn stopped_processes(spec: &ClusterSpec, home: &Home) -> anyhow::Resu
         }
     }
     Ok(stopped)
+}
+
+/// Its line follows the table. An upgrade is taken back if a row of the table changes, and this process restarts
+/// with the supervisor at its own pace.
+async fn stopped_operations(home: &Home) -> Option<String> {
+    let name = operations::PROCESS;
+    let id = operations::steady_pid(home).await;
+    match id {
+        Some(id) if stalls::freeze_remedy(id).is_some() => print_line!("\nProcess {name}: Frozen (PID {id})"),
+        Some(id) => print_line!("\nProcess {name}: Running (PID {id})"),
+        None => print_line!("\nProcess {name}: Stopped"),
+    }
+    id.is_none().then(|| name.to_owned())
 }
 
 pub(super) fn process_problem(stopped: &[String], home: &Home) -> Option<String> {

@@ -6,7 +6,7 @@
 
 use super::exits;
 use super::process::{self, Process};
-use super::supervise::{BACKOFF_RESET, RESTART_BACKOFF, pause_file};
+use super::supervise::{self, BACKOFF_RESET, RESTART_BACKOFF, pause_file};
 use crate::{Home, file_lock};
 use std::io::PipeReader;
 use std::time::{Duration, Instant};
@@ -19,6 +19,29 @@ pub const PROCESS: &str = "operations";
 const PAUSE_POLL: Duration = Duration::from_millis(200);
 /// How long a stopping process may take to release its Leases.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a new process must run to count as started.
+const STEADY_TIME: Duration = Duration::from_millis(500);
+/// How many such periods a supervisor has to start it.
+const STEADY_CHECKS_LIMIT: usize = 6;
+
+/// The PID, if the process runs. A supervisor starts it only after `kubus up` has ended, so this waits for one that
+/// is absent. A process that then exits again at once does not count.
+pub(crate) async fn steady_pid(home: &Home) -> Option<i32> {
+    let mut previous = process::running(home, PROCESS);
+    let is_supervised = supervise::is_running(home) || process::running(home, supervise::BACKGROUND).is_some();
+    if previous.is_some() || !is_supervised {
+        return previous;
+    }
+    for _ in 0..STEADY_CHECKS_LIMIT {
+        tokio::time::sleep(STEADY_TIME).await;
+        let id = process::running(home, PROCESS);
+        if id.is_some() && id == previous {
+            return id;
+        }
+        previous = id;
+    }
+    None
+}
 
 /// Keeps the process running until this is dropped, which ends it.
 pub(crate) async fn keep_running(home: Home) {
