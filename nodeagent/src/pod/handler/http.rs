@@ -32,6 +32,19 @@ struct HttpResponse {
     body: String,
 }
 
+/// A failed request.
+struct Failure {
+    message: String,
+    /// The server answered a TLS handshake with something else.
+    lacks_tls: bool,
+}
+
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Self { message, lacks_tls: false }
+    }
+}
+
 /// Probes by a GET request.
 pub(super) async fn probe(target: &Target<'_>, action: &HTTPGetAction, limit: Duration) -> Result<Outcome, String> {
     Ok(match get(target, action, PROBE_AGENT, limit).await? {
@@ -40,21 +53,21 @@ pub(super) async fn probe(target: &Target<'_>, action: &HTTPGetAction, limit: Du
             Outcome::Warning(format!("Probe terminated redirects, Response body: {body}"))
         }
         Ok(HttpResponse { status, .. }) => Outcome::Failure(format!("HTTP probe failed with statuscode: {status}")),
-        Err(error) => Outcome::Failure(error),
+        Err(error) => Outcome::Failure(error.message),
     })
 }
 
 /// Runs a hook's request. Any response is a success. As in the kubelet, a server without TLS is asked again over HTTP,
 /// without the `Authorization` header.
 pub(super) async fn hook(target: &Target<'_>, action: &HTTPGetAction, limit: Duration) -> Result<(), String> {
-    let first = get(target, action, HOOK_AGENT, limit).await?.map(drop);
-    if !first.as_ref().is_err_and(|error| error.ends_with(NOT_TLS)) {
-        return first;
+    let Err(first) = get(target, action, HOOK_AGENT, limit).await? else { return Ok(()) };
+    if !first.lacks_tls {
+        return Err(first.message);
     }
     let mut plain = HTTPGetAction { scheme: None, ..action.clone() };
     plain.http_headers.get_or_insert_default().retain(|header| !header.name.eq_ignore_ascii_case("authorization"));
     if get(target, &plain, HOOK_AGENT, limit).await?.is_err() {
-        return first;
+        return Err(first.message);
     }
     let message = format!(
         "request to HTTPS lifecycle hook {} got HTTP response, retry with HTTP succeeded",
@@ -71,7 +84,7 @@ async fn get(
     action: &HTTPGetAction,
     agent: &'static str,
     limit: Duration,
-) -> Result<Result<HttpResponse, String>, String> {
+) -> Result<Result<HttpResponse, Failure>, String> {
     let tls = action.scheme.as_deref().is_some_and(|s| s.eq_ignore_ascii_case("https"));
     let port = match &action.port {
         IntOrString::String(name) if name.is_empty() => DEFAULT_PORT,
@@ -81,7 +94,7 @@ async fn get(
     let headers = headers(action, agent)?;
     let first = url.to_string();
     let late = || format!("Get {first:?}: context deadline exceeded (Client.Timeout exceeded while awaiting headers)");
-    Ok(tokio::time::timeout(limit, follow(target, url, headers)).await.unwrap_or_else(|_| Err(late())))
+    Ok(tokio::time::timeout(limit, follow(target, url, headers)).await.unwrap_or_else(|_| Err(late().into())))
 }
 
 fn headers(action: &HTTPGetAction, agent: &'static str) -> Result<HeaderMap, String> {
@@ -103,16 +116,17 @@ fn headers(action: &HTTPGetAction, agent: &'static str) -> Result<HeaderMap, Str
     Ok(headers)
 }
 
-async fn follow(target: &Target<'_>, mut url: Url, mut headers: HeaderMap) -> Result<HttpResponse, String> {
+async fn follow(target: &Target<'_>, mut url: Url, mut headers: HeaderMap) -> Result<HttpResponse, Failure> {
     let has_referer = headers.contains_key(REFERER);
     for _ in 0..REDIRECT_LIMIT {
         let text = url.to_string();
-        let failed = |error: String| format!("Get {text:?}: {error}");
+        let failed = |error: Failure| Failure { message: format!("Get {text:?}: {}", error.message), ..error };
         let (response, location) = send(target, &url, &headers).await.map_err(failed)?;
         let Some(location) = location.filter(|to| REDIRECTS.contains(&response.status) && !to.is_empty()) else {
             return Ok(response);
         };
-        let Some((next, is_absolute)) = url.redirected(&location).map_err(|error| failed(error.to_string()))? else {
+        let Some((next, is_absolute)) = url.redirected(&location).map_err(|error| failed(error.to_string().into()))?
+        else {
             return Ok(response);
         };
         if is_absolute {
@@ -125,14 +139,14 @@ async fn follow(target: &Target<'_>, mut url: Url, mut headers: HeaderMap) -> Re
         }
         url = next;
     }
-    Err(format!("Get {:?}: stopped after {REDIRECT_LIMIT} redirects", url.to_string()))
+    Err(format!("Get {:?}: stopped after {REDIRECT_LIMIT} redirects", url.to_string()).into())
 }
 
-async fn send(target: &Target<'_>, url: &Url, headers: &HeaderMap) -> Result<(HttpResponse, Option<String>), String> {
+async fn send(target: &Target<'_>, url: &Url, headers: &HeaderMap) -> Result<(HttpResponse, Option<String>), Failure> {
     let address = authority(&url.host, url.port);
     let connection = target.connect(&url.host, url.port).await.map_err(|e| dial_text(&address, &e))?;
     let connection: Box<dyn Connection> = if url.tls {
-        Box::new(insecure_tls::connect(connection).await.map_err(|e| handshake_text(&e))?)
+        Box::new(insecure_tls::connect(connection).await.map_err(|e| handshake_failure(&e))?)
     } else {
         connection
     };
@@ -156,9 +170,11 @@ async fn send(target: &Target<'_>, url: &Url, headers: &HeaderMap) -> Result<(Ht
 }
 
 /// A failed TLS handshake, as Go words it.
-fn handshake_text(error: &std::io::Error) -> String {
+fn handshake_failure(error: &std::io::Error) -> Failure {
     let text = error.to_string();
-    if text.contains("InvalidContentType") { NOT_TLS.to_owned() } else { text }
+    // The name of rustls's error.
+    let lacks_tls = text.contains("InvalidContentType");
+    Failure { message: if lacks_tls { NOT_TLS.to_owned() } else { text }, lacks_tls }
 }
 
 /// What went wrong, as Go words it.
@@ -175,7 +191,8 @@ mod tests {
         let (client, mut server) = tokio::io::duplex(16 << 10);
         tokio::io::AsyncWriteExt::write_all(&mut server, b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("written");
         let error = insecure_tls::connect(client).await.map(drop).expect_err("no TLS");
-        assert_eq!(handshake_text(&error), NOT_TLS);
+        let failure = handshake_failure(&error);
+        assert_eq!((failure.message.as_str(), failure.lacks_tls), (NOT_TLS, true));
     }
 
     #[test]
