@@ -41,11 +41,3 @@ impl Reference<'_> {
         items(&spec["from"]).any(is_from) && items(&spec["to"]).any(is_to)
     }
 }
-
-/// Whether a listener of a stored Gateway names this Secret.
-pub fn names_secret(gateway: &Value, namespace: &str, name: &str) -> bool {
-    let mut all = items(&gateway["spec"]["listeners"]).flat_map(|listener| items(&listener["tls"]["certificateRefs"]));
-    all.any(|one| {
-        one["name"] == name && *one.get("namespace").unwrap_or(&gateway["metadata"]["namespace"]) == namespace
-    })
-}

@@ -100,16 +100,6 @@ fn not_acceptable(known: &str) -> ApiError {
 ///
 /// `tagged` is for discovery and OpenAPI documents, which clients fetch repeatedly. They get an `ETag`, and a matching
 /// `If-None-Match` returns 304.
-pub async fn from_api(
-    response: ApiResponse,
-    format: Format,
-    headers: &HeaderMap,
-    tagged: bool,
-) -> Result<Response<Body>, ApiError> {
-    convert(response, Encoding::Plain(format), headers, tagged).await
-}
-
-/// [`from_api`] for any encoding.
 pub(crate) async fn convert(
     response: ApiResponse,
     encoding: Encoding,
@@ -314,7 +304,8 @@ mod tests {
             let text = "x".repeat(size);
             let body = codec::encode(&text).expect("encode").into();
             let response = ApiResponse { code: 200, body, ..ApiResponse::default() };
-            let reply = from_api(response, Format::Json, &headers(accept), false).await.expect("a response");
+            let reply =
+                convert(response, Encoding::Plain(Format::Json), &headers(accept), false).await.expect("a response");
             assert_eq!(reply.headers().contains_key(header::CONTENT_ENCODING), compressed, "{size} {accept}");
             let mut sent = reply.into_body().collect().await.expect("body").to_bytes().to_vec();
             if compressed {
@@ -331,14 +322,17 @@ mod tests {
     async fn a_matching_etag_returns_304() {
         let response =
             || ApiResponse { code: 200, content_type: "x/y".into(), body: "text".into(), ..ApiResponse::default() };
-        let first = from_api(response(), Format::AsIs, &HeaderMap::new(), true).await.expect("a response");
+        let first =
+            convert(response(), Encoding::Plain(Format::AsIs), &HeaderMap::new(), true).await.expect("a response");
         let tag = first.headers()[header::ETAG].clone();
         for (known, code) in [(tag.clone(), 304), (HeaderValue::from_static("\"other\""), 200)] {
             let headers = HeaderMap::from_iter([(header::IF_NONE_MATCH, known)]);
-            let reply = from_api(response(), Format::AsIs, &headers, true).await.expect("a response");
+            let reply = convert(response(), Encoding::Plain(Format::AsIs), &headers, true).await.expect("a response");
             assert_eq!((reply.status().as_u16(), &reply.headers()[header::ETAG]), (code, &tag));
         }
-        let failed = from_api(ApiResponse { code: 403, ..response() }, Format::AsIs, &HeaderMap::new(), true).await;
+        let failed =
+            convert(ApiResponse { code: 403, ..response() }, Encoding::Plain(Format::AsIs), &HeaderMap::new(), true)
+                .await;
         assert!(!failed.expect("a response").headers().contains_key(header::ETAG));
     }
 
@@ -347,7 +341,8 @@ mod tests {
         let error = ApiError { retry_after_seconds: Some(3), ..ApiError::new(Reason::TooManyRequests, "busy") };
         let body = codec::encode(&error.to_status()).expect("encode").into();
         let response = ApiResponse { code: 429, body, ..ApiResponse::default() };
-        let reply = from_api(response, Format::Json, &HeaderMap::new(), false).await.expect("a response");
+        let reply =
+            convert(response, Encoding::Plain(Format::Json), &HeaderMap::new(), false).await.expect("a response");
         assert_eq!((reply.status().as_u16(), &reply.headers()[header::RETRY_AFTER]), (429, &HeaderValue::from(3)));
     }
 

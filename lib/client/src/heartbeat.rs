@@ -35,12 +35,6 @@ pub async fn subscribe(bus: &Bus) -> Result<impl futures::Stream<Item = Heartbea
     }))
 }
 
-/// Subscribes to the names of nodes whose agents disconnect. An agent may reconnect right away.
-pub async fn disconnects(bus: &Bus) -> Result<impl futures::Stream<Item = String> + Send + Unpin + use<>, BusError> {
-    let messages = bus.subscribe(subject::DISCONNECTS.to_owned()).await?;
-    Ok(messages.filter_map(|message| std::future::ready(disconnected_node(&message.payload))))
-}
-
 /// The relevant part of a NATS disconnect event.
 /// <https://docs.nats.io/running-a-nats-service/configuration/sys_accounts>
 #[derive(Deserialize)]
@@ -57,10 +51,6 @@ struct Client {
     #[serde(default)]
     name: String,
     id: Option<u64>,
-}
-
-fn disconnected_node(payload: &[u8]) -> Option<String> {
-    closed(payload).filter(|closed| !closed.was_test).map(|closed| closed.node)
 }
 
 fn closed(payload: &[u8]) -> Option<Closed> {
@@ -121,11 +111,12 @@ mod tests {
         let event = |identity: &str, reason: &str| {
             let token = authority.issue_token(identity, &Role::Scheduler, "U", None).expect("a token");
             let client = serde_json::json!({"id": 7, "name": "node:other", "jwt": token});
-            disconnected_node(serde_json::json!({"client": client, "reason": reason}).to_string().as_bytes())
+            let payload = serde_json::json!({"client": client, "reason": reason}).to_string();
+            closed(payload.as_bytes()).map(|closed| closed.node)
         };
         assert_eq!(event("node:n1", "Client Closed").as_deref(), Some("n1"));
         assert_eq!(event("node:n1", "Stale Connection"), None, "its cable may be cut");
         assert_eq!(event("admin", "Client Closed"), None);
-        assert_eq!(disconnected_node(b"x"), None);
+        assert_eq!(closed(b"x").map(|closed| closed.node), None);
     }
 }
