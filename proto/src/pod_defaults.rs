@@ -125,6 +125,25 @@ fn default_references(source: &mut Fields) {
     }
 }
 
+/// The defaults that a pod's volume and a PersistentVolume's spec share.
+pub fn default_in_tree_sources(volume: &mut Fields) {
+    for (source, field, value) in [
+        ("iscsi", "iscsiInterface", "default"),
+        ("rbd", "pool", "rbd"),
+        ("rbd", "user", "admin"),
+        ("rbd", "keyring", "/etc/ceph/keyring"),
+        ("azureDisk", "cachingMode", "ReadWrite"),
+        ("azureDisk", "fsType", "ext4"),
+        ("azureDisk", "kind", "Shared"),
+        ("scaleIO", "storageMode", "ThinProvisioned"),
+        ("scaleIO", "fsType", "xfs"),
+    ] {
+        if let Some(source) = object(volume, source) {
+            put_filled(source, field, value);
+        }
+    }
+}
+
 fn default_volume(volume: &mut Fields) {
     if volume.keys().all(|key| key == "name") {
         put_empty(volume, "emptyDir");
@@ -148,21 +167,7 @@ fn default_volume(volume: &mut Fields) {
             }
         }
     }
-    for (source, field, value) in [
-        ("iscsi", "iscsiInterface", "default"),
-        ("rbd", "pool", "rbd"),
-        ("rbd", "user", "admin"),
-        ("rbd", "keyring", "/etc/ceph/keyring"),
-        ("azureDisk", "cachingMode", "ReadWrite"),
-        ("azureDisk", "fsType", "ext4"),
-        ("azureDisk", "kind", "Shared"),
-        ("scaleIO", "storageMode", "ThinProvisioned"),
-        ("scaleIO", "fsType", "xfs"),
-    ] {
-        if let Some(source) = object(volume, source) {
-            put_filled(source, field, value);
-        }
-    }
+    default_in_tree_sources(volume);
     if let Some(image) = object(volume, "image") {
         let reference = image.get("reference").and_then(Value::as_str).unwrap_or_default();
         let policy = if tag_is_latest(reference) { "Always" } else { "IfNotPresent" };

@@ -324,7 +324,8 @@ pub fn is_dns_label(name: &str) -> bool {
     is_dns_label_of(name, 63)
 }
 
-fn is_dns_label_of(name: &str, limit: usize) -> bool {
+/// Whether `name` is a DNS label of at most `limit` bytes.
+pub fn is_dns_label_of(name: &str, limit: usize) -> bool {
     let edge = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = name.as_bytes();
     bytes.len() <= limit

@@ -8,18 +8,6 @@ use kubus_proto::time::timestamp;
 use kubus_proto::usage::DiskUsage;
 use serde_json::{Value, json};
 
-/// The kubelet leaves out what it does not know.
-fn without_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(without_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(without_nulls),
-        _ => {}
-    }
-}
-
 fn usage(snapshot: &Snapshot, row: &Statistics, nano_cores: Option<u64>, time: &str) -> Value {
     let available = row.limit_bytes.filter(|limit| *limit > 0).map(|limit| limit.saturating_sub(row.working_set_bytes));
     let mut usage = json!({
@@ -122,6 +110,7 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
     node["rlimit"] =
         json!({"time": time, "maxpid": host.pids, "curproc": host.pids.saturating_sub(host.pids_available)});
     let mut summary = json!({"node": node, "pods": snapshot.pods().into_iter().map(pod).collect::<Vec<_>>()});
-    without_nulls(&mut summary);
+    // The kubelet leaves out what it does not know.
+    kubus_manifest::remove_nulls(&mut summary);
     summary.to_string()
 }

@@ -3,7 +3,7 @@
 use super::scope::Scope;
 use super::set::{FieldSet, Mark};
 use super::step::{self, Step};
-use super::types::{Key, Node, Relation, Scalar, Type, View};
+use super::types::{Node, Relation, Scalar, Type, View};
 use kubus_proto::status::{CAUSES_LIMIT, FIELD_LIMIT_BYTES, shortened};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -130,7 +130,7 @@ impl Check {
                     continue;
                 }
                 Relation::Set => step::of_value(item),
-                Relation::Keyed(keys) => keyed(keys, item),
+                Relation::Keyed(keys) => step::of_keys(keys, item),
             };
             match step {
                 Err(error) => self.report(format_args!("element {i}: {error}")),
@@ -146,20 +146,11 @@ impl Check {
     }
 }
 
-fn keyed(keys: &[Key], item: &Value) -> Result<String, step::StepError> {
-    step::of_keys(keys, item)
-}
-
 fn type_error(scalar: Scalar, value: &Value) -> Option<String> {
-    let kind = match value {
-        Value::Null => return None,
-        Value::Bool(_) => "bool",
-        Value::Number(number) if number.is_f64() => "float64",
-        Value::Number(_) => "int64",
-        Value::String(_) => "string",
-        Value::Array(_) => "[]interface {}",
-        Value::Object(_) => "map[string]interface {}",
-    };
+    if value.is_null() {
+        return None;
+    }
+    let kind = kubus_proto::go_format::type_name(value);
     match (scalar, value) {
         (Scalar::Number, Value::Number(_))
         | (Scalar::Text, Value::String(_))

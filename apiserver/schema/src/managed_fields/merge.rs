@@ -1,5 +1,6 @@
 //! Structured merge: merges a configuration into an object, and removes a field set from an object.
 
+use super::compare::is_empty;
 use super::set::{Tree, at};
 use super::step;
 use super::types::{Key, Type, View};
@@ -23,18 +24,9 @@ pub(super) fn whole(of: Type<'_>, config: &Value, path: String) -> Option<String
     }
 }
 
-fn is_empty(value: Option<&Value>) -> bool {
-    match value {
-        None | Some(Value::Null) => true,
-        Some(Value::Array(items)) => items.is_empty(),
-        Some(Value::Object(fields)) => fields.is_empty(),
-        Some(Value::Bool(_) | Value::Number(_) | Value::String(_)) => false,
-    }
-}
-
 fn values(of: Type<'_>, live: Option<&Value>, config: Option<&Value>) -> Option<Value> {
     let either = || config.or(live).cloned();
-    if is_empty(live) && is_empty(config) {
+    if live.is_none_or(is_empty) && config.is_none_or(is_empty) {
         return either();
     }
     // The configuration decides the type of the value, unless it is null.

@@ -47,7 +47,13 @@ pub fn validate_label_selector(selector: &LabelSelector, path: &FieldPath<'_>, c
 
 fn validate_requirement(requirement: &LabelSelectorRequirement, path: &FieldPath<'_>, causes: &mut Causes) {
     let values = requirement.values.as_deref().unwrap_or_default();
-    match requirement.operator.as_str() {
+    validate_set_operator(&requirement.operator, values, path, causes);
+    validate_operands(&requirement.key, values, path, causes);
+}
+
+/// The operators that label selectors and node selectors share, and their number of values.
+pub fn validate_set_operator(operator: &str, values: &[String], path: &FieldPath<'_>, causes: &mut Causes) {
+    match operator {
         "In" | "NotIn" if values.is_empty() => {
             causes.push(required(path.field("values"), "must be specified when `operator` is 'In' or 'NotIn'"));
         }
@@ -58,7 +64,11 @@ fn validate_requirement(requirement: &LabelSelectorRequirement, path: &FieldPath
         "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
         other => causes.push(invalid(path.field("operator"), other, "not a valid selector operator")),
     }
-    validate_label_name(&requirement.key, &path.field("key"), causes);
+}
+
+/// The key and the values of a selector's expression.
+pub fn validate_operands(key: &str, values: &[String], path: &FieldPath<'_>, causes: &mut Causes) {
+    validate_label_name(key, &path.field("key"), causes);
     for (i, value) in values.iter().enumerate() {
         let problems = label_value(value);
         let values = path.field("values");

@@ -3,7 +3,7 @@
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>
 
 pub use super::domains::domain_prefixed_path;
-use kubus_proto::selector::{is_dns_label, is_dns_subdomain, is_label_value};
+use kubus_proto::selector::{is_dns_label, is_dns_label_of, is_dns_subdomain, is_label_value};
 
 /// The rule for `metadata.name`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,13 +60,7 @@ fn check(text: &str, limit: usize, good: bool, otherwise: &str) -> Vec<String> {
 
 /// Labels of lower-case letters, digits and dashes, without regard to their length.
 fn is_dotted_labels(text: &str) -> bool {
-    text.split('.').all(|label| {
-        let edge = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-        let bytes = label.as_bytes();
-        bytes.first().is_some_and(|b| edge(*b))
-            && bytes.last().is_some_and(|b| edge(*b))
-            && bytes.iter().all(|b| edge(*b) || *b == b'-')
-    })
+    text.split('.').all(|label| is_dns_label_of(label, usize::MAX))
 }
 
 /// RFC 1123 subdomain.

@@ -10,6 +10,7 @@ use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use kubus_proto::defaulting::{object, object_or_new, put, put_filled};
 use kubus_proto::local_data::MOVING_TO;
+use kubus_proto::pod_defaults::default_in_tree_sources;
 use kubus_proto::storage::VOLUME_PROTECTION;
 use kubus_schema::causes::{Causes, forbidden, not_supported, required};
 use serde_json::{Value, json};
@@ -73,21 +74,7 @@ fn defaults(volume: &mut Value) {
     if let Some(path) = object(spec, "hostPath") {
         put(path, "type", "");
     }
-    for (source, field, value) in [
-        ("iscsi", "iscsiInterface", "default"),
-        ("rbd", "pool", "rbd"),
-        ("rbd", "user", "admin"),
-        ("rbd", "keyring", "/etc/ceph/keyring"),
-        ("azureDisk", "cachingMode", "ReadWrite"),
-        ("azureDisk", "fsType", "ext4"),
-        ("azureDisk", "kind", "Shared"),
-        ("scaleIO", "storageMode", "ThinProvisioned"),
-        ("scaleIO", "fsType", "xfs"),
-    ] {
-        if let Some(source) = object(spec, source) {
-            put_filled(source, field, value);
-        }
-    }
+    default_in_tree_sources(spec);
 }
 
 fn validate_spec(spec: &PersistentVolumeSpec, causes: &mut Causes) {

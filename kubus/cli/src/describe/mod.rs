@@ -28,7 +28,7 @@ mod writer;
 
 pub(crate) use related::{replica_sets_of, revisions_of};
 pub use writer::Description;
-pub(crate) use writer::selector_text;
+pub(crate) use writer::{selector_text, text};
 
 use crate::context::{Context, Query};
 use crate::error::Result;

@@ -3,6 +3,7 @@
 
 use super::full_name;
 use super::tabwriter::TabWriter;
+use crate::describe::text;
 use jiff::Timestamp;
 use kubus_proto::KindRow;
 use kubus_proto::table::table;
@@ -107,14 +108,6 @@ impl TablePrinter {
 pub fn table_of(row: &KindRow, objects: &[Value], now: Timestamp) -> Value {
     let rows = objects.iter().map(|object| (row.cells_of(object, now), object.clone())).collect();
     table(row.columns, rows, "", json!({}))
-}
-
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Null => String::new(),
-        other => other.to_string(),
-    }
 }
 
 /// A cell on one line: text after a line break is cut off, as in kubectl.

@@ -37,7 +37,12 @@ fn of(object: &Value) -> String {
     if object["kind"] == "Secret" {
         content["type"] = or_empty("type");
     }
-    let hash = format!("{:x}", Sha256::digest(go_json(&content, false)));
+    hash_suffix(&go_json(&content, false))
+}
+
+/// The suffix that kubectl and kustomize derive from an object's encoded content.
+pub fn hash_suffix(content: &str) -> String {
+    let hash = format!("{:x}", Sha256::digest(content));
     // No vowels and no digits that look like them: the hash must not read as a word.
     let spoken = |character| match character {
         '0' => 'g',

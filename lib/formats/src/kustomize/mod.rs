@@ -30,6 +30,8 @@ mod tests;
 mod transform;
 mod vars;
 
+pub use digest::hash_suffix;
+
 use directory::{Directory, Shared};
 use resource::Resource;
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! Validation of node affinity and pod (anti-)affinity.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>
 
-use crate::strategy::labels::{validate_label_name, validate_label_selector};
-use crate::strategy::names::{dns_label, label_value};
+use crate::strategy::labels::{validate_label_name, validate_label_selector, validate_operands, validate_set_operator};
+use crate::strategy::names::dns_label;
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{
     Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm,
@@ -98,25 +98,14 @@ fn validate_node_term(term: &NodeSelectorTerm, path: &FieldPath<'_>, causes: &mu
 fn validate_expression(requirement: &NodeSelectorRequirement, path: &FieldPath<'_>, causes: &mut Causes) {
     let values = requirement.values.as_deref().unwrap_or_default();
     match requirement.operator.as_str() {
-        "In" | "NotIn" if values.is_empty() => {
-            causes.push(required(path.field("values"), "must be specified when `operator` is 'In' or 'NotIn'"));
-        }
-        "Exists" | "DoesNotExist" if !values.is_empty() => {
-            let detail = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
-            causes.push(forbidden(path.field("values"), detail));
-        }
         "Gt" | "Lt" if values.len() != 1 => {
             let detail = "must be specified single value when `operator` is 'Lt' or 'Gt'";
             causes.push(required(path.field("values"), detail));
         }
-        "In" | "NotIn" | "Exists" | "DoesNotExist" | "Gt" | "Lt" => {}
-        other => causes.push(invalid(path.field("operator"), other, "not a valid selector operator")),
+        "Gt" | "Lt" => {}
+        other => validate_set_operator(other, values, path, causes),
     }
-    validate_label_name(&requirement.key, &path.field("key"), causes);
-    for (i, value) in values.iter().enumerate() {
-        let path = path.field("values");
-        causes.extend(label_value(value).iter().map(|p| invalid(path.index(i), value.as_str(), p)));
-    }
+    validate_operands(&requirement.key, values, path, causes);
 }
 
 fn validate_weighted_term(weighted: &WeightedPodAffinityTerm, path: &FieldPath<'_>, causes: &mut Causes) {

@@ -9,7 +9,6 @@ use kubus_formats::path_list;
 use kubus_manifest::Variable;
 use kubus_proto::go_format::json as json_text;
 use serde_json::{Map, Value, json};
-use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -139,9 +138,6 @@ pub(super) fn secret(args: &MapArgs, secret_type: Option<&str>) -> Result<Value>
     Ok(if args.append_hash { with_hash(object) } else { object })
 }
 
-/// Length of the hash suffix.
-const HASH_LENGTH: usize = 10;
-
 /// Appends a content hash to the object's name, as kubectl and kustomize do.
 pub(super) fn with_hash(mut object: Value) -> Value {
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
@@ -151,17 +147,7 @@ pub(super) fn with_hash(mut object: Value) -> Value {
     } else if object["binaryData"].is_object() {
         hashed["binaryData"] = object["binaryData"].clone();
     }
-    let digits: String = Sha256::digest(json_text(&hashed)).iter().map(|byte| format!("{byte:02x}")).collect();
-    // Substitute characters so that the hash cannot spell words.
-    let letter = |digit| match digit {
-        '0' => 'g',
-        '1' => 'h',
-        '3' => 'k',
-        'a' => 'm',
-        'e' => 't',
-        other => other,
-    };
-    let hash: String = digits.chars().take(HASH_LENGTH).map(letter).collect();
+    let hash = kubus_formats::kustomize::hash_suffix(&json_text(&hashed));
     object["metadata"]["name"] = json!(format!("{name}-{hash}"));
     object
 }
