@@ -4,13 +4,14 @@ use super::{CONTROLLER_TIMEOUT_S, local_data};
 use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::object::Object;
-use crate::phrase::{Name, Quote, phrase};
+use crate::phrase::{Name, Phrase, Quote, phrase};
 use crate::text::{enumerate, message};
 use crate::typed::{Claim, Event, OrEmpty, Pod, Volume};
-use crate::view::{Lookup, STORAGE_CLASS, VOLUME, View};
+use crate::view::{Lookup, NAMESPACE, STORAGE_CLASS, VOLUME, View};
 use k8s_openapi::api::core::v1;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kubus_proto::CONFINED_LABEL;
 use kubus_proto::storage::CLASS_ANNOTATION;
 use std::collections::BTreeMap;
 
@@ -63,6 +64,7 @@ pub fn claim(view: &View, claim: Claim) -> Finding {
         mismatch(view, claim, class_name)
             .unwrap_or_else(|| Finding::unhealthy("NoMatchingVolume", summary))
             .evidence(candidates(view, class_name))
+            .evidence(confinement(view, claim))
             .next("kubus get persistentvolumes,storageclasses")
     };
     match last {
@@ -92,8 +94,17 @@ pub fn claim(view: &View, claim: Claim) -> Finding {
             }
             Finding::healthy("will be bound when a pod that uses it is scheduled")
         }
-        _ => Finding::new(view.overdue(claim.created(), CONTROLLER_TIMEOUT_S), "NotBound", summary()),
+        _ => Finding::new(view.overdue(claim.created(), CONTROLLER_TIMEOUT_S), "NotBound", summary())
+            .evidence(confinement(view, claim)),
     }
+}
+
+/// The API server refuses such a binding to the controller, and the namespace's users cannot list the volumes.
+fn confinement(view: &View, claim: Claim) -> Option<Phrase> {
+    let namespace = view.optional(|| view.get(NAMESPACE, "", claim.namespace()).found())?;
+    (namespace.label(CONFINED_LABEL) == "true").then(|| {
+        phrase!("the namespace is confined: a hostPath or local volume must reserve the claim in its spec.claimRef")
+    })
 }
 
 /// A claim is also lost if its volume exists and refers to another claim, as after a copy from another cluster.

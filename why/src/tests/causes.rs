@@ -135,3 +135,14 @@ async fn job_without_pods_is_explained_by_its_template_and_stored_log() {
     let fake = Fake { documents: vec![log("bad address 'db'")], ..Fake::with([object("batch/v1 Job j", &job)]) };
     assert_eq!(verdict(&fake.explain().await), "service/db ServiceNotFound");
 }
+
+#[tokio::test]
+async fn unbound_claim_in_a_confined_namespace_names_the_rule_for_host_volumes() {
+    for is_confined in [true, false] {
+        let claim = object("v1 PersistentVolumeClaim data", "spec: {volumeName: disk}, status: {phase: Pending}");
+        let volume = object("v1 PersistentVolume disk", "spec: {hostPath: {path: /srv}}");
+        let labels = format!("metadata: {{labels: {{kubus.io/confined: '{is_confined}'}}}}");
+        let report = Fake::with([claim, volume, object("v1 Namespace a", &labels)]).explain().await;
+        assert_eq!(report.evidence.iter().any(|line| line.contains("spec.claimRef")), is_confined, "{report:?}");
+    }
+}
