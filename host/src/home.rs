@@ -9,11 +9,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The file that an API server leaves in its data directory when it moves a damaged store aside.
-pub(crate) const DAMAGED_MARKER: &str = "DAMAGED";
-
 pub use kubus_os::files::write_private;
 
+/// The file that an API server leaves in its data directory when it moves a damaged store aside.
+pub(crate) const DAMAGED_MARKER: &str = "DAMAGED";
 /// The directory in the home for files on their way to or from the bucket.
 pub const OFFSITE_DIRECTORY: &str = "offsite";
 /// Polling interval while another command holds the lock.
