@@ -3,20 +3,17 @@
 
 use crate::informer::custom::bare_row;
 use crate::plan::{Action, Found, Lookup, Propagation, Target};
-use kubus_client::{Bus, BusError, request_ok_in_parts};
+use kubus_client::api::{DeleteOptions, Preconditions};
+use kubus_client::{Api, Bus, BusError, Patch, Server};
 use kubus_proto::kinds::custom::Definition;
 use kubus_proto::path::ResourcePath;
-use kubus_proto::request::Method;
-use kubus_proto::{ApiError, ApiRequest, Reason, codec};
+use kubus_proto::{ApiError, KindRow, Reason};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::borrow::Cow;
 use std::future::Future;
 
 /// The page size when listing a namespace's content.
 const CONTENT_LIMIT: usize = 100;
-const MERGE_PATCH: &str = "application/merge-patch+json";
 /// Determines the field manager of the controllers' writes, as in Kubernetes.
 const USER_AGENT: &str = "kube-controller-manager/kubus";
 /// The field manager that the API server derives from it.
@@ -43,6 +40,15 @@ impl CallError {
     }
 }
 
+impl From<BusError> for CallError {
+    fn from(error: BusError) -> Self {
+        match error {
+            BusError::Api(refusal) => Self::Refused(refusal),
+            other => Self::NoAnswer(other.to_string()),
+        }
+    }
+}
+
 /// The API as the controllers use it. Tests substitute a simulation.
 pub trait ApiServer: Send + Sync + 'static {
     /// Performs an action and returns the object's new resourceVersion; `None` if it was deleted.
@@ -54,36 +60,22 @@ pub trait ApiServer: Send + Sync + 'static {
 /// The API behind the bus.
 #[derive(Clone)]
 pub struct BusApi {
-    bus: Bus,
+    server: Server,
 }
 
 impl BusApi {
     /// Sends requests over `bus`.
     pub fn new(bus: Bus) -> Self {
-        Self { bus }
+        Self { server: Server::Nats(bus) }
     }
 
-    async fn send<T: DeserializeOwned>(&self, request: ApiRequest) -> Result<Option<T>, CallError> {
-        let body = if request.method == Method::Delete {
-            // Of a deleted collection only the metadata matters, which its first part has.
-            request_ok_in_parts(&self.bus, request).await.map(|(first, _)| first)
-        } else {
-            self.bus.request_ok(request).await
-        };
-        match body {
-            Ok(body) => read(&body),
-            Err(BusError::Api(error)) => Err(error.into()),
-            Err(other) => Err(CallError::NoAnswer(other.to_string())),
-        }
+    fn at<K>(&self, path: String) -> Api<K> {
+        Api::over(self.server.clone(), path).user_agent(USER_AGENT)
     }
-}
 
-/// Decodes a response body; `None` if it is empty.
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<Option<T>, CallError> {
-    if body.is_empty() {
-        return Ok(None);
+    fn objects(&self, row: &KindRow, namespace: &str) -> Api<Option<Written>> {
+        self.at(ResourcePath::of(row, namespace, "", ""))
     }
-    codec::decode(body).map_err(|error| CallError::NoAnswer(error.to_string()))
 }
 
 /// The only part of a write's response that is decoded.
@@ -98,29 +90,42 @@ struct Version {
     resource_version: Option<String>,
 }
 
-impl Written {
-    /// The object's resourceVersion.
-    fn version(self) -> Option<String> {
-        self.metadata?.resource_version
-    }
-}
-
 impl ApiServer for BusApi {
     async fn write(&self, action: &Action) -> Result<Option<String>, CallError> {
-        let request = request_of(action).map_err(|e| CallError::Refused(unencodable(&e)))?;
-        Ok(self.send(request).await?.and_then(Written::version))
+        let written: Option<Written> = match action {
+            Action::Create { row, namespace, object, .. } => self.objects(row, namespace).create(object).await?,
+            Action::Patch { target, subresource, patch } => {
+                let api = self.objects(target.row, &target.namespace).subresource::<Option<Written>>(subresource);
+                api.patch(&target.name, Patch::Merge(&with_preconditions(patch, target))).await?
+            }
+            Action::Delete { target, grace_seconds, propagation } => {
+                let options = DeleteOptions {
+                    preconditions: Some(preconditions(target)),
+                    grace_period_seconds: grace_seconds.map(i64::from),
+                    ..propagation.map(Propagation::options).unwrap_or_default()
+                };
+                self.objects(target.row, &target.namespace).delete_and_read(&target.name, &options).await?
+            }
+            Action::DeleteAll { row, namespace } => {
+                self.objects(row, namespace).delete_all(&Propagation::Background.options()).await?
+            }
+            Action::Finalize { target, object } => {
+                let api = self.objects(target.row, &target.namespace).subresource::<Option<Written>>("finalize");
+                api.replace(&target.name, &with_preconditions(object, target)).await?
+            }
+        };
+        Ok(written.and_then(|written| written.metadata?.resource_version))
     }
 
     async fn look_up(&self, lookup: &Lookup) -> Result<Found, CallError> {
-        let path = lookup.path();
-        let (path, query) = path.split_once('?').unwrap_or((&path, ""));
-        let mut request = ApiRequest::new(Method::Get, path);
-        request.query = query.to_owned();
-        request.user_agent = USER_AGENT.to_owned();
-        if matches!(lookup, Lookup::Content { .. }) {
-            request.query = format!("limit={CONTENT_LIMIT}");
-        }
-        match (lookup, self.send(request).await) {
+        let api: Api<Value> = match lookup {
+            Lookup::Object { .. } | Lookup::CustomKinds => self.at(lookup.path()),
+            Lookup::Content { .. } => self.at(lookup.path()).parameter("limit", &CONTENT_LIMIT.to_string()),
+            Lookup::Served { path, query } => {
+                query.iter().fold(self.at(path.clone()), |api, (key, value)| api.parameter(key, value))
+            }
+        };
+        match (lookup, api.document_opt().await.map_err(CallError::from)) {
             (_, Ok(body)) => Ok(found(lookup, body.unwrap_or_default())),
             // A 404 without the object's name may only mean that its resource is not being served.
             (Lookup::Object { .. }, Err(CallError::Refused(error)))
@@ -135,10 +140,6 @@ impl ApiServer for BusApi {
             (_, Err(error)) => Err(error),
         }
     }
-}
-
-fn unencodable(error: &codec::CodecError) -> ApiError {
-    ApiError::new(Reason::InternalError, error.to_string())
 }
 
 fn found(lookup: &Lookup, body: Value) -> Found {
@@ -157,68 +158,15 @@ fn found(lookup: &Lookup, body: Value) -> Found {
     }
 }
 
-/// Builds the request for an action, including its preconditions.
-pub fn request_of(action: &Action) -> Result<ApiRequest, codec::CodecError> {
-    let (method, path, content_type, body) = match action {
-        Action::Create { row, namespace, object, .. } => {
-            (Method::Post, ResourcePath::of(row, namespace, "", ""), codec::JSON, Cow::Borrowed(object))
-        }
-        Action::Patch { target, subresource, patch } => {
-            let patch = with_preconditions(patch, target);
-            (Method::Patch, path_of(target, subresource), MERGE_PATCH, Cow::Owned(patch))
-        }
-        Action::Delete { target, grace_seconds, propagation } => {
-            let mut options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": conditions(target)});
-            if let Some(seconds) = grace_seconds {
-                options["gracePeriodSeconds"] = json!(seconds);
-            }
-            if let Some(propagation) = propagation {
-                options["propagationPolicy"] = json!(policy(*propagation));
-            }
-            (Method::Delete, path_of(target, ""), codec::JSON, Cow::Owned(options))
-        }
-        Action::DeleteAll { row, namespace } => {
-            let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy(Propagation::Background)});
-            (Method::Delete, ResourcePath::of(row, namespace, "", ""), codec::JSON, Cow::Owned(options))
-        }
-        Action::Finalize { target, object } => {
-            (Method::Put, path_of(target, "finalize"), codec::JSON, Cow::Owned(with_preconditions(object, target)))
-        }
-    };
-    let mut request = ApiRequest::new(method, path);
-    request.content_type = content_type.to_owned();
-    request.user_agent = USER_AGENT.to_owned();
-    request.body = codec::encode(&body)?.into();
-    Ok(request)
-}
-
-fn path_of(target: &Target, subresource: &str) -> String {
-    ResourcePath::of(target.row, &target.namespace, &target.name, subresource)
-}
-
-fn policy(propagation: Propagation) -> &'static str {
-    match propagation {
-        Propagation::Foreground => "Foreground",
-        Propagation::Background => "Background",
-        Propagation::Orphan => "Orphan",
-    }
-}
-
-fn conditions(target: &Target) -> Value {
-    let mut all = serde_json::Map::new();
-    if !target.uid.is_empty() {
-        all.insert("uid".to_owned(), json!(target.uid));
-    }
-    if let Some(version) = &target.resource_version {
-        all.insert("resourceVersion".to_owned(), json!(version));
-    }
-    Value::Object(all)
+fn preconditions(target: &Target) -> Preconditions {
+    let uid = (!target.uid.is_empty()).then(|| target.uid.clone());
+    Preconditions { uid, resource_version: target.resource_version.clone() }
 }
 
 /// A resourceVersion in a patch or an update is a precondition, and so is a uid.
 fn with_preconditions(body: &Value, target: &Target) -> Value {
     let mut body = body.clone();
-    if let (Some(body), Value::Object(conditions)) = (body.as_object_mut(), conditions(target)) {
+    if let (Some(body), Value::Object(conditions)) = (body.as_object_mut(), json!(preconditions(target))) {
         let metadata = body.entry("metadata").or_insert_with(|| json!({}));
         if let Some(metadata) = metadata.as_object_mut() {
             metadata.extend(conditions);
@@ -230,7 +178,22 @@ fn with_preconditions(body: &Value, target: &Target) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
     use kubus_proto::kinds::{namespace, pod};
+    use kubus_proto::request::Method;
+    use kubus_proto::{ApiRequest, ApiResponse, codec};
+    use std::sync::{Arc, mpsc};
+
+    /// An API that gives every request this response, and the requests that it has received.
+    fn responding(body: Vec<u8>) -> (BusApi, mpsc::Receiver<ApiRequest>) {
+        let (received, requests) = mpsc::channel();
+        let server = Server::Delegate(Arc::new(move |request: ApiRequest| {
+            _ = received.send(request);
+            let response = ApiResponse { code: 200, body: body.clone().into(), ..ApiResponse::default() };
+            std::future::ready(Ok::<_, BusError>(response)).boxed()
+        }));
+        (BusApi { server }, requests)
+    }
 
     fn target(version: Option<&str>) -> Target {
         Target {
@@ -242,8 +205,9 @@ mod tests {
         }
     }
 
-    #[test]
-    fn of_an_answer_to_a_write_only_the_version_is_read() {
+    #[tokio::test]
+    async fn of_an_answer_to_a_write_only_the_version_is_read() {
+        let action = Action::Delete { target: target(None), grace_seconds: None, propagation: None };
         let pod = json!({"kind": "Pod", "metadata": {"name": "a", "labels": {"a": "b"}, "resourceVersion": "7"},
             "spec": {"containers": [{"name": "c", "ports": [{"containerPort": 80}]}]}});
         for (answer, expected) in [
@@ -252,16 +216,24 @@ mod tests {
             (json!({"kind": "Status", "status": "Success"}), None),
             (Value::Null, None),
         ] {
-            let body = codec::encode(&answer).expect("encodes");
-            let version = read(&body).expect("reads").and_then(Written::version);
+            let (api, _) = responding(codec::encode(&answer).expect("encodes"));
+            let version = api.write(&action).await.expect("reads");
             assert_eq!(version.as_deref(), expected, "{answer}");
         }
-        assert!(read::<Written>(&[]).is_ok_and(|nothing| nothing.is_none()));
-        assert!(matches!(read::<Written>(&[0xc1]), Err(CallError::NoAnswer(_))));
+        assert!(matches!(responding(vec![0xc1]).0.write(&action).await, Err(CallError::NoAnswer(_))));
     }
 
-    #[test]
-    fn requests_carry_their_preconditions() {
+    #[tokio::test]
+    async fn lookup_sends_its_query_and_takes_an_empty_response() {
+        let (api, requests) = responding(Vec::new());
+        let lookup = Lookup::Served { path: "/metrics".into(), query: vec![("labelSelector", "a=b".into())] };
+        assert!(matches!(api.look_up(&lookup).await, Ok(Found::Object(Value::Null))));
+        assert_eq!(requests.try_recv().expect("a request").query, "labelSelector=a%3Db");
+    }
+
+    #[tokio::test]
+    async fn requests_carry_their_preconditions() {
+        let (api, requests) = responding(codec::encode(&Value::Null).expect("encodes"));
         let patch = json!({"metadata": {"labels": {"a": "b"}}});
         for (action, method, path, body) in [
             (
@@ -278,14 +250,13 @@ mod tests {
                 },
                 Method::Delete,
                 "/api/v1/namespaces/ns/pods/a",
-                json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "u"},
-                    "gracePeriodSeconds": 0, "propagationPolicy": "Foreground"}),
+                json!({"preconditions": {"uid": "u"}, "gracePeriodSeconds": 0, "propagationPolicy": "Foreground"}),
             ),
             (
                 Action::DeleteAll { row: &pod::ROW, namespace: "ns".into() },
                 Method::Delete,
                 "/api/v1/namespaces/ns/pods",
-                json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background"}),
+                json!({"propagationPolicy": "Background"}),
             ),
             (
                 Action::Finalize {
@@ -297,7 +268,8 @@ mod tests {
                 json!({"spec": {"finalizers": []}, "metadata": {"uid": "u", "resourceVersion": "8"}}),
             ),
         ] {
-            let request = request_of(&action).expect("encodes");
+            api.write(&action).await.expect("written");
+            let request = requests.try_recv().expect("a request");
             assert_eq!((request.method, request.path.as_str()), (method, path));
             assert_eq!(codec::decode::<Value>(&request.body).expect("decodes"), body);
         }

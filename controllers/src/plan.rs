@@ -10,6 +10,8 @@ use kubus_proto::rng::HashMap;
 use serde_json::Value;
 use std::time::Duration;
 
+pub use kubus_client::api::Propagation;
+
 /// The clocks, read once before planning.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
@@ -50,17 +52,6 @@ impl Target {
             resource_version: None,
         }
     }
-}
-
-/// The deletion propagation policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Propagation {
-    /// Dependents are deleted first.
-    Foreground,
-    /// Dependents are deleted afterwards.
-    Background,
-    /// Dependents are kept.
-    Orphan,
 }
 
 /// One request that changes the cluster.

@@ -1,7 +1,7 @@
 //! The typed API client. Objects travel as MessagePack, with the retries and the fencing token of the [`Bus`].
 
 use crate::watch::{self, Events, PAGE_COUNT, Progress};
-use crate::{Bus, BusError, Server, stored};
+use crate::{Bus, BusError, Server, request_ok_in_parts, stored};
 use bytes::Bytes;
 use k8s_openapi::{NamespaceResourceScope, Resource};
 use kubus_proto::path::encode;
@@ -28,6 +28,28 @@ pub enum Patch<'a> {
     Json(&'a Value),
     /// Server-side apply. With `force`, it takes fields over from other managers.
     Apply { manager: &'a str, force: bool, object: &'a Value },
+}
+
+/// What a deletion does to the object's dependents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Propagation {
+    /// They are deleted first.
+    Foreground,
+    /// They are deleted afterwards.
+    Background,
+    /// They are kept.
+    Orphan,
+}
+
+impl Propagation {
+    pub fn options(self) -> DeleteOptions {
+        let policy = match self {
+            Self::Foreground => "Foreground",
+            Self::Background => "Background",
+            Self::Orphan => "Orphan",
+        };
+        DeleteOptions { propagation_policy: Some(policy.to_owned()), ..DeleteOptions::default() }
+    }
 }
 
 /// Turns an expected refusal into `None`.
@@ -119,21 +141,21 @@ impl<K> Api<K> {
         Api { server: self.server.clone(), collection: self.collection.clone(), kind: PhantomData }
     }
 
-    /// Sets the label selector of lists and watches.
+    /// Sets the label selector of lists, watches and [`Self::delete_all`].
     pub fn labels(mut self, selector: &str) -> Self {
         selector.clone_into(&mut self.collection.labels);
         self
     }
 
-    /// Sets the field selector of lists and watches.
+    /// Sets the field selector of lists, watches and [`Self::delete_all`].
     pub fn fields(mut self, selector: &str) -> Self {
         selector.clone_into(&mut self.collection.fields);
         self
     }
 
     /// Sets the user agent of all requests but those of watches.
-    pub fn user_agent(mut self, name: &str) -> Self {
-        name.clone_into(&mut self.collection.user_agent);
+    pub fn user_agent(mut self, name: &'static str) -> Self {
+        self.collection.user_agent = name;
         self
     }
 
@@ -187,6 +209,12 @@ impl<K: DeserializeOwned> Api<K> {
     /// Gets the path itself, with the parameters: a discovery document, or a list together with its kind.
     pub async fn document(&self) -> Result<K> {
         self.send(self.collection.request(Method::Get)).await
+    }
+
+    /// `None` if the response has no body, as that of an aggregated API may.
+    pub async fn document_opt(&self) -> Result<Option<K>> {
+        let body = self.server.request_ok(self.collection.request(Method::Get)).await?;
+        if body.is_empty() { Ok(None) } else { decode(&body).map(Some) }
     }
 
     pub async fn list(&self) -> Result<Vec<K>> {
@@ -245,6 +273,21 @@ impl<K: DeserializeOwned> Api<K> {
         self.subresource::<K>("status").patch(name, patch).await
     }
 
+    /// Like [`Self::delete`], and returns the response: the object's last state, or a `Status`.
+    pub async fn delete_and_read(&self, name: &str, options: &DeleteOptions) -> Result<K> {
+        self.send(with_body(self.collection.named(Method::Delete, name)?, options)?).await
+    }
+
+    /// Deletes the selected objects. Returns their list, or only the first part of a large one.
+    pub async fn delete_all(&self, options: &DeleteOptions) -> Result<K> {
+        let mut request = with_body(self.collection.request(Method::Delete), options)?;
+        append(&mut request.query, &self.collection.selectors());
+        match &self.server {
+            Server::Nats(bus) => decode(&request_ok_in_parts(bus, request).await?.0),
+            Server::Https(_) | Server::Delegate(_) => self.send(request).await,
+        }
+    }
+
     async fn send(&self, request: ApiRequest) -> Result<K> {
         decode(&self.server.request_ok(request).await?)
     }
@@ -299,7 +342,7 @@ struct Collection {
     subresource: String,
     labels: String,
     fields: String,
-    user_agent: String,
+    user_agent: &'static str,
     parameters: Vec<String>,
     impersonated: Option<UserInfo>,
     is_last_known: bool,
@@ -307,13 +350,17 @@ struct Collection {
 
 impl Collection {
     fn request(&self, method: Method) -> ApiRequest {
+        self.request_at(method, self.path.clone())
+    }
+
+    fn request_at(&self, method: Method, path: String) -> ApiRequest {
         let on_behalf =
             self.impersonated.clone().map(|user| OnBehalf { impersonate: Some(user), ..OnBehalf::default() });
         ApiRequest {
             query: self.parameters.join("&"),
-            user_agent: self.user_agent.clone(),
+            user_agent: self.user_agent.to_owned(),
             on_behalf,
-            ..ApiRequest::new(method, self.path.as_str())
+            ..ApiRequest::new(method, path)
         }
     }
 
@@ -322,17 +369,13 @@ impl Collection {
         if name.is_empty() {
             return Err(ApiError::new(Reason::BadRequest, "the object's name is empty").into());
         }
-        let mut path = format!("{}/{}", self.path, encode(name));
-        if !self.subresource.is_empty() {
-            path = format!("{path}/{}", self.subresource);
-        }
-        Ok(ApiRequest { path, ..self.request(method) })
+        let separator = if self.subresource.is_empty() { "" } else { "/" };
+        Ok(self.request_at(method, format!("{}/{}{separator}{}", self.path, encode(name), self.subresource)))
     }
 
     fn read(&self, mut request: ApiRequest) -> ApiRequest {
         if self.is_last_known {
-            let separator = if request.query.is_empty() { "" } else { "&" };
-            request.query = format!("{}{separator}resourceVersion=0", request.query);
+            append(&mut request.query, "resourceVersion=0");
         }
         request
     }
@@ -363,6 +406,13 @@ impl Collection {
         let given = all.iter().filter(|(_, selector)| !selector.is_empty());
         given.map(|(key, selector)| format!("{key}={}", encode(selector))).collect::<Vec<_>>().join("&")
     }
+}
+
+fn append(query: &mut String, parameters: &str) {
+    if !query.is_empty() && !parameters.is_empty() {
+        query.push('&');
+    }
+    query.push_str(parameters);
 }
 
 fn with_body(request: ApiRequest, body: &impl Serialize) -> Result<ApiRequest> {
