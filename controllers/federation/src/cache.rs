@@ -4,10 +4,10 @@ use crate::client::Client;
 use crate::kinds::Kind;
 use crate::mirror::{Mirror, Needs, Scope, Unlisted};
 use crate::objects::Object;
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
 use kubus_client::BusError;
-use kubus_client::watch::{Event, WatchError};
+use kubus_client::watch::{self, Change, WatchError};
 use kubus_proto::Reason;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -119,19 +119,18 @@ impl Cache {
 
     /// Mirrors a kind in one namespace or, if that is empty, in all, until it is dropped.
     pub async fn watch(&self, client: &Client, kind: Kind, namespace: &str, selector: String) {
-        let mut events = client.api(kind, namespace).labels(&selector).watch_with_managed_fields();
-        let mut listed = Vec::new();
+        let events = client.api(kind, namespace).labels(&selector).watch_with_managed_fields();
+        let objects = events.map_ok(move |event| event.map(|json: Value| Object::new(kind, json)));
+        let mut changes = watch::changes(objects.boxed());
         let began = Instant::now();
-        while let Some(event) = events.next().await {
-            match event.map(|event| event.map(|json: Value| Object::new(kind, json))) {
-                Ok(Event::Init) => listed.clear(),
-                Ok(Event::InitApply(object)) => listed.push(object),
-                Ok(Event::InitDone) => self.update_kind(kind, |state| {
-                    state.mirror.set_listed(kind, namespace, std::mem::take(&mut listed));
+        while let Some(change) = changes.next().await {
+            match change {
+                Ok(Change::All(listed)) => self.update_kind(kind, |state| {
+                    state.mirror.set_listed(kind, namespace, listed);
                     state.stop_awaiting(kind, namespace);
                 }),
-                Ok(Event::Apply(object)) => self.update_kind(kind, |state| state.mirror.apply_event(object)),
-                Ok(Event::Delete(object)) => self.update_kind(kind, |state| state.mirror.apply_deletion(&object)),
+                Ok(Change::Applied(object)) => self.update_kind(kind, |state| state.mirror.apply_event(object)),
+                Ok(Change::Deleted(object)) => self.update_kind(kind, |state| state.mirror.apply_deletion(&object)),
                 Err(WatchError::Expired(_)) => {}
                 Err(WatchError::Bus(error)) => {
                     let delay = if !namespace.is_empty() && error.reason() == Some(Reason::Forbidden) {

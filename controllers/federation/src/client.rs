@@ -9,11 +9,12 @@ use kubus_client::api::{DeleteOptions, Preconditions, collection_path};
 use kubus_client::https::Https;
 use kubus_client::{Api, Bus, BusError, Patch, Server};
 use kubus_proto::json::text;
-use kubus_proto::request::Method;
 use kubus_proto::server_status::IDENTITY_PATH;
-use kubus_proto::{ApiError, ApiRequest, FEDERATION_CONTROLLER, Reason, codec};
+use kubus_proto::{ApiError, FEDERATION_CONTROLLER, Reason};
 use serde_json::Value;
 use std::time::Duration;
+
+pub use kubus_client::api::Propagation;
 
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// Kubernetes has no reason code for a field that cannot change. These are its texts for one.
@@ -24,24 +25,6 @@ const IMMUTABLE: [&str; 5] = [
     "cannot change roleRef",
     "updates to statefulset spec",
 ];
-
-/// What a deletion does to the object's dependents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Propagation {
-    Background,
-    Foreground,
-    Orphan,
-}
-
-impl Propagation {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Background => "Background",
-            Self::Foreground => "Foreground",
-            Self::Orphan => "Orphan",
-        }
-    }
-}
 
 /// Whether an update was refused for a field that only a new object can change. An admission policy names no field.
 pub(crate) fn is_immutable(error: &ApiError) -> bool {
@@ -87,9 +70,8 @@ impl Client {
     }
 
     /// Reads a response that is not an object, such as that of `/version`.
-    pub async fn get(&self, path: &str, query: &str) -> Result<Value, BusError> {
-        let request = ApiRequest { query: query.to_owned(), ..ApiRequest::new(Method::Get, path) };
-        Ok(codec::decode(&self.server.request_ok(request).await?)?)
+    pub async fn get(&self, path: &str) -> Result<Value, BusError> {
+        self.at(path.to_owned()).document().await
     }
 
     pub async fn read(&self, key: &Key) -> Result<Object, BusError> {
@@ -103,12 +85,12 @@ impl Client {
 
     /// When the hub was last restored, in Unix seconds; 0 if it never was.
     pub async fn epoch(&self) -> anyhow::Result<u64> {
-        self.get(IDENTITY_PATH, "").await?["epoch"].as_u64().context("the API server did not state its epoch")
+        self.get(IDENTITY_PATH).await?["epoch"].as_u64().context("the API server did not state its epoch")
     }
 
     /// The hub's newest resource version.
     pub(crate) async fn revision(&self) -> anyhow::Result<u64> {
-        let list: List = decode(&self.get(&Kind::Namespace.path(""), "limit=1").await?);
+        let list: List = decode(&self.api(Kind::Namespace, "").parameter("limit", "1").document().await?);
         list.metadata.resource_version.parse().context("the API server did not state its revision")
     }
 
@@ -122,8 +104,7 @@ impl Client {
     pub async fn delete(&self, key: &Key, uid: &str, propagation: Propagation) -> Result<(), BusError> {
         let options = DeleteOptions {
             preconditions: Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None }),
-            propagation_policy: Some(propagation.as_str().to_owned()),
-            ..DeleteOptions::default()
+            ..propagation.options()
         };
         self.api(key.kind, &key.namespace).delete(&key.name, &options).await
     }
