@@ -26,6 +26,8 @@ pub enum Reason {
     Stale,
     /// An object with that name exists, and is not the hub's.
     Foreign,
+    /// Such an object could not be adopted.
+    NotAdopted,
     Immutable,
     /// The member refuses a Service's cluster IP.
     Address,

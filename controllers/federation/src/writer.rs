@@ -34,7 +34,7 @@ pub fn classify(error: &BusError, write: &Write) -> (Reason, String) {
         (_, Operation::Create(_)) => Reason::Other,
         (BusError::Api(error), _) if matches!(error.reason, Refusal::NotFound | Refusal::Conflict) => Reason::Stale,
         // These two keep the reason that led to them, so that the next plan repeats them.
-        (_, Operation::Adopt { .. }) => Reason::Foreign,
+        (_, Operation::Adopt { .. }) => Reason::NotAdopted,
         (_, Operation::Recreate { .. }) => Reason::Immutable,
         (BusError::Api(error), Operation::Replace(_)) if is_immutable(error) => Reason::Immutable,
         _ => Reason::Other,

@@ -65,7 +65,7 @@ fn release_dependencies<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, workload
 }
 
 fn report<'a>(plan: &mut Plan<'a>, policy: Option<&Policy<'a>>, cluster: &Cluster<'a>, key: &Key, progress: Progress) {
-    let Err(Blocked::Problem(why)) = progress else { return };
+    let Some(why) = progress.err().and_then(Blocked::problem) else { return };
     match policy {
         Some(policy) => plan.report(policy).problems.insert(format!("{key} in {}: {why}", cluster.name)),
         None => {
@@ -155,7 +155,7 @@ fn clean_up<'a>(plan: &mut Plan<'a>, cluster: &'a Cluster<'a>) {
                 })
             }
         };
-        if key.kind == Kind::Service && matches!(progress, Err(Blocked::Problem(_))) {
+        if key.kind == Kind::Service && matches!(progress, Err(Blocked::Foreign | Blocked::Problem(_))) {
             busy.insert(key.namespace.as_str());
         }
         report(plan, policy, cluster, key, progress);

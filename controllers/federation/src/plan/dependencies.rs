@@ -2,7 +2,7 @@
 
 use super::copies::{self, Copy};
 use super::policies::{CHANGE, Policy, READ};
-use super::{Blocked, Cluster, FOREIGN, Plan, Progress, autoscaling, budgets, prerequisites, restore};
+use super::{Blocked, Cluster, Plan, Progress, autoscaling, budgets, prerequisites, restore};
 use crate::api::HUB;
 use crate::body::{Body, Drift};
 use crate::kinds::Kind;
@@ -103,9 +103,9 @@ pub fn follow<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, cluster: &Cluster<'a
             Err(Blocked::Problem(_)) if plan.wanted.contains_key(&(cluster.name, key.clone())) => Ok(()),
             Err(blocked) => Err(fail(plan, policy, cluster, &key, blocked)),
         };
-        match progress {
-            Err(Blocked::Pending) => result = Err(Blocked::Pending),
-            Err(Blocked::Problem(why)) if result.is_ok() => result = Err(Blocked::Problem(format!("{key}: {why}"))),
+        match progress.map_err(Blocked::problem) {
+            Err(None) => result = Err(Blocked::Pending),
+            Err(Some(why)) if result.is_ok() => result = Err(Blocked::Problem(format!("{key}: {why}"))),
             _ => {}
         }
     }
@@ -115,9 +115,7 @@ pub fn follow<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, cluster: &Cluster<'a
 /// Whether a ConfigMap or Secret of a workload could not be written. One that the member has itself does not count.
 pub fn lacks_configuration(plan: &Plan<'_>, cluster: &Cluster<'_>, body: &Body) -> bool {
     let mut configuration = body.references.iter().filter(|key| matches!(key.kind, Kind::ConfigMap | Kind::Secret));
-    configuration.any(|key| {
-        matches!(plan.wanted.get(&(cluster.name, key.clone())), Some(Err(Blocked::Problem(why))) if why != FOREIGN)
-    })
+    configuration.any(|key| matches!(plan.wanted.get(&(cluster.name, key.clone())), Some(Err(Blocked::Problem(_)))))
 }
 
 /// A pod without pull Secrets gets those of its account, and a member has its own account `default`.
@@ -138,7 +136,7 @@ fn check_default_account<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, key: &Key
 
 fn fail<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, cluster: &Cluster<'a>, key: &Key, blocked: Blocked) -> Blocked {
     plan.unapplied.insert((cluster.name, key.clone()));
-    if let Blocked::Problem(why) = &blocked {
+    if let Some(why) = blocked.clone().problem() {
         plan.report(policy).problems.insert(format!("{key} in {}: {why}", cluster.name));
     }
     blocked

@@ -136,6 +136,8 @@ pub struct Outcome {
 enum Blocked {
     /// A write, a review or a list is under way.
     Pending,
+    /// The member has an object of its own with that name.
+    Foreign,
     Problem(String),
 }
 
@@ -234,6 +236,7 @@ impl Blocked {
     fn problem(self) -> Option<String> {
         match self {
             Self::Pending => None,
+            Self::Foreign => Some(FOREIGN.to_owned()),
             Self::Problem(problem) => Some(problem),
         }
     }
@@ -270,8 +273,11 @@ impl<'a> Plan<'a> {
 
     fn request_despite_hold(&mut self, cluster: &'a str, key: &Key, operation: Operation) -> Blocked {
         self.write(cluster, key, operation);
-        let failure = self.view.queue.failure(cluster, key).filter(|failure| failure.reason != Reason::Stale);
-        failure.map_or(Blocked::Pending, |failure| Blocked::Problem(failure.message.clone()))
+        match self.view.queue.failure(cluster, key).filter(|failure| failure.reason != Reason::Stale) {
+            None => Blocked::Pending,
+            Some(failure) if failure.reason == Reason::Foreign => Blocked::Foreign,
+            Some(failure) => Blocked::Problem(failure.message.clone()),
+        }
     }
 
     fn delete(&mut self, cluster: &'a str, object: &Object, propagation: Propagation) -> Blocked {

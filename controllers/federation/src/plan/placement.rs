@@ -122,7 +122,7 @@ fn workload<'a>(
                 plan.frozen.insert(key.clone());
                 return;
             }
-            Err(Blocked::Problem(why)) => _ = plan.report(policy).problems.insert(format!("{key}: {why}")),
+            Err(blocked) => plan.report(policy).problems.extend(blocked.problem().map(|why| format!("{key}: {why}"))),
             Ok(()) => {
                 for other in &candidates[index + 1..] {
                     plan.report(other).notes.insert(format!("{key} is placed by the policy {}", policy.key.name));

@@ -141,9 +141,11 @@ impl<'a> Plan<'a> {
         let operation = match cluster.get(key) {
             // The mirror has only the hub's own objects of most kinds, so a clash shows when a creation fails.
             None => adopt
-                .filter(|_| failure.is_some_and(|failure| failure.reason == Reason::Foreign))
+                .filter(|_| {
+                    failure.is_some_and(|failure| matches!(failure.reason, Reason::Foreign | Reason::NotAdopted))
+                })
                 .unwrap_or_else(|| self.creation(cluster, copy)),
-            Some(old) if !old.is_of_hub(id) => adopt.ok_or_else(|| Blocked::Problem(FOREIGN.to_owned()))?,
+            Some(old) if !old.is_of_hub(id) => adopt.ok_or(Blocked::Foreign)?,
             Some(old) if old.is_deleting() => return Err(Blocked::Problem("it is being deleted".to_owned())),
             Some(old) => return self.update(cluster, copy, old),
         };
