@@ -99,15 +99,16 @@ impl ApiServer for BusApi {
                 api.patch(&target.name, Patch::Merge(&with_preconditions(patch, target))).await?
             }
             Action::Delete { target, grace_seconds, propagation } => {
+                let uid = (!target.uid.is_empty()).then(|| target.uid.clone());
                 let options = DeleteOptions {
-                    preconditions: Some(preconditions(target)),
+                    preconditions: Some(Preconditions { uid, resource_version: target.resource_version.clone() }),
                     grace_period_seconds: grace_seconds.map(i64::from),
-                    ..propagation.map(Propagation::options).unwrap_or_default()
+                    ..delete_options(*propagation)
                 };
                 self.objects(target.row, &target.namespace).delete_and_read(&target.name, &options).await?
             }
             Action::DeleteAll { row, namespace } => {
-                self.objects(row, namespace).delete_all(&Propagation::Background.options()).await?
+                self.objects(row, namespace).delete_all(&delete_options(Some(Propagation::Background))).await?
             }
             Action::Finalize { target, object } => {
                 let api = self.objects(target.row, &target.namespace).subresource::<Option<Written>>("finalize");
@@ -158,18 +159,22 @@ fn found(lookup: &Lookup, body: Value) -> Found {
     }
 }
 
-fn preconditions(target: &Target) -> Preconditions {
-    let uid = (!target.uid.is_empty()).then(|| target.uid.clone());
-    Preconditions { uid, resource_version: target.resource_version.clone() }
+/// They state their kind, since the audit log records them.
+fn delete_options(propagation: Option<Propagation>) -> DeleteOptions {
+    let options = propagation.map(Propagation::options).unwrap_or_default();
+    DeleteOptions { api_version: Some("v1".to_owned()), kind: Some("DeleteOptions".to_owned()), ..options }
 }
 
 /// A resourceVersion in a patch or an update is a precondition, and so is a uid.
 fn with_preconditions(body: &Value, target: &Target) -> Value {
     let mut body = body.clone();
-    if let (Some(body), Value::Object(conditions)) = (body.as_object_mut(), json!(preconditions(target))) {
-        let metadata = body.entry("metadata").or_insert_with(|| json!({}));
-        if let Some(metadata) = metadata.as_object_mut() {
-            metadata.extend(conditions);
+    let metadata = body.as_object_mut().map(|body| body.entry("metadata").or_insert_with(|| json!({})));
+    if let Some(Value::Object(metadata)) = metadata {
+        if !target.uid.is_empty() {
+            metadata.insert("uid".to_owned(), json!(target.uid));
+        }
+        if let Some(version) = &target.resource_version {
+            metadata.insert("resourceVersion".to_owned(), json!(version));
         }
     }
     body
@@ -250,13 +255,14 @@ mod tests {
                 },
                 Method::Delete,
                 "/api/v1/namespaces/ns/pods/a",
-                json!({"preconditions": {"uid": "u"}, "gracePeriodSeconds": 0, "propagationPolicy": "Foreground"}),
+                json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "u"},
+                    "gracePeriodSeconds": 0, "propagationPolicy": "Foreground"}),
             ),
             (
                 Action::DeleteAll { row: &pod::ROW, namespace: "ns".into() },
                 Method::Delete,
                 "/api/v1/namespaces/ns/pods",
-                json!({"propagationPolicy": "Background"}),
+                json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background"}),
             ),
             (
                 Action::Finalize {
