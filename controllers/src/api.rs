@@ -7,7 +7,7 @@ use kubus_client::api::{DeleteOptions, Preconditions};
 use kubus_client::{Api, Bus, BusError, Patch, Server};
 use kubus_proto::kinds::custom::Definition;
 use kubus_proto::path::ResourcePath;
-use kubus_proto::{ApiError, KindRow, Reason};
+use kubus_proto::{KindRow, Reason};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::future::Future;
@@ -19,42 +19,12 @@ const USER_AGENT: &str = "kube-controller-manager/kubus";
 /// The field manager that the API server derives from it.
 pub(crate) const FIELD_MANAGER: &str = "kube-controller-manager";
 
-/// A request failed.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum CallError {
-    /// The API server rejected it; nothing was changed.
-    #[error(transparent)]
-    Refused(#[from] ApiError),
-    /// There was no response, so a write may or may not have been applied.
-    #[error("no response from the API server: {0}")]
-    NoAnswer(String),
-}
-
-impl CallError {
-    /// The API server's reason, if it responded.
-    pub fn reason(&self) -> Option<Reason> {
-        match self {
-            CallError::Refused(error) => Some(error.reason),
-            CallError::NoAnswer(_) => None,
-        }
-    }
-}
-
-impl From<BusError> for CallError {
-    fn from(error: BusError) -> Self {
-        match error {
-            BusError::Api(refusal) => Self::Refused(refusal),
-            other => Self::NoAnswer(other.to_string()),
-        }
-    }
-}
-
 /// The API as the controllers use it. Tests substitute a simulation.
 pub trait ApiServer: Send + Sync + 'static {
     /// Performs an action and returns the object's new resourceVersion; `None` if it was deleted.
-    fn write(&self, action: &Action) -> impl Future<Output = Result<Option<String>, CallError>> + Send;
+    fn write(&self, action: &Action) -> impl Future<Output = Result<Option<String>, BusError>> + Send;
     /// Performs a lookup against the newest state.
-    fn look_up(&self, lookup: &Lookup) -> impl Future<Output = Result<Found, CallError>> + Send;
+    fn look_up(&self, lookup: &Lookup) -> impl Future<Output = Result<Found, BusError>> + Send;
 }
 
 /// The API behind the bus.
@@ -91,7 +61,7 @@ struct Version {
 }
 
 impl ApiServer for BusApi {
-    async fn write(&self, action: &Action) -> Result<Option<String>, CallError> {
+    async fn write(&self, action: &Action) -> Result<Option<String>, BusError> {
         let written: Option<Written> = match action {
             Action::Create { row, namespace, object, .. } => self.objects(row, namespace).create(object).await?,
             Action::Patch { target, subresource, patch } => {
@@ -118,7 +88,7 @@ impl ApiServer for BusApi {
         Ok(written.and_then(|written| written.metadata?.resource_version))
     }
 
-    async fn look_up(&self, lookup: &Lookup) -> Result<Found, CallError> {
+    async fn look_up(&self, lookup: &Lookup) -> Result<Found, BusError> {
         let api: Api<Value> = match lookup {
             Lookup::Object { .. } | Lookup::CustomKinds => self.at(lookup.path()),
             Lookup::Content { .. } => self.at(lookup.path()).parameter("limit", &CONTENT_LIMIT.to_string()),
@@ -126,16 +96,16 @@ impl ApiServer for BusApi {
                 query.iter().fold(self.at(path.clone()), |api, (key, value)| api.parameter(key, value))
             }
         };
-        match (lookup, api.document_opt().await.map_err(CallError::from)) {
+        match (lookup, api.document_opt().await) {
             (_, Ok(body)) => Ok(found(lookup, body.unwrap_or_default())),
             // A 404 without the object's name may only mean that its resource is not being served.
-            (Lookup::Object { .. }, Err(CallError::Refused(error)))
+            (Lookup::Object { .. }, Err(BusError::Api(error)))
                 if error.reason == Reason::NotFound && !error.name.is_empty() =>
             {
                 Ok(Found::Missing)
             }
             (Lookup::Content { .. }, Err(error)) if error.reason() == Some(Reason::NotFound) => Ok(Found::Missing),
-            (Lookup::Content { .. } | Lookup::CustomKinds | Lookup::Served { .. }, Err(CallError::Refused(error))) => {
+            (Lookup::Content { .. } | Lookup::CustomKinds | Lookup::Served { .. }, Err(BusError::Api(error))) => {
                 Ok(Found::Refused(error.message))
             }
             (_, Err(error)) => Err(error),
@@ -225,7 +195,7 @@ mod tests {
             let version = api.write(&action).await.expect("reads");
             assert_eq!(version.as_deref(), expected, "{answer}");
         }
-        assert!(matches!(responding(vec![0xc1]).0.write(&action).await, Err(CallError::NoAnswer(_))));
+        assert!(matches!(responding(vec![0xc1]).0.write(&action).await, Err(BusError::Codec(_))));
     }
 
     #[tokio::test]

@@ -1,11 +1,12 @@
 //! Executes plans as API requests: in order, with preconditions, and only while this replica leads.
 
-use crate::api::{ApiServer, CallError};
+use crate::api::ApiServer;
 use crate::expectations::{Expectations, Expected, InFlight, Owner, View};
 use crate::object::Key;
 use crate::plan::{Action, FailedVerb, Failure, Live, Lookup, Plan, Step};
 use crate::recorder::Recorder;
 use futures::StreamExt;
+use kubus_client::BusError;
 use kubus_proto::rng::HashMap;
 use kubus_proto::{KindRow, Reason};
 use std::ops::Range;
@@ -67,7 +68,7 @@ impl<A: ApiServer> Executor<A> {
     }
 
     /// Performs lookups and stores the results in `live`, stopping at the first error.
-    pub async fn look_up(&self, lookups: &[Lookup], live: &mut Live) -> Result<(), CallError> {
+    pub async fn look_up(&self, lookups: &[Lookup], live: &mut Live) -> Result<(), BusError> {
         for lookup in lookups {
             let found = self.api.look_up(lookup).await?;
             live.insert(lookup, found);
@@ -135,9 +136,9 @@ impl<A: ApiServer> Executor<A> {
                 Ok(version)
             }
             Err(error) => {
-                match error {
-                    CallError::Refused(_) => self.expectations().refuse(owner, row, &key),
-                    CallError::NoAnswer(_) => self.expectations().mark_uncertain(owner, row, &key, (self.monotonic)()),
+                match error.reason() {
+                    Some(_) => self.expectations().refuse(owner, row, &key),
+                    None => self.expectations().mark_uncertain(owner, row, &key, (self.monotonic)()),
                 }
                 match (verb, error.reason()) {
                     (FailedVerb::Delete, Some(Reason::NotFound)) => Ok(None),

@@ -72,7 +72,7 @@ impl Setting {
     fn refuse(&self, name: &'static str, reason: Reason) {
         self.api.0.lock().expect("lock").refusal = Some(Box::new(move |action| match action {
             Action::Create { name: n, .. } if n == name => {
-                Some(CallError::Refused(ApiError::new(reason, "no more of those")))
+                Some(BusError::Api(ApiError::new(reason, "no more of those")))
             }
             _ => None,
         }));
@@ -179,7 +179,7 @@ async fn unanswered_writes_are_expected_and_refused_ones_are_not() {
     s.refuse("a", Reason::Invalid);
     s.run(vec![create("a")]).await;
     assert!(s.executor.in_flight(&owner(), &Blind).is_empty());
-    s.api.0.lock().expect("lock").refusal = Some(Box::new(|_| Some(CallError::NoAnswer("late".into()))));
+    s.api.0.lock().expect("lock").refusal = Some(Box::new(|_| Some(BusError::NoLeader { waited_ms: 0 })));
     assert!(matches!(s.run(vec![create("b")]).await, Outcome::Failed(f) if f.reason.is_none()));
     assert!(s.executor.in_flight(&owner(), &Blind).created.contains(&Key::new("ns", "b")));
     s.executor.mark_writes_uncertain();

@@ -1,6 +1,6 @@
 //! For tests: an API server in memory, caches that lag behind it, and controllers stepped one plan at a time.
 
-use crate::api::{ApiServer, CallError};
+use crate::api::ApiServer;
 use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
 use crate::controller::{Controller, Observation};
@@ -18,6 +18,7 @@ use crate::recorder::Recorder;
 use crate::settings::Settings;
 use crate::table;
 use jiff::Timestamp;
+use kubus_client::BusError;
 use kubus_client::watch::Event;
 use kubus_proto::kinds::{KIND_TABLE, custom, custom_resource_definition};
 use kubus_proto::rng::HashMap;
@@ -31,7 +32,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-type Refusal = Box<dyn FnMut(&Action) -> Option<CallError> + Send>;
+type Refusal = Box<dyn FnMut(&Action) -> Option<BusError> + Send>;
 
 /// State of the simulated API server.
 #[derive(Default)]
@@ -56,8 +57,8 @@ pub struct State {
 #[derive(Clone, Default)]
 pub struct Fake(pub Arc<Mutex<State>>);
 
-fn refuse(reason: Reason, message: &str) -> CallError {
-    CallError::Refused(ApiError::new(reason, message))
+fn refuse(reason: Reason, message: &str) -> BusError {
+    BusError::Api(ApiError::new(reason, message))
 }
 
 impl State {
@@ -82,7 +83,7 @@ impl State {
         object
     }
 
-    fn existing(&self, target: &Target) -> Result<Value, CallError> {
+    fn existing(&self, target: &Target) -> Result<Value, BusError> {
         let key = (target.row.plural.to_owned(), Key::new(&target.namespace, &target.name));
         let object = self.objects.get(&key).ok_or_else(|| refuse(Reason::NotFound, "not found"))?;
         let metadata = &object["metadata"];
@@ -94,7 +95,7 @@ impl State {
         Ok(object.clone())
     }
 
-    fn create(&mut self, row: &KindRow, namespace: &str, name: &str, object: &Value) -> Result<Value, CallError> {
+    fn create(&mut self, row: &KindRow, namespace: &str, name: &str, object: &Value) -> Result<Value, BusError> {
         let key = Key::new(namespace, name);
         if self.objects.contains_key(&(row.plural.to_owned(), key.clone())) {
             return Err(refuse(Reason::AlreadyExists, "already exists"));
@@ -122,7 +123,7 @@ impl State {
         Ok(self.store(row.plural, key, object))
     }
 
-    fn patch(&mut self, target: &Target, patch: &Value) -> Result<Value, CallError> {
+    fn patch(&mut self, target: &Target, patch: &Value) -> Result<Value, BusError> {
         let old = self.existing(target)?;
         let mut new = old.clone();
         merge(&mut new, patch);
@@ -140,7 +141,7 @@ impl State {
         target: &Target,
         grace: Option<u32>,
         propagation: Option<Propagation>,
-    ) -> Result<Value, CallError> {
+    ) -> Result<Value, BusError> {
         let mut object = self.existing(target)?;
         let bound = object["spec"]["nodeName"].is_string() && target.row.plural == "pods";
         let graceful = bound && grace != Some(0);
@@ -166,7 +167,7 @@ impl State {
         Ok(self.store(target.row.plural, Key::new(&target.namespace, &target.name), object))
     }
 
-    fn carry_out(&mut self, action: &Action) -> Result<Value, CallError> {
+    fn carry_out(&mut self, action: &Action) -> Result<Value, BusError> {
         match action {
             Action::Create { row, namespace, name, object } => self.create(row, namespace, name, object),
             Action::Patch { target, patch, .. } => self.patch(target, patch),
@@ -227,13 +228,13 @@ pub fn describe(action: &Action) -> String {
 }
 
 impl ApiServer for Fake {
-    async fn write(&self, action: &Action) -> Result<Option<String>, CallError> {
+    async fn write(&self, action: &Action) -> Result<Option<String>, BusError> {
         let mut state = self.0.lock().expect("lock");
         state.actions.push(describe(action));
         let refused = state.refusal.as_mut().and_then(|refuse| refuse(action));
         match refused {
             // No answer does not mean that nothing was done.
-            Some(error @ CallError::NoAnswer(_)) => {
+            Some(error) if error.reason().is_none() => {
                 let _ = state.carry_out(action);
                 Err(error)
             }
@@ -245,7 +246,7 @@ impl ApiServer for Fake {
         }
     }
 
-    async fn look_up(&self, lookup: &Lookup) -> Result<Found, CallError> {
+    async fn look_up(&self, lookup: &Lookup) -> Result<Found, BusError> {
         let state = self.0.lock().expect("lock");
         Ok(match lookup {
             Lookup::Object { row, namespace, name } if name.is_empty() => {

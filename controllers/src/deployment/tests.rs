@@ -3,6 +3,7 @@
 use super::*;
 use crate::plan::Propagation;
 use crate::simulation::Simulation;
+use kubus_client::BusError;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
@@ -162,9 +163,9 @@ fn requests_that_get_lost_or_refused_do_not_break_the_bounds() {
         change(&cluster, image("v2"));
         let mut chance = StdRng::seed_from_u64(seed + 1_000);
         cluster.api.0.lock().expect("lock").refusal = Some(Box::new(move |_| match chance.random_range(0..10) {
-            0 => Some(crate::api::CallError::NoAnswer("lost".to_owned())),
-            1 => Some(crate::api::CallError::Refused(kubus_proto::ApiError::new(Reason::Conflict, "conflict"))),
-            2 => Some(crate::api::CallError::Refused(kubus_proto::ApiError::new(Reason::Forbidden, "quota"))),
+            0 => Some(BusError::NoLeader { waited_ms: 0 }),
+            1 => Some(BusError::Api(kubus_proto::ApiError::new(Reason::Conflict, "conflict"))),
+            2 => Some(BusError::Api(kubus_proto::ApiError::new(Reason::Forbidden, "quota"))),
             _ => None,
         }));
         for _ in 0..1_500 {
@@ -327,7 +328,7 @@ fn a_replica_set_that_is_refused_is_told_until_it_is_made() {
     let mut cluster = Simulation::new(&NAMES);
     cluster.api.0.lock().expect("lock").refusal = Some(Box::new(|action: &Action| {
         let makes_set = matches!(action, Action::Create { row, .. } if row.plural == replica_set::ROW.plural);
-        makes_set.then(|| crate::api::CallError::Refused(kubus_proto::ApiError::new(Reason::Forbidden, "quota")))
+        makes_set.then(|| BusError::Api(kubus_proto::ApiError::new(Reason::Forbidden, "quota")))
     }));
     cluster.create(&deployment::ROW, web(1, json!(1), json!(0)));
     // It is tried again and again, so nothing comes to rest.

@@ -1,8 +1,8 @@
 //! Random histories: caches lag, answers are lost, pods end, fail and are deleted, and still each end counts once.
 
 use super::tracking;
-use crate::api::CallError;
 use crate::simulation::Simulation;
+use kubus_client::BusError;
 use kubus_proto::kinds::{job, pod};
 use kubus_proto::pod::json::is_finished;
 use rand::rngs::StdRng;
@@ -76,7 +76,7 @@ fn history(seed: u64) {
     let mut simulation = Simulation::new(&["job", "job-orphans"]);
     let mut lost = StdRng::seed_from_u64(seed + 1);
     simulation.api.0.lock().expect("lock").refusal =
-        Some(Box::new(move |_| lost.random_bool(0.05).then(|| CallError::NoAnswer("lost".to_owned()))));
+        Some(Box::new(move |_| lost.random_bool(0.05).then_some(BusError::NoLeader { waited_ms: 0 })));
     let (completions, parallelism) = (random.random_range(1..12), random.random_range(1..5));
     let indexed = random.random_bool(0.3);
     let template = json!({"metadata": {"labels": {"j": "u"}}, "spec": {"containers": []}});
