@@ -65,13 +65,8 @@ impl Client {
         self.at(collection_path(text(&object["apiVersion"]), object["metadata"]["namespace"].as_str(), &plural))
     }
 
-    pub(crate) fn at(&self, path: String) -> Api<Value> {
+    pub fn at(&self, path: impl Into<String>) -> Api<Value> {
         Api::over(self.server.clone(), path).user_agent(self.user_agent)
-    }
-
-    /// Reads a response that is not an object, such as that of `/version`.
-    pub async fn get(&self, path: &str) -> Result<Value, BusError> {
-        self.at(path.to_owned()).document().await
     }
 
     pub async fn read(&self, key: &Key) -> Result<Object, BusError> {
@@ -85,7 +80,8 @@ impl Client {
 
     /// When the hub was last restored, in Unix seconds; 0 if it never was.
     pub async fn epoch(&self) -> anyhow::Result<u64> {
-        self.get(IDENTITY_PATH).await?["epoch"].as_u64().context("the API server did not state its epoch")
+        let identity = self.at(IDENTITY_PATH).document().await?;
+        identity["epoch"].as_u64().context("the API server did not state its epoch")
     }
 
     /// The hub's newest resource version.

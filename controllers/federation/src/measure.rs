@@ -113,7 +113,7 @@ async fn unschedulable(client: &Client) -> Result<Vec<(String, Labels)>, BusErro
 }
 
 async fn usage(client: &Client, namespace: &str) -> Result<Vec<PodUsage>, BusError> {
-    let metrics = client.get(&format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods")).await?;
+    let metrics = client.at(format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods")).document().await?;
     let mut samples = BTreeMap::new();
     for sample in items(&metrics["items"]).map(|sample| Object::new(Kind::Pod, sample.clone())) {
         samples.insert(sample.meta.name.clone(), sample.view::<Pod>().containers);

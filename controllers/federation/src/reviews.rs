@@ -124,7 +124,7 @@ pub async fn run(bus: &Bus, review: &Review, object: Value) -> Option<Verdict> {
 }
 
 async fn authorize(client: &Client, Review { author, key, .. }: &Review, verbs: &[&str]) -> Result<Verdict, BusError> {
-    let reviews = client.at("/apis/authorization.k8s.io/v1/subjectaccessreviews".to_owned());
+    let reviews = client.at("/apis/authorization.k8s.io/v1/subjectaccessreviews");
     for verb in verbs {
         // RBAC cannot limit a creation to a name.
         let name = if *verb == "create" { "" } else { &key.name };

@@ -120,7 +120,7 @@ impl JoinArgs {
         ensure!(spec.server.starts_with("https://"), "{} is not an https:// URL; pass --member-server", spec.server);
         let client = Client::for_member(HttpsServer::new(endpoint, Some(TIMEOUT)).client().await?);
         let id = client.cluster_id().await.with_context(|| format!("cannot reach {}", self.member))?;
-        let multi_cluster_services = text(&client.get("/version").await?["gitVersion"]).contains("+kubus");
+        let multi_cluster_services = text(&client.at("/version").document().await?["gitVersion"]).contains("+kubus");
         Ok((client, MemberSpec { id, multi_cluster_services, ..spec }))
     }
 }
