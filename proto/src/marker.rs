@@ -1,5 +1,5 @@
-//! The fixed parts of messages that `kubus why` recognizes. An Event, a container's state and the end of a stream have
-//! no field for a cause, so the writer and the reader share these. Other releases read them too: do not change them.
+//! The fixed parts of messages that another component reads. An Event, a condition, a container's state and the end of a
+//! stream lack the fields, so the writer and the reader share these. Other releases read them too: do not change them.
 
 /// Starts a message about the data of a local volume.
 pub fn claim_data(namespace: &str, claim: &str) -> String {
@@ -25,3 +25,16 @@ pub const LOADED_IMAGE_FAILED: &str = "cannot get the loaded image";
 pub const CAN_PURGE: &str = "`kubus volume purge` can free";
 /// Starts a placement policy's problem about a copy that is applied, and waits to be removed.
 pub const COPY_STAYS: &str = "it stays";
+
+/// The condition of an autoscaler whose target runs in a federation's members. Its time is that of the sample.
+pub const MEMBER_METRICS: &str = "MemberMetrics";
+
+/// The message of that condition.
+pub fn member_sample(replicas: usize, clusters: &[&str]) -> String {
+    format!("{replicas} replicas were measured, in {}", clusters.join(", "))
+}
+
+/// The number of replicas in a [`member_sample`].
+pub fn sampled_replicas(message: &str) -> Option<i32> {
+    message.split(' ').next()?.parse().ok()
+}

@@ -11,12 +11,11 @@ use crate::views::{Autoscaler, AutoscalerSpec, Condition, ResourceMetric};
 use jiff::{SignedDuration, Timestamp};
 use kubus_manifest::json::remove_nulls;
 use kubus_proto::json::items;
+use kubus_proto::marker::{MEMBER_METRICS, member_sample};
 use kubus_proto::quantity::Quantity;
 use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
 
-/// Its time is that of the sample, and its message begins with the number of replicas that the sample stands for.
-const MEASURED: &str = "MemberMetrics";
 const PUBLISH_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
 pub fn plan(plan: &mut Plan<'_>) {
@@ -32,7 +31,7 @@ pub fn plan(plan: &mut Plan<'_>) {
         let target = target(plan, &key.namespace, &autoscaler.view::<Autoscaler>().spec);
         match target.filter(|target| !is_placed && target.placement().is_some()) {
             Some(target) => measure(plan, autoscaler, target),
-            None if autoscaler.condition(MEASURED).is_some() => publish(plan, autoscaler, None, Vec::new()),
+            None if autoscaler.condition(MEMBER_METRICS).is_some() => publish(plan, autoscaler, None, Vec::new()),
             None => {}
         }
     }
@@ -75,10 +74,10 @@ fn measure(plan: &mut Plan<'_>, autoscaler: &Object, target: &Object) {
         }
         clusters.extend((pods.len() > before).then_some(cluster.name));
     }
-    let old = autoscaler.condition(MEASURED);
+    let old = autoscaler.condition(MEMBER_METRICS);
     if pods.is_empty() {
         if old.is_none_or(|old| old.message != fault) {
-            let condition = status::condition(autoscaler, MEASURED, false, "NoMetrics", &fault, view.now);
+            let condition = status::condition(autoscaler, MEMBER_METRICS, false, "NoMetrics", &fault, view.now);
             publish(plan, autoscaler, Some(condition), Vec::new());
         }
         return;
@@ -91,8 +90,8 @@ fn measure(plan: &mut Plan<'_>, autoscaler: &Object, target: &Object) {
     let policy = target.placement().and_then(|name| plan.policies.get(&key.namespace, name));
     let is_divided = policy.is_some_and(|policy| policy.spec.replicas != Replicas::Duplicate);
     let replicas = if is_divided { pods.len() } else { pods.len().div_ceil(clusters.len()) };
-    let message = format!("{replicas} replicas were measured, in {}", clusters.join(", "));
-    let mut condition = status::condition(autoscaler, MEASURED, true, "Measured", &message, view.now);
+    let message = member_sample(replicas, &clusters);
+    let mut condition = status::condition(autoscaler, MEMBER_METRICS, true, "Measured", &message, view.now);
     condition.last_transition_time = timestamp(view.now);
     let metrics = autoscaler.view::<Autoscaler>().spec.metrics;
     let metrics = metrics.iter().map(|metric| match (&metric.resource, &metric.container_resource) {
@@ -123,7 +122,7 @@ fn average(source: &ResourceMetric, pods: &[&PodUsage]) -> Value {
 }
 
 fn publish(plan: &mut Plan<'_>, autoscaler: &Object, condition: Option<Condition>, metrics: Vec<Value>) {
-    let others = items(&autoscaler.json["status"]["conditions"]).filter(|other| other["type"] != MEASURED);
+    let others = items(&autoscaler.json["status"]["conditions"]).filter(|other| other["type"] != MEMBER_METRICS);
     let conditions: Vec<Value> = others.cloned().chain(condition.map(|condition| json!(condition))).collect();
     // The autoscaler controller writes the other conditions.
     let metadata = json!({"resourceVersion": autoscaler.meta.resource_version});
