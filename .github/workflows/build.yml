@@ -106,6 +106,7 @@ jobs:
           apt-get install --yes --no-install-recommends ./target/dist/*.deb
           kubus --version | grep -F "$(git rev-parse --short=12 HEAD)"
           dpkg-deb --field target/dist/*.deb Depends | grep -F 'libc6 (>= 2.34)'
+          kubus-restic version
           kubus up --runtime sim
           kubus down --purge
       - name: Check that the tag is the version

@@ -117,7 +117,7 @@ print_next_command() {
 state=$KUBUS_HOME/upgrade
 fallback=$state/fallback
 drop_in=/etc/systemd/system/kubus.service.d/upgrade.conf
-binaries="kubus kubus-apiserver kubus-controllers kubus-gateway kubus-ingress kubus-nodeagent kubus-scheduler nats-server"
+binaries="kubus kubus-apiserver kubus-controllers kubus-gateway kubus-ingress kubus-nodeagent kubus-restic kubus-scheduler nats-server"
 query_timeout_s=20
 lock_timeout_s=10
 start_timeout_s=30
@@ -169,8 +169,9 @@ try_binaries() {
     for name in $binaries; do
         if is_same_file "$1" "$programs"; then file=$(installed "$name"); else file=$1/$name; fi
         [ -e "$file" ] || continue
-        code=0
-        printed=$(query "$file" --version 2>&1) || code=$?
+        code=0 argument=--version
+        [ "$name" != kubus-restic ] || argument=version
+        printed=$(query "$file" "$argument" 2>&1) || code=$?
         [ $code != 0 ] || [ -z "$printed" ] || continue
         echo "$name does not run on this host (exit status $code): $(echo "${printed:-it printed no version}" | head -n 1 | tr -cd '[:print:]')"
         return 1

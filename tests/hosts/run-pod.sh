@@ -24,6 +24,7 @@ else
     tar -xzf "$1" --strip-components=1 -C "$TMPDIR/archive"
     KUBUS_PROGRAMS=$TMPDIR/bin KUBUS_SYSTEMD=no "$TMPDIR/archive/host.sh" first
     test -x "$TMPDIR/bin/nats-server"
+    "$TMPDIR/bin/kubus-restic" version
 fi
 
 "$kubus" version -o yaml | sed -n '/^serverVersion:/,$p' | grep "gitCommit: .*$2"

@@ -93,9 +93,15 @@ fn main() -> anyhow::Result<()> {
         Command::Up { dev, mut arguments } => {
             // Behind a flag of `kubus up`, clap takes it for another one.
             let has_late_dev = arguments.extract_if(.., |argument| argument == "--dev").count() > 0;
-            if !arguments.join("=").contains("--runtime=sim") {
+            let flags = arguments.join("=");
+            let is_simulated = flags.contains("--runtime=sim");
+            if !is_simulated {
                 tools::ensure_docker_daemon()?;
                 tools::ensure(tools::NETWORK)?;
+            }
+            // Its installation needs root, and a simulated cluster does not.
+            if !is_simulated || flags.contains("--backup-bucket") {
+                tools::ensure(&[&tools::RESTIC])?;
             }
             tools::ensure(&[&tools::NATS_SERVER])?;
             let directory = if dev || has_late_dev { build::development(&["kubus"])? } else { build::trial()? };

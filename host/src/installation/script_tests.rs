@@ -116,6 +116,16 @@ fn failed_upgrade_returns_to_the_last_good_release_and_rollback_to_the_one_befor
 }
 
 #[test]
+fn upgrade_brings_restic_unless_it_does_not_run() {
+    let host = Host::new();
+    write(&host.release("bad", ":", 3).join("kubus-restic"), "#!/bin/sh\nexit 3");
+    assert!(host.run("bad", &["upgrade"]).expect_err("refused").contains("kubus-restic does not run"));
+    write(&host.release("good", ":", 3).join("kubus-restic"), "#!/bin/sh\n[ $1 = version ] && echo restic 0.18.0");
+    host.run("good", &["upgrade"]).expect("upgraded");
+    assert!(host.path("bin/kubus-restic").exists());
+}
+
+#[test]
 fn upgrade_keeps_a_running_binary_that_was_installed_again_as_a_hard_link() {
     let host = Host::new();
     let installed = host.path("bin/nats-server");

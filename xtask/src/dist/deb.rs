@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Files of the archive and where they are installed.
-const LAYOUT: [(&str, &str); 11] = [
+const LAYOUT: [(&str, &str); 13] = [
     ("host.sh", "usr/bin/kubus-host"),
     // Not in `PATH`, so that it does not conflict with the nats-server package.
     ("nats-server", "usr/lib/kubus/nats-server"),
+    ("kubus-restic", "usr/bin/kubus-restic"),
     ("kubus.service", UNIT),
     ("completions/kubus.bash", "usr/share/bash-completion/completions/kubus"),
     ("completions/kubus.zsh", "usr/share/zsh/vendor-completions/_kubus"),
@@ -19,6 +20,7 @@ const LAYOUT: [(&str, &str); 11] = [
     ("NOTICE", "usr/share/doc/kubus/copyright"),
     ("LICENSE", "usr/share/doc/kubus/LICENSE"),
     ("LICENSE.nats-server", "usr/share/doc/kubus/LICENSE.nats-server"),
+    ("LICENSE.restic", "usr/share/doc/kubus/LICENSE.restic"),
     ("LICENSE.dependencies", "usr/share/doc/kubus/LICENSE.dependencies"),
     ("README.md", "usr/share/doc/kubus/README.md"),
 ];

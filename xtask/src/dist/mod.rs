@@ -27,7 +27,7 @@ pub const BINARIES: [&str; 7] = [
 ];
 /// Files of the repository that the archive includes.
 const FILES: [&str; 5] = ["LICENSE", "NOTICE", "README.md", "deploy/vm/host.sh", "deploy/vm/kubus.service"];
-const ARCHIVE_LIMIT_BYTES: u64 = 60_000_000;
+const ARCHIVE_LIMIT_BYTES: u64 = 68_000_000;
 
 /// Paths of the packages.
 pub struct Packages {
@@ -112,7 +112,8 @@ fn stage(release: &Release<'_>, contents: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(contents.join("completions"))?;
     let binaries = BINARIES.map(|name| release.binaries.join(name));
     let others = FILES.map(|path| release.sources.join(path));
-    for file in binaries.into_iter().chain(release.target.nats_server()?).chain(others) {
+    for file in binaries.into_iter().chain(release.target.nats_server()?).chain(release.target.restic()?).chain(others)
+    {
         copy(&file, &contents.join(file.file_name().unwrap_or_default()))?;
     }
     for shell in ["bash", "zsh", "fish"] {

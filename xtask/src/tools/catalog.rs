@@ -166,7 +166,7 @@ const WIREGUARD_GO: Tool = unpacked(
     &["wireguard-go"],
     "encrypts pod traffic without the kernel's module",
 );
-const RESTIC: Tool = debian("restic", &["restic"], "writes and reads incremental backups");
+pub const RESTIC: Tool = debian("restic", &["restic"], "writes and reads the backups of volumes");
 
 /// What only cluster tests outside the short tier need, besides [`FAULTS`].
 pub const LONG_TESTS: &[&Tool] = &[

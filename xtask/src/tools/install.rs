@@ -66,18 +66,22 @@ fn debian_unstable(variant: &str, packages: &str, root: &Path) -> anyhow::Result
 
 /// The same with any options of mmdebstrap.
 pub fn debian_unstable_with(options: &[&str], root: &Path) -> anyhow::Result<()> {
+    run_mmdebstrap(Command::new("unshare").args(["--mount", "mmdebstrap"]).args(options), "unstable", root)
+}
+
+/// Unpacks a package of a Debian release into `root`, with its dependencies. It needs no privileges.
+pub fn unpack_debian(suite: &str, architecture: &str, package: &str, root: &Path) -> anyhow::Result<()> {
+    let mut command = Command::new("mmdebstrap");
+    command.args(["--mode=chrootless", "--variant=extract", "--architectures", architecture, "--include", package]);
+    run_mmdebstrap(&mut command, suite, root)
+}
+
+fn run_mmdebstrap(command: &mut Command, suite: &str, root: &Path) -> anyhow::Result<()> {
     super::ensure(&[&super::MMDEBSTRAP])?;
     std::fs::create_dir_all(folder())?;
     // A system that uses a snapshot mirror has this option, and the new root needs it too.
     let inherited = kubus_testbed::command::run("apt-config dump Acquire::Check-Valid-Until")?;
-    build::run(
-        Command::new("unshare")
-            .args(["--mount", "mmdebstrap"])
-            .args(options)
-            .arg("unstable")
-            .args(inherited.lines().map(|option| format!("--aptopt={option}")))
-            .arg(root),
-    )
+    build::run(command.arg(suite).args(inherited.lines().map(|option| format!("--aptopt={option}"))).arg(root))
 }
 
 /// Installs one binary of a package of Debian unstable as `BINARY-current`.

@@ -5,7 +5,7 @@ mod install;
 mod nats;
 
 pub use catalog::*;
-pub use install::{apt, debian_unstable_with};
+pub use install::{apt, debian_unstable_with, unpack_debian};
 
 use anyhow::{Context, bail, ensure};
 use std::io::ErrorKind;

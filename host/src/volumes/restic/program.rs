@@ -15,9 +15,16 @@ const TIMEOUT: Duration = Duration::from_secs(48 * 60 * 60);
 const CONNECTIONS: &str = "--option=rest.connections=2";
 /// Makes restic collect its garbage sooner. Hosts run their pods beside it.
 const GARBAGE_PERCENT: &str = "20";
+/// Its name in the packages. The upgrade of every release installs an archive's `kubus-*` files, and this name hides no
+/// restic of the operator's.
+const BUNDLED: &str = "kubus-restic";
 
+/// Finds the restic beside this binary, or else the system's.
 pub fn find() -> anyhow::Result<PathBuf> {
-    find_tool("restic").context("restic is not installed on this host; install version 0.14 or newer")
+    let bundled = std::env::current_exe().ok().map(|own| own.with_file_name(BUNDLED)).filter(|path| path.is_file());
+    bundled.or_else(|| find_tool("restic")).context(
+        "restic is not installed on this host; install Kubus from its package or archive, or restic 0.14 or newer",
+    )
 }
 
 /// The command for a repository with this password. It takes none of the operator's own settings for restic.
