@@ -131,8 +131,8 @@ fn check(planned: &ClusterSpec, config: &HostConfig) -> anyhow::Result<()> {
         api_address::check_unused(planned)?;
     }
     if let Some(offsite) = planned.offsite.as_ref().filter(|_| crate::config::offsite::is_given(config)) {
-        if offsite.is_incremental && offsite.has_volumes() {
-            restic::program::find().context("backup-incremental")?;
+        if offsite.has_volumes() {
+            restic::program::find().context(BUCKET)?;
         }
         let tested = offsite.bucket().and_then(|bucket| bucket.test());
         tested.with_context(|| format!("{BUCKET}: the test failed; check it and the Secret {CREDENTIALS_SECRET}"))?;

@@ -107,10 +107,12 @@ fn api_server_stops_only_if_a_quorum_remains_or_none_could() {
 fn upgraded_host_replaces_the_stored_defaults_of_the_bucket() {
     let saved = values::saved(&spec_of("").expect("valid"), &Home::at("/home".into()));
     let mut released = saved.clone();
-    released.extend(map(json!({"backup-volumes": false, "backup-keep-daily": 0, "backup-keep-weekly": 0})));
+    released.extend(map(json!({"backup-volumes": false, "backup-incremental": false, "backup-keep-daily": 0,
+        "backup-keep-weekly": 0})));
     let memory =
         Memory { epoch: Some(0), exchanged: released.clone(), accepted: released.clone(), ..Memory::default() };
-    let expected = map(json!({"backup-volumes": true, "backup-keep-daily": 7, "backup-keep-weekly": 4}));
+    let expected = map(json!({"backup-volumes": true, "backup-incremental": true, "backup-keep-daily": 7,
+        "backup-keep-weekly": 4}));
     assert_eq!(changes(&memory, &saved, &released, &[]), expected);
 }
 

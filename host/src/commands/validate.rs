@@ -30,8 +30,8 @@ pub fn run(before: &ClusterSpec, planned: &ClusterSpec, config: &HostConfig, hom
         offsite.bucket()?;
         // A bucket that is down must not keep a host from starting with the settings that it has.
         if planned.offsite != before.offsite && !takeover::is_under_way(home) {
-            if offsite.is_incremental && offsite.has_volumes() {
-                restic::program::find().context("--backup-incremental")?;
+            if offsite.has_volumes() {
+                restic::program::find().context("--backup-bucket")?;
             }
             offsite.test()?;
         }

@@ -9,7 +9,7 @@ use super::oidc::{check_algorithms, check_claims, check_issuer};
 use super::settings::{BuiltIn, check_history_size, check_lifetime};
 use super::value::{Amount, Bytes, Clearable, Milliseconds, Period, Quota, Retention, Seconds, Setting, SignalPeriod};
 use crate::Runtime;
-use crate::config::offsite::{DEFAULT_REGION, recipient};
+use crate::config::offsite::{DEFAULT_REGION, check_incremental, recipient};
 use anyhow::ensure;
 use ipnet::{IpNet, Ipv4Net};
 use kubus_api::acme::LETS_ENCRYPT;
@@ -152,8 +152,8 @@ host_config! {
     backup_recipient: String = cluster("KEY"), check recipient;
     /// Whether uploads include the contents of all nodes' local volumes
     backup_volumes: bool = cluster("BOOL").default("true");
-    /// Whether volumes are uploaded incrementally, in restic's format; every host needs the restic program
-    backup_incremental: bool = cluster("BOOL").default("false");
+    /// Volumes are always uploaded incrementally, so this can only be true
+    backup_incremental: bool = cluster("BOOL").default("true"), check check_incremental;
     /// Number of days for which the bucket also keeps the last backup of the day
     backup_keep_daily: u16 = cluster("N").default("7");
     /// Number of weeks for which it keeps the last backup of the week

@@ -29,8 +29,9 @@ pub struct Offsite {
     is_virtual_hosted: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca_file: Option<PathBuf>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_incremental: bool,
+    /// Whether the owner has asked for incremental backups. Without that, releases up to 0.5.0 wrote full ones.
+    #[serde(default, rename = "is_incremental", skip_serializing_if = "std::ops::Not::not")]
+    pub chose_incremental: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_daily: Option<u16>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -41,6 +42,14 @@ pub struct Offsite {
 pub fn recipient(text: &str) -> anyhow::Result<age::pq::Recipient> {
     text.parse()
         .map_err(|_| anyhow!("expected a public key that starts with age1pq1; create one with: kubus backup key FILE"))
+}
+
+pub fn check_incremental(is_incremental: &bool) -> anyhow::Result<()> {
+    ensure!(
+        *is_incremental,
+        "volumes are always backed up incrementally; remove this setting, or leave them out with backup-volumes=false"
+    );
+    Ok(())
 }
 
 /// Whether a setting of the bucket is given.
@@ -66,7 +75,7 @@ impl ClusterSpec {
         if !is_given(config) || has_nothing_to_keep {
             return Ok(());
         }
-        let changed = Offsite::changed(self.bucket_settings().cloned(), config)?;
+        let changed = Offsite::changed(self.bucket_settings().cloned(), config);
         if turns_off(config) || (changed.url.is_empty() && self.paused_offsite.is_some()) {
             self.offsite = None;
             self.paused_offsite = Some(changed);
@@ -83,14 +92,10 @@ impl ClusterSpec {
 
 impl Offsite {
     /// The `saved` settings with those that were given.
-    fn changed(saved: Option<Self>, config: &HostConfig) -> anyhow::Result<Self> {
+    fn changed(saved: Option<Self>, config: &HostConfig) -> Self {
         let saved = saved.unwrap_or(Self { region: DEFAULT_REGION.to_owned(), ..Self::default() });
         let has_volumes = config.backup_volumes.unwrap_or(saved.has_volumes());
-        ensure!(
-            has_volumes || config.backup_incremental != Some(true),
-            "--backup-incremental applies to volumes; add --backup-volumes=true"
-        );
-        Ok(Self {
+        Self {
             url: config.backup_bucket.clone().map_or(saved.url, |url| url.0.unwrap_or_default()),
             region: config.backup_region.clone().unwrap_or(saved.region),
             credentials: config.backup_credentials.clone().unwrap_or(saved.credentials),
@@ -99,10 +104,10 @@ impl Offsite {
             declines_volumes: !has_volumes,
             is_virtual_hosted: config.backup_virtual_hosted.unwrap_or(saved.is_virtual_hosted),
             ca_file: config.backup_ca_file.clone().map_or(saved.ca_file, |file| file.0),
-            is_incremental: config.backup_incremental.unwrap_or(saved.is_incremental),
+            chose_incremental: config.backup_incremental.unwrap_or(saved.chose_incremental),
             keep_daily: config.backup_keep_daily.or(saved.keep_daily),
             keep_weekly: config.backup_keep_weekly.or(saved.keep_weekly),
-        })
+        }
     }
 
     /// Whether uploads include the volumes.
@@ -113,7 +118,7 @@ impl Offsite {
     /// Whether an earlier release has saved a `false` that the owner may never have chosen. Incremental backups could
     /// only be turned on with volumes, so beside them it is a choice.
     pub fn may_lack_volumes_by_default(&self) -> bool {
-        !self.has_volumes && !self.declines_volumes && !self.is_incremental
+        !self.has_volumes && !self.declines_volumes && !self.chose_incremental
     }
 
     /// For how many days the last backup of each stays.
@@ -157,7 +162,7 @@ impl Offsite {
             backup_volumes: Some(self.has_volumes()),
             backup_virtual_hosted: self.is_virtual_hosted.then_some(true),
             backup_ca_file: Clearable::from_saved(&self.ca_file),
-            backup_incremental: (self.is_incremental && self.has_volumes).then_some(true),
+            backup_incremental: (self.chose_incremental && self.has_volumes).then_some(true),
             backup_keep_daily: self.keep_daily,
             backup_keep_weekly: self.keep_weekly,
             ..HostConfig::default()
@@ -199,6 +204,15 @@ mod tests {
         released["is_incremental"] = json!(true);
         assert!(!has_volumes(&released));
         assert!(!has_volumes(&json!(with_bucket("backup-volumes: false").offsite)));
+    }
+
+    #[test]
+    fn incremental_backups_cannot_be_turned_off() {
+        assert!(with_bucket("backup-incremental: true").offsite.is_some_and(|offsite| offsite.has_volumes()));
+        let errors = [from_flags("--backup-incremental=false").err(), spec_of("backup-incremental: false").err()];
+        for error in errors.map(|error| format!("{:#}", error.expect("refused"))) {
+            assert!(error.contains("always backed up incrementally"), "{error}");
+        }
     }
 
     #[test]

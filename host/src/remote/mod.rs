@@ -58,9 +58,7 @@ pub enum Request {
     Stage { sha256: String },
     /// Starts to install it.
     Install { sha256: String },
-    /// Returns a tar archive of a node's local volumes, without those in the JSON list that may follow.
-    ReadVolumes { node: String },
-    /// Unpacks such an archive.
+    /// Unpacks a full backup's archive of a node's local volumes.
     WriteVolumes { node: String },
     /// Returns the names of a node's local volumes.
     ListVolumes { node: String },
@@ -120,7 +118,6 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::Install { sha256 } => {
             serde_json::json!(installation::host::install(&spec, home, &sha256).map(|()| true)?)
         }
-        Request::ReadVolumes { node } => return archive::read(&spec, home, &node, input, output),
         Request::WriteVolumes { node } => serde_json::json!(archive::write(&spec, home, &node, input)?),
         Request::ListVolumes { node } => serde_json::json!(archive::list(&spec, home, &node)?),
         Request::RestoreVolumes { node } => {

@@ -32,6 +32,13 @@ const FOR_SCRIPTS: [&str; 6] = [
     "`kubus down` waits for each pod's whole grace period.",
     "A new pod with imagePullPolicy: Always waits while its registry is down.",
 ];
+/// What applies to a cluster whose volumes were not backed up incrementally.
+const FOR_FULL_BACKUPS: [&str; 3] = [
+    "Volumes are backed up incrementally, so the bucket's credentials need the permission to get objects.",
+    "Control planes can read the new backups of volumes without the recovery key. So can a user who reads the Secrets of \
+     kube-system.",
+    "Pods' kubus.io/backup-before and -after commands run, and claims' kubus.io/backup-interval applies.",
+];
 
 /// The objects that the defaults apply to.
 struct Objects {
@@ -93,6 +100,9 @@ fn of_settings(spec: &ClusterSpec, chosen: &HostConfig) -> Vec<String> {
             let weeks = offsite.weeks_kept();
             lines.push(format!("The bucket also keeps the last backup of each of {days} days and {weeks} weeks."));
         }
+        if offsite.has_volumes() && !offsite.chose_incremental {
+            lines.extend(FOR_FULL_BACKUPS.map(str::to_owned));
+        }
     }
     if spec.sends_plain_traffic() && backend::is_public(spec.address) {
         lines.push("A new host with a public address is refused until you set network-backend.".to_owned());
@@ -111,7 +121,7 @@ fn of_settings(spec: &ClusterSpec, chosen: &HostConfig) -> Vec<String> {
 }
 
 fn of_objects(objects: &Objects, spec: &ClusterSpec) -> Vec<String> {
-    let has_full_backups = spec.offsite.as_ref().is_some_and(|offsite| !offsite.is_incremental);
+    let has_full_backups = spec.offsite.as_ref().is_some_and(|offsite| !offsite.chose_incremental);
     let mut lines = Vec::new();
     for ingress in
         objects.ingresses.iter().filter(|ingress| !spec.network.https_redirect && starts_redirecting(ingress))
@@ -201,6 +211,19 @@ mod tests {
     fn bucket_without_volumes_is_named() {
         let lines = of_settings(&with_released_bucket(), &HostConfig::default());
         assert!(lines[0].contains("all local volumes") && lines[1].contains("7 days and 4 weeks"), "{lines:?}");
+    }
+
+    #[test]
+    fn new_readers_of_volume_backups_are_named_unless_the_owner_chose_them() {
+        let is_named = |spec: &ClusterSpec| {
+            of_settings(spec, &HostConfig::default()).iter().any(|line| line.contains("without the recovery key"))
+        };
+        let mut spec = with_released_bucket();
+        assert!(is_named(&spec));
+        let stored = json!({"url": "u", "region": "r", "credentials": "c", "recipient": "k", "has_volumes": true,
+            "is_incremental": true});
+        spec.offsite = serde_json::from_value(stored).expect("what 0.5.0 saved");
+        assert!(!is_named(&spec));
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! A node's local volumes as a tar archive. GNU tar keeps owners, links, holes and attributes, and copes with files that
-//! change.
+//! Lists a node's local volumes, and restores them from the tar archive of a full backup, which releases up to 0.5.0 wrote.
+//! A sized volume is `NAME/files/` or `NAME/block.img` there.
 
 use super::unpacked::{arrange, lost_attributes, only_entry};
 use crate::config::spec::ClusterSpec;
 use crate::processes::components::SIM_PROCESS;
 use crate::{Home, Runtime, home, pipe};
 use anyhow::{Context, ensure};
-use kubus_volumes::{Archiver, Capture, Inspection, ReserveGuard, Users, View, Volume, set_aside};
+use kubus_volumes::{Capture, ReserveGuard, Users, Volume, set_aside};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,18 +16,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Tar's exit code if a file changed while it was read.
-const CHANGED: i32 = 1;
 /// The prefix of the directory that an archive is unpacked in. No volume's name starts with a dot.
 const RESTORING: &str = ".restoring";
 /// Where the node agent keeps deleted volumes.
 const DELETED: &str = ".deleted";
-/// The file with [`Listing::unreadable`].
-const UNREADABLE: &str = ".unreadable.json";
-/// The file with [`Listing::omissions`].
-const OMISSIONS: &str = ".omissions.json";
-/// The file with [`Listing::point_in_time`].
-const POINT_IN_TIME: &str = ".point-in-time.json";
 const SELECTION_LIMIT_BYTES: u64 = 4 << 20;
 
 /// The result of [`list`].
@@ -40,15 +32,6 @@ pub struct Listing {
     /// For `names` and `deleted`, the second of each directory's last change. Its arrival and its deletion are changes.
     #[serde(default)]
     pub changed: BTreeMap<String, i64>,
-    /// The volumes that the last archive lacks, each with the cause.
-    #[serde(default)]
-    pub unreadable: BTreeMap<String, String>,
-    /// What the last archive lacks of the volumes that it has.
-    #[serde(default)]
-    pub omissions: BTreeMap<String, Vec<String>>,
-    /// Whether the last archive has a volume and the other volumes of its pods from one moment.
-    #[serde(default)]
-    pub point_in_time: BTreeMap<String, bool>,
 }
 
 /// The result of [`write`].
@@ -150,16 +133,10 @@ pub fn list(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<Listi
     let mut changed: BTreeMap<String, i64> =
         home::names(&directory.join(DELETED))?.iter().filter_map(deleted_name).collect();
     let deleted = changed.keys().cloned().collect();
-    let unreadable =
-        serde_json::from_slice(&std::fs::read(directory.join(UNREADABLE)).unwrap_or_default()).unwrap_or_default();
-    let omissions =
-        serde_json::from_slice(&std::fs::read(directory.join(OMISSIONS)).unwrap_or_default()).unwrap_or_default();
     let names = volume_names(&directory)?;
     let with_time = |name: &String| Some((name.clone(), directory.join(name).metadata().ok()?.ctime()));
     changed.extend(names.iter().filter_map(with_time));
-    let point_in_time =
-        serde_json::from_slice(&std::fs::read(directory.join(POINT_IN_TIME)).unwrap_or_default()).unwrap_or_default();
-    Ok(Listing { point_in_time, omissions, names, changed, deleted, unreadable, directory })
+    Ok(Listing { directory, names, deleted, changed })
 }
 
 fn volumes(directory: &Path) -> anyhow::Result<Vec<Volume>> {
@@ -172,107 +149,6 @@ pub fn resume_pods(home: &Home) -> anyhow::Result<()> {
     for node in &spec.nodes {
         let data = data_directory(&spec, home, &node.name);
         Capture::resume(&volumes(&data.join("local-volumes"))?, &Users::new(&data));
-    }
-    Ok(())
-}
-
-/// Opens the sized volumes, those of each application together, and records which volumes have one point in time.
-fn capture_sized(
-    directory: &Path,
-    included: Vec<Volume>,
-    users: &Users,
-) -> anyhow::Result<Vec<(String, std::io::Result<View>)>> {
-    let name = |volume: &Volume| volume.directory().file_name().unwrap_or_default().to_string_lossy().into_owned();
-    // The name becomes part of a pattern and of a replacement.
-    let is_literal =
-        |volume: &Volume| name(volume).bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    let mut views = Vec::new();
-    let mut point_in_time = BTreeMap::new();
-    for group in Capture::groups(included, users) {
-        let sized: Vec<Volume> =
-            group.iter().filter(|volume| !volume.is_plain() && is_literal(volume)).cloned().collect();
-        match Capture::take(&sized, users, false) {
-            Ok(capture) => {
-                let stable = capture.views.iter().flatten().filter(|view| view.is_stable()).count();
-                point_in_time.extend(
-                    group.iter().map(|volume| (name(volume), capture.is_simultaneous && stable == group.len())),
-                );
-                views.extend(sized.iter().map(name).zip(capture.views));
-            }
-            Err(error) => {
-                views.extend(sized.iter().map(|volume| (name(volume), Err(std::io::Error::other(error.to_string())))))
-            }
-        }
-    }
-    home::remove(&directory.join(POINT_IN_TIME))?;
-    // A full disk leaves that unknown, and must not stop the backup.
-    _ = std::fs::write(directory.join(POINT_IN_TIME), serde_json::to_vec(&point_in_time)?);
-    Ok(views)
-}
-
-/// A sized volume is archived as `NAME/files/` or `NAME/block.img`, from one point in time where its format has one.
-/// `input` has the names of the volumes to leave out.
-pub fn read(
-    spec: &ClusterSpec,
-    home: &Home,
-    node: &str,
-    input: &mut dyn Read,
-    output: &mut dyn Write,
-) -> anyhow::Result<()> {
-    let directory = directory(spec, home, node)?;
-    let mut list = Vec::new();
-    input.take(SELECTION_LIMIT_BYTES).read_to_end(&mut list)?;
-    let excluded: BTreeSet<String> = if list.is_empty() { BTreeSet::new() } else { serde_json::from_slice(&list)? };
-    let names = volume_names(&directory)?;
-    let included = names.difference(&excluded).map(|name| Volume::at(&directory.join(name))).collect();
-    let mut tar = tar(&directory, &["--create", "--sparse", "--anchored", "--exclude=./.*", "--no-wildcards"]);
-    tar.args(excluded.iter().map(|name| format!("--exclude=./{name}")));
-    let _waiting = pipe::waiting();
-    let mut views = BTreeMap::new();
-    let mut unreadable = BTreeMap::new();
-    for (name, view) in capture_sized(&directory, included, &Users::new(&data_directory(spec, home, node)))? {
-        tar.arg(format!("--exclude=./{name}"));
-        match view {
-            Ok(view) => {
-                // `S` leaves the targets of symbolic links alone.
-                tar.arg(format!("--transform=s,^{}/,./{name}/,S", view.descriptor()));
-                views.insert(name, view);
-            }
-            // One damaged file system must not cost the node's other volumes their backup.
-            Err(error) => _ = unreadable.insert(name, error.to_string()),
-        }
-    }
-    if unreadable.is_empty() {
-        home::remove(&directory.join(UNREADABLE))?;
-    } else {
-        std::fs::write(directory.join(UNREADABLE), serde_json::to_vec(&unreadable)?)?;
-    }
-    tar.arg(".");
-    if !views.is_empty() {
-        tar.arg(format!("--directory=/proc/{}/fd", std::process::id()));
-    }
-    tar.args(views.values().map(|view| Path::new(&view.descriptor().to_string()).join(view.name())));
-    pipe::drain(tar, output, &[0, CHANGED])?;
-    record_omissions(&directory, &excluded, views)
-}
-
-/// `views` are those of the sized volumes that the archive has.
-fn record_omissions(
-    directory: &Path,
-    excluded: &BTreeSet<String>,
-    mut views: BTreeMap<String, View>,
-) -> anyhow::Result<()> {
-    let mut omissions = BTreeMap::new();
-    for name in &volume_names(directory)? - excluded {
-        let volume = Volume::at(&directory.join(&name));
-        let Some(view) = (if volume.is_plain() { volume.view().ok() } else { views.remove(&name) }) else { continue };
-        omissions.insert(name, Inspection::new(&volume, &view, Archiver::Tar).omissions);
-    }
-    omissions.retain(|_, sentences| !sentences.is_empty());
-    if omissions.is_empty() {
-        home::remove(&directory.join(OMISSIONS))?;
-    } else {
-        std::fs::write(directory.join(OMISSIONS), serde_json::to_vec(&omissions)?)?;
     }
     Ok(())
 }
@@ -354,18 +230,22 @@ mod tests {
     use super::*;
     use crate::config::spec::NodeSpec;
 
+    fn archive_of(volumes: &Path) -> Vec<u8> {
+        let mut archive = Vec::new();
+        pipe::drain(tar(volumes, &["--create", "."]), &mut archive, &[0]).expect("archives");
+        archive
+    }
+
     #[test]
-    fn a_volume_is_archived_by_its_files_unless_it_is_excluded_or_unreadable() {
+    fn plain_and_sized_volumes_are_restored_with_their_files() {
         let root = tempfile::tempdir().expect("a directory");
         let home = Home::at(root.path().to_owned());
         let spec = ClusterSpec { nodes: vec![NodeSpec::new("n")], ..ClusterSpec::new("c".to_owned()) };
         let volumes = directory(&spec, &home, "n").expect("creates");
-        for name in ["restored.sized/files/inner", "damaged.sized", "plain/inner.sized", "pl", "no.sized"] {
+        for name in ["restored.sized/files/inner", "plain/inner.sized"] {
             std::fs::create_dir_all(volumes.join(name)).expect("creates");
         }
-        let mut archive = Vec::new();
-        read(&spec, &home, "n", &mut r#"["pl", "no.sized"]"#.as_bytes(), &mut archive).expect("archives");
-        assert_eq!(Vec::from_iter(list(&spec, &home, "n").expect("lists").unreadable.into_keys()), ["damaged.sized"]);
+        let archive = archive_of(&volumes);
         home::remove(&volumes).expect("removes");
         assert_eq!(
             write(&spec, &home, "n", &mut &archive[..]).expect("restores").restored,
@@ -385,10 +265,8 @@ mod tests {
             std::fs::write(volumes.join(name).join(".file"), content).expect("writes");
         };
         let content = |path: PathBuf| std::fs::read_to_string(path.join(".file")).unwrap_or_default();
-        ["a", "b", "c", ".deleted"].iter().for_each(|name| set(name, "old"));
-        let mut archive = Vec::new();
-        read(&spec, &home, "n", &mut std::io::empty(), &mut archive).expect("archives");
-        assert!(!String::from_utf8_lossy(&archive).contains(".deleted"));
+        ["a", "b", "c"].iter().for_each(|name| set(name, "old"));
+        let archive = archive_of(&volumes);
 
         let (abandoned, _lock) = staging_directory(&volumes).expect("creates");
         for is_listed in [true, false] {

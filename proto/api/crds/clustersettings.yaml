@@ -193,7 +193,7 @@ spec:
                   description: "Whether uploads include the contents of all nodes' local volumes."
                   type: boolean
                 backup-incremental:
-                  description: "Whether volumes are uploaded incrementally, in restic's format; every host needs the restic program."
+                  description: "Volumes are always uploaded incrementally, so this can only be true."
                   type: boolean
                 backup-keep-daily:
                   description: "Number of days for which the bucket also keeps the last backup of the day."

@@ -330,27 +330,35 @@ impl Scenario {
         write(&right);
 
         (0..2).for_each(|_| _ = self.kubus("backup upload"));
-        // More than one part.
-        let checksum = exec("busybox head -c 45000000 /dev/urandom >/data/file; busybox md5sum /data/file");
-        let has_parts = || Ok(self.s3(&format!("'{root}?uploads='"))?.contains(&self.host(5).name));
+        let has_parts = || self.s3(&format!("'{root}?uploads='")).unwrap().contains("<Upload>");
+        let phases = || self.kubus("get clusterbackups -o jsonpath={.items[*].status.phase}");
+        // Returns the checksum of the new data, which has several of restic's packs.
         let start_upload_and_kill_its_command = || {
+            let checksum = exec("busybox head -c 45000000 /dev/urandom >/data/file; busybox md5sum /data/file");
             let mut upload =
                 self.host(1).command("kubus").args(["backup", "upload"]).stderr(Stdio::null()).spawn().unwrap();
-            self.wait("an upload in progress", has_parts);
+            let steps = || self.kubus("get clusterbackups -o jsonpath={.items[*].status.message}");
+            self.wait("an upload in progress", || Ok(steps().contains("Backing up")));
             _ = (upload.kill(), upload.wait());
+            checksum
         };
         start_upload_and_kill_its_command();
         // The controller continues without the command.
-        let phases = || self.kubus("get clusterbackups -o jsonpath={.items[*].status.phase}");
         self.wait("the upload's end", || Ok(!phases().contains("Running")));
-        assert!(!has_parts().unwrap() && !self.kubus("backup list").contains("Unfinished"));
+        assert!(!has_parts() && !self.kubus("backup list").contains("Unfinished"));
+        let complete = || {
+            let list = self.kubus("backup list");
+            let rows = list.lines().filter(|row| row.contains("Complete"));
+            Vec::from_iter(rows.filter_map(|row| row.split(' ').next()).map(str::to_owned))
+        };
+        let finished = complete();
         self.kubus("delete clusterbackups --all");
-        start_upload_and_kill_its_command();
+        let checksum = start_upload_and_kill_its_command();
         // This cancels it.
         self.kubus("delete clusterbackups --all");
-        assert!(self.kubus("backup list").contains("Unfinished"));
+        assert_eq!(complete(), finished);
         self.kubus("backup upload");
-        assert!(!has_parts().unwrap(), "the interrupted upload's parts remain");
+        assert!(!has_parts(), "the interrupted upload's parts remain");
         assert_eq!(self.kubus("backup list").matches("Complete").count(), 2);
 
         let listing = self.s3(&format!("'{root}?list-type=2'")).unwrap();

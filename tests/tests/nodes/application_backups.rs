@@ -15,7 +15,7 @@ fn cluster_with_bucket(bucket: &Bucket) -> (Cluster, String) {
     std::fs::write(&credentials, "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
     let recipient = cluster.run(&format!("kubus backup key {key}"));
     cluster.run(&format!(
-        "kubus up --backup-bucket={} --backup-credentials={credentials} --backup-volumes=true --backup-incremental=true \
+        "kubus up --backup-bucket={} --backup-credentials={credentials} \
          --backup-interval=0 --backup-retention=100 --backup-recipient={}",
         bucket.url,
         recipient.trim()
@@ -45,7 +45,7 @@ fn check(cluster: &Cluster, suffix: &str, committed: u64) {
     cluster.run("kubus delete pod check");
 }
 
-/// `KUBUS_CASES` is the number of backups. The last one is a full backup.
+/// `KUBUS_CASES` is the number of backups.
 #[test]
 fn postgresql_on_two_claims_starts_from_every_backup_in_a_new_cluster() {
     let count: usize = std::env::var("KUBUS_CASES").map_or(3, |count| count.parse().unwrap());
@@ -56,10 +56,7 @@ fn postgresql_on_two_claims_starts_from_every_backup_in_a_new_cluster() {
 
     let mut committed = 0;
     let mut backups = Vec::new();
-    for number in 1..=count {
-        if number == count {
-            cluster.run("kubus up --backup-incremental=false");
-        }
+    for _ in 0..count {
         let query = "kubus exec write -- psql -h /wal -U test -qAtc 'SELECT count(*) FROM orders' postgres";
         let has_grown = |rows: &str| rows.trim().parse().is_ok_and(|rows: u64| rows > committed);
         committed = cluster.wait_for(query, 2 * LIMIT, has_grown).trim().parse().unwrap();

@@ -406,8 +406,7 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
     let backed_up = next_commit(&cluster, "first");
     cluster.run("kubus backup upload");
 
-    let before_incremental = jiff::Timestamp::now();
-    cluster.run("kubus up --backup-incremental=true");
+    let after_first_backup = jiff::Timestamp::now();
     cluster
         .run("kubus annotate pod -l app=bank 'kubus.io/backup-before=busybox seq 9999 >&2; echo broken >&2; exit 3'");
     cluster.run("kubus annotate pod -l app=bank 'kubus.io/backup-after=echo after >>/v/hooks'");
@@ -435,7 +434,7 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
     cluster.run("kubus delete deployment bank --cascade=foreground");
     check_database(&cluster, "data", acknowledged(SECOND).pop().unwrap());
 
-    cluster.run(&format!("kubus volume restore data --key {key} --at {before_incremental} --overwrite"));
+    cluster.run(&format!("kubus volume restore data --key {key} --at {after_first_backup} --overwrite"));
     check_database(&cluster, "data", backed_up);
     overfull_claim_is_restored_only_after_its_expansion(&cluster, &key);
     has_no_loop_device(&cluster);

@@ -19,6 +19,8 @@ pub struct Contents {
     /// By their keys below the bucket.
     pub objects: BTreeMap<String, Vec<u8>>,
     pub fault: Fault,
+    /// Whether the credentials lack the permission to get objects.
+    pub refuses_gets: bool,
     uploads: BTreeMap<String, BTreeMap<u16, Vec<u8>>>,
 }
 
@@ -86,6 +88,7 @@ impl Contents {
                 )
                 .into();
             }
+            ("GET", _) if self.refuses_gets => return (403, b"<Error><Code>AccessDenied</Code></Error>".to_vec()),
             ("GET", _) => return self.objects.get(key).map_or((404, Vec::new()), |bytes| (200, bytes.clone())),
             ("POST", false) => {
                 self.uploads.remove(key);

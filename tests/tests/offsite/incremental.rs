@@ -92,8 +92,32 @@ fn the_oldest_and_the_current_restic_take_turns_on_one_repository() {
 }
 
 #[test]
+fn backup_without_restic_or_the_permission_to_get_is_partial_and_names_the_remedy() {
+    require::sandbox();
+    let site = Site::start(&[]).unwrap();
+    site.write(1, 1).unwrap();
+    let found = [tools::require("restic"), site.control().programs.join("kubus-restic")];
+    let found = Vec::from_iter(found.iter().filter(|file| file.exists()));
+    for file in &found {
+        output(Command::new("mount").args(["--bind", "/dev/null"]).arg(file)).unwrap();
+    }
+    assert_fails(site.kubus("backup upload"), "restic is not installed on this host; install");
+    for file in &found {
+        output(Command::new("umount").arg("--lazy").arg(file)).unwrap();
+    }
+
+    site.bucket.contents().refuses_gets = true;
+    assert_fails(site.kubus("backup upload"), "the permission to get objects");
+    site.bucket.contents().refuses_gets = false;
+    assert_eq!(site.kubus("backup list").unwrap().matches("Partial").count(), 2);
+
+    site.kubus("backup upload").unwrap();
+    assert_eq!(site.read_backup(&newest_backup(&site), 1).unwrap(), [1]);
+}
+
+#[test]
 fn only_changes_are_uploaded_an_earlier_state_is_restored_and_damage_is_found() {
-    let site = Site::start(&["--backup-incremental=true"]).unwrap();
+    let site = Site::start(&[]).unwrap();
     let mut random = vec![0; LARGE_BYTES];
     StdRng::seed_from_u64(1).fill_bytes(&mut random);
     let large = site.volume(site.control(), 1).unwrap().join("large");
@@ -171,7 +195,7 @@ fn earlier_backup_is_restored_after_a_key_rotation(site: &Site) {
 
 #[test]
 fn a_claim_returns_from_its_backup_when_its_node_is_out_of_service() {
-    let site = Site::start(&["--backup-incremental=true"]).unwrap();
+    let site = Site::start(&[]).unwrap();
     let worker = &site.worker().name;
     site.kubus("annotate storageclass standard kubus.io/restore-on-node-loss=true").unwrap();
     site.write(1, 1).unwrap();

@@ -125,7 +125,7 @@ fn failures_stay_reported_and_forged_backups_are_not_restored() {
 }
 
 #[test]
-fn excluded_claim_stays_out_of_full_backups_and_a_lost_released_volume_is_no_gap() {
+fn excluded_claim_stays_out_of_backups_and_a_lost_released_volume_is_no_gap() {
     let site = Site::start(&[]).unwrap();
     let upload = || {
         site.kubus("backup upload").unwrap();

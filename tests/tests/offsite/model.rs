@@ -141,7 +141,8 @@ impl Model {
 struct Sequence {
     site: Site,
     model: Model,
-    is_incremental: bool,
+    /// Which of the two commands restores a claim.
+    uses_volume_command: bool,
     /// What is killed during the present step.
     kill: Option<Kill>,
 }
@@ -256,7 +257,7 @@ impl Sequence {
     fn restore_claim(&mut self, application: usize, to_worker: bool) -> anyhow::Result<()> {
         let site = &self.site;
         let target = if to_worker { site.worker().name.as_str() } else { site.control_node() };
-        let line = if self.is_incremental {
+        let line = if self.uses_volume_command {
             format!("volume restore {CLAIM} -n app{application} --to-node={target}")
         } else {
             format!("backup restore --key={} --claim=app{application}/{CLAIM} --to-node={target}", site.file("key"))
@@ -379,9 +380,8 @@ fn run_sequence(seed: u64) -> anyhow::Result<()> {
         is_restored: false,
         version: 0,
     };
-    let is_incremental = seed.is_multiple_of(2);
-    let site = Site::with_peers(2, &[&format!("--backup-incremental={is_incremental}")])?;
-    let mut sequence = Sequence { site, model, is_incremental, kill: None };
+    let site = Site::with_peers(2, &[])?;
+    let mut sequence = Sequence { site, model, uses_volume_command: seed.is_multiple_of(2), kill: None };
     APPLICATIONS.into_iter().try_for_each(|application| sequence.execute(Step::Write(application)))?;
     let mut history = Vec::new();
     for number in 0..STEPS {

@@ -14,8 +14,8 @@ fn helm(site: &Site, line: &str) {
 }
 
 /// Makes `app1` a Helm release and a StatefulSet that owns its claim, and backs up version 1 of its data.
-fn site_with_backup(flag: &str) -> Site {
-    let site = Site::start(&["--history-retention=0", flag]).unwrap();
+fn site_with_backup() -> Site {
+    let site = Site::start(&["--history-retention=0"]).unwrap();
     std::fs::create_dir_all(site.file("chart/templates")).unwrap();
     std::fs::write(site.file("chart/Chart.yaml"), "apiVersion: v2\nname: shop\nversion: 1.0.0\n").unwrap();
     std::fs::write(site.file("chart/templates/all.yaml"), include_str!("namespace.yaml")).unwrap();
@@ -37,7 +37,7 @@ fn field(site: &Site, object: &str, path: &str) -> String {
 
 #[test]
 fn copy_is_held_resumes_and_leaves_the_original_alone() {
-    let site = site_with_backup("--backup-incremental=false");
+    let site = site_with_backup();
     let copy = |flags: &str| site.kubus(&format!("{RESTORE} --key={} --into=app2 {flags}", site.file("key")));
     site.kubus("create clusterrole volumes --verb=get,list,patch --resource=*.*").unwrap();
     site.kubus("create clusterrolebinding volumes --clusterrole=volumes --user=jane").unwrap();
@@ -79,7 +79,7 @@ fn copy_is_held_resumes_and_leaves_the_original_alone() {
 
 #[test]
 fn deleted_namespace_returns_in_place_and_in_another_cluster() {
-    let site = site_with_backup("--backup-incremental=true");
+    let site = site_with_backup();
     let restore = |flags: &str| site.kubus(&format!("{RESTORE} --key={} {flags}", site.file("key")));
     let service = field(&site, "svc/web -n app1", ".spec");
     site.kubus("delete namespace app1").unwrap();

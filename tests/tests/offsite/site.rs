@@ -7,9 +7,8 @@ use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::output;
 use kubus_tests::testbed::{Host, Size, Testbed};
 use serde_json::Value;
-use std::io::Read;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 pub const CLAIM: &str = "data-db-0";
@@ -163,7 +162,7 @@ impl Site {
         Ok(Some(std::fs::read_to_string(directory.join(FILE)).context("the volume is empty")?.parse()?))
     }
 
-    /// The decrypted contents of a backup's archives of volumes.
+    /// The decrypted contents of a backup's lists of volumes.
     fn archives(&self, backup: &str) -> anyhow::Result<Vec<Vec<u8>>> {
         let key = std::fs::read_to_string(self.file("key"))?;
         let key: age::pq::Identity = key.lines().find_map(|line| line.parse().ok()).context("no key")?;
@@ -176,11 +175,17 @@ impl Site {
         archives.map(|(_, bytes)| decrypt(bytes)).collect()
     }
 
-    /// The repository, the snapshot and the password of an application's data in an incremental backup.
+    /// The repository, the snapshot and the password of an application's data in a backup, also if its claim is gone.
     pub fn stored_in(&self, backup: &str, application: usize) -> anyhow::Result<Vec<Value>> {
-        let lists = self.archives(backup)?.into_iter().filter_map(|archive| serde_json::from_slice(&archive).ok());
-        let all = lists.flat_map(serde_json::Map::into_values);
-        Ok(all.filter(|stored| stored["claim"] == format!("app{application}/{CLAIM}")).collect())
+        let lists = self.archives(backup)?.into_iter().map(|list| serde_json::from_slice(&list));
+        let all = lists.collect::<Result<Vec<serde_json::Map<String, Value>>, _>>()?.into_iter().flatten();
+        let is_wanted = |(directory, stored): &(String, Value)| {
+            let claim = stored["claim"].as_str().unwrap_or_default();
+            let is_released = claim.starts_with("persistentvolume/");
+            claim == format!("app{application}/{CLAIM}")
+                || (is_released && directory.contains(&format!("app{application}_")))
+        };
+        Ok(all.filter(is_wanted).map(|(_, stored)| stored).collect())
     }
 
     /// Runs restic on a copy of a repository, and adds the files that it creates to the bucket.
@@ -217,18 +222,6 @@ impl Site {
             )?;
             for top in target.path().read_dir()? {
                 versions.push(std::fs::read_to_string(top?.path().join(FILE))?.parse()?);
-            }
-        }
-        let is_wanted =
-            |path: &Path| path.ends_with(FILE) && path.to_string_lossy().contains(&format!("app{application}_"));
-        for archive in self.archives(backup)?.iter().filter(|archive| !archive.starts_with(b"{")) {
-            for entry in tar::Archive::new(&archive[..]).entries()? {
-                let mut entry = entry?;
-                if is_wanted(&entry.path()?) {
-                    let mut text = String::new();
-                    entry.read_to_string(&mut text)?;
-                    versions.push(text.parse()?);
-                }
             }
         }
         Ok(versions)

@@ -117,11 +117,10 @@ function bucketPanel(signal) {
 function settingsFacts(settings) {
   const interval = String(settings["backup-interval"] ?? "");
   const period = /^\d+s$/.test(interval) ? age(iso(0), Number.parseInt(interval, 10) * 1000) : interval;
-  const volumes = settings["backup-incremental"] ? "Incremental" : "In full";
   return [
     ["Bucket", settings["backup-bucket"]],
     ["Schedule", /^0+[a-z]*$/.test(interval) ? badge("Off", "busy") : period && `Every ${period}`],
-    ["Volumes", settings["backup-volumes"] ? volumes : badge("Not included", "busy")],
+    ["Volumes", settings["backup-volumes"] ? "Incremental" : badge("Not included", "busy")],
   ];
 }
 

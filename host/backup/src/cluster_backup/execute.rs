@@ -115,7 +115,7 @@ fn work(attempt: &Attempt<'_>, spec: &ClusterSpec) -> anyhow::Result<()> {
             schedule::ensure_own_bucket(&record, offsite)?;
             ensure!(
                 schedule::has_repositories(&record, offsite),
-                "only incremental backups can be checked; see: kubus backup restore --drill"
+                "backup-volumes is false, so there are no volumes to check; see: kubus backup restore --drill"
             );
             let depth = if attempt.request.spec.scheduled { Depth::Daily } else { Depth::All };
             restic::maintain(&Uploader::new(attempt, spec, offsite)?, depth).inspect_err(note_failure)?;

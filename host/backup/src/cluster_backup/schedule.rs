@@ -56,9 +56,9 @@ fn request(controller: &Admin, action: Action) -> anyhow::Result<()> {
     controller.all::<ClusterBackup>().create(&ClusterBackup::request(action, true)).map(drop)
 }
 
-/// Repositories that are left after a change back to full backups still have to go.
+/// Repositories that are left after volumes were turned off still have to go.
 pub fn has_repositories(record: &Record, offsite: &Offsite) -> bool {
-    offsite.is_incremental || record.last_check.is_some()
+    offsite.has_volumes() || record.last_check.is_some()
 }
 
 pub fn ensure_own_bucket(record: &Record, offsite: &Offsite) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use kubus_client::HasMetadata;
 use kubus_host::archive::Listing;
 use kubus_host::{Admin, Host, Request};
 use kubus_proto::local_data::annotation;
-use kubus_proto::sized_volumes::{CAPACITY, SIZED_SUFFIX};
+use kubus_proto::sized_volumes::CAPACITY;
 use kubus_proto::storage::{HOSTNAME, LOCAL_DIRECTORY};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,20 +139,6 @@ impl Survey {
         admin.call(self.host_of(node)?, Request::ListVolumes { node: node.to_owned() }, &mut std::io::empty()).ok()
     }
 
-    /// Forgets the directories that a node no longer has, and returns those that its last archive lacks, with the causes.
-    pub fn drop_vanished(&mut self, admin: &Admin, node: &str) -> BTreeMap<String, String> {
-        let Some((now, listing)) = self.list(admin, node).zip(self.listings.get_mut(node)) else {
-            let is_sized = |volume: &&LocalVolume| volume.directory().ends_with(SIZED_SUFFIX);
-            let unconfirmed =
-                |volume: &LocalVolume| (volume.directory().to_owned(), "its host no longer responds".to_owned());
-            return self.volumes_of(node).filter(is_sized).map(unconfirmed).collect();
-        };
-        listing.names.retain(|name| now.names.contains(name));
-        listing.omissions = now.omissions;
-        listing.point_in_time = now.point_in_time;
-        now.unreadable
-    }
-
     /// The directories that no volume has, as `NODE:PATH`.
     pub fn unclaimed(&self, admin: &Admin) -> Vec<String> {
         let mut found = Vec::new();
@@ -249,9 +235,6 @@ mod tests {
             names: ["present".to_owned()].into(),
             deleted: [].into(),
             changed: [].into(),
-            unreadable: [].into(),
-            point_in_time: [].into(),
-            omissions: [].into(),
         };
         let listings = [("a".to_owned(), listing)].into();
         let survey = Survey { volumes: volumes.into_iter().flatten().collect(), listings, ..Survey::default() };

@@ -1,6 +1,5 @@
 //! Uploads one backup, and deletes old ones.
 
-use super::application::{LIVE_DATABASE, NOT_ONE_TIME, runs_database};
 use super::attempt::Attempt;
 use super::catalog::{self, Backup, Retention, State};
 use super::manifest::{self, Hashed, Manifest, fingerprint};
@@ -12,7 +11,7 @@ use super::{run_file, signing, volume_ledger};
 use jiff::Timestamp;
 use kubus_api::settings::{self, ClusterSettings};
 use kubus_host::bucket::{Bucket, Upload};
-use kubus_host::{Admin, ClusterSpec, OBJECTS_FILE, Offsite, Record, Request, effective, home, local, summary};
+use kubus_host::{Admin, ClusterSpec, OBJECTS_FILE, Offsite, Record, effective, home, local, summary};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,8 +24,7 @@ pub const CONFIG_FILE: &str = "config.yaml";
 pub const CONFIG_HEADER: &str = "# format 2\n";
 pub const HOSTS_FILE: &str = "hosts.json";
 const ZSTD_LEVEL: i32 = 3;
-/// An upload holds one part in memory, and S3 allows 10,000. So a node's volumes can have 440 GB.
-const VOLUMES_PART_BYTES: usize = 42 << 20;
+/// An upload holds one part in memory.
 const PART_BYTES: usize = 8 << 20;
 
 /// The addresses of the cluster's hosts. Release 0.3.0 did not save them.
@@ -64,7 +62,7 @@ impl<'a> Uploader<'a> {
         self.admin.wait(local::download(&self.admin.bus, &directory.join(OBJECTS_FILE), &progress))?;
         drop(progress);
         // After the objects, so that it has every volume that they have.
-        let mut survey =
+        let survey =
             if self.offsite.has_volumes() { Survey::take(self.admin)? } else { Survey::of_objects(self.admin)? };
         let mut manifest = Manifest {
             format: manifest::FORMAT,
@@ -74,22 +72,20 @@ impl<'a> Uploader<'a> {
             ..Manifest::default()
         };
         let skipped = if self.offsite.has_volumes() { Skipped::report(self)? } else { Skipped::default() };
-        let incremental = self.offsite.has_volumes() && self.offsite.is_incremental;
-        let incremental = incremental.then(|| Incremental::new(self, &key, earlier)).transpose()?;
-        let is_lacking = |volume: &LocalVolume| match &incremental {
-            Some(incremental) => incremental.is_lacking(volume),
-            None => volume.is_required() && volume.last_backup() != partial.map(Backup::name).as_deref(),
-        };
+        let incremental = self.offsite.has_volumes().then(|| Incremental::new(self, &key, earlier));
+        let is_lacking =
+            |volume: &LocalVolume| matches!(&incremental, Some(Ok(incremental)) if incremental.is_lacking(volume));
         let can_gain = survey.volumes.iter().any(|volume| is_lacking(volume) && survey.is_readable(volume));
         if partial.is_some() && !can_gain && !(skipped.gaps.is_empty() && survey.gaps().is_empty()) {
             return Ok(None);
         }
         let mut gaps = match &incremental {
-            Some(incremental) => {
+            Some(Ok(incremental)) => {
                 let Some(results) = incremental.back_up_all(&survey, partial.is_some())? else { return Ok(None) };
                 self.upload_contents(results, &backup, &survey, &mut manifest)
             }
-            None if self.offsite.has_volumes() => self.upload_volumes(&backup, &mut survey, &mut manifest)?,
+            // The objects are still worth their backup.
+            Some(Err(error)) => Vec::from_iter(self.unreadable_bucket_gap(&survey, error)),
             None => Vec::new(),
         };
         gaps.extend(skipped.gaps);
@@ -166,20 +162,12 @@ impl<'a> Uploader<'a> {
         None
     }
 
-    /// Adds a volume of a node's archive to the manifest, and reports how it was read.
-    fn add_archived(&self, survey: &Survey, volume: &LocalVolume, manifest: &mut Manifest) {
-        let id = fingerprint(volume.directory());
-        manifest.volumes.insert(id.clone(), volume.node.clone());
-        // The backup itself does not depend on them.
-        let pods = volume.pods(self.admin).unwrap_or_default();
-        Incremental::report_ignored(self, volume, &pods);
-        let Some(listing) = survey.listings.get(&volume.node) else { return };
-        self.report_omissions(volume, listing.omissions.get(volume.directory()).map_or(&[], Vec::as_slice));
-        let Some(&is_point_in_time) = listing.point_in_time.get(volume.directory()) else { return };
-        manifest.point_in_time.insert(id, is_point_in_time);
-        if !is_point_in_time && !volume.is_btrfs() && pods.iter().any(runs_database) {
-            self.warn(volume, NOT_ONE_TIME, LIVE_DATABASE);
+    fn unreadable_bucket_gap(&self, survey: &Survey, error: &anyhow::Error) -> Option<String> {
+        let volumes = Vec::from_iter(survey.volumes.iter().filter(|volume| !volume.policy.is_excluded));
+        if volumes.is_empty() {
+            return None;
         }
+        self.gap(&volumes, format!("all volumes, whose backups need the permission to get objects: {error:#}"))
     }
 
     /// A backup whose name, which has whole seconds, is not taken.
@@ -193,62 +181,7 @@ impl<'a> Uploader<'a> {
         }
     }
 
-    /// Adds what it has uploaded to `manifest`, and returns what is missing.
-    fn upload_volumes(
-        &self,
-        backup: &Backup,
-        survey: &mut Survey,
-        manifest: &mut Manifest,
-    ) -> anyhow::Result<Vec<String>> {
-        let mut failures = Vec::new();
-        for host in survey.hosts.clone() {
-            let runs_containers = host.description.as_ref().is_ok_and(|description| description.runs_containers);
-            for node in host.nodes() {
-                if !runs_containers && survey.volumes_of(node).next().is_none() {
-                    continue;
-                }
-                let volumes: Vec<_> = survey.volumes_of(node).collect();
-                let excluded = volumes.iter().filter(|volume| volume.policy.is_excluded);
-                let excluded = serde_json::to_vec(&Vec::from_iter(excluded.map(|volume| volume.directory())))?;
-                let (progress, busy) =
-                    self.attempt.begin_reading(&format!("Uploading the volumes of {node}"), &volumes)?;
-                let name = backup.volumes_object(node);
-                let read = |output: &mut dyn Write| {
-                    self.admin.stream(
-                        &host,
-                        Request::ReadVolumes { node: node.clone() },
-                        &mut excluded.as_slice(),
-                        output,
-                    )
-                };
-                match self.admin.retrying(|| self.put_archive(&name, VOLUMES_PART_BYTES, read, |_| Ok(()))) {
-                    Ok(sha256) => manifest.archives.insert(name, sha256),
-                    Err(error) => {
-                        failures.extend(self.gap(&volumes, format!("the volumes of {node}: {error:#}")));
-                        continue;
-                    }
-                };
-                // Only a directory that was there before and after is certainly in the archive.
-                let mut unreadable = survey.drop_vanished(self.admin, node);
-                unreadable.extend(busy);
-                for volume in survey.included_on(node) {
-                    if let Some(cause) = unreadable.get(volume.directory()) {
-                        let lack = format!("{}, which cannot be read: {cause}", volume.label());
-                        failures.extend(self.gap(&[volume], lack));
-                    }
-                }
-                let is_archived =
-                    |volume: &&LocalVolume| survey.is_readable(volume) && !unreadable.contains_key(volume.directory());
-                for volume in survey.included_on(node).filter(is_archived) {
-                    self.add_archived(survey, volume, manifest);
-                }
-                self.attempt.done(progress, format!("Uploaded the volumes of {node}"));
-            }
-        }
-        Ok([survey.gaps(), failures].concat())
-    }
-
-    /// The same for an incremental backup, in which each volume succeeds or fails by itself.
+    /// Uploads each node's list of snapshots, adds them to `manifest`, and returns what is missing.
     fn upload_contents(
         &self,
         mut results: BTreeMap<String, Result<Saved, String>>,
@@ -278,7 +211,7 @@ impl<'a> Uploader<'a> {
             }
             let name = backup.volumes_object(node);
             let write = |output: &mut dyn Write| Ok(serde_json::to_writer_pretty(output, &contents)?);
-            match self.put_archive(&name, PART_BYTES, write, |_| Ok(())) {
+            match self.put_archive(&name, write, |_| Ok(())) {
                 Ok(sha256) => _ = manifest.archives.insert(name, sha256),
                 Err(error) => {
                     let volumes = Vec::from_iter(survey.volumes_of(node));
@@ -322,11 +255,11 @@ impl<'a> Uploader<'a> {
         let sign = |sha256: &str| {
             self.attempt.job.check()?;
             manifest.archives.insert(backup.cluster_object(), sha256.to_owned());
-            let mut upload = self.start(&backup.manifest_object().unwrap_or_default(), PART_BYTES)?;
+            let mut upload = self.start(&backup.manifest_object().unwrap_or_default())?;
             upload.write_all(&manifest.sign(key)?)?;
             upload.complete()
         };
-        self.put_archive(&backup.cluster_object(), PART_BYTES, write, sign)?;
+        self.put_archive(&backup.cluster_object(), write, sign)?;
         home::remove(&directory.join(OBJECTS_FILE))
     }
 
@@ -334,13 +267,12 @@ impl<'a> Uploader<'a> {
     fn put_archive(
         &self,
         name: &str,
-        part_bytes: usize,
         write: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>,
         before_completion: impl FnOnce(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<String> {
         self.abort_unfinished();
         let recipient = self.offsite.recipient()?;
-        let result = self.start(name, part_bytes).and_then(|upload| {
+        let result = self.start(name).and_then(|upload| {
             let encryptor = age::Encryptor::with_recipients([&recipient as &dyn age::Recipient].into_iter())?;
             let mut output = zstd::Encoder::new(encryptor.wrap_output(Hashed::new(upload, None))?, ZSTD_LEVEL)?;
             write(&mut output)?;
@@ -355,8 +287,8 @@ impl<'a> Uploader<'a> {
     }
 
     /// Starts an upload, and notes its key and ID for [`Self::abort_unfinished`].
-    fn start(&self, name: &str, part_bytes: usize) -> anyhow::Result<Upload<'_>> {
-        let upload = self.bucket.upload(name, part_bytes)?;
+    fn start(&self, name: &str) -> anyhow::Result<Upload<'_>> {
+        let upload = self.bucket.upload(name, PART_BYTES)?;
         let file = run_file(&self.admin.home, "upload");
         let earlier = std::fs::read_to_string(&file).unwrap_or_default();
         home::write_private(&file, format!("{}\n{}\n{earlier}", upload.key, upload.id).as_bytes())?;
@@ -380,8 +312,8 @@ impl<'a> Uploader<'a> {
         for backup in all.iter().filter(|backup| backup.state == State::Partial && backup.cluster == self.spec.id) {
             let manifest = match can_read.then(|| signed_manifest(&self.bucket, backup)) {
                 Some(Ok(manifest)) => manifest,
-                Some(Err(error)) if self.offsite.is_incremental => return Err(error),
-                // Credentials for full backups need no right to get objects.
+                Some(Err(error)) if self.offsite.has_volumes() => return Err(error),
+                // Credentials for backups without volumes need no right to get objects.
                 Some(Err(_)) | None => {
                     can_read = false;
                     None

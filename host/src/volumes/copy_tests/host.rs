@@ -2,10 +2,10 @@
 
 use super::control_plane::Repository;
 use super::tree::run;
-use crate::Home;
 use crate::config::spec::{ClusterSpec, NodeSpec};
 use crate::volumes::restic::{conversation, group, host as restic, program};
 use crate::volumes::{archive, passes};
+use crate::{Home, pipe};
 use kubus_proto::local_snapshots;
 use kubus_proto::sized_volumes::Format;
 use kubus_volumes::{Size, Snapshots, Volume};
@@ -113,14 +113,14 @@ impl Host {
         passes::receive(&self.spec, &self.home, &request(TARGET)?, &mut stream.0.as_slice()).map(drop)
     }
 
-    /// Returns the restored files, and all that the backup and the restore have reported.
-    pub fn archive_and_restore(&self, name: &str, into: &str) -> anyhow::Result<(PathBuf, String)> {
+    /// Restores `files` from a full backup that has them as the sized volume `name`. Returns the copy and the warnings.
+    pub fn restore_full_backup(&self, files: &Path, name: &str, into: &str) -> anyhow::Result<(PathBuf, String)> {
         let mut stream = Vec::new();
-        archive::read(&self.spec, &self.home, SOURCE, &mut std::io::empty(), &mut stream)?;
-        let omissions = archive::list(&self.spec, &self.home, SOURCE)?.omissions;
+        let rename = format!("--transform=s,^[.],./{name}/files,S");
+        pipe::drain(archive::tar(files, &["--create", &rename, "."]), &mut stream, &[0])?;
         let line = format!("{}\n", json!({"names": [into], "is_listed": true, "sources": {into: name}}));
         let written = archive::write_selected(&self.spec, &self.home, TARGET, &mut line.as_bytes().chain(&stream[..]))?;
-        Ok((self.mount(TARGET, into)?, format!("{omissions:?} {:?}", written.warnings)))
+        Ok((self.mount(TARGET, into)?, written.warnings.join("; ")))
     }
 
     /// Returns what the incremental backup reports.

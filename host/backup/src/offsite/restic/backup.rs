@@ -50,14 +50,6 @@ impl<'a> Incremental<'a> {
         Ok(Self { uploader, key, earlier })
     }
 
-    /// Says on each claim which of its annotations a backup that is not incremental ignores.
-    pub fn report_ignored(uploader: &Uploader<'_>, volume: &LocalVolume, pods: &[Pod]) {
-        if pods.iter().any(|pod| Hooks::from_pod(pod).is_some()) || volume.policy != super::Policy::default() {
-            let message = "the backup annotations of this claim and its pods need the setting backup-incremental";
-            uploader.warn(volume, "BackupAnnotationIgnored", message);
-        }
-    }
-
     /// Whether the last backup should have the volume, and does not.
     pub fn is_lacking(&self, volume: &LocalVolume) -> bool {
         let id = fingerprint(volume.directory());
@@ -242,7 +234,9 @@ impl<'a> Incremental<'a> {
             (!repository.list("locks/")?.is_empty()).then_some("unlock")
         };
         if let Some(action) = action {
-            let mut restic = program::command(&self.uploader.admin.home, password)?;
+            // The message names the volume's node, which may be another host.
+            let host = || format!("the control plane {}", self.uploader.spec.advertised_address());
+            let mut restic = program::command(&self.uploader.admin.home, password).with_context(host)?;
             restic.arg(action);
             program::succeeded(program::run(restic, |request| repository.respond(request))?)?;
         }
