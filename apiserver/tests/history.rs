@@ -150,6 +150,31 @@ async fn what_is_not_retained_says_so() {
 }
 
 #[tokio::test]
+async fn busy_account_spares_other_changes_and_its_dropped_change_is_not_undone() {
+    let cluster = Cluster::forgetful(Retention { bytes: 1 << 20, ..Retention::default() }).await;
+    let patch = async |account: &str, name: &str, value: String| {
+        let request = cluster.ask(Method::Patch, &format!("{CONFIG_MAPS}/{name}"));
+        let request = request.user(&format!("system:serviceaccount:default:{account}"), &["system:masters"]);
+        request.content_type(MERGE).body(&json!({"data": {"k": value}})).send().await.ok(200)
+    };
+    for name in ["c", "settings"] {
+        cluster.config_map(name, json!({})).await;
+    }
+    let by_user = cluster.set("by a user").await;
+    let by_ci = patch("ci", "settings", "by CI".to_owned()).await;
+    patch("operator", "c", "x".repeat(20_000)).await;
+    // Many objects, so that the operator is the busy one and not an object.
+    for i in 0..20 {
+        cluster.config_map(&format!("large-{i}"), json!({})).await;
+        patch("operator", &format!("large-{i}"), "x".repeat(20_000)).await;
+    }
+    assert!(cluster.undo(MAP).await.fails(410).contains("is not retained; name a version"));
+    cluster.undo_set(&format!("commit={}", version(&by_user))).await.fails(410);
+    cluster.undo_set(&format!("commit={}", version(&by_ci))).await.ok(200);
+    assert_eq!(cluster.get(&format!("{CONFIG_MAPS}/settings")).await.ok(200)["data"]["k"], "v");
+}
+
+#[tokio::test]
 async fn status_updates_and_quota_charges_are_left_out() {
     let cluster = Cluster::new().await;
     let quotas = "/api/v1/namespaces/default/resourcequotas";

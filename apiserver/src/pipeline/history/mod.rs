@@ -33,7 +33,7 @@ use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, UNDO_PATH, UNDO_SE
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, kinds};
-use kubus_storage::history::{Class, HistoryError, Reader, Record, is_recorded};
+use kubus_storage::history::{Class, HistoryError, Horizon, Reader, Record, Scan, is_recorded};
 use kubus_storage::state::{Key, State};
 
 /// Whether `path` is a route of history.
@@ -151,6 +151,11 @@ fn row_of(group: &str, resource: &str, state: &State) -> Result<&'static KindRow
 /// Whether one of Kubus' components made the change. One without a known author may be a user's.
 fn is_by_controller(class: Class, record: &Record) -> bool {
     class == Class::Component && !record.user.is_empty()
+}
+
+/// The moment after which `scan` has every change by `classes`.
+fn latest_horizon(scan: &Scan<'_>, classes: &[Class]) -> Horizon {
+    classes.iter().map(|class| scan.horizon(*class)).max().unwrap_or_default()
 }
 
 /// Parses `request` as if the caller of `path` had sent it.

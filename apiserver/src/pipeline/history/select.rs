@@ -1,7 +1,7 @@
 //! Finds the changes that make up a change set, and checks that the caller may take them back. It blocks on the disk.
 
 use super::visible::Visible;
-use super::{bad, grant, is_by_controller, object, unreadable};
+use super::{bad, grant, is_by_controller, latest_horizon, object, unreadable};
 use crate::authenticate::Caller;
 use crate::authorize::Access;
 use crate::history::past::Point;
@@ -195,7 +195,8 @@ impl Selector {
                 return Ok(Point::Revision(record.revision - 1));
             }
         }
-        let (error, since) = (ApiError::not_found("", "namespaces", name), time(scan.horizon(Class::User).at_ms));
+        let (error, since) =
+            (ApiError::not_found("", "namespaces", name), time(latest_horizon(&scan, &Class::ALL).at_ms));
         Err(ApiError { message: format!("{}, nor in the history since {since}", error.message), ..error })
     }
 
@@ -250,7 +251,9 @@ impl Selector {
         let (class, named) = match found {
             Some((class, record)) if self.visible(&key_of(&record))?.includes(&record) => (class, record),
             _ => {
-                let message = format!("no change has resourceVersion {revision}; `kubus history` lists the changes");
+                let message = format!(
+                    "no change has resourceVersion {revision}, or it is no longer retained; see `kubus history`"
+                );
                 return Err(ApiError::new(Reason::NotFound, message));
             }
         };
@@ -272,7 +275,7 @@ impl Selector {
                 false => break,
             }
         }
-        let horizon = scan.horizon(class);
+        let horizon = scan.horizon_for_user(class, &named.user);
         if horizon.revision > 0 && horizon.at_ms >= named.at_ms {
             return Err(not_retained(class, horizon.at_ms));
         }

@@ -2,7 +2,8 @@
 
 use super::visible::Visible;
 use super::{
-    UNREADABLE, bad, call_of, confinement, data_loss, grant, is_by_controller, lost_fields, missing, object, unreadable,
+    UNREADABLE, bad, call_of, confinement, data_loss, grant, is_by_controller, latest_horizon, lost_fields, missing,
+    object, unreadable,
 };
 use crate::history::data_loss::Change;
 use crate::history::finished::{self, Work};
@@ -25,13 +26,15 @@ use bytes::Bytes;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, Verb};
-use kubus_storage::history::{Class, Filter, Reader};
+use kubus_storage::history::{Class, Filter, Reader, Record};
 use kubus_storage::state::{Key, State};
 use serde_json::Value;
 use std::sync::Arc;
 
 /// How often an undo starts over because a controller changed the object meanwhile.
 const ATTEMPTS: usize = 5;
+/// The classes whose changes an undo takes back.
+const USERS: [Class; 2] = [Class::User, Class::ServiceAccount];
 
 /// The object that an undo writes.
 pub(super) struct Wanted {
@@ -229,7 +232,8 @@ fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u6
     let (visible, filter) = (Visible::of(&read.caller, &read.access, read.attributes(), reader)?, Filter::from(&key));
     let mut scan = reader.scan(&filter, u64::MAX, i64::MIN);
     let (mut seen, mut terminating) = (0, None);
-    for found in scan.by_ref() {
+    let mut next_version = current.map(|current| current.bytes.clone());
+    while let Some(found) = scan.next() {
         let (class, record) = found.map_err(unreadable)?;
         if to.is_none() && visible.precedes_grant(&record) {
             return Err(grant::too_early(&read.caller.user));
@@ -237,6 +241,13 @@ fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u6
         if !visible.includes(&record) {
             break;
         }
+        let horizon = latest_horizon(&scan, &USERS);
+        if to.is_none() && record.revision < horizon.revision && !leads_to(read, &record, next_version.as_ref())? {
+            let gap = format!("{} had a change before {}", subject(read), time(horizon.at_ms));
+            let message = format!("{gap} that is not retained; name a version from its history with --to");
+            return Err(ApiError::new(Reason::Gone, message));
+        }
+        next_version = record.before.as_ref().map(|(_, bytes)| bytes.clone());
         let is_by_controller = is_by_controller(class, &record);
         seen = seen.max(if is_by_controller { 0 } else { record.revision });
         let before = record.before.as_ref().map(|(_, bytes)| bytes);
@@ -268,18 +279,28 @@ fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u6
         let (bytes, warning) = object::version(read, to, object::find(read, to, reader)?)?;
         return Ok((Source::Version(bytes, warning), seen));
     }
-    let since = time(scan.horizon(Class::User).at_ms);
     match (terminating, current) {
         (Some(bytes), _) => Ok((Source::Version(bytes, None), seen)),
         (None, None) => {
             let error = read.not_found();
+            let since = time(latest_horizon(&scan, &Class::ALL).at_ms);
             Err(ApiError { message: format!("{}, nor in the history since {since}", error.message), ..error })
         }
         (None, Some(_)) => {
+            let since = time(latest_horizon(&scan, &USERS).at_ms);
             let message = format!("no user has changed {} since {since}; older history is not retained", subject(read));
             Err(ApiError::new(Reason::Gone, message))
         }
     }
+}
+
+/// Whether no change that an undo could take back lies between `record` and the next known version of its object.
+fn leads_to(read: &Call, record: &Record, next_version: Option<&Bytes>) -> Result<bool, ApiError> {
+    Ok(match (&record.after, next_version) {
+        (Some(after), Some(next)) => !diff::differs(&decode(after)?, &decode(next)?, has_status(read)),
+        (Some(after), None) => is_terminating(&decode(after)?),
+        (None, next) => next.is_none(),
+    })
 }
 
 /// How to get back the data of an earlier claim with the name of one that was created at `created`.

@@ -26,8 +26,8 @@ pub(crate) struct End(Head);
 
 /// Reads the parts of `history`, whose stored segments are on `disk`.
 ///
-/// A queue ends at a segment that was trimmed meanwhile or is unreadable. Damaged history must not prevent a backup or
-/// keep a member from catching up.
+/// A segment that was dropped meanwhile leaves a gap. A queue ends at one that is unreadable: damaged history must not
+/// prevent a backup or keep a member from catching up.
 pub(crate) fn parts<D, K>(history: &History, disk: D, keyring: K) -> impl Iterator<Item = Part> + use<D, K>
 where
     D: Deref<Target = dyn Disk>,
@@ -38,12 +38,15 @@ where
     std::iter::from_fn(move || {
         for segment in segments.by_ref() {
             let summary = &segment.summary;
+            let (dropped, _) = &mut head.as_mut()?.queues[summary.class as usize];
             match packed(&segment, &*disk, &keyring) {
                 Ok(Some(packed)) => return Some(Part::Segment(Packed(summary.clone(), packed))),
-                Ok(None) => {}
-                Err(error) => tracing::error!(%error, revision = summary.last.revision, "leaving out older history"),
+                Ok(None) => dropped.add(summary),
+                Err(error) => {
+                    tracing::error!(%error, revision = summary.last.revision, "leaving out older history");
+                    dropped.advance(summary.last);
+                }
             }
-            head.as_mut()?.queues[summary.class as usize].0 = summary.last;
         }
         head.take().map(|head| Part::End(End(head)))
     })

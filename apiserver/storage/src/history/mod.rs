@@ -1,14 +1,17 @@
 //! Object history: who changed what and when, with each object before and after.
 //!
 //! [`History`] is part of the state and changes only when a command is applied, so it is the same on every replica.
-//! Recording a change copies pointers and decodes nothing. Each [`Class`] of authors has a queue of segments, which is
-//! trimmed from its old end. The writer compresses a segment and stores it in the same batch as the objects, and from
-//! then on only its summary stays in memory.
+//! Recording a change copies pointers and decodes nothing. Each [`Class`] of authors has a queue of segments, which drops
+//! those of busy writers first, and otherwise its oldest. The writer compresses a segment and stores it in the same batch
+//! as the objects, and from then on only its summary stays in memory.
 //!
 //! Events, Leases and status updates are not recorded. Records are stored and expired in the store's time, and a
 //! [`Reader`] returns them with dates.
 
 pub(crate) mod archive;
+mod busy;
+mod dropped;
+mod head;
 mod origin;
 mod reader;
 pub(crate) mod rows;
@@ -25,23 +28,27 @@ pub use segment::{Filter, HistoryError, Horizon, Record};
 pub(crate) use timeline::Timeline;
 
 use crate::state::Entry;
+use busy::Grouping;
+use dropped::Dropped;
+use head::Head;
 use imbl::Vector;
 use segment::Segment;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Size at which a segment is closed, in bytes. It is LZ4's window.
 const SEGMENT_BYTES: u64 = 64 << 10;
 /// A segment spans at most this fraction of either limit, since it is dropped as a whole.
 const SEGMENTS_PER_LIMIT: u32 = 16;
+/// Maximum number of segments in a queue. A large record closes the segment before it early.
+const SEGMENTS_LIMIT: usize = 16_384;
 /// Number of restores whose lost revisions are remembered.
 const RESTORES_LIMIT: usize = 16;
 
 /// The recorded changes of one class of authors, oldest first.
 #[derive(Clone, Debug, Default)]
 struct Queue {
-    /// Every change after this is in the queue.
-    horizon: Horizon,
+    /// Every other change is in the queue. No segment starts before its horizon.
+    dropped: Dropped,
     closed: Vector<Arc<Segment>>,
     /// The records of the segment that still grows.
     open: Vector<Arc<Record>>,
@@ -53,13 +60,16 @@ struct Queue {
 impl Queue {
     fn push(&mut self, class: Class, record: Record, retention: Retention) {
         let span_ms = retention.age_ms() / i64::from(SEGMENTS_PER_LIMIT);
-        if self.open.front().is_some_and(|first| record.at_ms.saturating_sub(first.at_ms) > span_ms) {
+        let segment_bytes = SEGMENT_BYTES.min(retention.bytes_of(class) / u64::from(SEGMENTS_PER_LIMIT));
+        let is_late = self.open.front().is_some_and(|first| record.at_ms.saturating_sub(first.at_ms) > span_ms);
+        // A large record gets a segment of its own, so that no other is dropped with it.
+        if is_late || record.bytes() >= segment_bytes {
             self.close(class);
         }
         self.open_bytes += record.bytes();
         self.bytes += record.bytes();
         self.open.push_back(Arc::new(record));
-        if self.open_bytes >= SEGMENT_BYTES.min(retention.bytes_of(class) / u64::from(SEGMENTS_PER_LIMIT)) {
+        if self.open_bytes >= segment_bytes {
             self.close(class);
         }
     }
@@ -78,7 +88,9 @@ impl Queue {
         let oldest = self.closed.front().map(|segment| segment.summary.last.at_ms);
         let oldest = oldest.or_else(|| self.open.back().map(|record| record.at_ms));
         oldest.is_some_and(|at_ms| {
-            self.bytes > retention.bytes_of(class) || now_ms.saturating_sub(at_ms) > retention.age_ms()
+            self.bytes > retention.bytes_of(class)
+                || self.closed.len() > SEGMENTS_LIMIT
+                || now_ms.saturating_sub(at_ms) > retention.age_ms()
         })
     }
 
@@ -88,29 +100,38 @@ impl Queue {
         }
         if let Some(segment) = self.closed.pop_front() {
             self.bytes -= segment.summary.bytes;
-            self.horizon = segment.summary.last;
+            self.dropped.advance(segment.summary.last);
+        }
+    }
+
+    /// Drops the oldest segments of busy objects, and then those of busy writers, until the queue fits `limit_bytes`.
+    fn drop_busy(&mut self, limit_bytes: u64) {
+        for grouping in [Grouping::Objects, Grouping::Writers] {
+            if self.bytes <= limit_bytes {
+                return;
+            }
+            let selected = grouping.select(&self.closed, limit_bytes, self.bytes - limit_bytes);
+            if selected.is_empty() {
+                continue;
+            }
+            selected.iter().for_each(|segment| self.dropped.add(&segment.summary));
+            let mut kept = Vector::new();
+            for segment in &self.closed {
+                let id = segment.summary.id;
+                let is_selected = selected.binary_search_by_key(&id, |selected| selected.summary.id).is_ok();
+                if is_selected || id <= self.dropped.horizon.revision {
+                    self.bytes -= segment.summary.bytes;
+                } else {
+                    kept.push_back(segment.clone());
+                }
+            }
+            self.closed = kept;
         }
     }
 }
 
 /// The revisions after the first and before the second were lost when the cluster was restored from a backup.
 type Lost = (u64, u64);
-
-/// Everything about a history but its segments.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Head {
-    retention: Option<Retention>,
-    lost: Arc<[Lost]>,
-    /// Each queue's horizon, and whether its last segment is open.
-    queues: [(Horizon, bool); 3],
-}
-
-impl Head {
-    /// Whether a segment is within its queue's horizon.
-    fn includes(&self, summary: &segment::Summary) -> bool {
-        summary.id > self.queues[summary.class as usize].0.revision
-    }
-}
 
 /// The history of a state. Immutable and cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -153,7 +174,7 @@ impl History {
         let was_on = self.is_on();
         self.retention = Some(retention);
         if was_on != self.is_on() {
-            self.queues = std::array::from_fn(|_| Arc::new(Queue { horizon: now, ..Queue::default() }));
+            self.queues = std::array::from_fn(|_| Arc::new(Queue { dropped: Dropped::up_to(now), ..Queue::default() }));
         }
     }
 
@@ -171,6 +192,10 @@ impl History {
     pub(crate) fn trim(&mut self, now_ms: i64) {
         let Some(retention) = self.retention else { return };
         for (class, queue) in Class::ALL.into_iter().zip(&mut self.queues) {
+            // Components work on behalf of everyone, so a busy one is no tenant to hold back.
+            if class != Class::Component && queue.bytes > retention.bytes_of(class) {
+                Arc::make_mut(queue).drop_busy(retention.bytes_of(class));
+            }
             while queue.is_due(class, retention, now_ms) {
                 Arc::make_mut(queue).drop_oldest(class);
             }
@@ -182,7 +207,7 @@ impl History {
     }
 
     fn head(&self) -> Head {
-        let queues = self.queues.each_ref().map(|queue| (queue.horizon, !queue.open.is_empty()));
+        let queues = self.queues.each_ref().map(|queue| (queue.dropped.clone(), !queue.open.is_empty()));
         Head { retention: self.retention, lost: self.lost.clone(), queues }
     }
 
@@ -199,7 +224,8 @@ impl History {
         segments: Vec<Arc<Segment>>,
         read: impl Fn(&Segment) -> Result<Vec<Arc<Record>>, HistoryError>,
     ) -> Result<Self, HistoryError> {
-        let mut queues = head.queues.map(|(horizon, _)| Queue { horizon, ..Queue::default() });
+        let mut queues =
+            head.queues.each_ref().map(|(dropped, _)| Queue { dropped: dropped.clone(), ..Queue::default() });
         for segment in segments {
             let queue = &mut queues[segment.summary.class as usize];
             queue.bytes += segment.summary.bytes;

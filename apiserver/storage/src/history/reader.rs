@@ -1,5 +1,6 @@
 //! Reads history, newest first. It blocks on the disk.
 
+use super::dropped::Dropped;
 use super::segment::{Body, Filter, HistoryError, Horizon, Record, Segment};
 use super::{Class, History, Timeline, rows};
 use crate::encryption::Keyring;
@@ -33,10 +34,12 @@ impl Reader {
     }
 
     /// The records that match `filter`, are older than revision `before` and not dated before `since_ms`.
+    ///
+    /// If `filter` has a resource, the records of one class have no gap for any object: those before one are left out.
     pub fn scan<'a>(&'a self, filter: &'a Filter, before: u64, since_ms: i64) -> Scan<'a> {
         let history: &History = self.state.history();
         let cursor = |class| Cursor {
-            horizon: history.queue(class).horizon,
+            dropped: history.queue(class).dropped.clone(),
             segments: history.segments(class),
             records: Vec::new(),
         };
@@ -58,7 +61,7 @@ impl Reader {
 
 /// The position of a scan in one queue.
 struct Cursor {
-    horizon: Horizon,
+    dropped: Dropped,
     /// The segments that have not been read.
     segments: Vector<Arc<Segment>>,
     /// The matches of the last segment that was read, oldest first.
@@ -78,7 +81,15 @@ pub struct Scan<'a> {
 impl Scan<'_> {
     /// The moment after which no change by `class` is missing from what this scan has returned.
     pub fn horizon(&self, class: Class) -> Horizon {
-        let horizon = self.cursors[class as usize].horizon;
+        self.dated(self.cursors[class as usize].dropped.horizon_for(self.filter))
+    }
+
+    /// The moment after which no change by `user` of `class` is missing from a scan of all records.
+    pub fn horizon_for_user(&self, class: Class, user: &str) -> Horizon {
+        self.dated(self.cursors[class as usize].dropped.horizon_for_user(user))
+    }
+
+    fn dated(&self, horizon: Horizon) -> Horizon {
         Horizon { at_ms: self.reader.timeline.date(horizon.at_ms), ..horizon }
     }
 
@@ -91,11 +102,14 @@ impl Scan<'_> {
             cursor.segments.clear();
         } else if summary.id < self.before && self.terms.iter().all(|term| summary.terms.binary_search(term).is_ok()) {
             let Some(mut records) = self.reader.records(&segment)? else {
-                cursor.segments.clear();
-                cursor.horizon = summary.last;
+                cursor.dropped.add(summary);
                 return Ok(());
             };
             records.retain(|one| one.revision < self.before && self.filter.matches(one));
+            records.retain(|one| one.revision > cursor.dropped.horizon.revision);
+            if !self.filter.resource.is_empty() {
+                records.retain(|one| !cursor.dropped.supersedes(one));
+            }
             for record in &mut records {
                 let date_ms = timeline.date(record.at_ms);
                 if date_ms != record.at_ms {

@@ -1,7 +1,7 @@
 //! History on disk: one head, and a summary and a body for each segment. `store/layout.rs` lists the keys.
 
 use super::segment::{Body, HistoryError, Segment, Summary, damaged};
-use super::{Class, Head, History};
+use super::{Class, Head, History, Queue};
 use crate::encryption::Keyring;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::layout::{self, HISTORY_BODY, HISTORY_HEAD, HISTORY_SUMMARY};
@@ -27,6 +27,12 @@ pub(super) fn body(disk: &dyn Disk, generation: u32, summary: &Summary) -> Resul
 pub(super) fn put_segment(batch: &mut Batch, generation: u32, summary: &Summary, packed: Vec<u8>) {
     batch.put(key(generation, HISTORY_BODY, summary.class, summary.id), packed);
     batch.put(key(generation, HISTORY_SUMMARY, summary.class, summary.id), layout::encode(summary));
+}
+
+fn remove_segment(batch: &mut Batch, generation: u32, class: Class, id: u64) {
+    for kind in [HISTORY_BODY, HISTORY_SUMMARY] {
+        batch.remove(key(generation, kind, class, id));
+    }
 }
 
 fn summaries(disk: &dyn Disk, generation: u32) -> Result<Vec<Summary>, HistoryError> {
@@ -91,7 +97,7 @@ impl Rows {
     /// Adds to `batch` what turns the rows into those of `history`, which belongs to the state at `revision`.
     pub fn update(&mut self, batch: &mut Batch, history: &History, revision: u64, keyring: &Keyring) {
         for class in Class::ALL {
-            self.remove_dropped(batch, class, history.queue(class).horizon.revision, history.is_on());
+            self.remove_dropped(batch, class, history.queue(class).dropped.horizon.revision, history.is_on());
             let (queue, stored) = (history.queue(class), self.segments[class as usize].back().copied());
             let is_new = |last: u64| stored.is_none_or(|(_, stored)| last > stored);
             let in_memory = |segment: &&Arc<Segment>| !matches!(**segment.body.load(), Body::Stored(_));
@@ -108,6 +114,7 @@ impl Rows {
             {
                 self.put(batch, &open, keyring);
             }
+            self.remove_gaps(batch, class, queue);
         }
         batch.put(layout::kind_key(self.generation, HISTORY_HEAD), layout::encode(&(revision, history.head())));
     }
@@ -120,10 +127,25 @@ impl Rows {
 
     fn remove_dropped(&mut self, batch: &mut Batch, class: Class, horizon: u64, is_on: bool) {
         while let Some((id, _)) = self.segments[class as usize].pop_front_if(|(id, _)| *id <= horizon || !is_on) {
-            for kind in [HISTORY_BODY, HISTORY_SUMMARY] {
-                batch.remove(key(self.generation, kind, class, id));
-            }
+            remove_segment(batch, self.generation, class, id);
         }
+    }
+
+    /// Removes the segments that were dropped from the middle of `queue`. All those of `queue` have rows by now.
+    fn remove_gaps(&mut self, batch: &mut Batch, class: Class, queue: &Queue) {
+        let open = queue.open.front().map(|first| first.revision);
+        let stored = &mut self.segments[class as usize];
+        if stored.len() == queue.closed.len() + usize::from(open.is_some()) {
+            return;
+        }
+        let kept: Vec<u64> = queue.closed.iter().map(|segment| segment.summary.id).chain(open).collect();
+        stored.retain(|(id, _)| {
+            let is_kept = kept.binary_search(id).is_ok();
+            if !is_kept {
+                remove_segment(batch, self.generation, class, *id);
+            }
+            is_kept
+        });
     }
 
     fn put(&mut self, batch: &mut Batch, segment: &Segment, keyring: &Keyring) {

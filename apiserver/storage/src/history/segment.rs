@@ -6,7 +6,8 @@ use crate::state::{Entry, Key, Name};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use kubus_proto::typed;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 use std::sync::Arc;
 
 /// What a record counts for besides its objects and user, in bytes. It also bounds the memory of the index.
@@ -15,6 +16,8 @@ const RECORD_BYTES: usize = 256;
 const LZ4: u8 = 1;
 /// No segment is this large, in bytes. A damaged one must not allocate more.
 const UNPACKED_LIMIT: usize = 64 << 20;
+/// Up to this many terms identify the objects of a segment, or its users.
+pub(super) const FEW_TERMS: usize = 16;
 
 /// One change to one object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,8 +90,15 @@ impl Filter {
     }
 }
 
-fn term(text: &str) -> u32 {
+pub(super) fn term(text: &str) -> u32 {
     crc32fast::hash(text.as_bytes())
+}
+
+fn sorted_terms<'a>(texts: impl Iterator<Item = &'a str>) -> Box<[u32]> {
+    let mut terms: Vec<u32> = texts.map(term).collect();
+    terms.sort_unstable();
+    terms.dedup();
+    terms.into()
 }
 
 /// A moment in the life of the store.
@@ -101,7 +111,7 @@ pub struct Horizon {
 }
 
 /// The part of a segment that stays in memory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Summary {
     pub class: Class,
     /// Revision of the first record, which identifies the segment.
@@ -111,6 +121,30 @@ pub(super) struct Summary {
     pub bytes: u64,
     /// The sorted hashes of the records' resources, namespaces and names, so that a search reads few segments.
     pub terms: Box<[u32]>,
+    /// `None` if release 0.5.0 or earlier stored the segment.
+    #[serde(default)]
+    pub sources: Option<Sources>,
+}
+
+/// With field names, so that release 0.5.0 skips `sources`.
+impl Serialize for Summary {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(6))?;
+        map.serialize_entry("class", &self.class)?;
+        map.serialize_entry("id", &self.id)?;
+        map.serialize_entry("last", &self.last)?;
+        map.serialize_entry("bytes", &self.bytes)?;
+        map.serialize_entry("terms", &self.terms)?;
+        map.serialize_entry("sources", &self.sources)?;
+        map.end()
+    }
+}
+
+/// Whose changes a segment has, as sorted hashes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sources {
+    pub users: Box<[u32]>,
+    pub namespaces: Box<[u32]>,
 }
 
 /// Where the records of a segment are.
@@ -138,15 +172,17 @@ impl Segment {
     pub fn of(class: Class, records: Vec<Arc<Record>>) -> Option<Arc<Self>> {
         let (first, last) = (records.first()?, records.last()?);
         let parts = records.iter().flat_map(|record| [&*record.resource, &record.name.namespace, &record.name.name]);
-        let mut terms: Vec<u32> = parts.map(term).collect();
-        terms.sort_unstable();
-        terms.dedup();
+        let sources = Sources {
+            users: sorted_terms(records.iter().map(|record| &*record.user)),
+            namespaces: sorted_terms(records.iter().map(|record| &*record.name.namespace)),
+        };
         let summary = Summary {
             class,
             id: first.revision,
             last: Horizon { revision: last.revision, at_ms: last.at_ms },
             bytes: records.iter().map(|record| record.bytes()).sum(),
-            terms: terms.into(),
+            terms: sorted_terms(parts),
+            sources: Some(sources),
         };
         Some(Self::new(summary, Body::Records(records)))
     }
