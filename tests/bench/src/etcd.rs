@@ -1,7 +1,8 @@
 //! The baseline for the API benchmarks: a three-member etcd cluster on loopback, used over gRPC.
 
-use crate::load;
 use crate::measurement::Measurement;
+use crate::processes::Processes;
+use crate::{load, rewrites};
 use anyhow::Context;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -100,6 +101,30 @@ async fn unary<R: prost::Message + Clone + 'static>(
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
+/// Retries a put of the key that the gets read.
+async fn wait_for_leader(channel: &Channel) -> anyhow::Result<()> {
+    let request = PutRequest { key: b"/bench/0/0".to_vec(), value: vec![b'x'; VALUE_BYTES] };
+    let deadline = Instant::now() + START_LIMIT;
+    while let Err(error) = unary(channel.clone(), PUT, request.clone()).await {
+        anyhow::ensure!(Instant::now() < deadline, "etcd did not start: {error}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    Ok(())
+}
+
+/// The [`rewrites::ratio`] of a fresh three-member etcd.
+pub async fn rewrite_ratio() -> anyhow::Result<f64> {
+    let members = start()?;
+    let channel = Channel::from_shared(members.endpoints[0].clone())?.connect_lazy();
+    wait_for_leader(&channel).await?;
+    let ids = members.children.iter().map(|child| (child.id().to_string(), child.id().cast_signed()));
+    let processes = Processes(ids.collect());
+    let write = async |text: String| {
+        unary(channel.clone(), PUT, PutRequest { key: b"/bench/large".to_vec(), value: text.into_bytes() }).await
+    };
+    rewrites::ratio(&processes, write).await
+}
+
 /// Measures puts and gets of a fresh three-member etcd.
 pub async fn measure(span: Duration) -> anyhow::Result<Baseline> {
     println!("etcd: 3 members on this machine, writes synced to disk");
@@ -118,11 +143,7 @@ pub async fn measure(span: Duration) -> anyhow::Result<Baseline> {
             unary(channels[client % channels.len()].clone(), PUT, request)
         }
     };
-    let deadline = Instant::now() + START_LIMIT;
-    while let Err(error) = put(&channels)(0, 0).await {
-        anyhow::ensure!(Instant::now() < deadline, "etcd did not start: {error}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait_for_leader(&channels[0]).await?;
     let put_1 = load::run(1, span, put(&channels)).await?;
     put_1.print("etcd: puts of 700 B, 1 client");
     let put_64 = load::run(64, span, put(&channels)).await?;

@@ -15,6 +15,7 @@ mod nodes;
 mod pods;
 mod processes;
 mod recovery;
+mod rewrites;
 mod scale;
 mod scheduler;
 mod versus;
@@ -50,6 +51,8 @@ enum Command {
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
     },
+    /// Disk writes while an object of 500 kB is rewritten five times a second, compared with etcd
+    Rewrites,
     /// Paced churn on 2 MB of objects; fails unless the memory of every process and the store's disk level off
     Churn {
         /// Duration in minutes
@@ -220,6 +223,7 @@ fn main() -> anyhow::Result<()> {
             Command::Churn { minutes, control_planes } => {
                 churn::measure(Duration::from_secs(60 * minutes), control_planes).await
             }
+            Command::Rewrites => rewrites::measure().await,
             Command::Federation { deployments, replicas } => federation::measure(deployments, replicas),
             Command::Idle { runs, alone, seconds } => {
                 versus::idle::compare(runs, alone, Duration::from_secs(seconds)).await
