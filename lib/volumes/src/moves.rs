@@ -1,5 +1,6 @@
 //! One node's part in the move of a volume. Until the last pass, all of it is in `.moves/NAME/`, where no pod looks.
 
+use crate::mounts::refuse_mount_at;
 use crate::space::Space;
 use crate::staging::{lock, unlocked_entries};
 use crate::sync;
@@ -88,6 +89,8 @@ impl Move {
     /// On the source: writes what has changed since the last pass.
     pub fn send(&self, pass: Pass<'_>, output: &mut dyn Write) -> io::Result<()> {
         self.run(pass, |directory| {
+            // The old copy could not be set aside.
+            refuse_mount_at(self.volume.directory())?;
             let began = SystemTime::now();
             let view = self.volume.view()?;
             sync::send(&view.path(), began, &directory.join(INDEX), output)

@@ -1,6 +1,7 @@
 //! Directories for unfinished work, so that a volume or a snapshot appears only when it is whole.
 
 use crate::image;
+use crate::mounts::refuse_mount_at;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -77,7 +78,10 @@ pub fn unlocked_entries(directory: &Path) -> Vec<(PathBuf, File)> {
 
 /// Renames so that the new name survives a power cut.
 pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
+    fs::rename(from, to).map_err(|error| match error.kind() {
+        io::ErrorKind::ResourceBusy => refuse_mount_at(from).err().unwrap_or(error),
+        _ => error,
+    })?;
     File::open(to.parent().unwrap_or(to))?.sync_all()
 }
 

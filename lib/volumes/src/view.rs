@@ -3,6 +3,7 @@
 
 use crate::command::{run, tool};
 use crate::image::{FILES, Image, MOUNT_POINT, Mounted, btrfs, unmount};
+use crate::mounts::{refuse_mount_at, refuse_mounts_below};
 use crate::staging::{Staging, lock, unlocked_entries};
 use crate::sync::copy_exactly;
 use crate::volume::Volume;
@@ -63,10 +64,11 @@ impl View {
     /// With `is_confined`, no path in it follows a symbolic link, where the host allows that.
     pub(crate) fn open(volume: &Volume, is_confined: bool) -> io::Result<Self> {
         let directory = volume.directory();
-        if volume.is_plain() && is_confined {
-            return Self::of_confined_directory(volume);
-        }
         if volume.is_plain() {
+            refuse_mounts_below(directory)?;
+            if is_confined {
+                return Self::of_confined_directory(volume);
+            }
             return Self::new(directory, ".".as_ref(), false, Resource::Nothing);
         }
         let lock = lock(directory)?;
@@ -104,6 +106,7 @@ impl View {
         if !nix::unistd::geteuid().is_root() {
             return Self::new(volume.root(), name, false, Resource::Nothing);
         }
+        refuse_mount_at(volume.directory())?;
         // Not among the directories that are ever removed with their contents.
         let parent = volume.root().join(CONFINED);
         let point = parent.join(MOUNT_POINT);

@@ -22,7 +22,7 @@ use kubus_api::kept_data::EPHEMERAL;
 use kubus_proto::local_data::{DELETED_VOLUMES, MOVING_TO, PURGE_PREFIX, UNDELETE};
 use kubus_proto::sized_volumes::is_sized;
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
-use kubus_volumes::{Users, old_copies};
+use kubus_volumes::{Users, old_copies, refuse_mount_at, refuse_mounts_below};
 use serde_json::{Map, Value, json};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -213,6 +213,11 @@ impl Reclaimer {
     /// Moves the directory of a deleted volume aside, and lets the volume go.
     async fn release(&mut self, volume: &PersistentVolume) -> Result<(), Cause> {
         if let Some(path) = volume_path(volume, &self.directory) {
+            refuse_mount_at(&path)?;
+            // Root unmounts them before a removal, which would otherwise delete their files.
+            if helper::is_needed() {
+                refuse_mounts_below(&path)?;
+            }
             if annotation(&volume.metadata, EPHEMERAL).is_some() {
                 helper::remove(self.runtime.as_ref(), &path).await?;
             } else {

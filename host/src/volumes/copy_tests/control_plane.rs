@@ -13,6 +13,10 @@ pub struct Repository {
 }
 
 impl Repository {
+    pub fn is_empty(&self) -> bool {
+        self.files.is_empty()
+    }
+
     pub fn respond(&mut self, request: Request) -> Response {
         let Request { method, path, range, body } = request;
         let mut response = Response::empty(200);

@@ -126,7 +126,7 @@ impl Host {
     /// Returns what the incremental backup reports.
     pub fn back_up(&mut self, name: &str) -> anyhow::Result<String> {
         let parent = self.repository.last_snapshot.clone();
-        if parent.is_none() {
+        if self.repository.is_empty() {
             let mut init = program::command(&self.home, PASSWORD)?;
             init.arg("init");
             program::succeeded(program::run(init, |request| Ok(self.repository.respond(request)))?)?;

@@ -25,11 +25,10 @@ const MAPPED_WRITER: &str = "import mmap, os, sys
 page = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 1)
 while byte := os.read(0, 1): page[:1] = byte; os.write(1, byte)";
 
-/// Every difference in the files, and in these `flags`, must be in the `report`.
+/// The files must be equal, and every difference in these `flags` must be in the `report`.
 #[track_caller]
 fn assert_equal(source: &Path, copy: &Path, flags: &str, report: &str) {
-    let mut unreported = differences(source, copy);
-    unreported.retain(|line| !(line.contains(" mounted/") && report.contains("mounts inside the claim")));
+    let unreported = differences(source, copy);
     assert!(unreported.is_empty(), "{unreported:#?}\nreported: {report}");
     for flag in flags.chars().filter(|flag| !report.contains(&format!("the flag {flag} "))) {
         assert_eq!(flagged(source, flag), flagged(copy, flag), "the flag {flag}");
@@ -49,11 +48,6 @@ fn generated_trees_survive_every_kind_of_copy() -> anyhow::Result<()> {
         let mut change_trees = |count| trees.iter().for_each(|tree| change(tree, count, &mut random));
         change_trees(CHANGES);
         File::create(source.join("sparse"))?.write_all_at(b"end", HOLE_BYTES - 3)?;
-        if name == PLAIN {
-            fs::create_dir(source.join("mounted"))?;
-            run(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(source.join("mounted")));
-            fs::write(source.join("mounted/file"), "data")?;
-        }
         fs::write(source.join("mapped"), "0")?;
         let mut python = Command::new("python3");
         python.args(["-c", MAPPED_WRITER]).arg(source.join("mapped"));
@@ -86,6 +80,31 @@ fn generated_trees_survive_every_kind_of_copy() -> anyhow::Result<()> {
             assert!(copy.join("sparse").metadata()?.blocks() <= 16, "{copy:?} has filled a hole");
         }
     }
+    Ok(())
+}
+
+#[test]
+fn no_copy_lacks_the_files_on_or_under_a_mount() -> anyhow::Result<()> {
+    let mut host = Host::new()?;
+    let source = &host.create(PLAIN, None)?;
+    let inner = source.join("inner");
+    let assert_refused = |result: anyhow::Result<()>| {
+        let error = result.expect_err("refused").to_string();
+        assert!(error.contains("a file system is mounted"), "{error}");
+    };
+    run(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(source));
+    fs::create_dir(&inner)?;
+    assert_refused(host.back_up(PLAIN).map(drop));
+    assert_refused(host.pass(PLAIN, 0, false, || {}));
+    assert_refused(kubus_volumes::set_aside(source).map(drop).map_err(anyhow::Error::from));
+    assert!(host.clone_volume(PLAIN)?.join("inner").is_dir());
+    run(Command::new("umount").arg(source));
+
+    fs::create_dir(&inner)?;
+    run(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(&inner));
+    assert_refused(host.pass(PLAIN, 0, false, || {}));
+    assert_refused(host.snapshot_and_restore(PLAIN).map(drop));
+    assert_refused(host.back_up(PLAIN).map(drop));
     Ok(())
 }
 

@@ -65,10 +65,6 @@ impl Inspector {
     }
 
     fn volume(&mut self, volume: &Volume, view: &View, archiver: Archiver) -> io::Result<()> {
-        // Only root's confined view hides them.
-        if archiver == Archiver::Restic && volume.is_plain() && nix::unistd::geteuid().is_root() {
-            self.mounts(volume.directory())?;
-        }
         let top = File::open(view.path())?;
         self.is_sized = !volume.is_plain();
         self.file(&top, Path::new("."))?;
@@ -79,15 +75,6 @@ impl Inspector {
                 walk::unless_gone(self.special_file(entry, path, archiver)).map(drop)
             }
         })
-    }
-
-    fn mounts(&mut self, directory: &Path) -> io::Result<()> {
-        for point in crate::disks::mount_points()? {
-            if let Ok(path) = point.strip_prefix(directory) {
-                self.omit("the files of mounts inside the claim", &Path::new(".").join(path));
-            }
-        }
-        Ok(())
     }
 
     fn file(&mut self, file: &File, path: &Path) -> io::Result<()> {

@@ -7,7 +7,7 @@ use crate::pod::context::Context;
 use crate::weak_map::WeakMap;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubus_proto::storage::{CLONE_SOURCE, directory_of};
-use kubus_volumes::{Space, Volume, copy_exactly};
+use kubus_volumes::{Space, Volume, copy_exactly, refuse_mounts_below};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::{fs, io};
@@ -35,7 +35,10 @@ pub async fn fill(context: &Context, volume: &PersistentVolume, source: Option<P
     }
     let source = match source {
         Some(source) if !source.is_dir() => return Err(Cause::NoCloneSource(source)),
-        Some(source) if size.is_none() && Volume::at(&source).is_plain() => source,
+        Some(source) if size.is_none() && Volume::at(&source).is_plain() => {
+            refuse_mounts_below(&source)?;
+            source
+        }
         _ if helper::is_needed() => return Err(Cause::NeedsRoot),
         source => {
             let create = move || {
