@@ -11,11 +11,14 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// The directory with a volume's files. Pods see neither the file system's top nor `lost+found`.
 pub const FILES: &str = "files";
 /// Beside an image: where its file system is mounted for a moment.
 pub const MOUNT_POINT: &str = "mnt";
+/// In a block device's `stat` file, from 0.
+const WRITTEN_SECTORS_FIELD: usize = 6;
 const EXT4_BLOCK_BYTES: u64 = 4_096;
 /// Where the superblock has the number of blocks.
 const EXT4_BLOCK_COUNT_OFFSET: u64 = 1_028;
@@ -46,6 +49,9 @@ pub fn supported_formats() -> Vec<Format> {
     let has_loops = Path::new("/dev/loop-control").exists() && ["losetup", "mount"].iter().all(has_tool);
     Format::ALL.into_iter().filter(|format| has_loops && is_supported(format)).collect()
 }
+
+/// See [`Image::write_stamp`].
+pub type WriteStamp = (SystemTime, Option<u64>);
 
 /// An image, which need not exist yet.
 pub struct Image {
@@ -136,6 +142,14 @@ impl Image {
     pub fn device(&self) -> io::Result<Option<PathBuf>> {
         let listing = losetup(&["--noheadings", "--output=NAME", "--associated"], &self.path)?;
         Ok(listing.lines().next().map(|name| PathBuf::from(name.trim())))
+    }
+
+    /// Changes with each write: its time, which a loop device need not update, and the sectors written to that device.
+    pub fn write_stamp(&self) -> Option<WriteStamp> {
+        let modified = self.path.metadata().ok()?.modified().ok()?;
+        let Some(device) = self.device().ok()? else { return Some((modified, None)) };
+        let counters = fs::read_to_string(Path::new("/sys/block").join(device.file_name()?).join("stat")).ok()?;
+        Some((modified, Some(counters.split_whitespace().nth(WRITTEN_SECTORS_FIELD)?.parse().ok()?)))
     }
 
     /// Gives it a loop device that stays until [`Self::detach`], or returns the one that it has.

@@ -30,7 +30,7 @@ mod users;
 mod view;
 mod volume;
 
-pub use capture::{Capture, Changes};
+pub use capture::{Capture, Changes, LastPass};
 pub use compact::Compactor;
 pub use disks::Disks;
 pub use image::supported_formats;

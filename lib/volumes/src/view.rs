@@ -2,7 +2,7 @@
 //! call, so a process that dies cannot leave a pod paused.
 
 use crate::command::{run, tool};
-use crate::image::{FILES, Image, MOUNT_POINT, Mounted, btrfs, unmount};
+use crate::image::{FILES, Image, MOUNT_POINT, Mounted, WriteStamp, btrfs, unmount};
 use crate::mounts::{refuse_mount_at, refuse_mounts_below};
 use crate::staging::{Staging, lock, unlocked_entries};
 use crate::sync::copy_exactly;
@@ -32,6 +32,8 @@ pub struct View {
     name: PathBuf,
     is_block: bool,
     is_stable: bool,
+    /// That of a block image which is read in place, when it was opened.
+    write_stamp: Option<WriteStamp>,
     /// Dropped after `parent`, whose lock marks a Btrfs snapshot as in use.
     _resource: Resource,
 }
@@ -95,7 +97,14 @@ impl View {
     }
 
     fn new(parent: &Path, name: &Path, is_stable: bool, resource: Resource) -> io::Result<Self> {
-        Ok(Self { parent: File::open(parent)?, name: name.to_owned(), is_block: false, is_stable, _resource: resource })
+        Ok(Self {
+            parent: File::open(parent)?,
+            name: name.to_owned(),
+            is_block: false,
+            is_stable,
+            write_stamp: None,
+            _resource: resource,
+        })
     }
 
     fn of_confined_directory(volume: &Volume) -> io::Result<Self> {
@@ -125,13 +134,14 @@ impl View {
         let name = Path::new(image.path.file_name().unwrap_or_default());
         let staging = Staging::new(volume.root())?;
         // XFS and Btrfs share the blocks in one atomic call. Other file systems refuse.
-        let view =
-            if rustix::fs::ioctl_ficlone(File::create(staging.path().join(name))?, File::open(&image.path)?).is_ok() {
-                let parent = staging.path().to_owned();
-                Self::new(&parent, name, true, Resource::Reflink { _copy: staging })?
-            } else {
-                Self::new(volume.directory(), name, false, Resource::Nothing)?
-            };
+        let view = if rustix::fs::ioctl_ficlone(File::create(staging.path().join(name))?, File::open(&image.path)?)
+            .is_ok()
+        {
+            let parent = staging.path().to_owned();
+            Self::new(&parent, name, true, Resource::Reflink { _copy: staging })?
+        } else {
+            Self { write_stamp: image.write_stamp(), ..Self::new(volume.directory(), name, false, Resource::Nothing)? }
+        };
         Ok(Self { is_block: true, ..view })
     }
 
@@ -163,6 +173,11 @@ impl View {
     /// Whether it stays as it is while pods write to the volume.
     pub fn is_stable(&self) -> bool {
         self.is_stable
+    }
+
+    /// Whether it is the block image of `volume`, read in place, and nothing has written to that since it was opened.
+    pub fn is_block_unchanged(&self, volume: &Volume) -> bool {
+        self.write_stamp.is_some() && self.write_stamp == volume.image().and_then(|image| image.write_stamp())
     }
 
     /// Copies it to a directory that exists, or to a block image. The copy stops when the periodic `check` fails.
@@ -223,7 +238,14 @@ impl Subvolume {
         }
         let parent = created?;
         let resource = Resource::Subvolume(self.volume);
-        Ok(View { parent, name: FILES.into(), is_block: false, is_stable: true, _resource: resource })
+        Ok(View {
+            parent,
+            name: FILES.into(),
+            is_block: false,
+            is_stable: true,
+            write_stamp: None,
+            _resource: resource,
+        })
     }
 }
 

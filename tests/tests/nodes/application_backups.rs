@@ -86,12 +86,42 @@ fn postgresql_on_two_claims_starts_from_every_backup_in_a_new_cluster() {
 }
 
 #[test]
+fn directory_that_changes_is_backed_up_at_one_moment_or_makes_the_backup_partial() {
+    let bucket = Bucket::start([127, 0, 0, 1].into());
+    let (cluster, _) = cluster_with_bucket(&bucket);
+    CLAIMS.iter().for_each(|name| _ = create(&cluster, &claim(name, json!({}))));
+    let script = "trap exit TERM; while sleep 0.01; do for n in a z; do echo row >>/v/$n; done; done";
+    create(&cluster, &pod_with_volume("alone", script, claimed("data"), json!({})));
+    reaches(&cluster, "alone", "Running");
+    cluster.wait_for("kubus exec alone -- ls /v", LIMIT, |files| files.contains('z'));
+    cluster.run("kubus backup upload");
+    shows(&cluster, "claimbackup/data", ".status.restorePoints[0].pointInTime", "true");
+    cluster.run("kubus volume restore data --into=copy");
+    let compare = "echo $(($(busybox wc -l </v/a) - $(busybox wc -l </v/z)))";
+    let lead = output_of(&cluster, &pod_with_volume("compare", compare, claimed("copy"), json!({})));
+    assert!(["0", "1"].contains(&lead.trim()), "{lead}");
+
+    // Two directories have no common last pass.
+    let volumes = CLAIMS.map(|name| merged(json!({"name": name}), claimed(name)));
+    let mounts = CLAIMS.map(|name| json!({"name": name, "mountPath": format!("/{name}")}));
+    let idle = container("c", IDLE, json!({"volumeMounts": mounts}));
+    create(&cluster, &pod("both", &[idle], json!({"volumes": volumes})));
+    reaches(&cluster, "both", "Running");
+    let error = cluster.fails("kubus backup upload");
+    assert!(error.contains("a consistent copy of the claim default/data") && error.contains("btrfs"), "{error}");
+    let events = cluster.run("kubus get events --field-selector=involvedObject.name=data");
+    assert!(events.contains("BackupNotPointInTime"), "{events}");
+    shows(&cluster, "claimbackup/data", ".status.restorePoints[0].pointInTime", "false");
+    cluster.run("kubus annotate pod alone kubus.io/backup-before=true");
+    cluster.run("kubus backup upload");
+}
+
+#[test]
 fn troubled_claims_are_reported_and_cost_the_others_nothing() {
     let bucket = Bucket::start([127, 0, 0, 1].into());
     let (cluster, _) = cluster_with_bucket(&bucket);
-    let database = format!("touch /v/app.sqlite; {IDLE}");
     for (name, class, script) in
-        [("frozen", "sized", IDLE), ("crashing", "standard", "exit 1"), ("live", "standard", &database)]
+        [("frozen", "sized", IDLE), ("crashing", "standard", "exit 1"), ("live", "standard", IDLE)]
     {
         create(&cluster, &sized_claim(name, class, "256Mi", json!({})));
         let mut pod = pod_with_volume(name, script, claimed(name), json!({"restartPolicy": "Always"}));
@@ -117,12 +147,9 @@ fn troubled_claims_are_reported_and_cost_the_others_nothing() {
 
     cluster.run("kubus backup upload");
     cluster.run("kubus exec frozen -- touch /v/row");
-    for (claim, warning) in [
-        ("frozen", "remove fsfreeze"),
-        ("crashing", "BackupCommandSkipped"),
-        ("live", "BackupNotPointInTime"),
-        ("foreign", "BackupSkipped"),
-    ] {
+    for (claim, warning) in
+        [("frozen", "remove fsfreeze"), ("crashing", "BackupCommandSkipped"), ("foreign", "BackupSkipped")]
+    {
         let events = cluster.run(&format!("kubus get events --field-selector=involvedObject.name={claim}"));
         assert!(events.contains(warning), "{events}");
     }

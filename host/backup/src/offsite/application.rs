@@ -1,31 +1,19 @@
-//! Which claims a backup captures together, and which of them need a snapshot. Pure.
+//! Which claims a backup captures together, and what to do about one that changes meanwhile. Pure.
 
 use super::survey::LocalVolume;
 use k8s_openapi::api::core::v1::Pod;
-
-/// Images of databases whose files are unusable after a copy that took a while.
-const DATABASE_IMAGES: [&str; 16] = [
-    "cassandra",
-    "clickhouse-server",
-    "cockroach",
-    "elasticsearch",
-    "etcd",
-    "influxdb",
-    "mariadb",
-    "mongo",
-    "mongodb",
-    "mysql",
-    "opensearch",
-    "pgvector",
-    "postgis",
-    "postgres",
-    "postgresql",
-    "timescaledb",
-];
+use kubus_proto::sized_volumes::{FORMAT, Format};
 
 pub const NOT_ONE_TIME: &str = "BackupNotPointInTime";
-pub const LIVE_DATABASE: &str = "it has a database whose files are read while they change, so its backup may not start; clone \
-    it into a StorageClass with enforceSize: \"true\" and fsType: btrfs, or dump it with kubus.io/backup-before";
+
+/// Why a volume's backup may have a state that it never had, and the remedy.
+pub fn changed_while_read(volume: &LocalVolume) -> String {
+    let remedy = match volume.annotation(FORMAT) == Some(Format::Block.name()) {
+        true => "move it to a node that keeps its local volumes on XFS or Btrfs",
+        false => "clone it into a StorageClass with enforceSize: \"true\" and fsType: btrfs",
+    };
+    format!("it changed while it was read; {remedy}, or dump its data with kubus.io/backup-before")
+}
 
 /// `first` and the volumes that `pods` connect with it, in the order of their directories.
 pub fn group_of<'a>(first: &'a LocalVolume, all: &[&'a LocalVolume], pods: &[Pod]) -> Vec<&'a LocalVolume> {
@@ -43,13 +31,6 @@ pub fn group_of<'a>(first: &'a LocalVolume, all: &[&'a LocalVolume], pods: &[Pod
     }
     group.sort_by(|left, right| left.directory().cmp(right.directory()));
     group
-}
-
-pub fn runs_database(pod: &Pod) -> bool {
-    pod.spec.iter().flat_map(|spec| &spec.containers).any(|container| {
-        let last = container.image.as_deref().unwrap_or_default().rsplit('/').next().unwrap_or_default();
-        DATABASE_IMAGES.contains(&last.split([':', '@']).next().unwrap_or_default())
-    })
 }
 
 #[cfg(test)]
@@ -76,12 +57,5 @@ mod tests {
             |first| Vec::from_iter(group_of(first, &volumes.each_ref(), &pods).into_iter().map(LocalVolume::claim));
         assert_eq!(claims(&volumes[3]), ["shop/a", "shop/b", "shop/d"]);
         assert_eq!(claims(&volumes[2]), ["shop/c"]);
-    }
-
-    #[test]
-    fn databases_are_known_by_their_images() {
-        let runs = |image| runs_database(&pod(json!({"spec": {"containers": [{"image": image}]}})));
-        assert!(runs("postgres") && runs("registry:5000/library/mysql:8@sha256:0"));
-        assert!(!runs("postgres/pgadmin") && !runs("mongo-express:1"));
     }
 }

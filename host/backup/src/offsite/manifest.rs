@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use ring::digest::{self, SHA256};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 
 pub const FORMAT: u32 = 1;
@@ -35,6 +35,9 @@ pub struct Manifest {
     /// Whether a volume and the other volumes of its pods are from one moment, by the same fingerprint.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub point_in_time: BTreeMap<String, bool>,
+    /// The volumes that changed while they were read, and so make the backup partial, by the same fingerprint.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub inconsistent: BTreeSet<String>,
 }
 
 /// A restic snapshot. Its ID is its digest, and it has those of its data, so the manifest's signature covers them.

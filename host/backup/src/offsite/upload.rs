@@ -1,5 +1,6 @@
 //! Uploads one backup, and deletes old ones.
 
+use super::application::changed_while_read;
 use super::attempt::Attempt;
 use super::catalog::{self, Backup, Retention, State};
 use super::manifest::{self, Hashed, Manifest, fingerprint};
@@ -76,7 +77,9 @@ impl<'a> Uploader<'a> {
         let is_lacking =
             |volume: &LocalVolume| matches!(&incremental, Some(Ok(incremental)) if incremental.is_lacking(volume));
         let can_gain = survey.volumes.iter().any(|volume| is_lacking(volume) && survey.is_readable(volume));
-        if partial.is_some() && !can_gain && !(skipped.gaps.is_empty() && survey.gaps().is_empty()) {
+        let was_inconsistent = matches!(&incremental, Some(Ok(incremental)) if incremental.was_inconsistent());
+        if partial.is_some() && !can_gain && (was_inconsistent || !skipped.gaps.is_empty() || !survey.gaps().is_empty())
+        {
             return Ok(None);
         }
         let mut gaps = match &incremental {
@@ -194,7 +197,13 @@ impl<'a> Uploader<'a> {
             let mut contents = Contents::new();
             for volume in survey.volumes_of(node) {
                 match results.remove(volume.name()) {
-                    Some(Ok(Saved { stored, is_point_in_time })) => {
+                    Some(Ok(Saved { stored, is_point_in_time, is_consistent })) => {
+                        if !is_consistent {
+                            manifest.inconsistent.insert(fingerprint(volume.directory()));
+                            let lack =
+                                format!("a consistent copy of {}: {}", volume.label(), changed_while_read(volume));
+                            failures.extend(self.gap(&[volume], lack));
+                        }
                         contents.insert(volume.directory().to_owned(), stored);
                         manifest
                             .point_in_time

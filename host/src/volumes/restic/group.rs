@@ -30,9 +30,10 @@ pub struct Captured {
 pub struct Report {
     /// Whether it was read from a snapshot.
     pub is_stable: bool,
-    /// Whether no pod has changed it meanwhile.
+    /// Whether nothing has changed it while it was last read.
     pub was_idle: bool,
-    pub has_database: bool,
+    /// For how long its pods were paused for a last pass.
+    pub pause_ms: Option<u64>,
     /// What the backup's format cannot carry.
     pub omissions: Vec<String>,
 }
@@ -51,7 +52,10 @@ pub fn back_up(
     let volumes = volumes.collect::<anyhow::Result<Vec<_>>>()?;
 
     let _waiting = pipe::waiting();
-    let capture = Capture::take(&volumes, &Users::new(&data_directory(spec, home, node)), true)?;
+    let users = Users::new(&data_directory(spec, home, node));
+    let capture = Capture::take(&volumes, &users, true)?;
+    // A last pass would put a volume at a later moment than the others.
+    let pausable = (volumes.len() == 1).then_some(&users);
     let captured = Captured {
         is_stable: capture.views.iter().flatten().all(View::is_stable),
         is_simultaneous: capture.is_simultaneous,
@@ -66,7 +70,7 @@ pub fn back_up(
         let mut control_plane = ControlPlane { input: &mut *input, output: &mut *output };
         let report = view
             .map_err(anyhow::Error::from)
-            .and_then(|view| read_view(home, request, volume, &view, capture.since, &mut control_plane));
+            .and_then(|view| read_view(home, request, volume, &view, capture.since, pausable, &mut control_plane));
         control_plane.finish(json!(report.map_err(|error| format!("{error:#}"))))?;
     }
     Ok(())

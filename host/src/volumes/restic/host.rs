@@ -6,7 +6,7 @@ use super::program;
 pub use super::restore::restore;
 use crate::Home;
 use anyhow::bail;
-use kubus_volumes::{Archiver, Changes, Inspection, View, Volume};
+use kubus_volumes::{Archiver, Changes, Inspection, LastPass, Users, View, Volume};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -75,38 +75,63 @@ fn outcome(backup: &Output, is_stable: bool) -> Outcome {
 }
 
 /// Adds a snapshot of the view to the repository. `since` is that of its [`kubus_volumes::Capture`].
+/// With `pausable`, the files that change meanwhile are read again while the volume's pods are paused.
 pub(super) fn read_view(
     home: &Home,
     request: &BackupRequest,
     volume: &Volume,
     view: &View,
     since: SystemTime,
+    pausable: Option<&Users>,
     control_plane: &mut ControlPlane<'_>,
 ) -> anyhow::Result<Report> {
     let inspection = Inspection::new(volume, view, Archiver::Restic);
-    run_restic(home, request, view, &inspection, control_plane)?;
-    let changes = (!view.is_block()).then(|| Changes::mark(volume, since)).transpose()?;
-    Ok(Report {
-        is_stable: view.is_stable(),
-        was_idle: changes.as_ref().is_some_and(|changes| !changes.has_changed),
-        has_database: changes.is_some_and(|changes| changes.has_database),
-        omissions: inspection.omissions,
-    })
+    let parent = run_restic(home, request, view, &inspection, control_plane)?;
+    let mut report =
+        Report { is_stable: view.is_stable(), omissions: inspection.omissions.clone(), ..Report::default() };
+    if view.is_block() {
+        report.was_idle = view.is_block_unchanged(volume);
+        return Ok(report);
+    }
+    let changes = Changes::mark(volume, since)?;
+    report.was_idle = !changes.has_changed;
+    if changes.has_changed
+        && !view.is_stable()
+        && let Some(users) = pausable
+        && let Some(pass) = LastPass::begin(volume, view, users, &changes)?
+    {
+        run_restic(home, &BackupRequest { parent, ..request.clone() }, view, &inspection, control_plane)?;
+        let (is_unchanged, pause) = pass.end()?;
+        report.was_idle = is_unchanged;
+        report.pause_ms = pause.and_then(|pause| pause.as_millis().try_into().ok());
+        // The next backup compares the files with this second snapshot.
+        Changes::mark(volume, since)?;
+    }
+    Ok(report)
 }
 
+/// Returns the ID of the new snapshot.
 fn run_restic(
     home: &Home,
     request: &BackupRequest,
     view: &View,
     inspection: &Inspection,
     control_plane: &mut ControlPlane<'_>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<String>> {
+    let mut snapshot = None;
     for _ in 0..ATTEMPTS {
         let restic = backup_command(home, request, view, inspection)?;
-        let ended = program::run(restic, |request| control_plane.send(Message::Request(request)))?;
+        let ended = program::run(restic, |request| {
+            if request.method == "POST"
+                && let Some(id) = request.path.strip_prefix("snapshots/")
+            {
+                snapshot = Some(id.to_owned());
+            }
+            control_plane.send(Message::Request(request))
+        })?;
         match outcome(&ended, view.is_stable()) {
             // The control plane takes the last snapshot, and later prunes the others.
-            Outcome::Whole => return Ok(()),
+            Outcome::Whole => return Ok(snapshot),
             Outcome::BrokenLink => {}
             Outcome::Failed => return Err(program::failure(&ended)),
         }

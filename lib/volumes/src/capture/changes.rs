@@ -12,17 +12,15 @@ use std::time::SystemTime;
 
 /// Each level holds two descriptors.
 const DEPTH_LIMIT: usize = 200;
-/// The endings of files of PostgreSQL, InnoDB, MongoDB and SQLite.
-const DATABASE_FILES: [&str; 7] =
-    ["PG_VERSION", "ibdata1", "WiredTiger", ".sqlite", ".sqlite3", ".db-wal", ".db-journal"];
 
 /// What a walk through a volume has found after its backup.
 #[derive(Debug, Default)]
 pub struct Changes {
     /// Whether anything has changed, or could not be examined.
     pub has_changed: bool,
-    /// Whether a file is named like a database's.
-    pub has_database: bool,
+    /// The length of the files that have changed.
+    pub(super) changed_bytes: u64,
+    pub(super) entry_count: u64,
 }
 
 impl Changes {
@@ -33,7 +31,7 @@ impl Changes {
             None => File::open(volume.directory())?,
         };
         let since = since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos().cast_signed();
-        let mut changes = Self { has_changed: changed_at(&rustix::fs::fstat(&top)?) >= since, has_database: false };
+        let mut changes = Self { has_changed: changed_at(&rustix::fs::fstat(&top)?) >= since, ..Self::default() };
         changes.walk(&top.into(), since, DEPTH_LIMIT)?;
         Ok(changes)
     }
@@ -52,7 +50,7 @@ impl Changes {
             };
             let is_recent = changed_at(&status) >= since;
             self.has_changed |= is_recent;
-            self.has_database |= DATABASE_FILES.iter().any(|ending| name.to_bytes().ends_with(ending.as_bytes()));
+            self.entry_count += 1;
             match FileType::from_raw_mode(status.st_mode) {
                 FileType::Directory => {
                     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -61,6 +59,7 @@ impl Changes {
                     self.has_changed |= !is_walked;
                 }
                 FileType::RegularFile if is_recent => {
+                    self.changed_bytes = self.changed_bytes.saturating_add(status.st_size.unsigned_abs());
                     let times = Timestamps {
                         last_access: Timespec { tv_sec: status.st_atime, tv_nsec: status.st_atime_nsec as _ },
                         last_modification: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
@@ -96,7 +95,7 @@ mod tests {
         let minute = Duration::from_secs(60);
 
         let quiet = mark(SystemTime::now() + minute);
-        assert!(quiet.has_database && !quiet.has_changed && changed_at(&status()) == changed_at(&before));
+        assert!(quiet.entry_count == 2 && !quiet.has_changed && changed_at(&status()) == changed_at(&before));
         let deadline = Instant::now() + minute;
         while changed_at(&status()) == changed_at(&before) {
             assert!(mark(SystemTime::UNIX_EPOCH).has_changed && Instant::now() < deadline);

@@ -1,9 +1,11 @@
 //! Opens several volumes at one point in time. Each Btrfs image has its own snapshot, so their pods are paused meanwhile.
 
 mod changes;
+mod last_pass;
 mod pause;
 
 pub use changes::Changes;
+pub use last_pass::LastPass;
 
 use crate::staging::lock;
 use crate::users::Users;

@@ -4,7 +4,7 @@ use super::capture::{Group, Member};
 use super::policy::Hooks;
 use super::repository::{Access, Repository};
 use super::{Stored, password, repository_of};
-use crate::offsite::application::{LIVE_DATABASE, NOT_ONE_TIME, group_of, runs_database};
+use crate::offsite::application::{NOT_ONE_TIME, changed_while_read, group_of};
 use crate::offsite::catalog::Backup;
 use crate::offsite::manifest::{Manifest, Snapshot, fingerprint};
 use crate::offsite::restore::own_manifest;
@@ -27,6 +27,8 @@ const EARLIER_LIMIT: usize = 4;
 pub struct Saved {
     pub stored: Stored,
     pub is_point_in_time: Option<bool>,
+    /// False if it changed while it was read, and no command of its pods had prepared it for that.
+    pub is_consistent: bool,
 }
 
 /// Each volume's result or the cause of its failure, by the name of its PersistentVolume.
@@ -54,6 +56,11 @@ impl<'a> Incremental<'a> {
     pub fn is_lacking(&self, volume: &LocalVolume) -> bool {
         let id = fingerprint(volume.directory());
         volume.is_required() && self.earlier.first().is_none_or(|last| !last.volumes.contains_key(&id))
+    }
+
+    /// Whether a volume changed while the last backup read it. A retry would only pause its pods again.
+    pub fn was_inconsistent(&self) -> bool {
+        self.earlier.first().is_some_and(|last| !last.inconsistent.is_empty())
     }
 
     /// Backs up every volume that can be read. A retry begins with those that the last backup lacks, and returns `None`
@@ -139,11 +146,11 @@ impl<'a> Incremental<'a> {
         }
         for Member { volume, request, repository, report } in &group.members {
             let saved = report.as_ref().map_err(String::clone).and_then(|report| {
-                self.report_contents(volume, report, pods);
+                let is_consistent = self.report_contents(volume, report, pods);
                 let id = repository.new_snapshot.clone().ok_or("its host has written no snapshot")?;
                 let snapshot = Snapshot { repository: repository_of(&uploader.spec.id, self.key, volume), id, time };
                 let stored = Stored { claim: volume.claim(), snapshot, password: request.password.clone() };
-                Ok(Saved { stored, is_point_in_time: Some(is_point_in_time) })
+                Ok(Saved { stored, is_point_in_time: Some(is_point_in_time), is_consistent })
             });
             results.insert(volume.name().to_owned(), saved);
         }
@@ -182,6 +189,7 @@ impl<'a> Incremental<'a> {
             let (manifest, snapshot) = earlier.find(|(_, snapshot)| Some(&snapshot.id) == request.parent.as_ref())?;
             let age = Duration::try_from(Timestamp::now().duration_since(snapshot.time)).ok()?;
             if volume.policy.is_due(age, self.cluster_interval())
+                || manifest.inconsistent.contains(&id)
                 || *common_time.get_or_insert(snapshot.time) != snapshot.time
             {
                 return None;
@@ -189,7 +197,7 @@ impl<'a> Incremental<'a> {
             let stored =
                 Stored { claim: volume.claim(), snapshot: snapshot.clone(), password: request.password.clone() };
             let is_point_in_time = manifest.point_in_time.get(&id).copied();
-            results.insert(volume.name().to_owned(), Ok(Saved { stored, is_point_in_time }));
+            results.insert(volume.name().to_owned(), Ok(Saved { stored, is_point_in_time, is_consistent: true }));
         }
         Some(results)
     }
@@ -212,13 +220,16 @@ impl<'a> Incremental<'a> {
         }
     }
 
-    fn report_contents(&self, volume: &LocalVolume, report: &Report, pods: &[Pod]) {
+    /// Returns [`Saved::is_consistent`].
+    fn report_contents(&self, volume: &LocalVolume, report: &Report, pods: &[Pod]) -> bool {
         self.uploader.report_omissions(volume, &report.omissions);
-        let users = || pods.iter().filter(|pod| volume.is_used_by(pod));
-        let is_prepared = users().filter_map(Hooks::from_pod).any(|hooks| hooks.before.is_some());
-        if !report.is_stable && !is_prepared && users().any(|pod| report.has_database || runs_database(pod)) {
-            self.uploader.warn(volume, NOT_ONE_TIME, LIVE_DATABASE);
+        let mut hooks = pods.iter().filter(|pod| volume.is_used_by(pod)).filter_map(Hooks::from_pod);
+        let is_prepared = hooks.any(|hooks| hooks.is_running && hooks.before.is_some());
+        let is_consistent = report.is_stable || report.was_idle || is_prepared;
+        if !is_consistent {
+            volume.warn(self.uploader.controller, NOT_ONE_TIME, &changed_while_read(volume));
         }
+        is_consistent
     }
 
     /// Creates the repository or removes its stale locks, and returns the IDs of its snapshots.
@@ -250,6 +261,8 @@ fn describe(group: &Group<'_>, is_point_in_time: bool) -> Option<String> {
     let claims = Vec::from_iter(saved().map(|member| member.volume.claim())).join(", ");
     let megabytes = saved().map(|member| member.repository.written_bytes).sum::<u64>() as f64 / 1e6;
     let moment = if is_point_in_time { "at one point in time" } else { "not at one point in time" };
-    let pause = group.captured.pause_ms.map(|pause| format!(", with a pause of {pause} ms")).unwrap_or_default();
+    let last_pass = saved().filter_map(|member| member.report.as_ref().ok()?.pause_ms).max();
+    let pause =
+        group.captured.pause_ms.or(last_pass).map(|pause| format!(", with a pause of {pause} ms")).unwrap_or_default();
     (!claims.is_empty()).then(|| format!("Backed up {claims} ({megabytes:.1} MB new), {moment}{pause}"))
 }
