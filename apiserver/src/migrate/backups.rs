@@ -59,6 +59,7 @@ fn newer_entry(ledger: &LedgerStatus, volume: &Stored) -> Option<VolumeEntry> {
     let new = VolumeEntry {
         newest_backup: newer(LAST_BACKUP, &old.newest_backup),
         generation: newer(GENERATION, &old.generation),
+        missing_backup: old.missing_backup.clone(),
     };
     (new != old).then_some(new)
 }

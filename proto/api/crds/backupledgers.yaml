@@ -148,6 +148,9 @@ spec:
                       newestBackup:
                         type: string
                         description: The newest backup with its data, which stays for as long as the volume exists.
+                      missingBackup:
+                        type: string
+                        description: The name in newestBackup, if the present bucket lacks that backup.
                       generation:
                         type: string
                         description: Part of the name of its repository, once an earlier one was damaged.

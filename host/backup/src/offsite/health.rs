@@ -141,7 +141,11 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Vec<String>> {
     let is_lost =
         |volume: &&LocalVolume| survey.presence(volume) == Presence::Lost || !survey.nodes.contains_key(&volume.node);
     let describe = |volume: &LocalVolume| {
-        let backup = volume.last_backup().map_or("no backup is known".to_owned(), |name| format!("last backup {name}"));
+        let backup = match (volume.backups.restorable_backup(), volume.last_backup()) {
+            (Some(name), _) => format!("last backup {name}"),
+            (None, Some(name)) => format!("last backup {name}, which the present bucket lacks"),
+            (None, None) => "no backup is known".to_owned(),
+        };
         format!("{} on {} ({backup})", volume.claim(), volume.node)
     };
     let has_no_copy = |volume: &&LocalVolume| copies::holders(&survey, volume).is_empty();

@@ -3,8 +3,9 @@
 use super::catalog::{self, Backup, State};
 use super::manifest::{Manifest, fingerprint};
 use super::restore::{is_damaged, own_manifest};
+use super::signing;
 use super::survey::{LocalVolume, Survey};
-use super::{signing, volume_ledger};
+use super::volume_ledger::{self, Entries};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kubus_api::backups::{
@@ -114,13 +115,17 @@ pub fn publish(controller: &Admin, offsite: &Offsite, cluster: &str) -> anyhow::
 
     let survey = Survey::of_objects(controller)?;
     let volumes: BTreeSet<&str> = survey.volumes.iter().map(LocalVolume::name).collect();
-    let backups: BTreeSet<String> = all.iter().map(Backup::name).collect();
-    volume_ledger::update(controller, |entries| {
-        entries.retain(|volume, entry| {
-            volumes.contains(volume.as_str()) || entry.newest_backup.as_ref().is_some_and(|name| backups.contains(name))
-        });
-    })?;
+    let backups: BTreeSet<String> = all.iter().filter(|backup| backup.is_finished()).map(Backup::name).collect();
+    volume_ledger::update(controller, |entries| compare_volumes_with_bucket(entries, &volumes, &backups))?;
     publish_claims(controller, &index, &survey)
+}
+
+/// Marks the volumes whose newest backup is not among `backups`, and forgets them if they are not among `volumes` either.
+fn compare_volumes_with_bucket(entries: &mut Entries, volumes: &BTreeSet<&str>, backups: &BTreeSet<String>) {
+    entries.retain(|volume, entry| {
+        entry.missing_backup = entry.newest_backup.clone().filter(|name| !backups.contains(name));
+        volumes.contains(volume.as_str()) || entry.restorable_backup().is_some()
+    });
 }
 
 /// Keeps the record from vouching for the backups of an earlier bucket.
@@ -202,6 +207,19 @@ mod tests {
         assert!(record.last_complete.is_none() && record.problems() == [LAST_IS_GONE]);
         compare_with_bucket(&mut record, &[backup], "c");
         assert_eq!(record, healthy);
+    }
+
+    #[test]
+    fn volume_names_no_backup_of_a_former_bucket_until_that_is_set_again() {
+        let mut entries = Entries::new();
+        for volume in ["live", "deleted"] {
+            entries.entry(volume.to_owned()).or_default().newest_backup = Some("b1".to_owned());
+        }
+        let volumes = BTreeSet::from(["live"]);
+        compare_volumes_with_bucket(&mut entries, &volumes, &BTreeSet::new());
+        assert!(entries["live"].restorable_backup().is_none() && !entries.contains_key("deleted"));
+        compare_volumes_with_bucket(&mut entries, &volumes, &BTreeSet::from(["b1".to_owned()]));
+        assert_eq!(entries["live"].restorable_backup(), Some("b1"));
     }
 
     #[test]

@@ -114,9 +114,19 @@ pub struct ListedBackup {
 pub struct VolumeEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest_backup: Option<String>,
+    /// The `newest_backup` that the bucket was found not to have. That name stays, since its bucket may be set again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_backup: Option<String>,
     /// Part of the name of the volume's repository, once an earlier repository was damaged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<String>,
+}
+
+impl VolumeEntry {
+    /// The newest backup, unless the cluster's present bucket lacks it.
+    pub fn restorable_backup(&self) -> Option<&str> {
+        self.newest_backup.as_deref().filter(|name| Some(*name) != self.missing_backup.as_deref())
+    }
 }
 
 impl LedgerStatus {

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::printer::tabwriter::TabWriter;
 use futures::{StreamExt, stream};
-use kubus_api::backups::{BackupLedger, VOLUMES_LEDGER, newest_backup};
+use kubus_api::backups::{BackupLedger, VOLUMES_LEDGER, VolumeEntry};
 use kubus_client::HasMetadata;
 use kubus_proto::json::{items, text};
 use kubus_proto::local_data::{MOVING_TO, annotation, move_target};
@@ -47,7 +47,7 @@ pub async fn run(namespace: Option<&str>, context: &Context) -> Result<()> {
             used.extend(volume["usedBytes"].as_u64().map(|bytes| (reported_claim(&volume["pvcRef"]), bytes)));
         }
     }
-    let ledger = context.api::<BackupLedger>("").cast::<Value>().get_opt(VOLUMES_LEDGER).await;
+    let ledger = context.api::<BackupLedger>("").get_opt(VOLUMES_LEDGER).await;
     let is_unknown = ledger.is_err();
     let ledger = ledger.ok().flatten().unwrap_or_default();
     let mut table = TabWriter::for_tables();
@@ -56,7 +56,7 @@ pub async fn run(namespace: Option<&str>, context: &Context) -> Result<()> {
         let mut node = node_of(volume);
         node.extend(annotation(&volume.metadata, MOVING_TO).map(|hold| format!(" (moving to {})", move_target(hold))));
         let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
-        let backup = newest_backup(&ledger, volume.name());
+        let backup = ledger.status.volumes.get(volume.name()).and_then(VolumeEntry::restorable_backup);
         let cells = [
             claim.0.as_str(),
             &claim.1,
