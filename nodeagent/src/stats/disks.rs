@@ -1,6 +1,7 @@
 //! The disk usage of containers and volumes. Measuring is expensive, so it happens only on request, in the background,
 //! and clients get the last result.
 
+use crate::node::local_volumes;
 use crate::pod::context::Context;
 use crate::pod::perform::pod_directory;
 use crate::pod::state::{spec, uid};
@@ -170,10 +171,11 @@ impl Disks {
             };
             let pod = handle.pod.borrow().clone();
             let (directory, turns) = (pod_directory(&self.context, &pod), self.turns.clone());
+            let claims = local_volumes::directory(&self.context.node.data_dir);
             let measure = async move {
                 let turn = turns.acquire().await;
                 let began = Instant::now();
-                let mut task = tokio::task::spawn_blocking(move || measure_volumes(&pod, &directory));
+                let mut task = tokio::task::spawn_blocking(move || measure_volumes(&pod, &directory, &claims));
                 let early = timeout(TURN_TIMEOUT, &mut task).await;
                 drop(turn);
                 let volumes = match early {
@@ -193,12 +195,12 @@ impl Disks {
     }
 }
 
-/// Blocks. As with a kubelet, hostPath volumes are left out.
-fn measure_volumes(pod: &Pod, pod_directory: &Path) -> Vec<VolumeUsage> {
+/// Blocks. As with a kubelet, hostPath volumes are left out. `claims` is the directory of the local volumes.
+fn measure_volumes(pod: &Pod, pod_directory: &Path, claims: &Path) -> Vec<VolumeUsage> {
     let all = spec(pod).volumes.iter().flatten().filter(|volume| volume.host_path.is_none() && volume.image.is_none());
     all.filter_map(|volume| {
         let directory = volume_directory(pod_directory, &volume.name);
-        let (disk, used_bytes) = measure_directory(&directory)?;
+        let (disk, used_bytes) = measure_directory(&directory, &[pod_directory, claims])?;
         Some(VolumeUsage {
             uid: uid(pod).to_owned(),
             namespace: pod.metadata.namespace.clone().unwrap_or_default(),
@@ -217,13 +219,19 @@ fn device(path: &Path) -> Option<u64> {
     path.metadata().map(|metadata| metadata.dev()).ok()
 }
 
+/// Whether a volume is on the file system of its parent, or of one of `sources`. Volumes are mounted from those into the
+/// kubelet directory, which may be on another disk.
+fn is_shared(path: &Path, sources: &[&Path]) -> bool {
+    device(path) == path.parent().and_then(device) || sources.iter().any(|source| device(source) == device(path))
+}
+
 /// A directory's file system and the bytes that it uses. Only one that shares its file system is walked.
-fn measure_directory(link: &Path) -> Option<(DiskUsage, u64)> {
+fn measure_directory(link: &Path, sources: &[&Path]) -> Option<(DiskUsage, u64)> {
     // A block volume has no usage that the node could know.
     let path = link.canonicalize().ok().filter(|path| path.is_dir() && Volume::at(path).is_plain())?;
     let stat = nix::sys::statvfs::statvfs(&path).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
-    let used = if path.parent().and_then(device) == device(&path) {
+    let used = if is_shared(&path, sources) {
         volumes::size(&path)
     } else {
         bytes(stat.blocks().saturating_sub(stat.blocks_free()))
@@ -239,6 +247,13 @@ fn measure_directory(link: &Path) -> Option<(DiskUsage, u64)> {
 mod tests {
     use super::*;
     use std::future::{pending, ready};
+
+    #[test]
+    fn mount_point_shares_its_file_system_with_the_directory_that_it_is_mounted_from() {
+        let mounted = Path::new("/proc");
+        assert!(!is_shared(mounted, &[Path::new("/")]));
+        assert!(is_shared(mounted, &[Path::new("/"), Path::new("/proc/self")]));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn slow_measurements_are_rare_and_a_hung_one_expires_its_result() {
