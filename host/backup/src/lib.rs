@@ -20,4 +20,4 @@ pub use import::{ImportArgs, SourceCluster, import, restart_source};
 pub use offsite::copies::find_moved_claims;
 pub use offsite::restore::namespace::{Author, NamespaceArgs, is_being_restored, restore_namespace};
 pub use offsite::restore::{Remainder, RestoreArgs, restore_cluster, restore_with_key};
-pub use offsite::{BucketArgs, create_key, status};
+pub use offsite::{BucketArgs, Coverage, create_key, status};

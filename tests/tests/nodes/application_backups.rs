@@ -147,6 +147,8 @@ fn troubled_claims_are_reported_and_cost_the_others_nothing() {
 
     cluster.run("kubus backup upload");
     cluster.run("kubus exec frozen -- touch /v/row");
+    let status = String::from_utf8(cluster.kubus(&["status"]).stdout).unwrap();
+    assert!(status.contains("Kubus cannot back up: default/foreign\n"), "{status}");
     for (claim, warning) in
         [("frozen", "remove fsfreeze"), ("crashing", "BackupCommandSkipped"), ("foreign", "BackupSkipped")]
     {

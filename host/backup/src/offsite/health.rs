@@ -2,9 +2,10 @@
 
 use super::restore::namespace::Unfinished;
 use super::survey::{LocalVolume, Presence, Survey};
-use super::{attempt, copies, run_file};
+use super::{Coverage, attempt, copies, run_file, volume_ledger};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kubus_api::backups::{ClusterBackup, LedgerStatus};
 use kubus_api::settings::{self, ClusterSettings};
 use kubus_client::{Bus, Unless};
@@ -34,15 +35,22 @@ pub async fn status(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>) -> Vec<S
     _ = std::fs::remove_file(run_file(home, "unknown"));
     // Turning the bucket off clears this.
     let expects_uploads = record.since.is_some();
+    let coverage = match &spec.offsite {
+        Some(offsite) if offsite.has_volumes() => Coverage::Volumes,
+        Some(_) => Coverage::Objects,
+        None => Coverage::Nothing,
+    };
     let checked = Admin::run(home, move |admin| {
         let stalled = match has_bucket {
             true => stalled_work(admin)?,
             false if expects_uploads => Vec::from_iter(lost_bucket(admin)?),
             false => Vec::new(),
         };
-        Ok(Vec::from_iter(lost_volumes(admin)?.into_iter().chain(stalled)))
+        Ok((Vec::from_iter(lost_volumes(admin)?.into_iter().chain(stalled)), uncovered_claims(admin, coverage)?))
     });
-    problems.extend(checked.await.unwrap_or_else(|error| vec![format!("cannot check the local volumes: {error:#}")]));
+    let (failed, notices) =
+        checked.await.unwrap_or_else(|error| (vec![format!("cannot check the local volumes: {error:#}")], Vec::new()));
+    problems.extend(failed);
     if let Some(original) = &record.drill_of {
         print_line!("This cluster is a drill: a copy from {original}");
     }
@@ -51,8 +59,8 @@ pub async fn status(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>) -> Vec<S
     if let Some(line) = last_backup_line(&record, bucket, Timestamp::now()) {
         print_line!("{line}");
     }
-    if let Some(skipped) = record.skipped.as_ref().filter(|_| has_bucket) {
-        print_line!("Claims that the off-site backups skip: {skipped}");
+    for line in notices {
+        print_line!("{line}");
     }
     let mut failures = record.problems();
     let is_late = record.last_complete.or(record.since).is_some_and(|time| is_overdue(spec, age_s(time)));
@@ -60,6 +68,14 @@ pub async fn status(spec: &ClusterSpec, home: &Home, bus: Option<&Bus>) -> Vec<S
         failures.push(format!("the off-site backup is overdue; see {}", home.log(operations::PROCESS).display()));
     }
     [problems, failures].concat()
+}
+
+fn uncovered_claims(admin: &Admin, coverage: Coverage) -> anyhow::Result<Vec<String>> {
+    let claims = admin.all::<PersistentVolumeClaim>().list()?;
+    if claims.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(coverage.notices(&claims, &admin.all::<PersistentVolume>().list()?, &volume_ledger::read(admin)?))
 }
 
 /// `bucket` is the one that this host uploads to.

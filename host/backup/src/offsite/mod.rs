@@ -4,6 +4,7 @@ mod application;
 pub mod attempt;
 pub mod catalog;
 pub mod copies;
+mod coverage;
 mod health;
 pub mod index;
 mod key;
@@ -18,6 +19,7 @@ pub mod survey;
 pub mod upload;
 pub mod volume_ledger;
 
+pub use coverage::Coverage;
 pub use health::status;
 pub use key::create as create_key;
 pub use restore::release_pods;

@@ -5,11 +5,12 @@ use crate::error::Result;
 use crate::grammar::Operation;
 use crate::invocation::Invocation;
 use crate::{fail, release};
-use k8s_openapi::api::core::v1::Node;
-use kubus_api::backups::{BackupLedger, UPLOADS_LEDGER};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kubus_api::backups::{BackupLedger, LedgerStatus, UPLOADS_LEDGER, VOLUMES_LEDGER};
 use kubus_api::host::ClusterHost;
 use kubus_api::problems::checker::{ELECTION_POLL_INTERVAL, ELECTION_TIMEOUT};
 use kubus_api::problems::{PROBLEMS_PATH, ProblemList};
+use kubus_backup::Coverage;
 use kubus_client::Unless;
 use kubus_host::{Home, HostCommand, Overview, is_run_by_root};
 use kubus_proto::Reason;
@@ -40,6 +41,18 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
     Ok(())
 }
 
+async fn uncovered_claims(uploads: &LedgerStatus, context: &Context) -> Result<Vec<String>> {
+    let coverage = match uploads.with_volumes {
+        None if uploads.listing.is_none() && uploads.since.is_none() => Coverage::Nothing,
+        Some(false) => Coverage::Objects,
+        _ => Coverage::Volumes,
+    };
+    let claims = context.api::<PersistentVolumeClaim>("").last_known().list().await?;
+    let volumes = context.api::<PersistentVolume>("").last_known().list().await?;
+    let ledger = context.api::<BackupLedger>("").last_known().get_opt(VOLUMES_LEDGER).await?.unwrap_or_default();
+    Ok(coverage.notices(&claims, &volumes, &ledger.status.volumes))
+}
+
 async fn check(problems: &mut Vec<String>, context: &Context) -> Result<()> {
     let members = context.get_typed(MEMBERS_PATH, Query::new()).await?;
     let hosts = context.api::<ClusterHost>("").last_known().list().await.unless(Reason::NotFound)?;
@@ -54,6 +67,11 @@ async fn check(problems: &mut Vec<String>, context: &Context) -> Result<()> {
     let ledger = context.api::<BackupLedger>("").last_known().get_opt(UPLOADS_LEDGER).await?.unwrap_or_default();
     if let Some(time) = ledger.status.last_complete {
         context.console.line(&format!("\nLast complete off-site backup: {time:.0}"));
+    }
+    // Notices must not fail the command, as for a user who cannot list claims.
+    match uncovered_claims(&ledger.status, context).await {
+        Ok(notices) => notices.iter().for_each(|line| context.console.line(line)),
+        Err(error) => context.console.error_line(&format!("Warning: cannot check which claims have backups: {error}")),
     }
     for failure in ledger.status.problems() {
         // A host reports the same some minutes later.
