@@ -53,7 +53,7 @@ pub fn back_up(
 
     let _waiting = pipe::waiting();
     let users = Users::new(&data_directory(spec, home, node));
-    let capture = Capture::take(&volumes, &users, true)?;
+    let capture = Capture::take(&volumes, &users)?;
     // A last pass would put a volume at a later moment than the others.
     let pausable = (volumes.len() == 1).then_some(&users);
     let captured = Captured {

@@ -6,7 +6,7 @@ use super::program;
 pub use super::restore::restore;
 use crate::Home;
 use anyhow::bail;
-use kubus_volumes::{Archiver, Changes, Inspection, LastPass, Users, View, Volume};
+use kubus_volumes::{Changes, Inspection, LastPass, Users, View, Volume};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -85,7 +85,7 @@ pub(super) fn read_view(
     pausable: Option<&Users>,
     control_plane: &mut ControlPlane<'_>,
 ) -> anyhow::Result<Report> {
-    let inspection = Inspection::new(volume, view, Archiver::Restic);
+    let inspection = Inspection::new(volume, view);
     let parent = run_restic(home, request, view, &inspection, control_plane)?;
     let mut report =
         Report { is_stable: view.is_stable(), omissions: inspection.omissions.clone(), ..Report::default() };

@@ -45,18 +45,18 @@ enum Prepared<'a> {
 }
 
 impl<'a> Prepared<'a> {
-    fn new(volume: &'a Volume, is_confined: bool, has_thawed: &mut bool) -> io::Result<Self> {
+    fn new(volume: &'a Volume, has_thawed: &mut bool) -> io::Result<Self> {
         if let Some(image) = volume.image().filter(|image| image.format == Format::Btrfs) {
             let subvolume = Subvolume::mount(volume, &image, lock(volume.directory())?)?;
             *has_thawed |= subvolume.thaw();
             subvolume.prepare()?;
             return Ok(Self::Subvolume(subvolume));
         }
-        let view = View::open(volume, is_confined)?;
+        let view = View::open(volume, true)?;
         if view.is_block() && view.is_stable() {
             return Ok(Self::Reflink(volume));
         }
-        if is_confined && !view.is_block() && !view.is_stable() {
+        if !view.is_block() && !view.is_stable() {
             // A write to a mapped page changes the file's time only if the page is clean.
             nix::unistd::syncfs(File::open(view.path())?)?;
         }
@@ -74,13 +74,12 @@ impl<'a> Prepared<'a> {
 
 impl Capture {
     /// `volumes` must be distinct and sorted by their directories, because it holds their locks at once.
-    /// `is_confined` prepares the views for restic, which opens files by their paths and trusts their times.
-    pub fn take(volumes: &[Volume], users: &Users, is_confined: bool) -> io::Result<Self> {
+    /// The views are prepared for restic, which opens files by their paths and trusts their times.
+    pub fn take(volumes: &[Volume], users: &Users) -> io::Result<Self> {
         let mut has_thawed = false;
         for _ in 0..ATTEMPTS {
             let since = SystemTime::now() - KERNEL_TICK;
-            let prepared: Vec<_> =
-                volumes.iter().map(|volume| Prepared::new(volume, is_confined, &mut has_thawed)).collect();
+            let prepared: Vec<_> = volumes.iter().map(|volume| Prepared::new(volume, &mut has_thawed)).collect();
             let snapshots = prepared.iter().flatten().filter(|volume| !matches!(volume, Prepared::Open(_))).count();
             let writers = || if snapshots > 1 { pods_of(volumes, users) } else { BTreeSet::new() };
             let pods = writers();
@@ -102,23 +101,6 @@ impl Capture {
         )))
     }
 
-    /// Divides volumes into the sorted groups that pods connect.
-    pub fn groups(volumes: Vec<Volume>, users: &Users) -> Vec<Vec<Volume>> {
-        let mut groups: Vec<(BTreeSet<String>, Vec<Volume>)> = Vec::new();
-        for volume in volumes {
-            let mut pods = users.pods_using(volume.directory());
-            let mut members = vec![volume];
-            while let Some(index) = groups.iter().position(|(others, _)| !others.is_disjoint(&pods)) {
-                let (other_pods, other_members) = groups.swap_remove(index);
-                pods.extend(other_pods);
-                members.extend(other_members);
-            }
-            members.sort_by(|left, right| left.directory().cmp(right.directory()));
-            groups.push((pods, members));
-        }
-        groups.into_iter().map(|(_, members)| members).collect()
-    }
-
     /// Resumes the pods of these volumes, in case a pause's watchdog was killed together with its supervisor.
     pub fn resume(volumes: &[Volume], users: &Users) {
         Freezer::of_pods(&pods_of(volumes, users)).iter().for_each(Freezer::thaw);
@@ -138,21 +120,4 @@ fn open_all(prepared: Vec<io::Result<Prepared<'_>>>) -> Vec<io::Result<View>> {
             .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
             .collect()
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn volumes_are_grouped_through_shared_pods() {
-        let root = tempfile::tempdir().expect("a directory");
-        let users = Users::new(root.path());
-        for (pod, name) in [("1", "a"), ("1", "d"), ("2", "c"), ("2", "d"), ("3", "b")] {
-            users.enter(pod, name, Some(&root.path().join(name)), false).expect("recorded");
-        }
-        let volumes = ["a", "b", "c", "d", "e"].map(|name| Volume::at(&root.path().join(name)));
-        let sizes: Vec<usize> = Capture::groups(volumes.into(), &users).iter().map(Vec::len).collect();
-        assert_eq!(sizes, [1, 3, 1]);
-    }
 }

@@ -1,4 +1,4 @@
-//! Finds what a backup of a volume will lack. tar and restic leave such things out without a message.
+//! Finds what a backup of a volume will lack. restic leaves such things out without a message.
 
 use super::attributes::{extended_bytes, extended_bytes_at};
 use super::{flags, walk};
@@ -13,15 +13,6 @@ use std::path::{Path, PathBuf};
 
 /// How much of a path a message has.
 const EXAMPLE_LIMIT_CHARACTERS: usize = 200;
-
-/// The tool that reads a volume for a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Archiver {
-    /// For a full backup.
-    Tar,
-    /// For an incremental one.
-    Restic,
-}
 
 /// The result of a walk through a volume.
 #[derive(Debug, Default)]
@@ -45,9 +36,9 @@ struct Inspector {
 
 impl Inspection {
     /// A failure is one of the omissions, since it must not cost the volume its backup.
-    pub fn new(volume: &Volume, view: &View, archiver: Archiver) -> Self {
+    pub fn new(volume: &Volume, view: &View) -> Self {
         let mut inspector = Inspector::default();
-        let result = if view.is_block() { Ok(()) } else { inspector.volume(volume, view, archiver) };
+        let result = if view.is_block() { Ok(()) } else { inspector.volume(volume, view) };
         let describe = |(what, (count, first)): (String, (u64, String))| match count {
             1 => format!("the backup lacks {what}: {first}"),
             _ => format!("the backup lacks {what}: {first} and {} more", count - 1),
@@ -64,7 +55,7 @@ impl Inspector {
         self.omitted.entry(what.to_owned()).or_insert_with(|| (0, example())).0 += 1;
     }
 
-    fn volume(&mut self, volume: &Volume, view: &View, archiver: Archiver) -> io::Result<()> {
+    fn volume(&mut self, volume: &Volume, view: &View) -> io::Result<()> {
         let top = File::open(view.path())?;
         self.is_sized = !volume.is_plain();
         self.file(&top, Path::new("."))?;
@@ -72,7 +63,7 @@ impl Inspector {
             if kind.is_dir() || kind.is_file() {
                 walk::open(parent, &entry.file_name(), OFlags::RDONLY)?.map_or(Ok(()), |file| self.file(&file, path))
             } else {
-                walk::unless_gone(self.special_file(entry, path, archiver)).map(drop)
+                walk::unless_gone(self.special_file(entry, path)).map(drop)
             }
         })
     }
@@ -94,13 +85,12 @@ impl Inspector {
         Ok(())
     }
 
-    fn special_file(&mut self, entry: &DirEntry, path: &Path, archiver: Archiver) -> io::Result<()> {
+    fn special_file(&mut self, entry: &DirEntry, path: &Path) -> io::Result<()> {
         let metadata = entry.metadata()?;
-        let is_restic = archiver == Archiver::Restic;
-        if metadata.nlink() > 1 && (is_restic || !metadata.is_symlink()) {
+        if metadata.nlink() > 1 {
             self.omit("the hard links of files that are not regular", path);
         }
-        if is_restic && metadata.is_symlink() {
+        if metadata.is_symlink() {
             if fs::read_link(entry.path())?.to_str().is_none() {
                 self.omit("the targets of symbolic links that are not UTF-8, if restic is older than 0.17", path);
             }

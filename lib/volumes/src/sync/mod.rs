@@ -18,7 +18,7 @@ mod tests;
 pub mod walk;
 
 pub use attributes::extended_bytes_at;
-pub use inspection::{Archiver, Inspection};
+pub use inspection::Inspection;
 pub use receive::receive;
 pub use send::send;
 
