@@ -98,6 +98,11 @@ impl Home {
         is_damaged || (self.watermark(id).exists() && self.store_bytes(id).is_none())
     }
 
+    /// Why API server `id` could not open its store at its last start.
+    pub(crate) fn store_error(&self, id: u64) -> PathBuf {
+        self.data(&format!("apiserver-{id}")).join("store.error")
+    }
+
     /// Scheduled backups.
     pub(crate) fn backups(&self) -> PathBuf {
         self.root.join("backups")

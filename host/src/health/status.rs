@@ -182,16 +182,19 @@ async fn member_problems(spec: &ClusterSpec, home: &Home, members: &[Member], ha
     problems
 }
 
-/// A stopped API server whose store is lost. Other failures to open a store show only in its log.
+/// A stopped API server whose store is lost or does not open.
 pub(super) fn damaged_store(home: &Home, id: u64) -> Option<String> {
     let name = format!("apiserver-{id}");
-    let repair = format!("`kubus member repair {id}`");
-    (home.has_lost_store(id) && process::running(home, &name).is_none()).then(|| {
-        format!(
-            "the store of {name} is damaged or missing; see {}. If the other members have a quorum, run {repair} on that host",
+    if process::running(home, &name).is_some() {
+        return None;
+    }
+    if home.has_lost_store(id) {
+        return Some(format!(
+            "the store of {name} is damaged or missing; see {}. If the other members have a quorum, run `kubus member repair {id}` on that host",
             home.log(&name).display()
-        )
-    })
+        ));
+    }
+    std::fs::read_to_string(home.store_error(id)).ok().map(|error| format!("{name} cannot start: {error}"))
 }
 
 /// Suggests a removal only if a quorum misses the member, and its host shows that Kubus does not run there.
@@ -327,6 +330,9 @@ mod tests {
         assert!(damaged_store(&home, 1).is_some_and(|problem| problem.contains("kubus member repair 1")));
         std::fs::write(data.join("store/db"), "").expect("written");
         assert_eq!(damaged_store(&home, 1), None);
+        std::fs::write(home.store_error(1), "no journal").expect("written");
+        assert_eq!(damaged_store(&home, 1).as_deref(), Some("apiserver-1 cannot start: no journal"));
+        std::fs::remove_file(home.store_error(1)).expect("removed");
         std::fs::write(data.join(crate::home::DAMAGED_MARKER), "").expect("written");
         assert!(damaged_store(&home, 1).is_some());
     }

@@ -21,6 +21,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 const DAMAGED_DIRECTORY: &str = "store.damaged";
 /// Marker file that records why the store was moved aside.
 const DAMAGED_MARKER: &str = "DAMAGED";
+/// Has the reason why the last start could not open a store that stays in place. `kubus status` prints it.
+const ERROR_FILE: &str = "store.error";
 
 /// What is read from disk before any task starts.
 pub(super) struct Opened {
@@ -58,6 +60,19 @@ pub fn guarded<T: Send + 'static>(
 
 /// Opens and verifies the store.
 pub(super) async fn run(options: &RaftOptions, watermark: PathBuf) -> Result<Opened, StartError> {
+    let result = open_with_timeout(options, watermark).await;
+    let file = options.data_dir.join(ERROR_FILE);
+    // Without a store, the directory may be the mount point of a missing disk.
+    let has_store = StoreDirs::within(&options.data_dir).file_bytes().is_ok();
+    // The log has the error too.
+    _ = match &result {
+        Err(error) if has_store => std::fs::write(file, error.to_string()),
+        _ => std::fs::remove_file(file),
+    };
+    result
+}
+
+async fn open_with_timeout(options: &RaftOptions, watermark: PathBuf) -> Result<Opened, StartError> {
     let (moved, dirs) = (options.clone(), StoreDirs::within(&options.data_dir));
     let backup_bytes = options.restore.as_ref().and_then(|file| file.metadata().ok()).map_or(0, |file| file.len());
     let bytes = dirs.file_bytes().unwrap_or(0) + backup_bytes;
