@@ -70,6 +70,8 @@ pub enum Request {
     ReceiveVolume(PassRequest),
     /// Removes what the moves of a volume have left on a node.
     EndMove { node: String, directory: String, sets_aside: bool, keeps_until_purged: Option<bool> },
+    /// Makes the old copy with this ID the volume's directory. Returns the directory of the node's volumes.
+    ReturnOldCopy { node: String, directory: String, id: String },
     /// Gives up a deleted volume, and returns whether its node has yet to remove files of it.
     PurgeVolume { node: String, uid: String },
     /// Starts the conversation of an incremental backup's restore.
@@ -128,6 +130,11 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::ImportVolume(request) => serde_json::json!(import::receive(&spec, home, &request, input)?),
         Request::SendVolume(pass) => return moves::send(&spec, home, &pass, output),
         Request::ReceiveVolume(pass) => moves::receive(&spec, home, &pass, input)?.into(),
+        Request::ReturnOldCopy { node, directory, id } => {
+            let volume = archive::volume(&spec, home, &node, &directory)?;
+            kubus_volumes::old_copies::put_back(volume.directory(), &id)?;
+            serde_json::json!(volume.root())
+        }
         Request::PurgeVolume { node, uid } => {
             kubus_volumes::deleted::purge(&archive::directory(&spec, home, &node)?, &uid)?.into()
         }

@@ -1,6 +1,8 @@
 //! Lists a node's local volumes, and restores them from the tar archive of a full backup, which releases up to 0.5.0 wrote.
 //! A sized volume is `NAME/files/` or `NAME/block.img` there.
 
+pub use kubus_volumes::old_copies::OldCopy;
+
 use super::unpacked::{arrange, lost_attributes, only_entry};
 use crate::config::spec::ClusterSpec;
 use crate::processes::components::SIM_PROCESS;
@@ -29,6 +31,8 @@ pub struct Listing {
     pub names: BTreeSet<String>,
     /// The names of deleted volumes that the node agent keeps, and moves back if their objects exist.
     pub deleted: BTreeSet<String>,
+    #[serde(default)]
+    pub old_copies: Vec<OldCopy>,
     /// For `names` and `deleted`, the second of each directory's last change. Its arrival and its deletion are changes.
     #[serde(default)]
     pub changed: BTreeMap<String, i64>,
@@ -136,7 +140,8 @@ pub fn list(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<Listi
     let names = volume_names(&directory)?;
     let with_time = |name: &String| Some((name.clone(), directory.join(name).metadata().ok()?.ctime()));
     changed.extend(names.iter().filter_map(with_time));
-    Ok(Listing { directory, names, deleted, changed })
+    let old_copies = kubus_volumes::old_copies::list(&directory);
+    Ok(Listing { directory, names, deleted, changed, old_copies })
 }
 
 fn volumes(directory: &Path) -> anyhow::Result<Vec<Volume>> {

@@ -5,6 +5,7 @@ use crate::volumes::archive::{data_directory, volume};
 use crate::{Home, pipe};
 use anyhow::Context;
 use kubus_proto::sized_volumes::Format;
+use kubus_volumes::old_copies::set_aside_moved;
 use kubus_volumes::{Move, Pass, Size, Users, Volume, rename_durably, set_aside, set_aside_until_purged};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
@@ -100,11 +101,17 @@ pub fn end(
     keeps_until_purged: bool,
 ) -> anyhow::Result<Option<PathBuf>> {
     let place = Place::find(spec, home, node, name)?;
-    Move::new(place.volume.clone()).discard()?;
+    let state = Move::new(place.volume.clone());
+    let sent = state.last_sent();
+    state.discard()?;
     if !sets_aside {
         return Ok(None);
     }
     place.wait_until_unused()?;
     let directory = place.volume.directory();
-    Ok(if keeps_until_purged { set_aside_until_purged(directory)? } else { set_aside(directory)? })
+    Ok(match sent {
+        _ if keeps_until_purged => set_aside_until_purged(directory)?,
+        Some(sent) => set_aside_moved(directory, sent)?,
+        None => set_aside(directory)?,
+    })
 }

@@ -74,6 +74,15 @@ impl Move {
             .ok_or_else(|| io::Error::other("another command has begun to move the volume, or has given the move up"))
     }
 
+    /// When the newest attempt last completed a pass, if this node is its source.
+    pub fn last_sent(&self) -> Option<SystemTime> {
+        let attempt = self.state.join(fs::read_to_string(self.state.join(CURRENT)).ok()?);
+        if !attempt.join(INDEX).exists() {
+            return None;
+        }
+        attempt.join(PASS).metadata().ok()?.modified().ok()
+    }
+
     /// Ends all attempts, and removes what they have left on this node. A running pass removes its own when it fails.
     pub fn discard(&self) -> io::Result<()> {
         if !self.state.exists() {

@@ -4,6 +4,7 @@
 use crate::image::Image;
 use crate::staging::rename_durably;
 use kubus_proto::sized_volumes::SIZED_SUFFIX;
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
@@ -12,16 +13,20 @@ use std::{fs, io};
 pub const DIRECTORY: &str = ".replaced";
 /// Follows the time if the copy expires. Release 0.4.0 promised to keep its copies, which lack it.
 const EXPIRES: &str = ".expires";
+/// Follows the time if a move has left the copy, and precedes the time of that move's last pass.
+const MOVED: &str = ".moved";
 /// The longest name of a file.
 const NAME_LIMIT_BYTES: usize = 255;
 
 /// A directory that was set aside.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OldCopy {
     /// Where it is now.
     pub path: PathBuf,
     /// When it was set aside.
     pub time_ms: i64,
+    /// When a move last read it. It was the claim's data until then. Other copies may be stale or have diverged.
+    pub moved_ms: Option<i64>,
     /// The name of its volume's directory. The end of a very long one is missing.
     pub name: String,
     /// False if only a purge removes it.
@@ -31,8 +36,11 @@ pub struct OldCopy {
 impl OldCopy {
     fn from_path(path: PathBuf) -> Option<Self> {
         let (prefix, name) = path.file_name()?.to_str()?.split_once('_')?;
-        let time_ms = prefix.trim_end_matches(EXPIRES).parse().ok()?;
-        Some(Self { time_ms, name: name.to_owned(), expires: prefix.ends_with(EXPIRES), path })
+        let times = prefix.trim_end_matches(EXPIRES);
+        let (time, moved) = times.split_once(MOVED).unwrap_or((times, ""));
+        let time_ms = time.parse().ok()?;
+        let expires = prefix.ends_with(EXPIRES);
+        Some(Self { time_ms, moved_ms: moved.parse().ok(), name: name.to_owned(), expires, path })
     }
 
     /// Its ID in the node's list of kept data.
@@ -63,6 +71,24 @@ pub fn set_aside_until_purged(directory: &Path) -> io::Result<Option<PathBuf>> {
     rename_aside(directory, "")
 }
 
+/// [`set_aside`] for the source of a move, whose last pass ended at `sent`.
+pub fn set_aside_moved(directory: &Path, sent: SystemTime) -> io::Result<Option<PathBuf>> {
+    let sent_ms = sent.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
+    rename_aside(directory, &format!("{MOVED}{sent_ms}{EXPIRES}"))
+}
+
+/// Makes an old copy of a volume its `directory` again. It replaces nothing, and may be repeated.
+pub fn put_back(directory: &Path, id: &str) -> io::Result<()> {
+    let copies = list(directory.parent().unwrap_or(directory));
+    let copy = copies.iter().find(|copy| copy.id() == id && directory.ends_with(&copy.name));
+    match (copy, directory.symlink_metadata().is_ok()) {
+        (Some(copy), false) => rename_durably(&copy.path, directory),
+        (None, true) => Ok(()),
+        (Some(_), true) => Err(io::Error::other("the node has the claim's data again; see: kubus status")),
+        (None, false) => Err(io::Error::other("the old copy was purged; run the restore again")),
+    }
+}
+
 fn rename_aside(directory: &Path, mark: &str) -> io::Result<Option<PathBuf>> {
     if directory.symlink_metadata().is_err() {
         return Ok(None);
@@ -81,8 +107,9 @@ pub fn hold_newest(directory: &Path) -> io::Result<()> {
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
     let copies = list(directory.parent().unwrap_or(directory));
     match copies.iter().filter(|copy| name.starts_with(&copy.name)).max_by_key(|copy| copy.time_ms) {
-        Some(OldCopy { path, time_ms, name, expires: true }) => {
-            rename_durably(path, &path.with_file_name(format!("{time_ms}_{name}")))
+        Some(OldCopy { path, time_ms, moved_ms, name, expires: true }) => {
+            let mark = moved_ms.map(|time| format!("{MOVED}{time}")).unwrap_or_default();
+            rename_durably(path, &path.with_file_name(format!("{time_ms}{mark}_{name}")))
         }
         _ => Ok(()),
     }
@@ -91,6 +118,25 @@ pub fn hold_newest(directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copy_of_a_move_keeps_its_time_and_returns_only_to_its_own_empty_place() {
+        let root = tempfile::tempdir().expect("a directory");
+        let directory = root.path().join("shop_data_1");
+        fs::create_dir_all(directory.join("orders")).expect("created");
+        set_aside_moved(&directory, SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(7)).expect("set aside");
+        hold_newest(&directory).expect("held");
+        let copy = list(root.path()).remove(0);
+        assert_eq!((copy.moved_ms, copy.expires), (Some(7_000), false));
+        assert!(put_back(&root.path().join("shop_data_2"), &copy.id()).is_err());
+        fs::create_dir(&directory).expect("created");
+        assert!(put_back(&directory, &copy.id()).is_err());
+        fs::remove_dir(&directory).expect("removed");
+        for _ in 0..2 {
+            put_back(&directory, &copy.id()).expect("put back");
+        }
+        assert!(directory.join("orders").is_dir());
+    }
 
     #[test]
     fn held_copy_keeps_its_id_and_can_be_purged() {

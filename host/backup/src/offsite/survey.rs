@@ -234,6 +234,7 @@ mod tests {
             directory: "/v".into(),
             names: ["present".to_owned()].into(),
             deleted: [].into(),
+            old_copies: Vec::new(),
             changed: [].into(),
         };
         let listings = [("a".to_owned(), listing)].into();
