@@ -3,7 +3,7 @@
 
 pub use kubus_volumes::old_copies::OldCopy;
 
-use super::unpacked::{arrange, lost_attributes, only_entry};
+use super::unpacked::{arrange, lost_attributes, only_entry, refused_attributes};
 use crate::config::spec::ClusterSpec;
 use crate::processes::components::SIM_PROCESS;
 use crate::{Home, Runtime, home, pipe};
@@ -45,6 +45,9 @@ pub struct Written {
     pub restored: Vec<String>,
     /// Volumes that the node had already, and that were left as they are.
     pub kept: Vec<String>,
+    /// Why volumes of the archive were not put in place.
+    #[serde(default)]
+    pub refused: Vec<String>,
     /// Where the earlier contents of restored volumes are now.
     #[serde(default)]
     pub replaced: Vec<PathBuf>,
@@ -198,7 +201,8 @@ fn unpack(directory: PathBuf, selection: Option<&Selection>, input: &mut dyn Rea
     }
     let messages = pipe::feed(extract, &mut Guarded { archive: &mut *input, reserve: ReserveGuard::new(&directory) })?;
     // tar succeeds without the attributes that the disk refuses.
-    let warnings = Vec::from_iter(messages.lines().find(|line| line.contains("Cannot set")).map(lost_attributes));
+    let losses: Vec<&str> = messages.lines().filter(|line| line.contains("Cannot set")).collect();
+    let warnings = Vec::from_iter(losses.first().copied().map(lost_attributes));
     // The end of the input shows that it was not cut off, and that it matches its signature.
     std::io::copy(input, &mut std::io::sink())?;
     nix::unistd::syncfs(File::open(unpacked.path())?)?;
@@ -216,13 +220,19 @@ fn unpack(directory: PathBuf, selection: Option<&Selection>, input: &mut dyn Rea
             (false, true) => data = arrange(&only_entry(&data)?, wrapper.path(), &volume)?,
             _ => {}
         }
-        if target.symlink_metadata().is_ok() {
-            if selection.is_none() {
-                written.kept.push(name);
-                continue;
-            }
-            written.replaced.extend(set_aside(&target)?);
+        if target.symlink_metadata().is_ok() && selection.is_none() {
+            written.kept.push(name);
+            continue;
         }
+        // Its own file system could hold them, but the files get there by way of the node's disk.
+        let is_own_loss = |line: &&&str| line.contains(&format!("/{source}/")) && !line.contains("security.selinux");
+        if !volume.is_plain()
+            && let Some(loss) = losses.iter().find(is_own_loss)
+        {
+            written.refused.push(refused_attributes(&name, loss));
+            continue;
+        }
+        written.replaced.extend(set_aside(&target)?);
         std::fs::rename(data, target)?;
         written.restored.push(name);
     }

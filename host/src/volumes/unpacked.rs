@@ -37,3 +37,12 @@ pub fn lost_attributes(example: &str) -> String {
         example.replace(char::is_control, " ")
     )
 }
+
+/// The error instead, if the volume itself could store them.
+pub fn refused_attributes(volume: &str, example: &str) -> String {
+    format!(
+        "{volume} was not restored, since its files would lack extended attributes ({}); restore it on a node that keeps \
+         its volumes on XFS, or without them into a directory, with `kubus backup restore-namespace` and --storage-class",
+        example.replace(char::is_control, " ")
+    )
+}

@@ -120,6 +120,7 @@ impl Host {
         pipe::drain(archive::tar(files, &["--create", &rename, "."]), &mut stream, &[0])?;
         let line = format!("{}\n", json!({"names": [into], "is_listed": true, "sources": {into: name}}));
         let written = archive::write_selected(&self.spec, &self.home, TARGET, &mut line.as_bytes().chain(&stream[..]))?;
+        anyhow::ensure!(written.refused.is_empty(), "{:?}", written.refused);
         Ok((self.mount(TARGET, into)?, written.warnings.join("; ")))
     }
 

@@ -123,6 +123,8 @@ fn what_a_disk_cannot_store_is_restored_refused_or_reported() -> anyhow::Result<
         assert!(report.contains("lack extended attributes") && report.contains("photo"), "{report}");
         assert_eq!(fs::read(copy.join("photo"))?, b"data");
     }
+    let refused = host.restore_full_backup(source, SIZED, "full.sized");
+    assert!(refused.is_err_and(|error| error.to_string().contains("would lack extended attributes")));
     assert!(host.snapshot_and_restore(SIZED).is_err_and(|error| error.to_string().contains("2500 bytes")));
     run(Command::new("chattr").arg("+i").arg(&photo));
     assert!(host.pass(SIZED, 0, false, || {}).is_err_and(|error| error.to_string().contains("chattr -i")));

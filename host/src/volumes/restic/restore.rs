@@ -5,7 +5,7 @@ use super::host::{RestoreRequest, Restored};
 use super::{program, witness};
 use crate::config::spec::ClusterSpec;
 use crate::volumes::archive::volume;
-use crate::volumes::unpacked::{FILES, arrange, lost_attributes, only_entry};
+use crate::volumes::unpacked::{FILES, arrange, lost_attributes, only_entry, refused_attributes};
 use crate::{Home, pipe};
 use anyhow::Context;
 use kubus_proto::sized_volumes::Format;
@@ -46,7 +46,11 @@ pub fn restore(
     {
         match download.extract_into_image(&volume, bytes, lacking) {
             Ok(staged) => image = Some(staged),
-            Err(error) => loss = Some(format!("{example}; in the claim's image: {error:#}")),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => loss = Some(format!("{example}; {error}")),
+            Err(error) => {
+                let example = format!("{example}; in the claim's image: {error:#}");
+                anyhow::bail!(io::Error::new(error.kind(), refused_attributes(&request.directory, &example)));
+            }
         }
     }
     let data = image.as_ref().map_or(data.as_path(), Staging::path);
@@ -123,7 +127,7 @@ impl Download<'_> {
     ) -> io::Result<Staging> {
         volume.stage_mounted(Size { format: Format::Btrfs, bytes: Format::Btrfs.image_bytes(bytes) }, |top| {
             let loss = self.extract(top).map_err(io::Error::other)?.or_else(|| lacking(&top.join(FILES)));
-            loss.map_or(Ok(()), |_| Err(io::Error::other("Btrfs cannot store them either")))
+            loss.map_or(Ok(()), |_| Err(io::Error::new(io::ErrorKind::InvalidData, "Btrfs cannot store them either")))
         })
     }
 }
