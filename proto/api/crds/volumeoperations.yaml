@@ -130,6 +130,7 @@ spec:
                 properties:
                   step: {type: string, enum: [Copying, Placing, Placed], description: How far the data has got.}
                   backup: {type: string, description: The chosen backup.}
+                  oldCopy: {type: string, description: The ID of the old copy that was chosen instead.}
                   dataTime: {type: string, format: date-time, description: The time that its data is from.}
                   volume: {type: string, description: The claim's PersistentVolume.}
                   fromNode: {type: string, description: The claim's node before the restore.}

@@ -43,6 +43,8 @@ pub struct RestoreStatus {
     pub step: RestoreStep,
     pub backup: String,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_copy: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub data_time: Option<Time>,
     pub volume: String,
     pub from_node: String,

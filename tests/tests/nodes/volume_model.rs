@@ -56,6 +56,8 @@ struct Model {
     /// The oldest first.
     snapshots: Vec<Snapshot>,
     backup: Option<Moment>,
+    /// What the last move has left on its source, if that was after the backup.
+    old_copy: Option<Moment>,
     /// How many acknowledgements are from before the last restore.
     superseded: usize,
 }
@@ -113,6 +115,7 @@ impl Sequence {
             has_worker: true,
             snapshots: vec![],
             backup: None,
+            old_copy: None,
             superseded: 0,
         };
         let sequence = Self { testbed, _bucket: bucket, model, journal: format!("seed{seed}"), kill: None };
@@ -216,12 +219,12 @@ impl Sequence {
         newest_transaction(&report).with_context(|| format!("{claim} is damaged: {report}"))
     }
 
-    /// Runs `restore` while the database is stopped, and expects it to go on from the backup.
-    fn rewind(&mut self, restore: impl FnOnce(&Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    /// Runs `restore` while the database is stopped, and expects it to go on from `moment`.
+    fn rewind(&mut self, moment: Moment, restore: impl FnOnce(&Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.model.superseded = acknowledged(&self.journal).len();
         restore(self)?;
         self.next_commit()?;
-        within(acknowledged(&self.journal)[self.model.superseded] - 1, self.backup()?)
+        within(acknowledged(&self.journal)[self.model.superseded] - 1, &moment)
     }
 
     fn backup(&self) -> anyhow::Result<&Moment> {
@@ -265,7 +268,10 @@ impl Sequence {
                 self.kubus(&format!("patch pvc data -p {patch}"))?;
                 self.interrupt_agent()?;
             }
-            Step::BackUp => self.model.backup = Some(self.during(|| self.operate("backup upload"))?),
+            Step::BackUp => {
+                self.model.backup = Some(self.during(|| self.operate("backup upload"))?);
+                self.model.old_copy = None;
+            }
             Step::RestoreBeside => {
                 self.operate(&format!("volume restore data --into={name}"))?;
                 within(self.read_copy(name)?, self.backup()?)?;
@@ -274,20 +280,22 @@ impl Sequence {
                 let key = if has_key { "--key=key" } else { "" };
                 self.kubus("scale deployment bank --replicas=0")?;
                 self.shows("pods", ".items[*].metadata.name", "")?;
-                self.rewind(|sequence| {
+                self.rewind(self.backup()?.clone(), |sequence| {
                     sequence.operate(&format!("volume restore data --overwrite {key}"))?;
                     sequence.kubus("scale deployment bank --replicas=1").map(drop)
                 })?;
             }
             Step::Move => {
                 self.model.host = if self.model.host == WORKER { CONTROL_PLANE } else { WORKER };
-                self.operate(&format!("volume move data --to-node={}", self.host().name))?;
+                let line = format!("volume move data --to-node={}", self.host().name);
+                self.model.old_copy = Some(self.during(|| self.operate(&line))?);
             }
             Step::DestroyWorker => {
                 let worker = self.host().name.clone();
                 self.host().lose_disk()?;
                 let taint = format!("taint node {worker} node.kubernetes.io/out-of-service=off:NoExecute");
-                self.rewind(|sequence| sequence.kubus(&taint).map(drop))?;
+                let newest = self.model.old_copy.take().unwrap_or(self.backup()?.clone());
+                self.rewind(newest, |sequence| sequence.kubus(&taint).map(drop))?;
                 self.kubus(&format!("delete node {worker}"))?;
                 self.model.snapshots.retain(|snapshot| snapshot.host != WORKER);
                 self.model.host = CONTROL_PLANE;

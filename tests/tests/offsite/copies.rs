@@ -75,4 +75,15 @@ fn newer_copy_on_a_late_worker_is_reported_until_it_is_adopted() {
     site.kubus("scale statefulset db -n app0 --replicas=1").unwrap();
     runs_on_newest_data(&site);
     site.wait("a healthy status", || site.kubus("status").map(|_| true)).unwrap();
+
+    // The copy that a move leaves is newer than the backup, so the claim gets it when its data is lost.
+    let control = site.control_node();
+    site.kubus(&format!("volume move {CLAIM} -n app0 --to-node={control}")).unwrap();
+    stop(&site);
+    std::fs::remove_dir_all(site.volume(site.control(), 0).unwrap()).unwrap();
+    let restore = format!("backup restore --key={} --claim=app0/{CLAIM}", site.file("key"));
+    assert_fails(site.kubus(&restore), &format!("--to-node {worker}"));
+    site.kubus(&format!("{restore} --to-node={worker}")).unwrap();
+    site.kubus("scale statefulset db -n app0 --replicas=1").unwrap();
+    runs_on_newest_data(&site);
 }

@@ -77,8 +77,10 @@ struct Model {
     applications: [Application; 2],
     /// For each application, the backup that must stay in the bucket, and the version in it.
     last_copies: [Option<(String, u32)>; 2],
-    /// The applications at the newest complete backup.
-    complete: Option<[Application; 2]>,
+    /// The version that each one's move has left on the control plane, unless a backup is newer.
+    old_copies: [Option<u32>; 2],
+    /// The applications at the newest backup, each with its newest backed-up data, if all have some.
+    restorable: Option<[Application; 2]>,
     fault: Fault,
     is_worker_down: bool,
     /// Whether the operator has deleted the Node of a worker that is down.
@@ -129,10 +131,10 @@ impl Model {
         }
         steps.extend([Step::LoseWorker; 2]);
         steps.push(Step::Upgrade(*[Release::Good, Release::Unusable, Release::Crashing].choose(random).unwrap()));
-        if let Some(complete) = self.complete.filter(|_| is_readable) {
+        if let Some(restorable) = self.restorable.filter(|_| is_readable) {
             steps.push(Step::Drill);
             let place = |application: Application| (application.is_on_worker, application.is_deleted);
-            steps.extend((complete.map(place) == self.applications.map(place)).then_some(Step::ReplaceControlPlane));
+            steps.extend((restorable.map(place) == self.applications.map(place)).then_some(Step::ReplaceControlPlane));
         }
         steps
     }
@@ -195,6 +197,9 @@ impl Sequence {
                 let line = format!("volume move {CLAIM} -n app{application} --to-node={target}");
                 self.operate(self.site.control(), &line, false)??;
                 self.model.applications[application].is_on_worker = to_worker;
+                if to_worker {
+                    self.model.old_copies[application] = self.model.applications[application].data;
+                }
             }
             Step::Delete(application) => {
                 self.site.kubus(&format!("delete namespace app{application}"))?;
@@ -242,19 +247,24 @@ impl Sequence {
             return Ok(());
         };
         ensure!(is_listed_complete == is_complete, "{name} is in the wrong state");
-        for (copy, application) in model.last_copies.iter_mut().zip(model.applications) {
+        let mut restorable = model.applications;
+        for (number, application) in restorable.iter_mut().enumerate() {
             if let Some(version) = application.data.filter(|_| !application.is_deleted && model.fault == Fault::None) {
-                *copy = Some((name.clone(), version));
+                model.last_copies[number] = Some((name.clone(), version));
+                model.old_copies[number] = None;
             }
+            application.data = model.last_copies[number].as_ref().map(|(_, version)| *version);
         }
+        model.restorable = restorable.iter().all(|one| one.is_deleted || one.data.is_some()).then_some(restorable);
         if is_complete {
-            model.complete = Some(model.applications);
             model.is_restored = false;
         }
         Ok(())
     }
 
     fn restore_claim(&mut self, application: usize, to_worker: bool) -> anyhow::Result<()> {
+        let old_copy = self.model.old_copies[application].take();
+        let to_worker = to_worker && old_copy.is_none();
         let site = &self.site;
         let target = if to_worker { site.worker().name.as_str() } else { site.control_node() };
         let line = if self.uses_volume_command {
@@ -276,7 +286,7 @@ impl Sequence {
             site.kubus(&format!("delete node {} --ignore-not-found", site.worker().name))?;
             self.model.is_node_deleted = true;
         }
-        let data = self.model.last_copies[application].as_ref().map(|(_, version)| *version);
+        let data = old_copy.or(self.model.last_copies[application].as_ref().map(|(_, version)| *version));
         self.model.applications[application] = Application { data, is_on_worker: to_worker, is_deleted: false };
         Ok(())
     }
@@ -285,7 +295,8 @@ impl Sequence {
         let spare = self.site.spare();
         let before = self.site.bucket.contents().objects.clone();
         self.operate(spare, &self.site.restore_line(spare, "--drill --all-volumes"), true)??;
-        for (number, application) in self.model.complete.iter().flatten().enumerate().filter(|(_, one)| !one.is_deleted)
+        for (number, application) in
+            self.model.restorable.iter().flatten().enumerate().filter(|(_, one)| !one.is_deleted)
         {
             ensure!(
                 self.site.volume(spare, number)?.starts_with(spare.home()),
@@ -308,8 +319,9 @@ impl Sequence {
         self.site.join_worker()?;
         self.site.kubus(&line)?;
         self.site.control_planes().join_peers()?;
-        let complete = self.model.complete.context("there is no complete backup")?;
-        for (application, earlier) in self.model.applications.iter_mut().zip(complete) {
+        let restorable = self.model.restorable.context("there is no backup")?;
+        self.model.old_copies = [None; 2];
+        for (application, earlier) in self.model.applications.iter_mut().zip(restorable) {
             let survives = application.is_on_worker && application.data.is_some();
             if !survives {
                 application.data = earlier.data.filter(|_| !earlier.is_deleted);
@@ -372,7 +384,8 @@ fn run_sequence(seed: u64) -> anyhow::Result<()> {
     let model = Model {
         applications: [false, true].map(|is_on_worker| Application { data: None, is_on_worker, is_deleted: false }),
         last_copies: [None, None],
-        complete: None,
+        old_copies: [None; 2],
+        restorable: None,
         fault: Fault::None,
         is_worker_down: false,
         is_node_deleted: false,

@@ -83,7 +83,9 @@ pub fn choose_target<'a>(admin: &Admin, survey: &'a Survey, volume: &LocalVolume
     let rank = |target: &Target<'_>| {
         let has_neighbour = survey.volumes_of(target.name).any(|other| pods.iter().any(|pod| other.is_used_by(pod)));
         let offered = Capacity::from_node(&target.object).map_or(0, |capacity| capacity.bytes);
-        (has_neighbour, offered.saturating_sub(survey.volumes_of(target.name).map(capacity_bytes).sum()))
+        let copies = survey.listings.get(target.name).into_iter().flat_map(|listing| &listing.old_copies);
+        let newest_copy = copies.filter(|copy| copy.name == volume.directory()).filter_map(|copy| copy.moved_ms).max();
+        (has_neighbour, newest_copy, offered.saturating_sub(survey.volumes_of(target.name).map(capacity_bytes).sum()))
     };
     let targets = survey.nodes.keys().filter_map(|name| Target::read(admin, survey, name).ok());
     targets.filter(fits).max_by_key(rank).context("no other node is ready, suits its pods and supports its format")

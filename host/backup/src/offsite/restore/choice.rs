@@ -78,14 +78,6 @@ impl Candidate {
         }
     }
 
-    /// The plan of a volume's restore from this backup.
-    pub fn describe_restore(&self, volume: &LocalVolume, target: &str, now: Timestamp) -> [String; 2] {
-        [
-            format!("{} goes to {target}, from {}", volume.claim(), self.describe(now)),
-            format!("  Its data is from {:.0}", self.time_of(volume)),
-        ]
-    }
-
     pub fn describe(&self, now: Timestamp) -> String {
         let Backup { state, bytes, time, .. } = &self.backup;
         let age = kubus_proto::duration::human(now.duration_since(*time).as_secs());
@@ -121,7 +113,7 @@ fn ensure_one<'a>(
     Ok(())
 }
 
-/// The newest complete backup of one cluster, or else its newest partial one. `all` is ordered by time.
+/// The newest backup of one cluster. [`as_of`] makes up for what a partial one lacks. `all` is ordered by time.
 pub fn newest<'a>(all: &'a [Candidate], cluster: Option<&str>, signer: Option<&str>) -> anyhow::Result<&'a Candidate> {
     newest_of(all, cluster, signer, "cluster")
 }
@@ -152,7 +144,7 @@ fn newest_of<'a>(
             pair[1].backup.name()
         );
     }
-    let best = pool.into_iter().max_by_key(|candidate| (candidate.backup.state == State::Complete, candidate.rank()));
+    let best = pool.into_iter().max_by_key(|candidate| candidate.rank());
     best.context("the bucket has no such finished backup; see: kubus backup list")
 }
 
@@ -169,6 +161,24 @@ pub fn series<'a>(
     let mut series: Vec<&Candidate> = all.iter().filter(is_related).collect();
     series.sort_by_key(|candidate| std::cmp::Reverse(candidate.rank()));
     Ok(series)
+}
+
+/// The backup with the data of a volume whose object is from `chosen`: that one, or the newest before it if the volume's
+/// backup has failed there. It depends on nothing later, so a repeated restore makes the same choice.
+pub fn as_of<'a>(
+    volume: &LocalVolume,
+    chosen: &'a Candidate,
+    all: &'a [Candidate],
+) -> anyhow::Result<(&'a Candidate, &'a str)> {
+    let may_have_failed = chosen.backup.state == State::Partial && volume.is_used() && !volume.policy.is_excluded;
+    let is_earlier = |other: &&Candidate| {
+        let is_related = other.backup.cluster == chosen.backup.cluster && other.signer() == chosen.signer();
+        may_have_failed && is_related && other.signer().is_some() && other.rank() < chosen.rank()
+    };
+    let with_holder =
+        |candidate: &'a Candidate| Some((candidate, candidate.holder(volume.directory(), &volume.node)?.as_str()));
+    let holding = all.iter().filter(is_earlier).chain([chosen]).filter_map(with_holder);
+    holding.max_by_key(|(candidate, _)| candidate.rank()).context("no backup has its data")
 }
 
 /// The named backup, or else the newest one up to `at` that the cluster signed and that has the volume.
@@ -242,10 +252,30 @@ mod tests {
     }
 
     #[test]
-    fn the_default_is_the_newest_complete_signed_backup_or_an_error() {
+    fn claim_that_a_partial_backup_lacks_comes_from_the_newest_earlier_one() {
+        let rows =
+            ["a full k 0 1", "a partial k 0 2", "a full x 0 3", "b full k 0 4", "a partial k 0 5", "a full k 0 6"];
+        let mut all: Vec<Candidate> = rows.iter().enumerate().map(candidate).collect();
+        for (name, holders) in [("data", &[0, 1, 4][..]), ("cache", &[0, 1, 2, 3, 5]), ("new", &[5])] {
+            for index in holders {
+                let Proof::Signed { manifest, .. } = &mut all[*index].proof else { panic!("unsigned") };
+                manifest.volumes.insert(fingerprint(name), "node".to_owned());
+            }
+        }
+        for (name, chosen, expected) in
+            [("data", 4, Some(4)), ("cache", 4, Some(1)), ("new", 4, None), ("data", 5, None)]
+        {
+            let volume = LocalVolume::example(serde_json::json!({}), "node", name);
+            let found = as_of(&volume, &all[chosen], &all).ok().map(|(from, _)| from.rank());
+            assert_eq!(found, expected.map(|index: usize| all[index].rank()), "{name} as of {chosen}");
+        }
+    }
+
+    #[test]
+    fn the_default_is_the_newest_signed_backup_or_an_error() {
         for (rows, cluster, signer, expected) in [
             (&["a full - 0 0", "a full - 0 0"][..], None, None, Ok(1)),
-            (&["a full k 0 1", "a full k 0 2", "a partial k 0 3"], None, None, Ok(1)),
+            (&["a full k 0 1", "a full k 0 2", "a partial k 0 3"], None, None, Ok(2)),
             (&["a partial k 0 1", "a partial k 0 2"], None, None, Ok(1)),
             // The second is older, but was taken by a clock that was ahead.
             (&["a full k 0 9", "a full k 0 2"], None, None, Ok(0)),

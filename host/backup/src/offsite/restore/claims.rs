@@ -2,6 +2,7 @@
 //! leaves the rest to the controller.
 
 use super::choice::{self, Proof};
+use super::origin::{self, Origin};
 use super::plan::{self, Action};
 use super::source::Source;
 use super::transfer::{self, Transfer};
@@ -48,27 +49,25 @@ pub fn run(admin: &Admin, args: &RestoreArgs) -> anyhow::Result<Remainder> {
     let mut remainder = Remainder::default();
     for volume in selected(&survey, args)? {
         let backup = choice::for_volume(volume, named, args.at, &source.candidates, signer.as_deref());
-        let is_incremental = backup.as_ref().is_ok_and(|(from, _)| from.snapshot_of(volume).is_some());
+        let target = args.to_node.as_deref().unwrap_or(&volume.node);
+        let sources = origin::for_request(&args.restore_spec(), volume, &survey, backup, target);
+        let needs_no_key = sources.as_ref().is_ok_and(|sources| match sources.chosen {
+            Origin::Backup { from, .. } => from.snapshot_of(volume).is_some(),
+            Origin::OldCopy { .. } => true,
+        });
         if facts::has_data(&survey, volume) && !args.overwrite && !reservation::is_reserved(volume, &operations) {
             intact.push(volume);
         }
-        if can_delegate && is_incremental && volume.is_bound() {
+        if can_delegate && needs_no_key && volume.is_bound() {
             remainder.claims.push(volume.claim());
             continue;
         }
-        let target = args.to_node.as_deref().unwrap_or(&volume.node);
         match is_needed(admin, args, &survey, volume, target)
-            .and_then(|is_needed| is_needed.then_some(backup).transpose())
+            .and_then(|is_needed| is_needed.then_some(sources).transpose())
         {
-            Ok(Some((from, holder))) => {
-                from.describe_restore(volume, target, Timestamp::now()).iter().for_each(|line| eprintln!("{line}"));
-                let is_same = |other: &&mut Transfer<'_>| {
-                    other.from.backup.name() == from.backup.name() && other.holder == holder && other.target == target
-                };
-                match transfers.iter_mut().find(is_same) {
-                    Some(transfer) => transfer.volumes.push(volume),
-                    None => transfers.push(Transfer { from, holder, target, volumes: vec![volume] }),
-                }
+            Ok(Some(sources)) => {
+                sources.describe(target, Timestamp::now()).iter().for_each(|line| eprintln!("{line}"));
+                transfer::add(&mut transfers, sources.chosen, target, volume);
             }
             Ok(None) => {}
             Err(error) => remainder.fail(&volume.claim(), &format!("{error:#}")),

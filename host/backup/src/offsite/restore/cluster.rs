@@ -1,20 +1,18 @@
-//! Starts a cluster from a backup, and returns the volumes to their nodes.
+//! Starts a cluster from a backup.
 
 use super::choice::{self, Candidate};
 use super::original::{self, Fields, NewHost, Original};
 use super::source::Source;
-use super::transfer::{self, Transfer};
-use super::{RestoreArgs, legacy, reservation, survivors, unpack};
-use crate::offsite::survey::{LocalVolume, Presence, Survey};
+use super::{RestoreArgs, delivery, unpack};
+use crate::offsite::catalog::State;
+use crate::offsite::survey::LocalVolume;
 use crate::offsite::upload::{CONFIG_FILE, HOSTS_FILE, Hosts};
 use crate::offsite::{copies, known_signers};
 use anyhow::{bail, ensure};
 use jiff::Timestamp;
-use kubus_api::volume_operation::VolumeOperation;
-use kubus_host::archive::Written;
 use kubus_host::{
-    Admin, ClusterSpec, Home, Host, NEWER_DIRECTORY, OBJECTS_FILE, OFFSITE_DIRECTORY, Progress, Purpose, Record,
-    Request, acme, bucket, connection, down, hold_cluster, home, hosts, hub, oidc, ports, process, step, summary,
+    Admin, ClusterSpec, Home, NEWER_DIRECTORY, OBJECTS_FILE, OFFSITE_DIRECTORY, Progress, Purpose, Record, acme,
+    bucket, connection, down, hold_cluster, home, hosts, hub, oidc, ports, process, step, summary,
 };
 use kubus_http::client::{ClientBuilder, Redirects, Timeout};
 use kubus_os::arp::Interface;
@@ -71,7 +69,7 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
         {
             eprintln!("Warning: cannot write to the bucket: {error:#}");
         }
-        deliver(admin, &source, &chosen, &mut progress, args.all_volumes)?;
+        delivery::run(admin, &source, &chosen, &mut progress, args.all_volumes)?;
         finish(admin, &mut progress)
     })
     .await
@@ -93,6 +91,9 @@ fn choose(args: &RestoreArgs, source: &Source, progress: &Progress) -> anyhow::R
     let trusted = [signer, progress.signer.as_deref(), known.as_deref()];
     known_signers::check(&chosen.backup.name(), chosen.signer(), &trusted, is_named)?;
     eprintln!("Backup:  {}", chosen.describe(Timestamp::now()));
+    if chosen.backup.state == State::Partial {
+        eprintln!("         A claim that it lacks gets the newest earlier backup that has it");
+    }
     if let Some(newer) =
         all.iter().rfind(|other| other.backup.cluster == *cluster && other.backup.time > chosen.backup.time)
     {
@@ -271,97 +272,6 @@ fn take_id(spec: ClusterSpec, id: &str, home: &Home) -> anyhow::Result<()> {
     );
     down::stop(false, false, home)?;
     ClusterSpec { id: id.to_owned(), ..ClusterSpec::existing(home)? }.save(home)
-}
-
-/// Returns the volumes to the nodes that are there, and with `is_moving` the other nodes' volumes to this host.
-fn deliver(
-    admin: &Admin,
-    source: &Source,
-    chosen: &Candidate,
-    progress: &mut Progress,
-    is_moving: bool,
-) -> anyhow::Result<()> {
-    legacy::finish_relocation(admin)?;
-    let controller = admin.as_controller()?;
-    let name = chosen.backup.name();
-    let is_pending = |node: &&String| !progress.nodes.contains(node);
-    let pending: Vec<&String> = chosen.backup.nodes.iter().filter(is_pending).collect();
-    let is_archived = |volume: &&LocalVolume| chosen.holder(volume.directory(), &volume.node) == Some(&volume.node);
-    // The restored objects name the backup before this one.
-    for volume in Survey::of_objects(admin)?.volumes.iter().filter(is_archived) {
-        if pending.contains(&&volume.node) && volume.last_backup() < Some(&name) {
-            volume.set_last_backup(&controller, &name)?;
-        }
-    }
-    let operations = if progress.is_running { Vec::new() } else { admin.all::<VolumeOperation>().list()? };
-    let survey = survivors::settle(admin, progress, &operations, chosen.backup.time)?;
-    // The user decides about a claim that another node has a copy of.
-    let has_no_copy = |volume: &&LocalVolume| copies::holders(&survey, volume).is_empty();
-    let own_node = ClusterSpec::existing(&admin.home)?.nodes.first().map(|node| node.name.clone());
-    let mut failures = Vec::new();
-    for node in pending {
-        let volumes: Vec<&LocalVolume> = survey.volumes_of(node).filter(is_archived).filter(has_no_copy).collect();
-        // A later run of this command meets a cluster that is in use.
-        if let Some(volume) = volumes.iter().find(|volume| reservation::is_reserved(volume, &operations)) {
-            failures.push(format!("an operation has the claim {}; wait for it, or cancel it", volume.claim()));
-            continue;
-        }
-        let result = match (survey.host_of(node), &own_node) {
-            (Some(host), _) => {
-                refill(admin, source, &survey, host, &Transfer { from: chosen, holder: node, target: node, volumes })
-            }
-            (None, Some(target)) if is_moving && !volumes.is_empty() => {
-                transfer::run(admin, source, &survey, &Transfer { from: chosen, holder: node, target, volumes })
-            }
-            (None, _) => continue,
-        };
-        match result {
-            Ok(()) => progress.nodes.push(node.clone()),
-            Err(error) => failures.push(format!("{error:#}")),
-        }
-        progress.save(&admin.home)?;
-    }
-    ensure!(failures.is_empty(), "{}\nThe cluster runs; afterwards run this command again", failures.join("\n"));
-    Ok(())
-}
-
-/// Gives a node those of its own volumes that it does not have.
-fn refill(admin: &Admin, source: &Source, survey: &Survey, host: &Host, transfer: &Transfer<'_>) -> anyhow::Result<()> {
-    let Transfer { from, holder: node, volumes, .. } = transfer;
-    if !volumes.is_empty() && volumes.iter().all(|volume| survey.presence(volume) == Presence::Present) {
-        eprintln!("{node} has its {} volume(s), which were not changed", volumes.len());
-        return transfer::correct_paths(admin, survey, volumes);
-    }
-    let is_withheld = |volume: &LocalVolume| {
-        from.holder(volume.directory(), &volume.node).is_some_and(|holder| holder == node)
-            && volumes.iter().all(|own| own.path != volume.path)
-    };
-    if survey.volumes.iter().any(is_withheld) {
-        // The whole archive would give the node an outdated copy of a claim that is elsewhere.
-        transfer::correct_paths(admin, survey, volumes)?;
-        let lost: Vec<_> = volumes.iter().copied().filter(|volume| survey.presence(volume) == Presence::Lost).collect();
-        if lost.is_empty() {
-            return Ok(());
-        }
-        return transfer::run(admin, source, survey, &Transfer { volumes: lost, ..*transfer });
-    }
-    let progress = step(format!("Restoring the volumes of {node}"));
-    let written: anyhow::Result<Written> = if from.is_incremental() {
-        let (present, lost): (Vec<_>, Vec<_>) =
-            volumes.iter().copied().partition(|volume| survey.presence(volume) != Presence::Lost);
-        transfer::correct_paths(admin, survey, &present)?;
-        transfer::restore_snapshots(admin, source, survey, host, &Transfer { volumes: lost, ..*transfer }, &progress)
-    } else {
-        admin.retrying(|| {
-            let mut archive = source.archive(from, &from.backup.volumes_object(node), &progress)?;
-            admin.call(host, Request::WriteVolumes { node: (*node).to_owned() }, &mut archive)
-        })
-    };
-    let written = written.map_err(|error| transfer::unusable(node, from, &error))?;
-    transfer::adopt(admin, survey, volumes, node, &written)?;
-    progress.done(format!("Restored {} volume(s) of {node}", written.restored.len()));
-    written.kept.iter().for_each(|name| eprintln!("{node} already has {name}, which was not changed"));
-    Ok(())
 }
 
 /// Lets uploads and the federation resume, and says what is left to do.

@@ -4,11 +4,13 @@ mod beside;
 mod choice;
 mod claims;
 mod cluster;
+mod delivery;
 pub mod facts;
 mod legacy;
 pub mod namespace;
 pub mod node_loss;
 pub mod operation;
+mod origin;
 mod original;
 mod plan;
 pub mod reservation;
@@ -43,7 +45,7 @@ pub struct RestoreArgs {
     /// The recovery key, from `kubus backup key`; a claim's incremental backups need none
     #[arg(long, value_name = "FILE", required_unless_present = "claims")]
     pub key: Option<PathBuf>,
-    /// Name of the backup, from `kubus backup list` [default: the newest complete one]
+    /// Name of the backup, from `kubus backup list` [default: the newest]
     #[arg(long, value_name = "NAME")]
     pub backup: Option<String>,
     /// The cluster's ID, with which its backups' names end; required if the bucket has several clusters' backups

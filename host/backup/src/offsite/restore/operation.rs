@@ -1,5 +1,6 @@
 //! Executes the steps of a VolumeOperation that restores a claim from an incremental backup.
 
+use super::origin::{self, Origin};
 use super::plan::{self, Action, Facts};
 use super::transfer::{self, earlier_contents};
 use super::{beside, choice, facts, node_loss, reservation, rights, source};
@@ -54,8 +55,8 @@ pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
         match action {
             Action::Skip(reason) => return run.report(reason),
             Action::Wait(reason) => bail!(Transient(reason)),
-            Action::Choose if request.dry_run => return choose(run, spec, volume, &facts.target),
-            Action::Choose => choose(run, spec, volume, &facts.target)?,
+            Action::Choose if request.dry_run => return choose(run, spec, &survey, volume, &facts.target),
+            Action::Choose => choose(run, spec, &survey, volume, &facts.target)?,
             Action::Copy => copy(run, spec, &survey, volume)?,
             Action::Switch => return switch(run, spec, &survey, volume),
             Action::CreateClaim => return beside::create(run, &survey, volume, &saved(run)),
@@ -94,24 +95,38 @@ fn decide<'a>(
     Ok((volume, facts, action))
 }
 
-fn choose(run: &Run<'_>, spec: &RestoreSpec, volume: &LocalVolume, target: &str) -> anyhow::Result<()> {
+fn choose(
+    run: &Run<'_>,
+    spec: &RestoreSpec,
+    survey: &Survey,
+    volume: &LocalVolume,
+    target: &str,
+) -> anyhow::Result<()> {
     let signer = signing::signer(&run.job.admin)?.context("this cluster has uploaded no backup")?;
     let candidates = source::candidates(&bucket(run)?, spec.backup.as_deref())?;
     choice::warnings(&candidates, Timestamp::now()).try_for_each(|warning| run.report(warning))?;
     let named = spec.backup.as_deref().map(|name| choice::named(&candidates, name)).transpose()?;
-    let (from, _) = choice::for_volume(volume, named, spec.at.as_ref().map(|at| at.0), &candidates, Some(&signer))?;
-    let backup = from.backup.name();
-    if from.snapshot_of(volume).is_none() {
-        ensure!(spec.into.is_none(), "--into needs an incremental backup, and {backup} is not one");
-        bail!(
-            "{backup} is not incremental, so it needs the recovery key; as the administrator on a control plane, run: \
-             kubus backup restore --key FILE --claim {} --backup {backup}",
-            volume.claim()
-        );
-    }
-    from.check(Some(&signer))?;
-    rights::check_data(run, volume, from.time_of(volume))?;
-    from.describe_restore(volume, target, Timestamp::now()).iter().try_for_each(|line| run.report(line))?;
+    let backup = choice::for_volume(volume, named, spec.at.as_ref().map(|at| at.0), &candidates, Some(&signer));
+    let sources = origin::for_request(spec, volume, survey, backup, target)?;
+    let (backup, old_copy) = match sources.chosen {
+        Origin::OldCopy { copy, .. } => (String::new(), Some(copy.id())),
+        Origin::Backup { from, .. } => {
+            let backup = from.backup.name();
+            if from.snapshot_of(volume).is_none() {
+                ensure!(spec.into.is_none(), "--into needs an incremental backup, and {backup} is not one");
+                bail!(
+                    "{backup} is not incremental, so it needs the recovery key; as the administrator on a control plane, \
+                     run: kubus backup restore --key FILE --claim {} --backup {backup}",
+                    volume.claim()
+                );
+            }
+            from.check(Some(&signer))?;
+            (backup, None)
+        }
+    };
+    let time = sources.chosen.time(volume).unwrap_or_default();
+    rights::check_data(run, volume, time)?;
+    sources.describe(target, Timestamp::now()).iter().try_for_each(|line| run.report(line))?;
     if let Some(name) = &spec.into {
         beside::check(run, volume)?;
         run.report(format!("  It becomes the new claim {name}"))?;
@@ -121,7 +136,8 @@ fn choose(run: &Run<'_>, spec: &RestoreSpec, volume: &LocalVolume, target: &str)
     }
     let chosen = RestoreStatus {
         backup,
-        data_time: Some(Time(from.time_of(volume))),
+        old_copy,
+        data_time: Some(Time(time)),
         volume: volume.name().to_owned(),
         from_node: volume.node.clone(),
         to_node: target.to_owned(),
@@ -133,12 +149,7 @@ fn choose(run: &Run<'_>, spec: &RestoreSpec, volume: &LocalVolume, target: &str)
 
 fn copy(run: &Run<'_>, spec: &RestoreSpec, survey: &Survey, volume: &LocalVolume) -> anyhow::Result<()> {
     let admin = &run.job.admin;
-    let RestoreStatus { backup, to_node: node, directory, .. } = &saved(run);
-    let bucket = bucket(run)?;
-    let key = signing::stored_key(admin)?.context("the cluster's signing key was deleted")?;
-    let snapshot = source::own_snapshot(&bucket, backup, &key, volume)?;
-    let password = signing::password(admin, &key, &snapshot.repository)?;
-    let stored = Stored { claim: volume.claim(), password, snapshot };
+    let RestoreStatus { backup, old_copy, to_node: node, directory, .. } = &saved(run);
     let host = survey.host_of(node).with_context(|| format!("no host with the node {node} responds"))?;
 
     let is_whole = Cell::new(false);
@@ -151,6 +162,16 @@ fn copy(run: &Run<'_>, spec: &RestoreSpec, survey: &Survey, volume: &LocalVolume
         let placing = RestoreStatus { step: RestoreStep::Placing, had_data: facts.has_data, ..saved(run) };
         run.save(|status| status.restore = Some(placing))
     };
+    if let Some(id) = old_copy {
+        confirm()?;
+        transfer::return_old_copy(admin, host, node, directory, id)?;
+        return run.save(|status| status.restore.get_or_insert_default().step = RestoreStep::Placed);
+    }
+    let bucket = bucket(run)?;
+    let key = signing::stored_key(admin)?.context("the cluster's signing key was deleted")?;
+    let snapshot = source::own_snapshot(&bucket, backup, &key, volume)?;
+    let password = signing::password(admin, &key, &snapshot.repository)?;
+    let stored = Stored { claim: volume.claim(), password, snapshot };
     let restore = Restore { stored: &stored, host, node, directory, btrfs_bytes: restic::btrfs_bytes(volume) };
     let title = format!("Restoring {} on {node}", volume.claim());
     let restored = with_progress(run, &title, |progress| restic::restore(admin, &bucket, &restore, progress, confirm));

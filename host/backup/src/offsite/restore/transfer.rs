@@ -2,6 +2,7 @@
 
 use super::choice::Candidate;
 use super::facts::has_data;
+use super::origin::Origin;
 use super::source::Source;
 use crate::offsite::copies;
 use crate::offsite::local_volume::node_of;
@@ -19,13 +20,23 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// The volumes that one archive returns to one node.
+/// The volumes that one archive or old copy returns to one node.
 pub struct Transfer<'a> {
-    pub from: &'a Candidate,
-    /// The node whose archive it is.
-    pub holder: &'a str,
+    pub origin: Origin<'a>,
     pub target: &'a str,
     pub volumes: Vec<&'a LocalVolume>,
+}
+
+/// Plans a volume's transfer, so that each archive is downloaded once.
+pub fn add<'a>(transfers: &mut Vec<Transfer<'a>>, origin: Origin<'a>, target: &'a str, volume: &'a LocalVolume) {
+    let is_same = |other: &Transfer<'_>| {
+        other.target == target
+            && matches!(origin, Origin::Backup { from, holder } if other.origin.is_archive(from, holder))
+    };
+    match transfers.iter().position(is_same) {
+        Some(index) => transfers[index].volumes.push(volume),
+        None => transfers.push(Transfer { origin, target, volumes: vec![volume] }),
+    }
 }
 
 /// The error of a transfer of the archive of `node`.
@@ -40,82 +51,135 @@ pub fn unusable(node: &str, from: &Candidate, error: &anyhow::Error) -> anyhow::
     )
 }
 
-/// Unpacks the volumes on the target, and only then points their objects at it.
+/// Fills the volumes on the target, and only then points their objects at it.
 pub fn run(admin: &Admin, source: &Source, survey: &Survey, transfer: &Transfer<'_>) -> anyhow::Result<()> {
-    let Transfer { from, holder, target, volumes } = transfer;
+    let target = transfer.target;
+    let volumes = &transfer.volumes;
     let host = survey.host_of(target).with_context(|| format!("no host with the node {target} responds"))?;
     let progress = step(format!("Restoring {} volume(s) on {target}", volumes.len()));
-    let names = volumes.iter().map(|volume| volume.directory().to_owned()).collect();
-    let selection = Selection { names, is_listed: from.manifest().is_some(), sources: Default::default() };
-    let line = format!("{}\n", json!(selection));
-    let written = if from.is_incremental() {
-        restore_snapshots(admin, source, survey, host, transfer, &progress)
-    } else {
-        admin.retrying(|| {
-            let archive = source.archive(from, &from.backup.volumes_object(holder), &progress)?;
-            admin.call(
-                host,
-                Request::RestoreVolumes { node: (*target).to_owned() },
-                &mut line.as_bytes().chain(archive),
-            )
-        })
+    let mut written = Written::default();
+    let (result, holder) = match transfer.origin {
+        Origin::Backup { from, holder } => {
+            let mut fills = Vec::new();
+            for volume in volumes {
+                fills.push(Fill { volume, stored_as: volume.directory(), has_data: has_data(survey, volume) });
+            }
+            let download = Download { source, from, holder, host, node: target };
+            let result = download.run(admin, &fills, &progress, &mut written);
+            (result.map_err(|error| unusable(holder, from, &error)), holder)
+        }
+        Origin::OldCopy { node, copy } => {
+            if let Some(volume) = volumes.iter().find(|volume| has_data(survey, volume)) {
+                bail!("{} may still be in use on {}; see: kubus status", volume.claim(), volume.node);
+            }
+            written.directory = return_old_copy(admin, host, node, &copy.name, &copy.id())?;
+            written.restored.push(copy.name.clone());
+            (Ok(()), node)
+        }
     };
-    let written = written.map_err(|error| unusable(holder, from, &error))?;
+    // One volume that fails keeps none of the others from its pods.
     adopt(admin, survey, volumes, target, &written)?;
-    progress.done(format!("Restored {} volume(s) of {holder} on {target}", written.restored.len()));
     written.replaced.iter().for_each(|path| eprintln!("{}", earlier_contents(path, target)));
-    let is_absent = |volume: &&&LocalVolume| written.restored.iter().all(|name| name != volume.directory());
-    let absent: Vec<String> = volumes.iter().filter(is_absent).map(|volume| volume.claim()).collect();
-    ensure!(absent.is_empty(), "the backup {} does not have the data of {}", from.backup.name(), summary(&absent));
+    result?;
+    progress.done(format!("Restored {} volume(s) of {holder} on {target}", written.restored.len()));
     Ok(())
 }
 
-/// Restores the volumes of an incremental backup, in place of those that the target has. One that fails keeps none of
-/// the others from its pods.
-pub fn restore_snapshots(
-    admin: &Admin,
-    source: &Source,
-    survey: &Survey,
-    host: &Host,
-    transfer: &Transfer<'_>,
-    progress: &Step,
-) -> anyhow::Result<Written> {
-    let node = transfer.target;
-    let contents = source.contents(transfer.from, transfer.holder, progress)?;
-    let mut written = Written::default();
-    let mut failures = Vec::new();
-    let mut kind = io::ErrorKind::Other;
-    for volume in &transfer.volumes {
-        let Some(stored) = contents.get(volume.directory()) else { continue };
-        // A pod may have started during the download.
-        let is_idle = || {
-            ensure!(!has_data(survey, volume) || volume.pods(admin)?.is_empty(), "a pod has begun to use it");
-            Ok(())
+/// Returns the directory of the node's volumes.
+pub fn return_old_copy(admin: &Admin, host: &Host, node: &str, directory: &str, id: &str) -> anyhow::Result<PathBuf> {
+    let request = Request::ReturnOldCopy { node: node.to_owned(), directory: directory.to_owned(), id: id.to_owned() };
+    admin.call(host, request, &mut io::empty())
+}
+
+/// A volume that gets a backup's data, in place of any that the node has.
+pub struct Fill<'a> {
+    pub volume: &'a LocalVolume,
+    /// The name of its directory in the backup.
+    pub stored_as: &'a str,
+    pub has_data: bool,
+}
+
+impl Fill<'_> {
+    pub fn check_idle(&self, admin: &Admin) -> anyhow::Result<()> {
+        ensure!(!self.has_data || self.volume.pods(admin)?.is_empty(), "a pod has begun to use it");
+        Ok(())
+    }
+}
+
+/// The way from the archive of `holder` to `node`.
+pub struct Download<'a> {
+    pub source: &'a Source,
+    pub from: &'a Candidate,
+    pub holder: &'a str,
+    pub host: &'a Host,
+    pub node: &'a str,
+}
+
+impl Download<'_> {
+    /// After an error too, `written` has the volumes that are in place.
+    pub fn run(&self, admin: &Admin, fills: &[Fill<'_>], progress: &Step, written: &mut Written) -> anyhow::Result<()> {
+        if self.from.is_incremental() {
+            self.snapshots(admin, fills, progress, written)?;
+        } else {
+            *written = self.archive(admin, fills, progress)?;
+            ensure!(written.refused.is_empty(), summary(&written.refused));
+        }
+        let is_absent = |fill: &&Fill<'_>| written.restored.iter().all(|name| name != fill.volume.directory());
+        let absent: Vec<String> = fills.iter().filter(is_absent).map(|fill| fill.volume.claim()).collect();
+        ensure!(absent.is_empty(), "the backup does not have the data of {}", summary(&absent));
+        Ok(())
+    }
+
+    fn archive(&self, admin: &Admin, fills: &[Fill<'_>], progress: &Step) -> anyhow::Result<Written> {
+        let name = |fill: &Fill<'_>| fill.volume.directory().to_owned();
+        let selection = Selection {
+            names: fills.iter().map(name).collect(),
+            sources: fills.iter().map(|fill| (name(fill), fill.stored_as.to_owned())).collect(),
+            is_listed: self.from.manifest().is_some(),
         };
-        let restore =
-            Restore { stored, host, node, directory: volume.directory(), btrfs_bytes: restic::btrfs_bytes(volume) };
-        match restic::restore(admin, source.bucket(), &restore, progress, is_idle) {
-            Ok(restored) => {
-                written.directory = restored.root;
-                written.restored.push(volume.directory().to_owned());
-                written.replaced.extend(restored.replaced);
-                written
-                    .warnings
-                    .extend(restored.warnings.iter().map(|warning| format!("{}: {warning}", volume.claim())));
-            }
-            Err(error) => {
-                if Admin::lacks_room(&error) {
-                    kind = io::ErrorKind::StorageFull;
+        let line = format!("{}\n", json!(selection));
+        admin.retrying(|| {
+            let archive = self.source.archive(self.from, &self.from.backup.volumes_object(self.holder), progress)?;
+            let request = Request::RestoreVolumes { node: self.node.to_owned() };
+            admin.call(self.host, request, &mut line.as_bytes().chain(archive))
+        })
+    }
+
+    fn snapshots(
+        &self,
+        admin: &Admin,
+        fills: &[Fill<'_>],
+        progress: &Step,
+        written: &mut Written,
+    ) -> anyhow::Result<()> {
+        let Self { source, from, holder, host, node } = *self;
+        let contents = source.contents(from, holder, progress)?;
+        let mut failures = Vec::new();
+        let mut kind = io::ErrorKind::Other;
+        for fill in fills {
+            let Some(stored) = contents.get(fill.stored_as) else { continue };
+            let claim = fill.volume.claim();
+            let directory = fill.volume.directory();
+            let restore = Restore { stored, host, node, directory, btrfs_bytes: restic::btrfs_bytes(fill.volume) };
+            // A pod may have started during the download.
+            match restic::restore(admin, source.bucket(), &restore, progress, || fill.check_idle(admin)) {
+                Ok(restored) => {
+                    written.directory = restored.root;
+                    written.restored.push(directory.to_owned());
+                    written.replaced.extend(restored.replaced);
+                    written.warnings.extend(restored.warnings.iter().map(|warning| format!("{claim}: {warning}")));
                 }
-                failures.push(format!("{}: {error:#}", volume.claim()));
+                Err(error) => {
+                    if Admin::lacks_room(&error) {
+                        kind = io::ErrorKind::StorageFull;
+                    }
+                    failures.push(format!("{claim}: {error:#}"));
+                }
             }
         }
+        ensure!(failures.is_empty(), io::Error::new(kind, summary(&failures)));
+        Ok(())
     }
-    if !failures.is_empty() {
-        adopt(admin, survey, &transfer.volumes, node, &written)?;
-        bail!(io::Error::new(kind, summary(&failures)));
-    }
-    Ok(written)
 }
 
 /// Points the volumes whose directories `target` now has at those, and lets their pods follow.
@@ -139,6 +203,7 @@ pub fn adopt(
         notes.extend(departure_notes(survey, volume, target));
     }
     notes.iter().rev().for_each(|note| eprintln!("{note}"));
+    ensure!(written.refused.is_empty(), summary(&written.refused));
     Ok(())
 }
 

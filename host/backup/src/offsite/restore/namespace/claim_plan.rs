@@ -6,6 +6,7 @@ use super::marks::{DATA_REPLACED, Marks, RESTORED_FROM, RESTORING};
 use super::placement::{Place, Placement, class_of};
 use super::target::{Target, claims_path, pods_path};
 use crate::mapping::{Mapping, Object};
+use crate::offsite::restore::origin::{self, Copies};
 use crate::offsite::survey::{LocalVolume, Presence, uses_claim};
 use crate::volume_move::capacity_bytes;
 use anyhow::{Context, bail, ensure};
@@ -87,7 +88,14 @@ impl<'a> ClaimPlanner<'a> {
         if data.is_some() || is_emptied {
             mapped.remove(&["spec"], &["dataSource", "dataSourceRef", "selector"]);
         }
-        if let Some((volume, _)) = data {
+        if let Some((volume, holder)) = data {
+            let from = self.contents.backup_of(volume);
+            if from.rank() != self.contents.from.rank() {
+                notes.push(format!("Warning: the backup lacks it, so its data is from {}", from.backup.name()));
+            }
+            // An old copy can return only to the volume that it is of, which `kubus volume restore` fills.
+            let sources = origin::choose(volume, &self.target.survey, Ok((from, holder)), Copies::Ignored)?;
+            notes.extend(sources.describe_others(self.target.time));
             let origin = format!("{}/{}/{claim}", self.contents.from.backup.name(), self.args.source);
             mapped.annotate(RESTORED_FROM, &origin);
             if existing.is_none() && !mapping.is_copy() && self.args.new_claim.is_none() {

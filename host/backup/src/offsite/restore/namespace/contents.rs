@@ -6,7 +6,6 @@ use super::marks::Marks;
 use super::target::Target;
 use crate::mapping::selection::omission;
 use crate::mapping::{CLAIM, Object, warn_if_damaged};
-use crate::offsite::catalog::State;
 use crate::offsite::manifest::fingerprint;
 use crate::offsite::restic::Policy;
 use crate::offsite::restore::choice::{self, Candidate, Proof};
@@ -20,7 +19,7 @@ use kubus_client::api::collection_path;
 use kubus_host::{Admin, OBJECTS_FILE, process, step};
 use serde_json::{Value, json};
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::Path;
@@ -45,6 +44,8 @@ impl Item {
 /// One namespace in one backup.
 pub struct Contents {
     pub from: Candidate,
+    /// The backups of the volumes that `from` lacks, by their directories.
+    earlier: BTreeMap<String, Candidate>,
     /// Without any field if the backup lacks it.
     pub namespace: Object,
     pub claims: Vec<Object>,
@@ -61,6 +62,7 @@ impl Contents {
     pub fn new(from: &Candidate, exported: Vec<Item>, only_claim: Option<&str>) -> Self {
         let mut contents = Self {
             from: from.clone(),
+            earlier: BTreeMap::new(),
             namespace: Object::from(Value::Null),
             claims: Vec::new(),
             companions: BTreeSet::new(),
@@ -86,16 +88,36 @@ impl Contents {
         self.volumes.iter().find(|volume| is_bound(volume, claim))
     }
 
+    /// Finds the data of the claims whose backups have failed.
+    fn add_earlier(&mut self, all: &[Candidate]) {
+        let mut earlier = BTreeMap::new();
+        for claim in &self.claims {
+            if self.data_of(claim).is_none()
+                && !Policy::from_claim(claim.json()).is_excluded
+                && let Some(volume) = self.volume_of(claim)
+                && let Ok((from, _)) = choice::as_of(volume, &self.from, all)
+            {
+                earlier.insert(volume.directory().to_owned(), from.clone());
+            }
+        }
+        self.earlier = earlier;
+    }
+
+    /// The backup that the volume's data comes from.
+    pub fn backup_of(&self, volume: &LocalVolume) -> &Candidate {
+        self.earlier.get(volume.directory()).unwrap_or(&self.from)
+    }
+
     /// The claim's volume and the node whose archive has it, if the backup has its data.
     pub fn data_of(&self, claim: &Object) -> Option<(&LocalVolume, &str)> {
         let volume = self.volume_of(claim)?;
-        Some((volume, self.from.holder(volume.directory(), &volume.node)?.as_str()))
+        Some((volume, self.backup_of(volume).holder(volume.directory(), &volume.node)?.as_str()))
     }
 
     /// Whether the manifest says that pods could write while the volume was backed up.
     pub fn was_read_live(&self, volume: &LocalVolume) -> bool {
         let key = fingerprint(volume.directory());
-        self.from.manifest().is_some_and(|manifest| manifest.point_in_time.get(&key) == Some(&false))
+        self.backup_of(volume).manifest().is_some_and(|manifest| manifest.point_in_time.get(&key) == Some(&false))
     }
 
     fn has_subject(&self, args: &NamespaceArgs) -> bool {
@@ -111,17 +133,6 @@ impl Contents {
             self.claims.iter().filter_map(|claim| self.volume_of(claim)).map(|volume| self.from.time_of(volume));
         let latest = times.fold(self.from.backup.time, Timestamp::max);
         Timestamp::from_second(latest.as_second()).unwrap_or(latest)
-    }
-
-    /// A claim whose backup has failed.
-    fn failed_claim(&self, args: &NamespaceArgs) -> Option<&str> {
-        let has_failed = |claim: &&Object| {
-            self.volume_of(claim).is_some_and(LocalVolume::is_used)
-                && self.data_of(claim).is_none()
-                && !Policy::from_claim(claim.json()).is_excluded
-                && args.empty_claim.iter().all(|empty| empty != claim.name())
-        };
-        self.claims.iter().find(has_failed).filter(|_| self.from.backup.state == State::Partial).map(Object::name)
     }
 }
 
@@ -187,10 +198,9 @@ fn subject(args: &NamespaceArgs) -> String {
     }
 }
 
-/// The newest backup that has all of the namespace, or else the newest that has a part.
+/// The newest backup that has the namespace, or with `--claim` that claim's data.
 fn search(source: &Source, signer: Option<&str>, args: &NamespaceArgs) -> anyhow::Result<Contents> {
     choice::warnings(&source.candidates, Timestamp::now()).for_each(|warning| eprintln!("{warning}"));
-    let mut partial = None;
     let series = choice::series(&source.candidates, args.from_cluster.as_deref(), signer)?;
     for candidate in series.into_iter().filter(|candidate| args.at.is_none_or(|at| candidate.backup.time <= at)) {
         let backup = candidate.backup.name();
@@ -202,19 +212,21 @@ fn search(source: &Source, signer: Option<&str>, args: &NamespaceArgs) -> anyhow
             let (earlier, _) = Marks::of(&contents.namespace).origin;
             bail!("{backup} was taken during an unfinished restore from {earlier}; choose one with --backup NAME");
         }
-        let Some(claim) = contents.failed_claim(args) else { return Ok(contents) };
-        eprintln!("Warning: skipping {backup}, which lacks the data of the claim {claim}");
-        partial.get_or_insert(contents);
+        return Ok(contents);
     }
     let period = args.at.map(|at| format!(" up to {at:.0}")).unwrap_or_default();
-    partial.with_context(|| format!("no backup{period} has {}; see: kubus backup list", subject(args)))
+    bail!("no backup{period} has {}; see: kubus backup list", subject(args))
 }
 
 fn read(source: &Source, from: &Candidate, args: &NamespaceArgs) -> anyhow::Result<Contents> {
     let unreadable = || format!("cannot read the backup {}", from.backup.name());
     let exported = export(source, from, &args.source).with_context(unreadable)?;
     exported.iter().for_each(|item| warn_if_damaged(&item.object));
-    Ok(Contents::new(from, exported, args.claim.as_deref()))
+    let mut contents = Contents::new(from, exported, args.claim.as_deref());
+    if args.claim.is_none() {
+        contents.add_earlier(&source.candidates);
+    }
+    Ok(contents)
 }
 
 fn export(source: &Source, from: &Candidate, namespace: &str) -> anyhow::Result<Vec<Item>> {

@@ -1,29 +1,25 @@
 //! Creates a namespace's claims, and fills their volumes from the backup.
 
 use super::claim_plan::{ClaimAction, ClaimStep};
-use super::contents::volume_object;
+use super::contents::{Contents, volume_object};
 use super::marks::{RESTORED_FROM, RESTORING};
 use super::objects::fail_with;
 use super::unpack;
 use super::volumes::Volumes;
 use crate::mapping::{Object, label};
-use crate::offsite::restic::{self, Restore};
-use crate::offsite::restore::choice::Candidate;
 use crate::offsite::restore::source::Source;
-use crate::offsite::restore::transfer;
+use crate::offsite::restore::transfer::{self, Download, Fill};
 use crate::offsite::survey::{LocalVolume, Presence};
-use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kubus_client::{HasMetadata, Patch};
-use kubus_host::archive::{Selection, Written};
-use kubus_host::{Admin, Request, step};
+use kubus_host::archive::Written;
+use kubus_host::{Admin, step};
 use serde_json::json;
-use std::io::Read;
 
 pub struct Restorer<'a> {
     pub volumes: Volumes<'a>,
     pub source: &'a Source,
-    pub from: &'a Candidate,
+    pub contents: &'a Contents,
 }
 
 impl Restorer<'_> {
@@ -69,38 +65,16 @@ impl Restorer<'_> {
         has_data: bool,
     ) -> anyhow::Result<()> {
         let node = &volume.node;
-        let directory = volume.directory();
         let host = self.volumes.host(node)?;
         let progress = step(format!("Restoring {} on {node}", volume.claim()));
-        let check_idle = || {
-            ensure!(!has_data || volume.pods(admin)?.is_empty(), "a pod has begun to use it");
-            Ok(())
-        };
-        check_idle()?;
-        let (replaced, warnings) = if self.from.is_incremental() {
-            let contents = self.source.contents(self.from, holder, &progress)?;
-            let stored = contents.get(original.directory()).context("the backup does not have its data")?;
-            let restore = Restore { stored, host, node, directory, btrfs_bytes: restic::btrfs_bytes(volume) };
-            let restored = restic::restore(admin, self.source.bucket(), &restore, &progress, check_idle)?;
-            (Vec::from_iter(restored.replaced), restored.warnings)
-        } else {
-            // A release that does not know `sources` finds no such name in the archive, and changes nothing.
-            let selection = Selection {
-                names: [directory.to_owned()].into(),
-                sources: [(directory.to_owned(), original.directory().to_owned())].into(),
-                is_listed: self.from.manifest().is_some(),
-            };
-            let line = format!("{}\n", json!(selection));
-            let written: Written = admin.retrying(|| {
-                let archive = self.source.archive(self.from, &self.from.backup.volumes_object(holder), &progress)?;
-                admin.call(host, Request::RestoreVolumes { node: node.clone() }, &mut line.as_bytes().chain(archive))
-            })?;
-            ensure!(written.restored == [directory], "the backup does not have its data, or {node} needs an upgrade");
-            (written.replaced, written.warnings)
-        };
+        let fill = Fill { volume, stored_as: original.directory(), has_data };
+        fill.check_idle(admin)?;
+        let download = Download { source: self.source, from: self.contents.backup_of(original), holder, host, node };
+        let mut written = Written::default();
+        download.run(admin, &[fill], &progress, &mut written)?;
         progress.done(format!("Restored {} on {node}", volume.claim()));
-        warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-        replaced.iter().for_each(|path| eprintln!("{}", transfer::earlier_contents(path, node)));
+        written.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+        written.replaced.iter().for_each(|path| eprintln!("{}", transfer::earlier_contents(path, node)));
         Ok(())
     }
 }

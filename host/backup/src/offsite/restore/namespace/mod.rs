@@ -151,7 +151,7 @@ fn run(admin: &Admin, author: &Author, args: &NamespaceArgs) -> anyhow::Result<(
     let execute = || {
         objects::begin(author, controller, &plan, &target, args)?;
         let volumes = Volumes { admin, controller, author, survey: &target.survey };
-        data::Restorer { volumes, source: &source, from: &contents.from }.run(&plan.claims)?;
+        data::Restorer { volumes, source: &source, contents: &contents }.run(&plan.claims)?;
         objects::restore(author, controller, &plan, args)
     };
     execute()

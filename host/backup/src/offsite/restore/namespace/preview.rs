@@ -23,7 +23,7 @@ impl Preview {
     }
 
     pub fn describe_claim(&mut self, step: &ClaimStep<'_>, contents: &Contents) {
-        let time = step.data.map(|(volume, _)| contents.from.time_of(volume)).unwrap_or_default();
+        let time = step.data.map(|(volume, _)| contents.backup_of(volume).time_of(volume)).unwrap_or_default();
         let (verb, note) = match &step.action {
             ClaimAction::Done if step.data.is_none() => ("keep", "it gets no data from the backup".to_owned()),
             ClaimAction::Keep | ClaimAction::Done => ("keep", "it keeps its present data".to_owned()),

@@ -8,6 +8,7 @@ use crate::mapping::selection::{omission, requirements};
 use crate::mapping::{Object, allocations, warn_if_damaged};
 use crate::offsite::survey::Survey;
 use anyhow::ensure;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use kubus_client::{Api, HasMetadata, Server, Unless};
 use kubus_host::{Admin, ClusterSpec, Objects, step};
@@ -57,6 +58,8 @@ pub fn listed(list: Value) -> Vec<Object> {
 pub struct Target {
     /// The cluster's ID.
     pub cluster: String,
+    /// When it was read.
+    pub time: Timestamp,
     pub namespace: Option<Object>,
     /// Objects by their collection's path and their name. A collection that is not served is absent.
     pub collections: BTreeMap<String, BTreeMap<String, Object>>,
@@ -75,7 +78,12 @@ impl Target {
             !namespace.as_ref().is_some_and(Object::is_terminating),
             "the namespace {name} is being deleted; run this again when it is gone"
         );
-        let mut target = Self { cluster: ClusterSpec::existing(&admin.home)?.id, namespace, ..Self::default() };
+        let mut target = Self {
+            cluster: ClusterSpec::existing(&admin.home)?.id,
+            time: Timestamp::now(),
+            namespace,
+            ..Self::default()
+        };
         target.read_collection(author, &claims_path(name))?;
         Ok(target)
     }

@@ -1,0 +1,206 @@
+//! Chooses where the data of a claim comes from: a backup, or an old copy on a node. Pure.
+//!
+//! A directory that is in place on a node comes before both; see `plan` and `copies`. The unfinished copy of a move
+//! is in no listing, and a purge renames a copy before it removes a file.
+
+use super::choice::Candidate;
+use crate::offsite::survey::{LocalVolume, Survey};
+use anyhow::bail;
+use jiff::Timestamp;
+use kubus_api::volume_restore::RestoreSpec;
+use kubus_host::archive::OldCopy;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Origin<'a> {
+    /// `holder` is the node whose archive has the volume.
+    Backup {
+        from: &'a Candidate,
+        holder: &'a str,
+    },
+    OldCopy {
+        node: &'a str,
+        copy: &'a OldCopy,
+    },
+}
+
+impl Origin<'_> {
+    /// The time that its data is from. Only the copy that a move has left has one.
+    pub fn time(&self, volume: &LocalVolume) -> Option<Timestamp> {
+        match self {
+            Self::Backup { from, .. } => Some(from.time_of(volume)),
+            Self::OldCopy { copy, .. } => Timestamp::from_millisecond(copy.moved_ms?).ok(),
+        }
+    }
+
+    /// Whether it is the archive of `node` in `backup`.
+    pub fn is_archive(&self, backup: &Candidate, node: &str) -> bool {
+        matches!(self, Self::Backup { from, holder } if from.backup.name() == backup.backup.name() && *holder == node)
+    }
+
+    fn describe(&self, now: Timestamp) -> String {
+        match self {
+            Self::Backup { from, .. } => from.describe(now),
+            Self::OldCopy { node, .. } => format!("the old copy on {node}"),
+        }
+    }
+}
+
+/// The old copies that a restore may use.
+#[derive(Clone, Copy, Debug)]
+pub enum Copies<'a> {
+    All,
+    OnNode(&'a str),
+    Ignored,
+}
+
+/// What there is of one volume.
+pub struct Sources<'a> {
+    pub volume: &'a LocalVolume,
+    pub chosen: Origin<'a>,
+    others: Vec<Origin<'a>>,
+}
+
+/// The newest of the volume's old copies and `backup`, which is from `choice`. Its error counts only if there is no copy.
+pub fn choose<'a>(
+    volume: &'a LocalVolume,
+    survey: &'a Survey,
+    backup: anyhow::Result<(&'a Candidate, &'a str)>,
+    copies: Copies<'_>,
+) -> anyhow::Result<Sources<'a>> {
+    let mut others = Vec::new();
+    for (node, listing) in &survey.listings {
+        // The directory's name has the claim's UID.
+        let own = listing.old_copies.iter().filter(|copy| copy.name == volume.directory());
+        others.extend(own.map(|copy| Origin::OldCopy { node, copy }));
+    }
+    if let Ok((from, holder)) = backup {
+        others.push(Origin::Backup { from, holder });
+    }
+    let is_usable = |origin: &Origin<'_>| match (origin, copies) {
+        (Origin::Backup { .. }, _) | (_, Copies::All) => true,
+        (Origin::OldCopy { node, .. }, Copies::OnNode(target)) => *node == target,
+        (Origin::OldCopy { .. }, Copies::Ignored) => false,
+    };
+    // Some backups know their time only in seconds. Among equals the last wins, which is the backup.
+    let usable = others.iter().enumerate().filter(|(_, origin)| is_usable(origin));
+    let newest = usable.filter_map(|(index, origin)| Some((origin.time(volume)?.as_second(), index))).max();
+    let Some((_, index)) = newest else {
+        backup?;
+        bail!("no backup has its data");
+    };
+    let chosen = others.remove(index);
+    Ok(Sources { volume, chosen, others })
+}
+
+/// [`choose`] for the restore of one claim to `target`.
+pub fn for_request<'a>(
+    spec: &RestoreSpec,
+    volume: &'a LocalVolume,
+    survey: &'a Survey,
+    backup: anyhow::Result<(&'a Candidate, &'a str)>,
+    target: &str,
+) -> anyhow::Result<Sources<'a>> {
+    let copies = if spec.backup.is_some() || spec.at.is_some() || spec.into.is_some() || spec.overwrite {
+        Copies::Ignored
+    } else if spec.lost_node.is_some() {
+        // No user is there to choose another node, and the choice of this one has considered the copies.
+        Copies::OnNode(target)
+    } else {
+        Copies::All
+    };
+    let sources = choose(volume, survey, backup, copies)?;
+    if let Origin::OldCopy { node, .. } = sources.chosen
+        && node != target
+    {
+        let (namespace, name) = volume.claim_key();
+        bail!(
+            "{node} keeps an old copy of {}, which is newer than any backup; use it with \
+             `kubus volume restore {name} -n {namespace} --to-node {node}`, or take the backup with --overwrite",
+            volume.claim()
+        );
+    }
+    Ok(sources)
+}
+
+impl Sources<'_> {
+    /// The plan of the volume's restore.
+    pub fn describe(&self, target: &str, now: Timestamp) -> Vec<String> {
+        let mut lines = vec![
+            format!("{} goes to {target}, from {}", self.volume.claim(), self.chosen.describe(now)),
+            format!("  Its data is from {}", self.age(self.chosen, now)),
+        ];
+        lines.extend(self.describe_others(now).iter().map(|line| format!("  {line}")));
+        lines
+    }
+
+    pub fn describe_others(&self, now: Timestamp) -> Vec<String> {
+        let describe =
+            |other: &Origin<'_>| format!("Not used: {}, with data from {}", other.describe(now), self.age(*other, now));
+        self.others.iter().map(describe).collect()
+    }
+
+    fn age(&self, origin: Origin<'_>, now: Timestamp) -> String {
+        match origin.time(self.volume) {
+            Some(time) => {
+                format!("{time:.0}, {} ago", kubus_proto::duration::human(now.duration_since(time).as_secs()))
+            }
+            None => "an unknown time; see: kubus volume deleted -A".to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::offsite::catalog::Backup;
+    use crate::offsite::restore::choice::Proof;
+    use anyhow::Context;
+    use serde_json::json;
+
+    /// The source of a claim that goes to `a`. Its backup is from the second 10. A copy is `NODE:DIRECTORY:SECOND`.
+    fn outcome(words: &str) -> String {
+        let has = |word: &str| words.split(' ').any(|found| found == word);
+        let volume = LocalVolume::example(json!({}), "lost", "/v/uid");
+        let mut survey = Survey::default();
+        for word in words.split(' ') {
+            let [node, name, second] = word.split(':').collect::<Vec<_>>()[..] else { continue };
+            let moved_ms = second.parse::<i64>().ok().map(|second| second * 1_000);
+            let copy = json!({"path": "", "time_ms": 99_000, "moved_ms": moved_ms, "name": name, "expires": true});
+            let listing = json!({"directory": "/v", "names": [], "deleted": [], "old_copies": [copy]});
+            survey.listings.insert(node.to_owned(), serde_json::from_value(listing).expect("a listing"));
+        }
+        let from = Candidate { backup: Backup::new(Timestamp::constant(10, 0), "own"), proof: Proof::Unsigned };
+        let backup = (!has("unsaved")).then_some((&from, "lost")).context("never backed up");
+        let spec = RestoreSpec {
+            overwrite: has("overwrite"),
+            backup: has("named").then(|| from.backup.name()),
+            lost_node: has("automatic").then(|| "lost".to_owned()),
+            ..RestoreSpec::default()
+        };
+        match for_request(&spec, &volume, &survey, backup, "a") {
+            Ok(Sources { chosen: Origin::Backup { .. }, others, .. }) => format!("backup, {} more", others.len()),
+            Ok(Sources { chosen: Origin::OldCopy { node, .. }, .. }) => format!("copy on {node}"),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn claim_gets_its_newest_source_of_known_age() {
+        for (words, expected) in [
+            ("a:uid:11", "copy on a"),
+            ("a:uid:10", "backup, 1 more"),
+            ("a:uid:unknown", "backup, 1 more"),
+            ("a:other-uid:11", "backup, 0 more"),
+            ("a:uid:12 b:uid:11", "copy on a"),
+            ("a:uid:11 b:uid:12", "--to-node b"),
+            ("a:uid:11 b:uid:12 automatic", "copy on a"),
+            ("b:uid:12 automatic", "backup, 1 more"),
+            ("a:uid:11 overwrite", "backup, 1 more"),
+            ("a:uid:11 named", "backup, 1 more"),
+            ("a:uid:1 unsaved", "copy on a"),
+            ("a:uid:unknown unsaved", "never backed up"),
+        ] {
+            assert!(outcome(words).contains(expected), "{words}: {}", outcome(words));
+        }
+    }
+}
