@@ -3,7 +3,7 @@
 use crate::offsite::catalog::{Backup, State};
 use crate::offsite::manifest::{Manifest, Snapshot, fingerprint};
 use crate::offsite::survey::LocalVolume;
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
@@ -62,6 +62,22 @@ impl Candidate {
         self.snapshot_of(volume).map_or(self.backup.time, |snapshot| snapshot.time)
     }
 
+    /// Whether the volume changed while this backup read it.
+    pub fn is_inconsistent(&self, volume: &LocalVolume) -> bool {
+        self.manifest().is_some_and(|manifest| manifest.inconsistent.contains(&fingerprint(volume.directory())))
+    }
+
+    /// The refusal to choose between its data, which may be unusable, and the older data of `alternative`.
+    pub fn refuse_inconsistent(&self, subject: &str, alternative: Option<&Self>) -> anyhow::Error {
+        let name = self.backup.name();
+        let older = alternative.map(|older| format!(", or the older data of --backup {}", older.backup.name()));
+        anyhow!(
+            "{subject} changed while the backup {name} was taken, so that data may be unusable; \
+             take it with --backup {name}{}",
+            older.unwrap_or_default()
+        )
+    }
+
     pub fn is_incremental(&self) -> bool {
         self.manifest().is_some_and(|manifest| !manifest.snapshots.is_empty())
     }
@@ -115,7 +131,13 @@ fn ensure_one<'a>(
 
 /// The newest backup of one cluster. [`as_of`] makes up for what a partial one lacks. `all` is ordered by time.
 pub fn newest<'a>(all: &'a [Candidate], cluster: Option<&str>, signer: Option<&str>) -> anyhow::Result<&'a Candidate> {
-    newest_of(all, cluster, signer, "cluster")
+    let newest = newest_of(all, cluster, signer, "cluster")?;
+    let inconsistent = newest.manifest().map_or(0, |manifest| manifest.inconsistent.len());
+    if inconsistent > 0 {
+        let complete = series(all, cluster, signer)?.into_iter().find(|other| other.backup.state == State::Complete);
+        return Err(newest.refuse_inconsistent(&format!("{inconsistent} claim(s)"), complete));
+    }
+    Ok(newest)
 }
 
 /// `cluster_flag` is the command's flag for `cluster`.
@@ -173,7 +195,8 @@ pub fn as_of<'a>(
     let may_have_failed = chosen.backup.state == State::Partial && volume.is_used() && !volume.policy.is_excluded;
     let is_earlier = |other: &&Candidate| {
         let is_related = other.backup.cluster == chosen.backup.cluster && other.signer() == chosen.signer();
-        may_have_failed && is_related && other.signer().is_some() && other.rank() < chosen.rank()
+        let is_usable = other.signer().is_some() && !other.is_inconsistent(volume);
+        may_have_failed && is_related && is_usable && other.rank() < chosen.rank()
     };
     let with_holder =
         |candidate: &'a Candidate| Some((candidate, candidate.holder(volume.directory(), &volume.node)?.as_str()));
@@ -210,6 +233,11 @@ pub fn for_volume<'a>(
     let unsigned =
         all.iter().filter(|candidate| matches!(candidate.proof, Proof::Unsigned)).filter_map(with_holder).next_back();
     match (newest, unsigned) {
+        (Some((newest, _)), _) if newest.is_inconsistent(volume) => {
+            let others = trusted().map(|(candidate, _)| candidate).filter(|candidate| is_early(candidate));
+            let consistent = others.filter(|other| !other.is_inconsistent(volume)).max_by_key(|other| other.rank());
+            Err(newest.refuse_inconsistent("it", consistent))
+        }
         (Some(newest), _) => Ok(newest),
         (None, Some((unsigned, _))) => {
             bail!("no signed backup has its data; to try an unsigned one, pass --backup {}", unsigned.backup.name())
@@ -269,6 +297,25 @@ mod tests {
             let found = as_of(&volume, &all[chosen], &all).ok().map(|(from, _)| from.rank());
             assert_eq!(found, expected.map(|index: usize| all[index].rank()), "{name} as of {chosen}");
         }
+    }
+
+    #[test]
+    fn data_that_changed_while_it_was_read_is_restored_only_by_name() {
+        let mut all: Vec<Candidate> =
+            ["a full k 0 1", "a partial k 0 2", "a partial k 0 3"].iter().enumerate().map(candidate).collect();
+        for (index, candidate) in all[..2].iter_mut().enumerate() {
+            let Proof::Signed { manifest, .. } = &mut candidate.proof else { panic!("unsigned") };
+            manifest.volumes.insert(fingerprint("data"), "node".to_owned());
+            manifest.inconsistent.extend((index == 1).then(|| fingerprint("data")));
+        }
+        let volume = LocalVolume::example(serde_json::json!({}), "node", "data");
+        let refusals = [newest(&all[..2], None, None).err(), for_volume(&volume, None, None, &all, Some("k")).err()];
+        for refusal in refusals.map(|error| error.expect("refused").to_string()) {
+            let is_offered = |candidate: &Candidate| refusal.contains(&format!("--backup {}", candidate.backup.name()));
+            assert!(all[..2].iter().all(is_offered), "{refusal}");
+        }
+        assert!(for_volume(&volume, Some(&all[1]), None, &all, Some("k")).is_ok());
+        assert_eq!(as_of(&volume, &all[2], &all).expect("found").0.rank(), all[0].rank());
     }
 
     #[test]
