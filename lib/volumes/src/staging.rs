@@ -2,9 +2,10 @@
 
 use crate::image;
 use crate::mounts::refuse_mount_at;
-use std::fs::{self, File};
+use crate::sync::walk;
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 const DIRECTORY: &str = ".staging";
@@ -55,10 +56,22 @@ impl Drop for Staging {
 }
 
 fn remove(path: &Path) {
-    let removed = image::unmount(path).and_then(|()| fs::remove_dir_all(path));
+    let removed = image::unmount(path).and_then(|()| remove_tree(path));
     if let Some(error) = removed.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
         tracing::warn!(path = %path.display(), %error, "cannot remove unfinished volume data");
     }
+}
+
+/// Without root, a restored directory that is read-only keeps its entries from being removed.
+fn remove_tree(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+        result => return result,
+    }
+    walk::descend(&File::open(path)?, Path::new(""), &mut |_, _, entry, kind| {
+        if kind.is_dir() { fs::set_permissions(entry.path(), Permissions::from_mode(0o700)) } else { Ok(()) }
+    })?;
+    fs::remove_dir_all(path)
 }
 
 /// Waits for the exclusive lock of a file or directory.
@@ -94,7 +107,8 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let running = Staging::new(root.path()).expect("created");
         let abandoned = running.path().with_file_name("killed");
-        fs::create_dir_all(abandoned.join("files")).expect("created");
+        fs::create_dir_all(abandoned.join("files/inner")).expect("created");
+        fs::set_permissions(abandoned.join("files"), Permissions::from_mode(0o555)).expect("made read-only");
         Staging::sweep(root.path());
         assert!(running.path().exists() && !abandoned.exists());
         running.commit(&root.path().join("done")).expect("committed");
