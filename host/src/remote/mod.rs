@@ -18,7 +18,7 @@ use crate::config::spec::ClusterSpec;
 use crate::membership::hosts;
 use crate::processes::components;
 use crate::volumes::passes::PassRequest;
-use crate::volumes::restic::{group, host as restic};
+use crate::volumes::restic::{group, host as restic, trial};
 use crate::volumes::{archive, import, passes as moves};
 use crate::{Home, connection, installation};
 use anyhow::Context;
@@ -76,6 +76,8 @@ pub enum Request {
     PurgeVolume { node: String, uid: String },
     /// Starts the conversation of an incremental backup's restore.
     RestoreSnapshot(restic::RestoreRequest),
+    /// Starts the conversation of a test restore, whose copy is removed again.
+    TestSnapshot(trial::TrialRequest),
     /// Starts the incremental backup of several volumes at one point in time.
     BackUpVolumes { node: String },
     /// Unpacks the archive of another cluster's volume, and verifies it.
@@ -91,6 +93,8 @@ pub struct Description {
     /// The PID of each process that should run, if it does.
     pub processes: Vec<(String, Option<i32>)>,
     pub upgrade: installation::host::State,
+    /// Whether it knows [`Request::TestSnapshot`].
+    pub tests_restores: bool,
     /// These four are always true. A control plane of release 0.5.0 refuses or degrades transfers without them.
     resumes_transfers: bool,
     pub moves_attributes: bool,
@@ -109,6 +113,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
                 runs_containers: spec.runs_containers(),
                 processes: components::all(&spec, home)?.into_iter().map(|process| running(process.name)).collect(),
                 upgrade: installation::host::state(&spec, home)?,
+                tests_restores: true,
                 resumes_transfers: true,
                 moves_attributes: true,
                 captures_groups: true,
@@ -127,6 +132,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         }
         Request::BackUpVolumes { node } => return group::back_up(&spec, home, &node, input, output),
         Request::RestoreSnapshot(request) => return restic::restore(&spec, home, &request, input, output),
+        Request::TestSnapshot(request) => return trial::run(&spec, home, &request, input, output),
         Request::ImportVolume(request) => serde_json::json!(import::receive(&spec, home, &request, input)?),
         Request::SendVolume(pass) => return moves::send(&spec, home, &pass, output),
         Request::ReceiveVolume(pass) => moves::receive(&spec, home, &pass, input)?.into(),

@@ -40,7 +40,7 @@ pub use old_copies::{set_aside, set_aside_until_purged};
 pub use snapshots::Snapshots;
 pub use space::{ReserveGuard, Space};
 pub use staging::{Staging, rename_durably};
-pub use sync::{Inspection, copy_exactly, extended_bytes_at};
+pub use sync::{Inspection, Outline, copy_exactly, extended_bytes_at};
 pub use users::Users;
 pub use view::View;
 pub use volume::{Size, Volume};

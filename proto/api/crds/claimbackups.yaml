@@ -32,6 +32,12 @@ spec:
         - name: Point in time
           type: boolean
           jsonPath: ".status.restorePoints[0].pointInTime"
+        - name: Restore test
+          type: string
+          jsonPath: .status.restoreTest.result
+        - name: Last proven
+          type: date
+          jsonPath: .status.lastProven
         - name: Volume
           type: string
           jsonPath: .status.volume
@@ -76,4 +82,26 @@ spec:
                       damaged:
                         type: boolean
                         description: Set once a check has found damage in its repository. It may be partly usable.
+                lastProven:
+                  type: string
+                  description: When a test restore of the claim last passed.
+                  format: date-time
+                restoreTest:
+                  type: object
+                  description: The last test restore. A failed one stays until a test passes, or the claim's backups start afresh.
+                  properties:
+                    time:
+                      type: string
+                      description: When it ended.
+                      format: date-time
+                    backup:
+                      type: string
+                      description: The name of the backup.
+                    result:
+                      type: string
+                      description: Only Failed is a fault of the backup.
+                      enum: ["Passed", "Failed", "TimedOut", "NotTried"]
+                    message:
+                      type: string
+                      description: What was compared, or why the test did not pass.
                 conditions: {}

@@ -179,7 +179,34 @@ fn only_changes_are_uploaded_an_earlier_state_is_restored_and_damage_is_found() 
     site.kubus("backup upload").unwrap();
     site.kubus("backup check").unwrap();
     assert_eq!(site.read_backup(&newest_backup(&site), 1).unwrap(), [3]);
+    restore_test_passes_and_then_fails_on_damage(&site);
     earlier_backup_is_restored_after_a_key_rotation(&site);
+}
+
+/// Follows a check without a problem.
+fn restore_test_passes_and_then_fails_on_damage(site: &Site) {
+    let field =
+        |path: &str| site.kubus(&format!("get claimbackup {CLAIM} -n app1 -o jsonpath={{.status.{path}}}")).unwrap();
+    let staging = site.volume(site.control(), 1).unwrap().with_file_name(".staging");
+    assert_eq!(field("restoreTest.result"), "Passed", "{}", field("restoreTest.message"));
+    assert_eq!(field("restoreTest.backup"), newest_backup(site));
+    assert_eq!(staging.read_dir().unwrap().count(), 0);
+    let proven = field("lastProven");
+    assert_eq!(proven, field("restoreTest.time"));
+
+    let stored = site.stored_in(&newest_backup(site), 1).unwrap().pop().unwrap();
+    damage(site, stored["repository"].as_str().unwrap());
+    assert_fails(site.kubus("backup check"), "app1/data-db-0: the test restore of");
+    assert_fails(site.kubus("status"), "app1/data-db-0: the test restore of");
+    assert!(site.kubus("get events -n app1").unwrap().contains("RestoreTestFailed"));
+    assert_eq!(field("restoreTest.result"), "Failed");
+    assert_eq!(staging.read_dir().unwrap().count(), 0);
+
+    site.kubus("backup upload").unwrap();
+    assert_eq!(field("lastProven"), proven);
+    site.kubus("backup check").unwrap();
+    assert_eq!(field("restoreTest.message"), "the copy had the recorded checksums, paths and sizes");
+    assert_ne!(field("lastProven"), proven);
 }
 
 fn earlier_backup_is_restored_after_a_key_rotation(site: &Site) {

@@ -64,8 +64,7 @@ impl Index {
 
     fn status_of(&self, volume: &LocalVolume, earlier: ClaimBackupStatus, now: Timestamp) -> ClaimBackupStatus {
         let mut restore_points = self.points_of(volume.directory(), &earlier.restore_points, volume.last_backup());
-        // A generation is the second in which a check has found the damage.
-        let damage_found = volume.backups.generation.as_ref().and_then(|generation| generation.parse::<i64>().ok());
+        let damage_found = volume.backups.damage_found();
         for point in restore_points.iter_mut().filter(|point| point.incremental) {
             point.damaged = (Some(point.time.as_second()) < damage_found).then_some(true);
         }
@@ -76,7 +75,13 @@ impl Index {
         };
         let mut conditions = earlier.conditions;
         condition::set(&mut conditions, Condition::new("InNewestBackup", is_included, reason, message, now));
-        ClaimBackupStatus { volume: volume.name().to_owned(), count: restore_points.len(), restore_points, conditions }
+        ClaimBackupStatus {
+            volume: volume.name().to_owned(),
+            count: restore_points.len(),
+            restore_points,
+            conditions,
+            ..earlier
+        }
     }
 }
 

@@ -85,7 +85,7 @@ pub(super) fn read_view(
     pausable: Option<&Users>,
     control_plane: &mut ControlPlane<'_>,
 ) -> anyhow::Result<Report> {
-    let inspection = Inspection::new(volume, view);
+    let mut inspection = Inspection::new(volume, view);
     let parent = run_restic(home, request, view, &inspection, control_plane)?;
     let mut report =
         Report { is_stable: view.is_stable(), omissions: inspection.omissions.clone(), ..Report::default() };
@@ -100,6 +100,8 @@ pub(super) fn read_view(
         && let Some(users) = pausable
         && let Some(pass) = LastPass::begin(volume, view, users, &changes)?
     {
+        // It is from before the changes, and the paused pods should not wait for another walk.
+        inspection.outline = None;
         run_restic(home, &BackupRequest { parent, ..request.clone() }, view, &inspection, control_plane)?;
         let (is_unchanged, pause) = pass.end()?;
         report.was_idle = is_unchanged;
@@ -157,6 +159,7 @@ fn backup_command(
         // A loop device need not update its image's time.
         None => restic.arg("--force"),
     };
+    restic.args(super::witness::outline_tag(inspection));
     restic.args(super::witness::tag(inspection)).arg("--").arg(view.name());
     Ok(restic)
 }

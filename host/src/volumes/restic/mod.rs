@@ -6,4 +6,5 @@ pub mod host;
 pub mod listener;
 pub mod program;
 mod restore;
+pub mod trial;
 mod witness;

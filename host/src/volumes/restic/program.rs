@@ -11,6 +11,8 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(48 * 60 * 60);
+/// restic's exit codes for errors in the data, for a missing `config` and for a missing key. Before 0.17, each is 1.
+pub const DAMAGE_CODES: [i32; 3] = [1, 10, 12];
 /// The listener holds a pack in memory for each.
 const CONNECTIONS: &str = "--option=rest.connections=2";
 /// Makes restic collect its garbage sooner. Hosts run their pods beside it.
@@ -37,6 +39,14 @@ pub fn command(home: &Home, password: &str) -> anyhow::Result<Command> {
     command.env_clear().env("RESTIC_PASSWORD", password).env("GOGC", GARBAGE_PERCENT);
     command.env("RESTIC_CACHE_DIR", &cache).env("TMPDIR", &cache).args(["--quiet", "--cleanup-cache", CONNECTIONS]);
     Ok(command)
+}
+
+/// The same command with the least share of the processors. Linux derives its priority for the disks from that.
+pub fn at_low_priority(restic: &Command) -> anyhow::Result<Command> {
+    let mut nice = Command::new(find_tool("nice").context("nice is not installed on this host; install coreutils")?);
+    nice.args(["-n", "19"]).arg(restic.get_program()).args(restic.get_args());
+    nice.env_clear().envs(restic.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    Ok(nice)
 }
 
 /// Whether restic can restore holes, as it does since 0.15.

@@ -133,7 +133,7 @@ impl Download<'_> {
 }
 
 /// The first error of a restore that has run to its end, if all are about extended attributes.
-fn refused_attribute<'a>(errors: &'a str, target: &Path) -> Option<&'a str> {
+pub(super) fn refused_attribute<'a>(errors: &'a str, target: &Path) -> Option<&'a str> {
     // No file's name can imitate this, since the target's is random.
     let operation = format!(": xattr.LSet {}/", target.display());
     let (_, summary) = errors.rsplit_once("Fatal: There were ")?;

@@ -1,5 +1,5 @@
-//! Shows whether a restore has kept the extended attributes. restic 0.14 reports none that a disk refuses, so a snapshot has
-//! a tag that names the file whose attributes are largest.
+//! The tags of a snapshot that show whether its restore is whole. One has the volume's outline. The other names the file
+//! whose extended attributes are largest, since restic 0.14 reports none that a disk refuses.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use kubus_proto::json::{items, text};
@@ -10,6 +10,17 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
 const PREFIX: &str = "largest-attributes:";
+const OUTLINE_PREFIX: &str = "outline:";
+
+/// The argument of `restic backup`, if the volume's outline is known.
+pub fn outline_tag(inspection: &Inspection) -> Option<String> {
+    inspection.outline.map(|outline| format!("--tag={OUTLINE_PREFIX}{outline}"))
+}
+
+/// The outline in the tag of `snapshot`.
+pub fn outline(snapshot: &Value) -> Option<&str> {
+    items(&snapshot["tags"]).find_map(|tag| text(tag).strip_prefix(OUTLINE_PREFIX))
+}
 
 /// The argument of `restic backup`, if any file has attributes.
 pub fn tag(inspection: &Inspection) -> Option<String> {

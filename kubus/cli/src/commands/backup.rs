@@ -40,7 +40,7 @@ pub(crate) enum Command {
     },
     /// Upload a backup to the cluster's bucket now
     Upload,
-    /// Read all incremental backups of the present claims back, and remove the data of expired ones
+    /// Restore each claim's newest backup as a test, read all incremental backups back, and remove expired data
     Check,
     /// List the backups in a bucket
     List(BucketArgs),

@@ -1,7 +1,7 @@
 //! Finds what a backup of a volume will lack. restic leaves such things out without a message.
 
 use super::attributes::{extended_bytes, extended_bytes_at};
-use super::{flags, walk};
+use super::{Outline, flags, walk};
 use crate::view::View;
 use crate::volume::Volume;
 use rustix::fs::{IFlags, OFlags};
@@ -23,11 +23,14 @@ pub struct Inspection {
     pub largest_attributes: Option<(usize, PathBuf)>,
     /// The number of regular files and directories.
     pub file_count: u64,
+    /// `None` for a block volume, and if the walk has failed.
+    pub outline: Option<Outline>,
 }
 
 #[derive(Default)]
 struct Inspector {
     is_sized: bool,
+    outline: Outline,
     file_count: u64,
     /// By what is lacking: the number of paths, and the first.
     omitted: BTreeMap<String, (u64, String)>,
@@ -43,9 +46,10 @@ impl Inspection {
             1 => format!("the backup lacks {what}: {first}"),
             _ => format!("the backup lacks {what}: {first} and {} more", count - 1),
         };
+        let outline = (result.is_ok() && !view.is_block()).then_some(inspector.outline);
         let failure = result.err().map(|error| format!("cannot check that the backup will restore exactly: {error}"));
         let omissions = inspector.omitted.into_iter().map(describe).chain(failure).collect();
-        Self { omissions, largest_attributes: inspector.largest_attributes, file_count: inspector.file_count }
+        Self { omissions, largest_attributes: inspector.largest_attributes, file_count: inspector.file_count, outline }
     }
 }
 
@@ -60,6 +64,7 @@ impl Inspector {
         self.is_sized = !volume.is_plain();
         self.file(&top, Path::new("."))?;
         walk::descend(&top, Path::new(""), &mut |parent, path, entry, kind| {
+            walk::unless_gone(self.outline.add(path, entry, kind))?;
             if kind.is_dir() || kind.is_file() {
                 walk::open(parent, &entry.file_name(), OFlags::RDONLY)?.map_or(Ok(()), |file| self.file(&file, path))
             } else {

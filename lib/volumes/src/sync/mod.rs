@@ -9,6 +9,7 @@ mod chunks;
 mod flags;
 mod index;
 mod inspection;
+mod outline;
 mod receive;
 mod record;
 mod send;
@@ -19,6 +20,7 @@ pub mod walk;
 
 pub use attributes::extended_bytes_at;
 pub use inspection::Inspection;
+pub use outline::Outline;
 pub use receive::receive;
 pub use send::send;
 

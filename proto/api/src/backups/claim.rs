@@ -26,6 +26,30 @@ pub struct ClaimBackupStatus {
     pub restore_points: Vec<RestorePoint>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
+    /// When a test restore last passed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_proven: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_test: Option<RestoreTest>,
+}
+
+/// The last test restore of the claim's newest backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestoreTest {
+    pub time: Timestamp,
+    pub backup: String,
+    pub result: RestoreTestResult,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreTestResult {
+    Passed,
+    Failed,
+    TimedOut,
+    #[default]
+    NotTried,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

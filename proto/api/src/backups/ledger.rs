@@ -123,6 +123,11 @@ pub struct VolumeEntry {
 }
 
 impl VolumeEntry {
+    /// The second in which a check has last found damage, which is what `generation` has.
+    pub fn damage_found(&self) -> Option<i64> {
+        self.generation.as_ref()?.parse().ok()
+    }
+
     /// The newest backup, unless the cluster's present bucket lacks it.
     pub fn restorable_backup(&self) -> Option<&str> {
         self.newest_backup.as_deref().filter(|name| Some(*name) != self.missing_backup.as_deref())

@@ -4,7 +4,7 @@ mod claim;
 mod ledger;
 mod request;
 
-pub use claim::{ClaimBackup, ClaimBackupSpec, ClaimBackupStatus, RestorePoint};
+pub use claim::{ClaimBackup, ClaimBackupSpec, ClaimBackupStatus, RestorePoint, RestoreTest, RestoreTestResult};
 pub use ledger::{
     BackupLedger, LedgerSpec, LedgerStatus, ListedBackup, Listing, UPLOADS_LEDGER, VOLUMES_LEDGER, VolumeEntry,
     newest_backup, volumes_ledger_path,

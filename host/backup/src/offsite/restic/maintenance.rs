@@ -1,6 +1,7 @@
 //! Reads repositories back, and removes from them what no backup needs.
 
 use super::repository::{Access, Repository};
+use super::trial::{self, Newest, Subject};
 use super::{directory, password, repository_of};
 use crate::offsite::manifest::fingerprint;
 use crate::offsite::restore::signed_manifest;
@@ -20,8 +21,6 @@ const PARTS: i64 = 7;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// A younger snapshot may belong to a backup that another control plane has yet to finish.
 const UNFINISHED_AGE: SignedDuration = SignedDuration::from_hours(24);
-/// restic's exit codes for errors in the data, for a missing `config` and for a missing key. Before 0.17, each is 1.
-const DAMAGE_CODES: [i32; 3] = [1, 10, 12];
 
 /// A claim needs a new backup.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +36,7 @@ pub enum Depth {
     All,
 }
 
-/// Checks and prunes every repository, and records the problems.
+/// Tests the restores, checks and prunes every repository, and records the problems.
 pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
     let Uploader { attempt, admin, controller, spec, bucket, .. } = uploader;
     let key = signing::signing_key(controller)?;
@@ -59,11 +58,19 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
         })
         .collect();
     let mut has_damage = !problems.is_empty();
+    let subjects = current.iter().filter_map(|(name, &volume)| {
+        let newest = needed.newest_of(volume).filter(|newest| newest.snapshot.repository == *name)?;
+        Some(Subject { volume, newest, password: password(&key, name) })
+    });
+    let failed_tests = trial::run(uploader, &Vec::from_iter(subjects), depth)?;
+    problems.extend(failed_tests.values().cloned());
     for name in listed.iter().chain(needed.snapshots.keys()).collect::<BTreeSet<_>>() {
         let maintainer = Maintainer { uploader, name, password: password(&key, name) };
         let snapshots = needed.snapshots.get(name);
         let result = match current.get(name) {
             Some(volume) => {
+                // Only the check replaces a damaged repository, and today's part may not have the damage.
+                let depth = if failed_tests.contains_key(name) { Depth::All } else { depth };
                 maintainer.check(volume, snapshots, depth).and_then(|()| maintainer.prune(snapshots, &needed))
             }
             // No backup is added to it, so it goes with the last one that needs it.
@@ -98,8 +105,8 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
 struct Needed {
     /// The IDs, by repository.
     snapshots: BTreeMap<String, BTreeSet<String>>,
-    /// The repository of each volume's newest backup, by the volume's fingerprint. A full backup has none.
-    newest: BTreeMap<String, Option<String>>,
+    /// By the volume's fingerprint. `None` if its newest backup is a full one.
+    newest: BTreeMap<String, Option<Newest>>,
     /// Whether no other snapshot can be needed. Otherwise nothing is deleted.
     is_complete: bool,
 }
@@ -116,8 +123,10 @@ impl Needed {
             needed.is_complete &= manifest.is_some();
             let Some(manifest) = manifest else { continue };
             for id in manifest.volumes.into_keys() {
-                let repository = manifest.snapshots.get(&id).map(|snapshot| snapshot.repository.clone());
-                needed.newest.insert(id, repository);
+                let is_point_in_time = manifest.point_in_time.get(&id) == Some(&true);
+                let snapshot = manifest.snapshots.get(&id).cloned();
+                let newest = snapshot.map(|snapshot| Newest { backup: backup.name(), snapshot, is_point_in_time });
+                needed.newest.insert(id, newest);
             }
             for snapshot in manifest.snapshots.into_values() {
                 needed.snapshots.entry(snapshot.repository).or_default().insert(snapshot.id);
@@ -126,10 +135,14 @@ impl Needed {
         Ok(needed)
     }
 
+    fn newest_of(&self, volume: &LocalVolume) -> Option<&Newest> {
+        self.newest.get(&fingerprint(volume.directory()))?.as_ref()
+    }
+
     /// Whether the volume's newest backup is in a repository that `current` has replaced because of damage.
     fn is_newest_damaged(&self, volume: &LocalVolume, current: &str) -> bool {
-        let newest = self.newest.get(&fingerprint(volume.directory())).and_then(Option::as_deref);
-        volume.backups.generation.is_some() && newest.is_some_and(|repository| repository != current)
+        let newest = self.newest_of(volume);
+        volume.backups.generation.is_some() && newest.is_some_and(|newest| newest.snapshot.repository != current)
     }
 }
 
@@ -153,7 +166,7 @@ fn reports_damage(check: &Output) -> anyhow::Result<bool> {
     ensure!(!is_locked, "it was not checked, since another restic has locked its repository");
     match check.status.code() {
         Some(0) => Ok(false),
-        Some(code) if DAMAGE_CODES.contains(&code) => Ok(true),
+        Some(code) if program::DAMAGE_CODES.contains(&code) => Ok(true),
         _ => Err(program::failure(check).context("it was not checked")),
     }
 }

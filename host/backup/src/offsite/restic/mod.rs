@@ -11,6 +11,7 @@ mod maintenance;
 mod policy;
 mod relay;
 mod repository;
+mod trial;
 
 pub use backup::{Incremental, Saved};
 pub use maintenance::{Depth, maintain};
