@@ -13,6 +13,7 @@ pub mod local_volume;
 mod manifest;
 pub mod restic;
 pub mod restore;
+mod retained;
 mod signing;
 mod skipped;
 pub mod survey;

@@ -314,7 +314,7 @@ impl<'a> Uploader<'a> {
         }
     }
 
-    /// The value of [`Retention::claims`]. The cluster's objects count as a claim that every backup has.
+    /// The value of [`Retention::claims`].
     fn partial_backups_by_claim(&self, all: &[Backup], survey: &Survey) -> anyhow::Result<Vec<BTreeSet<String>>> {
         let mut partial = Vec::new();
         let mut can_read = true;
@@ -330,18 +330,7 @@ impl<'a> Uploader<'a> {
             };
             partial.push((backup, manifest));
         }
-        let mut claims: Vec<BTreeSet<String>> = vec![partial.iter().map(|(backup, _)| backup.name()).collect()];
-        for volume in survey.volumes.iter().filter(|volume| !volume.policy.is_excluded) {
-            let having = partial.iter().filter(|(backup, manifest)| match manifest {
-                Some(manifest) => manifest.volumes.contains_key(&fingerprint(volume.directory())),
-                None => backup.nodes.contains(&volume.node),
-            });
-            let names = having.map(|(backup, _)| backup.name()).collect();
-            if !claims.contains(&names) {
-                claims.push(names);
-            }
-        }
-        Ok(claims)
+        Ok(super::retained::by_claim(&partial, &survey.volumes))
     }
 
     fn delete_expired(&self, survey: &Survey, needed: &BTreeSet<String>) -> anyhow::Result<()> {
