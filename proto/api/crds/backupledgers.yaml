@@ -92,7 +92,7 @@ spec:
                   description: Whether the last check found damaged backups of a claim.
                 restoredFrom:
                   type: string
-                  description: The backup that the cluster started from, until it has uploaded a complete one.
+                  description: The backup that the cluster started from, until it has uploaded one while no claim lacked its data.
                 drillOf:
                   type: string
                   description: The bucket of the cluster that this one is a copy of.

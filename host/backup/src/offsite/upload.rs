@@ -138,6 +138,9 @@ impl<'a> Uploader<'a> {
             record.signer = Some(signer.clone());
             if gaps.is_empty() {
                 record.last_complete = Some(backup.time);
+            }
+            // A busy claim must not keep the restore open, since each outage of a node would then stop the uploads.
+            if gaps.is_empty() || survey.gaps().is_empty() {
                 record.restored_from = None;
             }
         })?;

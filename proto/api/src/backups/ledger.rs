@@ -66,7 +66,7 @@ pub struct LedgerStatus {
     /// Whether damaged backups of a claim are among those problems.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_found_damage: Option<bool>,
-    /// The backup that the cluster started from, until it has uploaded a complete one.
+    /// The backup that the cluster started from, until it has uploaded one while no claim lacked its data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
     /// The bucket of the cluster that this one is a copy of.
