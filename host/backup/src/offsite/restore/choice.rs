@@ -3,7 +3,7 @@
 use crate::offsite::catalog::{Backup, State};
 use crate::offsite::manifest::{Manifest, Snapshot, fingerprint};
 use crate::offsite::survey::LocalVolume;
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
@@ -21,6 +21,19 @@ pub enum Proof {
         manifest: Manifest,
         signer: String,
     },
+}
+
+/// The refusal to choose between a volume's newest data, which may be unusable, and older data.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "it changed while the backup {backup} was taken, so that data may be unusable; take it with --backup {backup}{alternative}"
+)]
+pub struct Inconsistent {
+    backup: String,
+    /// The end of the message.
+    alternative: String,
+    /// The time of the refused data.
+    pub time: Timestamp,
 }
 
 /// A finished backup.
@@ -67,15 +80,16 @@ impl Candidate {
         self.manifest().is_some_and(|manifest| manifest.inconsistent.contains(&fingerprint(volume.directory())))
     }
 
-    /// The refusal to choose between its data, which may be unusable, and the older data of `alternative`.
-    pub fn refuse_inconsistent(&self, subject: &str, alternative: Option<&Self>) -> anyhow::Error {
-        let name = self.backup.name();
-        let older = alternative.map(|older| format!(", or the older data of --backup {}", older.backup.name()));
-        anyhow!(
-            "{subject} changed while the backup {name} was taken, so that data may be unusable; \
-             take it with --backup {name}{}",
-            older.unwrap_or_default()
-        )
+    /// An [`Inconsistent`] that offers the newest consistent copy among `others`, which all have the volume.
+    pub fn refuse_inconsistent<'a>(
+        &self,
+        volume: &LocalVolume,
+        others: impl IntoIterator<Item = &'a Self>,
+    ) -> anyhow::Error {
+        let older = others.into_iter().filter(|other| !other.is_inconsistent(volume)).max_by_key(|other| other.rank());
+        let alternative = older.map(|older| format!(", or the older data of --backup {}", older.backup.name()));
+        let alternative = alternative.unwrap_or_default();
+        Inconsistent { backup: self.backup.name(), alternative, time: self.time_of(volume) }.into()
     }
 
     pub fn is_incremental(&self) -> bool {
@@ -135,7 +149,14 @@ pub fn newest<'a>(all: &'a [Candidate], cluster: Option<&str>, signer: Option<&s
     let inconsistent = newest.manifest().map_or(0, |manifest| manifest.inconsistent.len());
     if inconsistent > 0 {
         let complete = series(all, cluster, signer)?.into_iter().find(|other| other.backup.state == State::Complete);
-        return Err(newest.refuse_inconsistent(&format!("{inconsistent} claim(s)"), complete));
+        let older =
+            complete.map(|older| format!(", or the older objects and data of --backup {}", older.backup.name()));
+        let name = newest.backup.name();
+        bail!(
+            "{inconsistent} claim(s) changed while the backup {name} was taken, so their data may be unusable; \
+             take it with --backup {name}, whose restore names them{}",
+            older.unwrap_or_default()
+        );
     }
     Ok(newest)
 }
@@ -195,13 +216,20 @@ pub fn as_of<'a>(
     let may_have_failed = chosen.backup.state == State::Partial && volume.is_used() && !volume.policy.is_excluded;
     let is_earlier = |other: &&Candidate| {
         let is_related = other.backup.cluster == chosen.backup.cluster && other.signer() == chosen.signer();
-        let is_usable = other.signer().is_some() && !other.is_inconsistent(volume);
-        may_have_failed && is_related && is_usable && other.rank() < chosen.rank()
+        may_have_failed && is_related && other.signer().is_some() && other.rank() < chosen.rank()
     };
     let with_holder =
         |candidate: &'a Candidate| Some((candidate, candidate.holder(volume.directory(), &volume.node)?.as_str()));
-    let holding = all.iter().filter(is_earlier).chain([chosen]).filter_map(with_holder);
-    holding.max_by_key(|(candidate, _)| candidate.rank()).context("no backup has its data")
+    if let Some(found) = with_holder(chosen) {
+        return Ok(found);
+    }
+    let earlier: Vec<(&Candidate, &str)> = all.iter().filter(is_earlier).filter_map(with_holder).collect();
+    let newest = earlier.iter().copied().max_by_key(|(candidate, _)| candidate.rank());
+    let (from, holder) = newest.context("no backup has its data")?;
+    if from.is_inconsistent(volume) {
+        return Err(from.refuse_inconsistent(volume, earlier.iter().map(|(candidate, _)| *candidate)));
+    }
+    Ok((from, holder))
 }
 
 /// The named backup, or else the newest one up to `at` that the cluster signed and that has the volume.
@@ -235,8 +263,7 @@ pub fn for_volume<'a>(
     match (newest, unsigned) {
         (Some((newest, _)), _) if newest.is_inconsistent(volume) => {
             let others = trusted().map(|(candidate, _)| candidate).filter(|candidate| is_early(candidate));
-            let consistent = others.filter(|other| !other.is_inconsistent(volume)).max_by_key(|other| other.rank());
-            Err(newest.refuse_inconsistent("it", consistent))
+            Err(newest.refuse_inconsistent(volume, others))
         }
         (Some(newest), _) => Ok(newest),
         (None, Some((unsigned, _))) => {
@@ -309,13 +336,19 @@ mod tests {
             manifest.inconsistent.extend((index == 1).then(|| fingerprint("data")));
         }
         let volume = LocalVolume::example(serde_json::json!({}), "node", "data");
-        let refusals = [newest(&all[..2], None, None).err(), for_volume(&volume, None, None, &all, Some("k")).err()];
+        let refusals = [
+            newest(&all[..2], None, None).err(),
+            for_volume(&volume, None, None, &all, Some("k")).err(),
+            for_volume(&volume, None, Some(all[1].backup.time), &all, Some("k")).err(),
+            as_of(&volume, &all[2], &all).err(),
+        ];
         for refusal in refusals.map(|error| error.expect("refused").to_string()) {
             let is_offered = |candidate: &Candidate| refusal.contains(&format!("--backup {}", candidate.backup.name()));
             assert!(all[..2].iter().all(is_offered), "{refusal}");
         }
         assert!(for_volume(&volume, Some(&all[1]), None, &all, Some("k")).is_ok());
-        assert_eq!(as_of(&volume, &all[2], &all).expect("found").0.rank(), all[0].rank());
+        assert!(for_volume(&volume, None, Some(all[0].backup.time), &all, Some("k")).is_ok());
+        assert_eq!(as_of(&volume, &all[1], &all).expect("found").0.rank(), all[1].rank());
     }
 
     #[test]

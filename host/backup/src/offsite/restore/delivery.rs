@@ -1,6 +1,6 @@
 //! Gives each volume of a restored cluster its newest data.
 
-use super::choice::{self, Candidate};
+use super::choice::{self, Candidate, Inconsistent};
 use super::origin::{self, Copies, Origin, Sources};
 use super::source::Source;
 use super::transfer::{self, Transfer};
@@ -82,8 +82,16 @@ fn plan<'a>(survey: &'a Survey, chosen: &'a Candidate, all: &'a [Candidate]) -> 
         if is_elsewhere || is_outdated {
             continue;
         }
-        if let Ok(sources) = origin::choose(volume, survey, choice::as_of(volume, chosen, all), Copies::All) {
-            by_node.entry(volume.node.as_str()).or_default().push(sources);
+        match origin::choose(volume, survey, choice::as_of(volume, chosen, all), Copies::All) {
+            Ok(sources) => by_node.entry(volume.node.as_str()).or_default().push(sources),
+            Err(error) if volume.is_required() && volume.is_used() && lacks_data(survey, volume) => {
+                let claim = volume.claim();
+                eprintln!("Warning: {claim} gets no data: {error:#}");
+                if error.is::<Inconsistent>() {
+                    eprintln!("Next:  kubus backup restore --key FILE --claim {claim} --backup NAME");
+                }
+            }
+            Err(_) => {}
         }
     }
     by_node

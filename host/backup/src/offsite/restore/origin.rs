@@ -3,9 +3,9 @@
 //! A directory that is in place on a node comes before both; see `plan` and `copies`. The unfinished copy of a move
 //! is in no listing, and a purge renames a copy before it removes a file.
 
-use super::choice::Candidate;
+use super::choice::{Candidate, Inconsistent};
 use crate::offsite::survey::{LocalVolume, Survey};
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use jiff::Timestamp;
 use kubus_api::volume_restore::RestoreSpec;
 use kubus_host::archive::OldCopy;
@@ -60,7 +60,8 @@ pub struct Sources<'a> {
     others: Vec<Origin<'a>>,
 }
 
-/// The newest of the volume's old copies and `backup`, which is from `choice`. Its error counts only if there is no copy.
+/// The newest of the volume's old copies and `backup`, which is from `choice`. Its error counts unless there is a
+/// copy, which must be newer than any data that was refused as [`Inconsistent`].
 pub fn choose<'a>(
     volume: &'a LocalVolume,
     survey: &'a Survey,
@@ -84,7 +85,9 @@ pub fn choose<'a>(
     // Some backups know their time only in seconds. Among equals the last wins, which is the backup.
     let usable = others.iter().enumerate().filter(|(_, origin)| is_usable(origin));
     let newest = usable.filter_map(|(index, origin)| Some((origin.time(volume)?.as_second(), index))).max();
-    let Some((_, index)) = newest else {
+    let refusal = backup.as_ref().err().and_then(|error| error.downcast_ref::<Inconsistent>());
+    let refused_second = refusal.map(|refusal| refusal.time.as_second());
+    let Some((_, index)) = newest.filter(|(second, _)| Some(*second) > refused_second) else {
         backup?;
         bail!("no backup has its data");
     };
@@ -108,11 +111,18 @@ pub fn for_request<'a>(
     } else {
         Copies::All
     };
-    let sources = choose(volume, survey, backup, copies)?;
+    let (namespace, name) = volume.claim_key();
+    let sources = choose(volume, survey, backup, copies).map_err(|error| {
+        if spec.lost_node.is_some() && error.is::<Inconsistent>() {
+            return anyhow!(
+                "{error}; to choose, run: kubus volume restore {name} -n {namespace} --to-node {target} --backup NAME"
+            );
+        }
+        error
+    })?;
     if let Origin::OldCopy { node, .. } = sources.chosen
         && node != target
     {
-        let (namespace, name) = volume.claim_key();
         bail!(
             "{node} keeps an old copy of {}, which is newer than any backup; use it with \
              `kubus volume restore {name} -n {namespace} --to-node {node}`, or take the backup with --overwrite",
@@ -129,6 +139,9 @@ impl Sources<'_> {
             format!("{} goes to {target}, from {}", self.volume.claim(), self.chosen.describe(now)),
             format!("  Its data is from {}", self.age(self.chosen, now)),
         ];
+        if matches!(self.chosen, Origin::Backup { from, .. } if from.is_inconsistent(self.volume)) {
+            lines.push("  Warning: it changed while it was read, so this data may be unusable".to_owned());
+        }
         lines.extend(self.describe_others(now).iter().map(|line| format!("  {line}")));
         lines
     }
@@ -170,7 +183,10 @@ mod tests {
             survey.listings.insert(node.to_owned(), serde_json::from_value(listing).expect("a listing"));
         }
         let from = Candidate { backup: Backup::new(Timestamp::constant(10, 0), "own"), proof: Proof::Unsigned };
-        let backup = (!has("unsaved")).then_some((&from, "lost")).context("never backed up");
+        let backup = match has("inconsistent") {
+            true => Err(from.refuse_inconsistent(&volume, None)),
+            false => (!has("unsaved")).then_some((&from, "lost")).context("never backed up"),
+        };
         let spec = RestoreSpec {
             overwrite: has("overwrite"),
             backup: has("named").then(|| from.backup.name()),
@@ -198,6 +214,10 @@ mod tests {
             ("a:uid:11 overwrite", "backup, 1 more"),
             ("a:uid:11 named", "backup, 1 more"),
             ("a:uid:1 unsaved", "copy on a"),
+            ("a:uid:11 inconsistent", "copy on a"),
+            ("a:uid:9 inconsistent", "may be unusable"),
+            ("b:uid:9 inconsistent", "may be unusable"),
+            ("a:uid:9 inconsistent automatic", "--to-node a --backup NAME"),
             ("a:uid:unknown unsaved", "never backed up"),
         ] {
             assert!(outcome(words).contains(expected), "{words}: {}", outcome(words));

@@ -93,7 +93,7 @@ impl<'a> ClaimPlanner<'a> {
             // A claim that stays as it is gets no data.
             let may_be_filled = existing.is_none() || self.args.overwrite;
             if may_be_filled && from.is_inconsistent(volume) && self.args.backup.is_none() {
-                return Err(from.refuse_inconsistent("it", None));
+                return Err(from.refuse_inconsistent(volume, None));
             }
             if from.rank() != self.contents.from.rank() {
                 notes.push(format!("Warning: the backup lacks it, so its data is from {}", from.backup.name()));
