@@ -36,6 +36,9 @@ pub struct Listing {
     /// For `names` and `deleted`, the second of each directory's last change. Its arrival and its deletion are changes.
     #[serde(default)]
     pub changed: BTreeMap<String, i64>,
+    /// Whether the host can restore only full backups.
+    #[serde(default)]
+    pub lacks_restic: bool,
 }
 
 /// The result of [`write`].
@@ -144,7 +147,8 @@ pub fn list(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<Listi
     let with_time = |name: &String| Some((name.clone(), directory.join(name).metadata().ok()?.ctime()));
     changed.extend(names.iter().filter_map(with_time));
     let old_copies = kubus_volumes::old_copies::list(&directory);
-    Ok(Listing { directory, names, deleted, changed, old_copies })
+    let lacks_restic = super::restic::program::find().is_err();
+    Ok(Listing { directory, names, deleted, changed, old_copies, lacks_restic })
 }
 
 fn volumes(directory: &Path) -> anyhow::Result<Vec<Volume>> {

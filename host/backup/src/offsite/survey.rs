@@ -236,6 +236,7 @@ mod tests {
             deleted: [].into(),
             old_copies: Vec::new(),
             changed: [].into(),
+            lacks_restic: false,
         };
         let listings = [("a".to_owned(), listing)].into();
         let survey = Survey { volumes: volumes.into_iter().flatten().collect(), listings, ..Survey::default() };

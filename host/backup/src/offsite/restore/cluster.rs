@@ -41,6 +41,7 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
     );
     let source = Source::open(&args, home)?;
     let chosen = choose(&args, &source, &progress)?;
+    delivery::check_host(&chosen, &source.candidates)?;
     ensure!(
         !args.drill || existing.is_none() || progress.is_drill(),
         "--drill: this cluster has replaced the original; restore a drill into an empty home"

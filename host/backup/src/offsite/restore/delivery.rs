@@ -5,14 +5,28 @@ use super::origin::{self, Copies, Origin, Sources};
 use super::source::Source;
 use super::transfer::{self, Transfer};
 use super::{legacy, reservation, survivors};
+use crate::offsite::catalog::State;
 use crate::offsite::copies;
 use crate::offsite::survey::{LocalVolume, Presence, Survey};
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use kubus_api::volume_operation::VolumeOperation;
 use kubus_host::archive::Written;
 use kubus_host::{Admin, ClusterSpec, Progress, Request, step};
 use std::collections::BTreeMap;
+
+/// Fails if [`run`] may need restic and this host has none, so that no cluster starts without its data.
+pub fn check_host(chosen: &Candidate, all: &[Candidate]) -> anyhow::Result<()> {
+    let may_be_used = |other: &&Candidate| {
+        chosen.backup.state == State::Partial
+            && other.backup.cluster == chosen.backup.cluster
+            && other.rank() < chosen.rank()
+    };
+    if chosen.is_incremental() || all.iter().filter(may_be_used).any(Candidate::is_incremental) {
+        kubus_host::restic::program::find().context("cannot restore the volumes")?;
+    }
+    Ok(())
+}
 
 /// Returns the volumes to the nodes that are there, and with `is_moving` the other nodes' volumes to this host.
 pub fn run(

@@ -5,7 +5,7 @@
 
 use super::choice::{Candidate, Inconsistent};
 use crate::offsite::survey::{LocalVolume, Survey};
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use jiff::Timestamp;
 use kubus_api::volume_restore::RestoreSpec;
 use kubus_host::archive::OldCopy;
@@ -35,6 +35,16 @@ impl Origin<'_> {
     /// Whether it is the archive of `node` in `backup`.
     pub fn is_archive(&self, backup: &Candidate, node: &str) -> bool {
         matches!(self, Self::Backup { from, holder } if from.backup.name() == backup.backup.name() && *holder == node)
+    }
+
+    /// Fails if the host of `target` cannot read it.
+    pub fn check_target(&self, survey: &Survey, target: &str) -> anyhow::Result<()> {
+        let needs_restic = matches!(self, Self::Backup { from, .. } if from.is_incremental());
+        ensure!(
+            !needs_restic || survey.listings.get(target).is_none_or(|listing| !listing.lacks_restic),
+            "restic is not installed on the host of {target}; install Kubus there from its package or archive, or restic"
+        );
+        Ok(())
     }
 
     fn describe(&self, now: Timestamp) -> String {
@@ -129,6 +139,7 @@ pub fn for_request<'a>(
             volume.claim()
         );
     }
+    sources.chosen.check_target(survey, target)?;
     Ok(sources)
 }
 
@@ -166,6 +177,7 @@ impl Sources<'_> {
 mod tests {
     use super::*;
     use crate::offsite::catalog::Backup;
+    use crate::offsite::manifest::{Manifest, Snapshot};
     use crate::offsite::restore::choice::Proof;
     use anyhow::Context;
     use serde_json::json;
@@ -197,6 +209,20 @@ mod tests {
             Ok(Sources { chosen: Origin::Backup { .. }, others, .. }) => format!("backup, {} more", others.len()),
             Ok(Sources { chosen: Origin::OldCopy { node, .. }, .. }) => format!("copy on {node}"),
             Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn host_without_restic_takes_only_full_backups() {
+        let listing = json!({"directory": "/v", "names": [], "deleted": [], "lacks_restic": true});
+        let mut survey = Survey::default();
+        survey.listings.insert("a".to_owned(), serde_json::from_value(listing).expect("a listing"));
+        let snapshot = Snapshot { repository: String::new(), id: String::new(), time: Timestamp::UNIX_EPOCH };
+        let incremental = Manifest { snapshots: [(String::new(), snapshot)].into(), ..Manifest::default() };
+        for (manifest, is_accepted) in [(Manifest::default(), true), (incremental, false)] {
+            let proof = Proof::Signed { manifest, signer: String::new() };
+            let from = Candidate { backup: Backup::new(Timestamp::UNIX_EPOCH, "own"), proof };
+            assert_eq!(Origin::Backup { from: &from, holder: "a" }.check_target(&survey, "a").is_ok(), is_accepted);
         }
     }
 

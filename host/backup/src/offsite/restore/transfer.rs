@@ -56,6 +56,7 @@ pub fn run(admin: &Admin, source: &Source, survey: &Survey, transfer: &Transfer<
     let target = transfer.target;
     let volumes = &transfer.volumes;
     let host = survey.host_of(target).with_context(|| format!("no host with the node {target} responds"))?;
+    transfer.origin.check_target(survey, target)?;
     let progress = step(format!("Restoring {} volume(s) on {target}", volumes.len()));
     let mut written = Written::default();
     let (result, holder) = match transfer.origin {

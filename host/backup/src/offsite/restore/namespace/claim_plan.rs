@@ -6,7 +6,7 @@ use super::marks::{DATA_REPLACED, Marks, RESTORED_FROM, RESTORING};
 use super::placement::{Place, Placement, class_of};
 use super::target::{Target, claims_path, pods_path};
 use crate::mapping::{Mapping, Object};
-use crate::offsite::restore::origin::{self, Copies};
+use crate::offsite::restore::origin::{self, Copies, Origin};
 use crate::offsite::survey::{LocalVolume, Presence, uses_claim};
 use crate::volume_move::capacity_bytes;
 use anyhow::{Context, bail, ensure};
@@ -132,6 +132,17 @@ impl<'a> ClaimPlanner<'a> {
                 ClaimAction::CreateEmpty
             }
         };
+        let target = match &action {
+            ClaimAction::Create(place) => Some(&place.node),
+            ClaimAction::Fill | ClaimAction::Replace => {
+                existing.and_then(|claim| self.live_volume(claim)).map(|live| &live.node)
+            }
+            ClaimAction::Keep | ClaimAction::Done | ClaimAction::CreateEmpty => None,
+        };
+        if let Some(((volume, holder), target)) = data.zip(target) {
+            Origin::Backup { from: self.contents.backup_of(volume), holder }
+                .check_target(&self.target.survey, target)?;
+        }
         Ok(ClaimStep { original, mapped, existing, data, action, notes })
     }
 
