@@ -334,7 +334,7 @@ fn missing_data(volume: &Value, exists: bool, state: &State) -> Option<String> {
     let claim = text(&reference["name"]);
     let ledger = stored(state, &crate::monitor::ledger_key(VOLUMES_LEDGER)).unwrap_or_default();
     let newest = newest_backup(&ledger, name_of(volume));
-    let restore = |flags: &str| match newest {
+    let restore = |flags: &str| match &newest {
         Some(backup) => format!(
             "The newest backup with it is {backup}: kubus backup restore --key FILE --claim {namespace}/{claim}{flags}"
         ),

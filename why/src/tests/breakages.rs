@@ -66,6 +66,9 @@ async fn lost_local_data_is_named_with_its_node_and_backup() {
             fake.objects.swap(0, 1);
         }
     }
+    let former = patched(ledger.clone(), "status: {volumes: {v: {missingBackup: b1}}}");
+    let report = Fake::with([&pending, &claim, &volume, &former].map(Value::clone)).explain().await;
+    assert!(report.cause.is_some_and(|cause| cause.message.contains("b1, which the present bucket lacks")));
     let found = crate::problems(&Fake::with([&pending, &claim, &volume].map(Value::clone)), None).await;
     assert!(found.items.iter().any(|report| verdict(report) == "node/n1 VolumeUnavailable"), "{found:#?}");
     let fake = Fake::with([waiting.clone(), claim.clone(), node(), event("FailedMount", "is missing:")]);

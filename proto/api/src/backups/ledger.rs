@@ -168,8 +168,14 @@ pub fn volumes_ledger_path() -> String {
     BackupLedger::path_of("", VOLUMES_LEDGER)
 }
 
-/// The newest backup with the data of a PersistentVolume, given its name. `ledger` is the object at
-/// [`volumes_ledger_path`], or null. It is not decoded, because it has every volume.
-pub fn newest_backup<'a>(ledger: &'a Value, volume: &str) -> Option<&'a str> {
-    ledger["status"]["volumes"][volume]["newestBackup"].as_str()
+/// The newest backup with the data of a PersistentVolume, given its name, as a message names it. `ledger` is the object
+/// at [`volumes_ledger_path`], or null. It is not decoded, because it has every volume.
+pub fn newest_backup(ledger: &Value, volume: &str) -> Option<String> {
+    let entry = &ledger["status"]["volumes"][volume];
+    let name = entry["newestBackup"].as_str()?;
+    // It is still named, since "no backup" would advise giving the data up.
+    if entry["missingBackup"].as_str() == Some(name) {
+        return Some(format!("{name}, which the present bucket lacks (add --bucket URL for a former one)"));
+    }
+    Some(name.to_owned())
 }
