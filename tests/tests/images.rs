@@ -1,9 +1,11 @@
 //! `kubus image load` from a workstation that has only a kubeconfig, to hosts with Docker daemons of their own.
 #![allow(clippy::unwrap_used)]
 
+use crate::offsite::bucket::Bucket;
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::{Host, Size, Testbed, command, form_cluster};
 use serde_json::json;
+use std::net::Ipv4Addr;
 use std::process::Command;
 
 /// Runs a script outside the hosts, with the sandbox's Docker daemon.
@@ -69,4 +71,56 @@ fn loaded_image_reaches_present_and_later_nodes() {
 
     workstation(&testbed, "$KUBUS image remove docker.io/library/shop --as developer").unwrap();
     assert_eq!(testbed.kubus(&["get", "clusterimages", "-o", "name"]).unwrap(), "");
+}
+
+#[test]
+fn loaded_image_is_backed_up_once_and_returns_with_the_cluster() {
+    kubus_tests::require::docker();
+    let size = Size { control_planes: 1, workers: 1, has_engines: true, ..Size::default() };
+    let testbed = Testbed::without_cluster(size, program("kubus").parent().unwrap()).unwrap();
+    let [first, spare] = &testbed.hosts[..] else { panic!("two hosts") };
+    let run = |host: &Host, line: &str| host.kubus(&Vec::from_iter(line.split_whitespace()));
+    let [a, b, c, _] = first.address.octets();
+    let bucket = Bucket::start(Ipv4Addr::new(a, b, c, 254).into());
+    let directory = tempfile::tempdir().unwrap();
+    let [key, credentials] = ["key", "s3.env"].map(|name| directory.path().join(name).display().to_string());
+    std::fs::write(&credentials, "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
+    let recipient = run(first, &format!("backup key {key}")).unwrap();
+    let up = format!(
+        "up --runtime=docker --address={} --node-name={} --disable=ingress --backup-bucket={} \
+         --backup-credentials={credentials} --backup-recipient={recipient} --backup-interval=0 \
+         --backup-retention=1 --backup-keep-daily=0 --backup-keep-weekly=0",
+        first.address, first.name, bucket.url
+    );
+    run(first, &up).unwrap();
+    run(first, "create clusterrolebinding developer --clusterrole=cluster-admin --user=developer").unwrap();
+    workstation(&testbed, "mkdir shop; cp $(command -v busybox) shop").unwrap();
+    let upload = || {
+        run(first, "backup upload").unwrap();
+        Vec::from_iter(bucket.contents().objects.keys().filter(|name| name.starts_with("images/")).cloned())
+    };
+
+    release(&testbed, "one");
+    let old = upload();
+    assert_eq!(old.len(), 1);
+    assert_eq!(upload(), old);
+
+    release(&testbed, "two");
+    command::output(Command::new("find").arg(first.home()).args(["-path", "*/loaded-images/*", "-delete"])).unwrap();
+    let error = format!("{:#}", run(first, "backup upload").unwrap_err());
+    assert!(error.contains("the image shop:latest"), "{error}");
+    release(&testbed, "two");
+    let new = upload();
+    assert!(new.len() == 1 && new != old, "{new:?}");
+
+    let backup = run(first, "get backupledger offsite -o jsonpath={.status.lastBackup}").unwrap();
+    first.lose_disk().unwrap();
+    let restore = format!(
+        "backup restore --replace --bucket={} --bucket-credentials={credentials} --key={key} \
+         --backup={backup} --address={}",
+        bucket.url, spare.address
+    );
+    run(spare, &restore).unwrap();
+    run(spare, "run shop --image=shop --restart=Never -- /busybox cat /version").unwrap();
+    testbed.wait("the pod", || Ok(run(spare, "logs shop")?.trim() == "two")).unwrap();
 }

@@ -19,7 +19,7 @@ spec:
         type: object
         description: >-
           An image that `kubus image load` has put on the nodes. While it exists, nodes get that name from each other and
-          never from a registry. The image's data is on the nodes' disks, and in no backup.
+          never from a registry. The image's data is on the nodes' disks, and in off-site backups.
         required: [spec]
         properties:
           spec:

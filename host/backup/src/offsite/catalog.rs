@@ -17,7 +17,7 @@ const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(24);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
     Unfinished,
-    /// It lacks the volumes of some node.
+    /// It lacks a volume or a loaded image.
     Partial,
     Complete,
 }

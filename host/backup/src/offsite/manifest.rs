@@ -38,6 +38,19 @@ pub struct Manifest {
     /// The volumes that changed while they were read, and so make the backup partial, by the same fingerprint.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub inconsistent: BTreeSet<String>,
+    /// The loaded images, by a fingerprint of their content. Release 0.5.0 would reject them in `archives`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, StoredImage>,
+}
+
+/// The archive of a loaded image for one architecture. Several backups can name it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StoredImage {
+    /// Its name in the bucket.
+    pub object: String,
+    pub sha256: String,
+    /// The [`fingerprint`] of the public key that it is encrypted for.
+    pub recipient: String,
 }
 
 /// A restic snapshot. Its ID is its digest, and it has those of its data, so the manifest's signature covers them.
@@ -71,6 +84,12 @@ pub fn fingerprint(bytes: impl AsRef<[u8]>) -> String {
 }
 
 impl Manifest {
+    /// The signed digest of an object in the bucket.
+    pub fn sha256_of(&self, object: &str) -> Option<&String> {
+        let image = self.images.values().find(|image| image.object == object);
+        self.archives.get(object).or(image.map(|image| &image.sha256))
+    }
+
     pub fn sign(&self, key: &Ed25519KeyPair) -> anyhow::Result<Vec<u8>> {
         let manifest = serde_json::to_string(self)?;
         let signature = STANDARD.encode(key.sign(manifest.as_bytes()));

@@ -6,6 +6,7 @@ pub mod catalog;
 pub mod copies;
 mod coverage;
 mod health;
+mod images;
 pub mod index;
 mod key;
 mod known_signers;

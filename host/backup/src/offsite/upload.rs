@@ -3,6 +3,7 @@
 use super::application::changed_while_read;
 use super::attempt::Attempt;
 use super::catalog::{self, Backup, Retention, State};
+use super::images::{self, ImageUpload};
 use super::manifest::{self, Hashed, Manifest, fingerprint};
 use super::restic::{Contents, Incremental, Saved};
 use super::restore::signed_manifest;
@@ -57,11 +58,18 @@ impl<'a> Uploader<'a> {
     pub fn upload(&self, earlier: &[Backup], partial: Option<&Backup>) -> anyhow::Result<Option<String>> {
         let key = signing::key_for_upload(self.controller, &self.bucket, earlier)?;
         let mut backup = self.new_backup(earlier);
+        // First, so that a long upload does not separate the objects from the volumes.
+        let mut loaded = ImageUpload::new(self, &key, earlier);
+        loaded.add_loaded(&backup)?;
         let progress = self.attempt.begin("Reading the cluster's objects")?;
         let directory = self.admin.home.root().join(kubus_host::OFFSITE_DIRECTORY);
         std::fs::create_dir_all(&directory)?;
         self.admin.wait(local::download(&self.admin.bus, &directory.join(OBJECTS_FILE), &progress))?;
         drop(progress);
+        // The objects may name an image that was loaded meanwhile.
+        loaded.add_loaded(&backup)?;
+        // With a new image it is better than the partial backup, whatever else it lacks.
+        let partial = if loaded.has_new { None } else { partial };
         // After the objects, so that it has every volume that they have.
         let survey =
             if self.offsite.has_volumes() { Survey::take(self.admin)? } else { Survey::of_objects(self.admin)? };
@@ -70,6 +78,7 @@ impl<'a> Uploader<'a> {
             backup: backup.name(),
             epoch: self.spec.epoch,
             revision: survey.revision,
+            images: loaded.stored,
             ..Manifest::default()
         };
         let skipped = if self.offsite.has_volumes() { Skipped::report(self)? } else { Skipped::default() };
@@ -78,8 +87,8 @@ impl<'a> Uploader<'a> {
             |volume: &LocalVolume| matches!(&incremental, Some(Ok(incremental)) if incremental.is_lacking(volume));
         let can_gain = survey.volumes.iter().any(|volume| is_lacking(volume) && survey.is_readable(volume));
         let was_inconsistent = matches!(&incremental, Some(Ok(incremental)) if incremental.was_inconsistent());
-        if partial.is_some() && !can_gain && (was_inconsistent || !skipped.gaps.is_empty() || !survey.gaps().is_empty())
-        {
+        let has_gaps = !loaded.gaps.is_empty() || !skipped.gaps.is_empty() || !survey.gaps().is_empty();
+        if partial.is_some() && !can_gain && (was_inconsistent || has_gaps) {
             return Ok(None);
         }
         let mut gaps = match &incremental {
@@ -92,6 +101,7 @@ impl<'a> Uploader<'a> {
             None => Vec::new(),
         };
         gaps.extend(skipped.gaps);
+        gaps.extend(loaded.gaps.into_values());
         let is_gained = |volume: &LocalVolume| {
             is_lacking(volume) && manifest.volumes.contains_key(&fingerprint(volume.directory()))
         };
@@ -276,7 +286,7 @@ impl<'a> Uploader<'a> {
     }
 
     /// Compresses, encrypts and uploads what `write` writes. Passes its SHA-256 to `before_completion`, and returns it.
-    fn put_archive(
+    pub(super) fn put_archive(
         &self,
         name: &str,
         write: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>,
@@ -337,7 +347,8 @@ impl<'a> Uploader<'a> {
     }
 
     fn delete_expired(&self, survey: &Survey, needed: &BTreeSet<String>) -> anyhow::Result<()> {
-        let all = catalog::backups(&self.bucket.list()?);
+        let objects = self.bucket.list()?;
+        let all = catalog::backups(&objects);
         // This host may not have applied a higher retention yet.
         let shared = self.admin.all::<ClusterSettings>().get_opt(settings::NAME)?.unwrap_or_default().spec.values;
         let count = catalog::higher_count(self.spec.settings.backup_retention, shared.get("backup-retention")).into();
@@ -352,13 +363,15 @@ impl<'a> Uploader<'a> {
         let cluster = &self.spec.id;
         let epoch = self.spec.epoch;
         let retention = Retention { cluster, epoch, count, daily, weekly, holds, needed, of_deleted, claims };
-        for backup in catalog::expired(&all, &retention, Timestamp::now()) {
+        let expired = catalog::expired(&all, &retention, Timestamp::now());
+        for backup in &expired {
             anyhow::ensure!(self.attempt.job.has_lease(), "this control plane has lost the Lease");
             // First, so that what an interruption leaves counts as unfinished.
             self.bucket.delete(&backup.cluster_object())?;
             let volumes = backup.nodes.iter().map(|node| backup.volumes_object(node));
             volumes.chain(backup.manifest_object()).try_for_each(|name| self.bucket.delete(&name))?;
         }
-        Ok(())
+        let is_retained = |backup: &&Backup| expired.iter().all(|other| other.name() != backup.name());
+        images::delete_unneeded(self, &objects, &Vec::from_iter(all.iter().filter(is_retained)))
     }
 }

@@ -51,7 +51,8 @@ pub fn pack(chunk: &[u8]) -> io::Result<Vec<u8>> {
     zstd::bulk::compress(chunk, COMPRESSION_LEVEL)
 }
 
-pub(super) fn unpack(expected: &str, packed: &[u8]) -> io::Result<Vec<u8>> {
+/// The reverse of [`pack`]. Fails unless the chunk has the `expected` digest.
+pub fn unpack(expected: &str, packed: &[u8]) -> io::Result<Vec<u8>> {
     let chunk = zstd::bulk::decompress(packed, CHUNK_LIMIT_BYTES).ok().filter(|chunk| digest(chunk) == expected);
     chunk.ok_or_else(|| io::Error::other(format!("the chunk {expected} is damaged")))
 }

@@ -12,7 +12,7 @@ mod store;
 mod tests;
 
 pub use archive::{SavedImage, read_archive};
-pub use chunk::{digest, pack};
+pub use chunk::{digest, pack, unpack};
 pub use manifest::{Manifest, Part};
 pub use spool::Spool;
 pub use store::ChunkStore;

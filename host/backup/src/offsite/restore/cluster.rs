@@ -3,7 +3,7 @@
 use super::choice::{self, Candidate};
 use super::original::{self, Fields, NewHost, Original};
 use super::source::Source;
-use super::{RestoreArgs, delivery, unpack};
+use super::{RestoreArgs, delivery, images, unpack};
 use crate::offsite::catalog::State;
 use crate::offsite::survey::LocalVolume;
 use crate::offsite::upload::{CONFIG_FILE, HOSTS_FILE, Hosts};
@@ -70,8 +70,14 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
         {
             eprintln!("Warning: cannot write to the bucket: {error:#}");
         }
-        delivery::run(admin, &source, &chosen, &mut progress, args.all_volumes)?;
-        finish(admin, &mut progress)
+        // First, so that a pod finds its image when it gets its data. A failure must not keep the data from the others.
+        let images = images::run(admin, &source, &chosen);
+        let rest = delivery::run(admin, &source, &chosen, &mut progress, args.all_volumes)
+            .and_then(|()| finish(admin, &mut progress));
+        match (images, rest) {
+            (Err(images), Err(rest)) => bail!("{images:#}\n{rest:#}"),
+            (images, rest) => images.and(rest),
+        }
     })
     .await
 }

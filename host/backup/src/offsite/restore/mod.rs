@@ -6,6 +6,7 @@ mod claims;
 mod cluster;
 mod delivery;
 pub mod facts;
+mod images;
 mod legacy;
 pub mod namespace;
 pub mod node_loss;

@@ -80,7 +80,7 @@ impl Source {
         object: &str,
         progress: &'a Step,
     ) -> anyhow::Result<impl Read + use<'a>> {
-        let signed = from.manifest().map(|manifest| manifest.archives.get(object).cloned().context("it is not signed"));
+        let signed = from.manifest().map(|manifest| manifest.sha256_of(object).cloned().context("it is not signed"));
         let unreadable = || format!("cannot read {object}");
         let download = Counted { inner: self.bucket.get(object), bytes: 0, progress };
         let download = Hashed::new(download, signed.transpose().with_context(unreadable)?);
