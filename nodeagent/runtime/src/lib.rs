@@ -648,6 +648,10 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Observed, StartError>>;
     /// Creates or updates the cgroup that holds all containers of a pod.
     fn limit_pod<'a>(&'a self, uid: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>>;
+    /// Whether a backup has frozen the pod's cgroup.
+    fn is_pod_paused(&self, _uid: &str) -> bool {
+        false
+    }
     /// Detailed counters of the node's running containers and of their pods.
     fn statistics(&self) -> BoxFuture<'_, Result<Vec<Statistics>, RuntimeError>>;
     /// Whether it can make the mounts below a read-only mount read-only too.

@@ -117,6 +117,33 @@ fn directory_that_changes_is_backed_up_at_one_moment_or_makes_the_backup_partial
 }
 
 #[test]
+fn probes_of_a_paused_pod_do_not_count() {
+    let cluster = cluster(&["--disable=ingress"]);
+    let probe = json!({"httpGet": {"port": 8080, "path": "/hostname"}, "periodSeconds": 1, "failureThreshold": 4});
+    let server = container("c", "exec busybox httpd -f -p 8080 -h /etc", json!({"livenessProbe": probe}));
+    create(&cluster, &pod("web", &[server], json!({})));
+    reaches(&cluster, "web", "Running");
+    let uid = cluster.run("kubus get pod web -o jsonpath={.metadata.uid}");
+    let freeze = |v1: &str, v2: &str| {
+        for (file, value) in [("freezer.state", v1), ("cgroup.freeze", v2)] {
+            // Other tests' cgroups vanish meanwhile, so its exit status says nothing.
+            let pattern = format!("*/pod{}/{file}", uid.trim());
+            let find = std::process::Command::new("find").args(["/sys/fs/cgroup", "-path", &pattern]).output();
+            let found = String::from_utf8(find.expect("find runs").stdout).expect("paths");
+            found.lines().for_each(|path| std::fs::write(path, value).expect("the freezer takes it"));
+        }
+    };
+    freeze("FROZEN", "1");
+    let counts = "kubus get events --field-selector=reason=Unhealthy -o jsonpath={.items[*].count}";
+    cluster.wait_for(counts, LIMIT, |counts| {
+        counts.split(' ').any(|count| count.trim().parse().is_ok_and(|n: u32| n > 5))
+    });
+    freeze("THAWED", "0");
+    let events = cluster.run("kubus get events");
+    assert!(events.contains("paused for a backup") && !events.contains("Killing"), "{events}");
+}
+
+#[test]
 fn troubled_claims_are_reported_and_cost_the_others_nothing() {
     let bucket = Bucket::start([127, 0, 0, 1].into());
     let (cluster, _) = cluster_with_bucket(&bucket);

@@ -108,6 +108,14 @@ impl Cgroup {
         if self.is_slice { slices() } else { self.names.join("/") }
     }
 
+    /// Whether it was told to freeze. A frozen ancestor does not count.
+    pub fn is_frozen(&self) -> bool {
+        let (controller, file) =
+            if is_unified() { ("", "cgroup.freeze") } else { ("freezer", "freezer.self_freezing") };
+        fs::read_to_string(Path::new(ROOT).join(controller).join(self.path()).join(file))
+            .is_ok_and(|flag| flag == "1\n")
+    }
+
     /// Creates the cgroup if necessary, and sets its limits.
     pub async fn limit(&self, limits: &Limits) -> Result<(), RuntimeError> {
         let result = if self.is_slice {

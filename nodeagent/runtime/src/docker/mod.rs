@@ -262,6 +262,10 @@ impl Runtime for DockerRuntime {
         lifecycle::start_container(self, spec, devices).boxed()
     }
 
+    fn is_pod_paused(&self, uid: &str) -> bool {
+        self.pod_cgroup(uid).is_some_and(|group| group.is_frozen())
+    }
+
     fn limit_pod<'a>(&'a self, uid: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
         async move {
             let group = self.pod_cgroup(uid).ok_or_else(|| "the node agent is not root on the Docker host".to_owned());

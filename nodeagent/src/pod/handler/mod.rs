@@ -128,7 +128,12 @@ pub(super) async fn probe(target: Target<'_>, kind: Kind) -> Outcome {
     };
     let seconds = probe.timeout_seconds.and_then(|s| u64::try_from(s).ok()).filter(|s| *s > 0);
     let limit = Duration::from_secs(seconds.unwrap_or(DEFAULT_TIMEOUT_S));
-    try_probe(&target, &probe, limit).await.unwrap_or_else(Outcome::Error)
+    let is_paused = || target.context.runtime.is_pod_paused(super::state::uid(target.pod));
+    match try_probe(&target, &probe, limit).await {
+        // A backup must neither restart a container nor take it out of its Services.
+        Ok(Outcome::Failure(_)) if is_paused() => Outcome::Error("the pod is paused for a backup".to_owned()),
+        outcome => outcome.unwrap_or_else(Outcome::Error),
+    }
 }
 
 /// Expands `$(NAME)` in a probe's command. As in the kubelet, only literal values count: one from `valueFrom` is empty.
