@@ -4,8 +4,10 @@
 use crate::change::Change;
 use crate::node::{NodeInfo, NodeSpec};
 use crate::object_cache::{CacheChange, ObjectChange};
-use crate::plugins::{CycleContext, CycleState, FILTER_ORDER, TABLE};
-use crate::pod::{ObservedPod, PodInfo, PodState};
+use crate::plugins::{
+    CycleContext, CycleState, FILTER_ORDER, NODE_RESOURCES_FIT, Rejection, Shortage, TABLE, filter_resources,
+};
+use crate::pod::{ObservedPod, PodState};
 use crate::profile::Profile;
 use crate::snapshot::Snapshot;
 use crate::storage_cache::{Attachment, Driver, Pool, StorageChange, VolumeLimits};
@@ -16,13 +18,12 @@ use kubus_proto::quantity::Quantity;
 use kubus_proto::sized_volumes::Capacity;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The kinds of `storage.k8s.io/v1` that matter only to a pod with claims.
 pub const CSI_KINDS: [&str; 4] = ["CSIDriver", "CSINode", "CSIStorageCapacity", "VolumeAttachment"];
 
-/// The prefix of a rejection for lack of a resource.
-const INSUFFICIENT: &str = "Insufficient ";
 const MEBIBYTE: i64 = 1 << 20;
 
 /// The result for one node.
@@ -100,10 +101,11 @@ impl Explainer {
         let state = CycleState::new(&context);
         let against = |node: &NodeInfo| match &state {
             Ok(state) => {
-                let filters = FILTER_ORDER.into_iter().filter_map(|position| TABLE[position].filter);
-                let refusals = filters.filter_map(|filter| filter(state, &pod, node).err());
-                let reasons = refusals.flat_map(crate::plugins::Rejection::into_reasons);
-                reasons.map(|reason| with_amounts(&reason, &pod, node)).collect()
+                let refusals = FILTER_ORDER.into_iter().filter_map(|position| match position {
+                    NODE_RESOURCES_FIT => filter_resources(&pod, node, with_amounts).err(),
+                    _ => TABLE[position].filter.and_then(|filter| filter(state, &pod, node).err()),
+                });
+                refusals.flat_map(Rejection::into_reasons).map(Cow::into_owned).collect()
             }
             Err((_, rejection)) => rejection.clone().into_reasons().map(|reason| reason.into_owned()).collect(),
         };
@@ -124,22 +126,14 @@ pub(crate) fn csi_change(kind: &str, object: &Value) -> Option<StorageChange> {
 }
 
 /// Appends the requested and free amounts to a reason such as `Insufficient cpu`.
-fn with_amounts(reason: &str, pod: &PodInfo, node: &NodeInfo) -> String {
-    let Some(resource) = reason.strip_prefix(INSUFFICIENT) else { return reason.to_owned() };
-    let amounts = [&pod.demand.requests, &node.spec.allocatable, &node.usage.requested].map(|all| match resource {
-        "cpu" => all.cpu_milli,
-        "memory" => all.memory_bytes,
-        "ephemeral-storage" => all.ephemeral_bytes,
-        other => all.extended(other),
-    });
+fn with_amounts(Shortage { reason, resource, wanted, have, used }: Shortage<'_>) -> Cow<'static, str> {
     let shown = |amount: i64| match resource {
         "cpu" => Quantity::from_milli(amount),
         // Round down to whole mebibytes for readability.
         _ if amount > MEBIBYTE => Quantity::from_bytes(amount / MEBIBYTE * MEBIBYTE),
         _ => Quantity::from_bytes(amount),
     };
-    let [wanted, all, used] = amounts;
-    format!("{reason} ({} requested, {} of {} free)", shown(wanted), shown((all - used).max(0)), shown(all))
+    format!("{reason} ({} requested, {} of {} free)", shown(wanted), shown((have - used).max(0)), shown(have)).into()
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use crate::profile::Profile;
 use crate::snapshot::Snapshot;
 use std::borrow::Cow;
 
+pub(crate) use node_resources_fit::{Shortage, filter_resources};
 pub use volume_binding::VolumeStep;
 
 /// The highest score of one plugin, before weighting.
@@ -175,6 +176,8 @@ pub(crate) const FILTER_ORDER: [usize; 11] = [0, 1, 2, 3, 4, 5, 6, 12, 7, 8, 9];
 
 /// Position in the table of the plugin that limits a pod to named nodes.
 pub const NODE_AFFINITY: usize = 3;
+/// Position in the table of the plugin that compares requests with free resources.
+pub(crate) const NODE_RESOURCES_FIT: usize = 5;
 /// The plugins whose result depends on more than the pod and the node.
 pub const CLUSTER_WIDE: PluginSet = PluginSet(1 << 6 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 12);
 /// The plugins whose rejections the binding of another pod may resolve.

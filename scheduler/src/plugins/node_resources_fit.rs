@@ -15,7 +15,26 @@ pub(super) const PLUGIN: Plugin = Plugin {
     ..PLAIN
 };
 
+/// A resource of which a node has less free than a pod requests.
+pub(crate) struct Shortage<'a> {
+    /// As worded by kube-scheduler.
+    pub reason: Cow<'static, str>,
+    pub resource: &'a str,
+    pub wanted: i64,
+    pub have: i64,
+    pub used: i64,
+}
+
 fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+    filter_resources(pod, node, |shortage| shortage.reason)
+}
+
+/// The filter, with `describe` wording each shortage.
+pub(crate) fn filter_resources(
+    pod: &PodInfo,
+    node: &NodeInfo,
+    describe: impl Fn(Shortage<'_>) -> Cow<'static, str>,
+) -> Result<(), Rejection> {
     let (wanted, have, used) = (&pod.demand.requests, &node.spec.allocatable, &node.usage.requested);
     let full = node.usage.pods.len() as i64 >= node.spec.allocatable_pods;
     let lacks = |wanted: i64, have: i64, used: i64| wanted > 0 && wanted > have - used;
@@ -28,8 +47,9 @@ fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
         return Ok(());
     }
     let mut rejection = Rejection::resolvable(if full { "Too many pods" } else { "" });
-    let mut check = |reason: Cow<'static, str>, wanted: i64, have: i64, used: i64| {
+    let mut check = |reason: Cow<'static, str>, resource: &str, wanted: i64, have: i64, used: i64| {
         if lacks(wanted, have, used) {
+            let reason = describe(Shortage { reason, resource, wanted, have, used });
             if rejection.reason.is_empty() {
                 rejection.reason = reason;
             } else {
@@ -38,11 +58,17 @@ fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
             rejection.curable_by_preemption &= wanted <= have;
         }
     };
-    check("Insufficient cpu".into(), wanted.cpu_milli, have.cpu_milli, used.cpu_milli);
-    check("Insufficient memory".into(), wanted.memory_bytes, have.memory_bytes, used.memory_bytes);
-    check("Insufficient ephemeral-storage".into(), wanted.ephemeral_bytes, have.ephemeral_bytes, used.ephemeral_bytes);
+    check("Insufficient cpu".into(), "cpu", wanted.cpu_milli, have.cpu_milli, used.cpu_milli);
+    check("Insufficient memory".into(), "memory", wanted.memory_bytes, have.memory_bytes, used.memory_bytes);
+    check(
+        "Insufficient ephemeral-storage".into(),
+        "ephemeral-storage",
+        wanted.ephemeral_bytes,
+        have.ephemeral_bytes,
+        used.ephemeral_bytes,
+    );
     for (name, amount) in &wanted.extended {
-        check(format!("Insufficient {name}").into(), *amount, have.extended(name), used.extended(name));
+        check(format!("Insufficient {name}").into(), name, *amount, have.extended(name), used.extended(name));
     }
     Err(rejection)
 }
