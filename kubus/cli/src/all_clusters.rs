@@ -46,7 +46,7 @@ impl Route {
         let mut words: Vec<OsString> = vec!["kubus".into(), "api-versions".into()];
         words.extend_from_slice(&self.flags);
         let invocation =
-            crate::run::parse(&words, &hub.console).map_err(|error| CliError::message(error.to_string()))?;
+            crate::run::parse(&words, &hub.console).map_err(|error| CliError::Verbatim(error.to_string()))?;
         let mut environment = Environment::of_process();
         if self.is_local {
             environment.kubeconfig.clear();

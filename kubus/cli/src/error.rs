@@ -8,6 +8,8 @@ use kubus_proto::{ApiError, Reason};
 pub enum CliError {
     /// Printed with the prefix `error: `.
     Message(String),
+    /// Printed as it is, also in a list of errors.
+    Verbatim(String),
     /// The API server rejected the request.
     Api(ApiError),
     /// The API server could not be reached; the text includes the next step.
@@ -90,9 +92,8 @@ impl std::error::Error for CliError {}
 impl std::fmt::Display for CliError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            CliError::Message(text) if text.starts_with("error: ") => f.write_str(text),
             CliError::Message(text) => write!(f, "error: {text}"),
-            CliError::Connection(text) => f.write_str(text),
+            CliError::Verbatim(text) | CliError::Connection(text) => f.write_str(text),
             CliError::InMembers(workload) => write!(
                 f,
                 "error: {workload} has its pods in the federation's members; see: kubus get pods --all-clusters"
@@ -202,6 +203,7 @@ mod tests {
             (CliError::Api(one), "The Deployment \"a\" is invalid: spec.replicas: Invalid value: -1"),
             (CliError::Api(two), "The Pod \"a\" is invalid: \n* x: Required value\n* y: Invalid value"),
             (CliError::message("no"), "error: no"),
+            (CliError::Verbatim("error: no".to_owned()), "error: no"),
             (
                 CliError::Many(vec![CliError::message("a"), CliError::Api(ApiError::not_found("", "pods", "x"))]),
                 "a\nError from server (NotFound): pods \"x\" not found",

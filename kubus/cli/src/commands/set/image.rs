@@ -34,7 +34,7 @@ pub(super) async fn run(args: &ImageArgs, context: &Context) -> Result<()> {
             let mut found = containers(spec, name);
             found.iter_mut().for_each(|container| container["image"] = json!(image));
             if found.is_empty() {
-                missing.push(CliError::message(format!("error: unable to find container named {name:?}")));
+                missing.push(CliError::Verbatim(format!("error: unable to find container named {name:?}")));
             }
         }
         CliError::all(missing)
