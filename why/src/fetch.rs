@@ -11,14 +11,14 @@ use crate::{change, evidence, logs, plan, rules, secret};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
+use kubus_client::stream::StreamError;
 use kubus_proto::history::{Change, History};
 use kubus_proto::json::text;
 use kubus_proto::kinds::custom::{DEFINITIONS_PATH, Definition};
 use kubus_proto::kinds::pod;
-use kubus_proto::marker::DIAL_FAILED;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
-use kubus_proto::stream::STREAM_ACCEPT;
+use kubus_proto::stream::{STREAM_ACCEPT, StreamTicket};
 use kubus_proto::{ApiRequest, ApiResponse, codec};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -43,6 +43,8 @@ const EXCERPTS_LIMIT: usize = 16;
 /// The most objects whose history is read in one run.
 const HISTORIES_LIMIT: usize = 48;
 const METADATA_ACCEPT: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+/// Linux's text for `ECONNREFUSED`. As in Kubernetes, a port forward ends with a text and no error code.
+const CONNECTION_REFUSED: &str = "Connection refused";
 const NOT_FOUND: u16 = 404;
 const TOO_MANY_REQUESTS: u16 = 429;
 
@@ -213,7 +215,7 @@ pub fn get(document: &Document) -> ApiRequest {
 
 /// Sends a request and decodes the response; `None` for 404.
 pub async fn send<T: DeserializeOwned>(source: &dyn Source, request: ApiRequest) -> Result<Option<T>, String> {
-    decode(&source.request(request).await?)
+    decode(&source.request(request).await.map_err(|error| error.to_string())?)
 }
 
 /// The same, within the limit of `received`.
@@ -234,7 +236,7 @@ async fn request_counted(
     if received.load(Relaxed) >= RESPONSES_LIMIT_BYTES {
         return Err(format!("the limit of {} MiB of responses was reached", RESPONSES_LIMIT_BYTES >> 20));
     }
-    let response = source.request(request).await?;
+    let response = source.request(request).await.map_err(|error| error.to_string())?;
     received.fetch_add(response.body.len(), Relaxed);
     Ok(response)
 }
@@ -315,18 +317,22 @@ fn trimmed(mut object: Value, resource: &Resource) -> Value {
     object
 }
 
-pub async fn stream(source: &dyn Source, request: ApiRequest, limit: usize) -> Result<Vec<u8>, String> {
-    let ticket = send(source, request).await?.ok_or("the pod is gone")?;
-    source.read_stream(ticket, limit).await
+/// Requests a stream of a pod.
+pub async fn ticket(source: &dyn Source, request: ApiRequest) -> Result<StreamTicket, String> {
+    send(source, request).await?.ok_or_else(|| "the pod is gone".to_owned())
 }
 
 async fn connect(source: &dyn Source, (pod, port): &Port) -> Connection {
     let path = ResourcePath::of(&pod::ROW, &pod.namespace, &pod.name, "portforward");
     let request = request(Method::Post, path, &[("ports", &port.to_string())], STREAM_ACCEPT);
-    match stream(source, request, 0).await {
+    let ticket = match ticket(source, request).await {
+        Ok(ticket) => ticket,
+        Err(error) => return Connection::Unknown(error),
+    };
+    match source.read_stream(ticket, 0).await {
         Ok(_) => Connection::Accepted,
-        Err(error) if error.contains(&format!("{DIAL_FAILED}Connection refused")) => Connection::Refused,
-        Err(error) => Connection::Unknown(error),
+        Err(StreamError::Remote(error)) if error.contains(CONNECTION_REFUSED) => Connection::Refused,
+        Err(error) => Connection::Unknown(error.to_string()),
     }
 }
 

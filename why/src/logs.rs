@@ -2,7 +2,7 @@
 
 use crate::evidence;
 use crate::excerpt::Tail;
-use crate::fetch::{get, request, send, stream};
+use crate::fetch::{get, request, send, ticket};
 use crate::finding::{Log, StoredRun};
 use crate::source::Source;
 use crate::typed::Pod;
@@ -61,5 +61,6 @@ async fn from_container(source: &dyn Source, log: &Log, lines: usize) -> Option<
         ("previous", &log.previous.to_string()),
         ("sinceTime", &since),
     ];
-    stream(source, request(Method::Get, path, &parameters, STREAM_ACCEPT), BYTES_LIMIT).await.ok()
+    let ticket = ticket(source, request(Method::Get, path, &parameters, STREAM_ACCEPT)).await.ok()?;
+    source.read_stream(ticket, BYTES_LIMIT).await.ok()
 }

@@ -9,6 +9,7 @@ use crate::mirror::{Failing, Mirror};
 use crate::objects::{Key, Object};
 use crate::plan::named;
 use futures::future::BoxFuture;
+use kubus_client::BusError;
 use kubus_proto::{ApiRequest, ApiResponse, Reason};
 use kubus_why::Source;
 use kubus_why::rollout::{PodFailure, Stage, Standing, assess};
@@ -149,13 +150,13 @@ fn document(copy: &Object) -> Value {
 struct Pods<'a>(&'a Client);
 
 impl Source for Pods<'_> {
-    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
         Box::pin(async move {
             let is_namespaced = request.path.contains("/namespaces/");
             if !is_namespaced || !["/pods", "/replicasets"].iter().any(|list| request.path.ends_with(list)) {
                 return Ok(ApiResponse { code: Reason::Forbidden.code(), ..ApiResponse::default() });
             }
-            self.0.server.request(request).await.map_err(|error| error.to_string())
+            self.0.server.request(request).await
         })
     }
 

@@ -22,7 +22,8 @@ pub fn request(method: Method, path: &str, parameters: &[(&str, &str)]) -> ApiRe
 }
 
 pub async fn send(source: &dyn Source, request: ApiRequest) -> Result<ApiResponse> {
-    let response = source.request(request).await.map_err(|error| ApiError::new(Reason::ServiceUnavailable, error))?;
+    let sent = source.request(request).await;
+    let response = sent.map_err(|error| ApiError::new(Reason::ServiceUnavailable, error.to_string()))?;
     if response.code >= 400 { Err(ApiError::from_status(&body(&response)?)) } else { Ok(response) }
 }
 

@@ -4,6 +4,8 @@ use crate::api::{self, READS_IN_FLIGHT, Result};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use kubus_api::release_guard::Member;
+use kubus_client::BusError;
+use kubus_client::stream::StreamError;
 use kubus_proto::history::{HISTORY_PATH, History};
 use kubus_proto::json::{items, text};
 use kubus_proto::path::ResourcePath;
@@ -32,14 +34,14 @@ pub struct Followed {
 pub struct WithoutRequests<'a>(pub &'a dyn Source);
 
 impl Source for WithoutRequests<'_> {
-    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
         if request.path == ROUTES_PATH {
             return Box::pin(async { Ok(ApiResponse { code: Reason::NotFound.code(), ..ApiResponse::default() }) });
         }
         self.0.request(request)
     }
 
-    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, String>> {
+    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, StreamError>> {
         self.0.read_stream(ticket, limit)
     }
 

@@ -7,7 +7,7 @@ use crate::lock;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use kubus_api::problems::Subject;
-use kubus_client::Bus;
+use kubus_client::{Bus, BusError};
 use kubus_proto::json::list;
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::kinds::secret;
@@ -220,7 +220,7 @@ impl kubus_why::Source for Scoped<'_> {
         true
     }
 
-    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
         Box::pin(async move { Ok(self.serve(request).await.unwrap_or_else(|| response(FORBIDDEN, &Value::Null))) })
     }
 }

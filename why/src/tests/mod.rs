@@ -16,6 +16,7 @@ mod routes;
 
 use crate::{Health, Report, Source, explain};
 use futures::future::BoxFuture;
+use kubus_client::BusError;
 use kubus_proto::history::{HISTORY_PATH, History};
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::path::query_pairs;
@@ -166,7 +167,7 @@ impl Fake {
 }
 
 impl Source for Fake {
-    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
         let line = format!("{}?{}", request.path, request.query);
         let (code, body) = match self.forbidden.iter().any(|part| line.contains(part)) {
             true => (403, json!({"message": "forbidden"})),

@@ -69,7 +69,7 @@ async fn node_that_ignores_a_new_key_becomes_overdue() {
 async fn endless_list_ends_at_the_byte_limit() {
     struct Endless(ApiResponse);
     impl Source for Endless {
-        fn request(&self, _: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+        fn request(&self, _: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
             Box::pin(async { Ok(self.0.clone()) })
         }
     }

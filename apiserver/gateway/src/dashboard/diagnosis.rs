@@ -2,6 +2,8 @@
 
 use super::user::User;
 use futures::future::BoxFuture;
+use kubus_client::BusError;
+use kubus_client::stream::StreamError;
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason};
 use kubus_why::Source;
@@ -17,11 +19,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 static RUNNING: Semaphore = Semaphore::const_new(RUNNING_LIMIT);
 
 impl Source for User {
-    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
-        Box::pin(async move { self.send(request).await.map_err(|error| error.message) })
+    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
+        Box::pin(async move { self.send(request).await.map_err(BusError::Api) })
     }
 
-    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, String>> {
+    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, StreamError>> {
         Box::pin(kubus_why::read_stream(self.bus(), ticket, limit))
     }
 }

@@ -13,7 +13,8 @@ use kubus_api::Author;
 use kubus_api::release_guard::ReleaseGuard;
 use kubus_client::cache::{Store, Watches};
 use kubus_client::controller::{self, Controller, Job, Plan};
-use kubus_client::{Api, Bus, Unless};
+use kubus_client::stream::StreamError;
+use kubus_client::{Api, Bus, BusError, Unless};
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiRequest, ApiResponse, Reason};
@@ -137,14 +138,14 @@ struct Client<'a> {
 }
 
 impl Source for Client<'_> {
-    fn request(&self, mut request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+    fn request(&self, mut request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
         request.user_agent = NAME.to_owned();
         request.on_behalf =
             self.author.clone().map(|author| OnBehalf { impersonate: Some(author.into()), ..OnBehalf::default() });
-        Box::pin(async move { self.bus.request(request).await.map_err(|error| error.to_string()) })
+        Box::pin(self.bus.request(request))
     }
 
-    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, String>> {
+    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, StreamError>> {
         Box::pin(kubus_why::read_stream(self.bus, ticket, limit))
     }
 

@@ -3,6 +3,7 @@
 use super::*;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use kubus_client::BusError;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiRequest, ApiResponse, codec};
 use kubus_why::Health;
@@ -16,7 +17,7 @@ const WATCH_INTERVAL_S: u64 = 30;
 struct OnePod(Value);
 
 impl kubus_why::Source for OnePod {
-    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
         let is_pod =
             ResourcePath::parse(&request.path).is_some_and(|path| path.row.kind == "Pod" && path.name.is_empty());
         let body = codec::encode(&json!({"items": [self.0]})).expect("a list").into();

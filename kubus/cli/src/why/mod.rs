@@ -6,7 +6,8 @@ pub(crate) mod named;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use futures::future::BoxFuture;
-use kubus_client::stream::Received;
+use kubus_client::BusError;
+use kubus_client::stream::{Received, StreamError};
 use kubus_proto::stream::StreamTicket;
 use kubus_proto::{ApiRequest, ApiResponse};
 use kubus_why::{Health, Report, Source};
@@ -52,24 +53,24 @@ impl Diagnosis {
 }
 
 impl Source for Context {
-    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, BusError>> {
         Box::pin(async move {
             match self.send(request).await {
                 Err(CliError::Api(error)) => {
-                    let body = kubus_proto::codec::encode(&error.to_status()).map_err(|error| error.to_string())?;
+                    let body = kubus_proto::codec::encode(&error.to_status())?;
                     Ok(ApiResponse { code: error.code(), body: body.into(), ..ApiResponse::default() })
                 }
-                other => other.map_err(|error| error.to_string()),
+                other => other.map_err(|error| BusError::Delegate(Box::new(error))),
             }
         })
     }
 
-    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, String>> {
+    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, StreamError>> {
         Box::pin(async move {
-            let (writer, mut reader) = self.server.stream(ticket).await.map_err(|error| error.to_string())?;
+            let (writer, mut reader) = self.server.stream(ticket).await.map_err(stream_error)?;
             let mut bytes = Vec::new();
             while bytes.len() < limit {
-                match reader.next().await.map_err(|error| error.to_string())? {
+                match reader.next().await.map_err(stream_error)? {
                     Received::Data { data, .. } => bytes.extend_from_slice(&data),
                     Received::Close { .. } | Received::End { .. } => break,
                 }
@@ -78,6 +79,14 @@ impl Source for Context {
             let _ = writer.end().await;
             Ok(bytes)
         })
+    }
+}
+
+/// Both transports report the node's error as a message, and their own failures as other errors.
+fn stream_error(error: CliError) -> StreamError {
+    match error {
+        CliError::Message(text) => StreamError::Remote(text),
+        other => StreamError::Bus(BusError::Delegate(Box::new(other))),
     }
 }
 

@@ -4,7 +4,6 @@
 use super::{DockerRuntime, process};
 use crate::{Connection, DialError, SandboxInfo};
 use bollard::Docker;
-use kubus_proto::marker::DIAL_FAILED;
 use nix::sched::{CloneFlags, setns};
 use std::fs::File;
 use std::io;
@@ -28,7 +27,7 @@ pub(super) async fn dial(
     let inside = LOOPBACKS.map(|ip| SocketAddr::new(ip, port)).to_vec();
     match connect(runtime, sandbox, inside, address).await {
         Ok(stream) => Ok(Box::new(stream)),
-        Err(error) => Err(DialError(format!("failed to connect to localhost:{port} {DIAL_FAILED}{error}"))),
+        Err(error) => Err(DialError(format!("failed to connect to localhost:{port} inside the pod: {error}"))),
     }
 }
 
