@@ -175,6 +175,17 @@ spec:
               observedGeneration: {type: integer}
               objects: {type: integer}
               problems: {type: array, items: {type: string}}
+              copyProblems:
+                description: The problems that concern one object in one cluster, for programs.
+                type: array
+                items:
+                  type: object
+                  properties:
+                    kind: {type: string}
+                    name: {type: string}
+                    cluster: {type: string}
+                    reason: {type: string, description: "Held after a restore, Leaving while it waits to be removed, or Failed."}
+                    message: {type: string}
               notes: {type: array, items: {type: string}}
               runsJobsOnceFrom: {type: integer, description: The first generation that runs a divided Job or CronJob in one cluster.}
 ---

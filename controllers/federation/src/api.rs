@@ -175,9 +175,38 @@ pub struct PolicyStatus {
     pub observed_generation: i64,
     pub objects: usize,
     pub problems: Vec<String>,
+    /// The problems that concern one copy, for programs.
+    pub copy_problems: Vec<CopyProblem>,
     pub notes: Vec<String>,
     /// The first generation that runs a divided Job or CronJob in one cluster. Release 0.4.0 ran it in each.
     pub runs_jobs_once_from: i64,
+}
+
+/// Why an object is not as its policy wants it in one cluster. It displays as its line in `problems`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CopyProblem {
+    pub kind: String,
+    pub name: String,
+    pub cluster: String,
+    pub reason: CopyReason,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CopyReason {
+    /// It differs from what a restored hub has, and the member's `differences` list it.
+    Held,
+    /// It is applied, and waits to be removed.
+    Leaving,
+    /// It is not applied, or does not work there. A later release's reasons read as this one.
+    #[serde(other)]
+    Failed,
+}
+
+impl std::fmt::Display for CopyProblem {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{} {} in {}: {}", self.kind, self.name, self.cluster, self.message)
+    }
 }
 
 /// The user who last changed a policy's spec.

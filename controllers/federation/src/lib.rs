@@ -28,4 +28,4 @@ mod views;
 mod writer;
 
 pub use controller::run;
-pub use plan::{ADOPTER, HELD, adopted, deletes_claims, locations};
+pub use plan::{ADOPTER, adopted, deletes_claims, locations};

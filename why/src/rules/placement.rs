@@ -8,7 +8,6 @@ use crate::pod_failure::{FailureKind, PodFailure};
 use crate::view::{Kind, Lookup, View};
 use kubus_proto::PLACEMENT;
 use kubus_proto::json::{items, text};
-use kubus_proto::marker::COPY_STAYS;
 
 /// How many further problems are quoted.
 const PROBLEMS_LIMIT: usize = 5;
@@ -52,11 +51,13 @@ pub fn refusal_by_member(view: &View, object: &Object) -> Option<Finding> {
         return None;
     }
     let policies = view.optional(|| view.list(POLICY, object.namespace(), Filter::All))?;
-    let prefix = format!("{} {} in ", object.kind(), object.name());
-    let problems = policies.into_iter().flat_map(|policy| items(&policy.json["status"]["problems"]));
-    let mut own = problems.filter_map(|problem| text(problem).strip_prefix(&prefix));
-    // Such a copy is applied, and waits to be removed.
-    let (member, why) = own.find(|problem| !problem.contains(&format!(": {COPY_STAYS}")))?.split_once(": ")?;
+    let mut problems = policies.into_iter().flat_map(|policy| items(&policy.json["status"]["copyProblems"]));
+    // A leaving copy is applied, and waits to be removed.
+    let problem = problems.find(|problem| {
+        problem["kind"] == object.kind() && problem["name"] == object.name() && problem["reason"] != "Leaving"
+    })?;
+    let member = text(&problem["cluster"]);
+    let why = text(&problem["message"]);
     let finding = Finding::unhealthy(REFUSED_BY_MEMBER, phrase!("is not applied in {}{}", Name(member), Quote(why)));
     Some(finding.next("kubus federation status").about(object.reference()))
 }

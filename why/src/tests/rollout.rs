@@ -190,12 +190,14 @@ async fn missing_image_in_a_member_is_stuck_on_the_hub() {
 #[tokio::test]
 async fn object_that_a_member_refuses_is_stuck() {
     for (problem, expected) in [
-        ("ConfigMap flags in east: denied", Stage::Stuck),
-        ("ConfigMap flags in east: it stays until its replacement is applied", Stage::Done),
-        ("ConfigMap flags-2 in east: denied", Stage::Done),
+        ("kind: ConfigMap, name: flags, reason: Failed", Stage::Stuck),
+        ("kind: ConfigMap, name: flags, reason: Held", Stage::Stuck),
+        ("kind: ConfigMap, name: flags, reason: Leaving", Stage::Done),
+        ("kind: Secret, name: flags, reason: Failed", Stage::Done),
+        ("kind: ConfigMap, name: flags-2, reason: Failed", Stage::Done),
     ] {
-        let policy =
-            object("federation.kubus.io/v1alpha1 PlacementPolicy p", &format!("status: {{problems: ['{problem}']}}"));
+        let status = format!("status: {{copyProblems: [{{{problem}, cluster: east, message: denied}}]}}");
+        let policy = object("federation.kubus.io/v1alpha1 PlacementPolicy p", &status);
         assert_eq!(stage([object("v1 ConfigMap flags", ""), policy]).await, expected, "{problem}");
     }
 }

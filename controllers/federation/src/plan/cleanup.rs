@@ -9,7 +9,6 @@ use crate::client::Propagation;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, in_namespace};
 use crate::views::Service;
-use kubus_proto::marker::COPY_STAYS;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -65,13 +64,12 @@ fn release_dependencies<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, workload
 }
 
 fn report<'a>(plan: &mut Plan<'a>, policy: Option<&Policy<'a>>, cluster: &Cluster<'a>, key: &Key, progress: Progress) {
-    let Some(why) = progress.err().and_then(Blocked::problem) else { return };
-    match policy {
-        Some(policy) => plan.report(policy).problems.insert(format!("{key} in {}: {why}", cluster.name)),
-        None => {
-            plan.member_problems.entry(cluster.name).or_default().insert(format!("{key} in {}: {why}", key.namespace))
-        }
-    };
+    let Err(blocked) = progress else { return };
+    if let Some(policy) = policy {
+        plan.report(policy).add_copy_problem(key, cluster.name, blocked);
+    } else if let Some(why) = blocked.problem() {
+        plan.member_problems.entry(cluster.name).or_default().insert(format!("{key} in {}: {why}", key.namespace));
+    }
 }
 
 /// Whether an object of this kind that the hub's mirror lacks has been deleted.
@@ -155,7 +153,7 @@ fn clean_up<'a>(plan: &mut Plan<'a>, cluster: &'a Cluster<'a>) {
                 })
             }
         };
-        if key.kind == Kind::Service && matches!(progress, Err(Blocked::Foreign | Blocked::Problem(_))) {
+        if key.kind == Kind::Service && !matches!(progress, Ok(()) | Err(Blocked::Pending)) {
             busy.insert(key.namespace.as_str());
         }
         report(plan, policy, cluster, key, progress);
@@ -205,7 +203,7 @@ fn return_to_hub<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, source: &Object
         _ if on_hub::serves(source, copy) && !plan.view.queue.is_in_flight(HUB, &source.key()) => {
             workloads::retire(plan, cluster, &source.key(), copy)
         }
-        _ => Err(Blocked::Problem(format!("{COPY_STAYS} until the hub runs it"))),
+        _ => Err(Blocked::Leaving("it stays until the hub runs it".to_owned())),
     }
 }
 
@@ -218,15 +216,15 @@ fn withdraw<'a>(
     is_busy: bool,
 ) -> Progress {
     let key = copy.key();
-    let stays = |until: &str| Err(Blocked::Problem(format!("{COPY_STAYS} until {until}")));
+    let stays = |until: &str| Err(Blocked::Leaving(format!("it stays until {until}")));
     if is_busy {
         return stays("the old pods of its namespace have gone");
     }
     // An operator may keep data for it, and delete that with it.
     let may_move = policy.is_none_or(|policy| policy.spec.allow_stateful.contains(&Stateful::Move));
     if matches!(key.kind, Kind::Other(_)) && !copy.json["status"].is_null() && !may_move {
-        return Err(Blocked::Problem(format!(
-            "{COPY_STAYS}, because its controller may have state; {}",
+        return Err(Blocked::Leaving(format!(
+            "it stays, because its controller may have state; {}",
             stateful::ALLOW_MOVE
         )));
     }

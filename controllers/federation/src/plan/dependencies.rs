@@ -115,7 +115,9 @@ pub fn follow<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, cluster: &Cluster<'a
 /// Whether a ConfigMap or Secret of a workload could not be written. One that the member has itself does not count.
 pub fn lacks_configuration(plan: &Plan<'_>, cluster: &Cluster<'_>, body: &Body) -> bool {
     let mut configuration = body.references.iter().filter(|key| matches!(key.kind, Kind::ConfigMap | Kind::Secret));
-    configuration.any(|key| matches!(plan.wanted.get(&(cluster.name, key.clone())), Some(Err(Blocked::Problem(_)))))
+    configuration.any(|key| {
+        matches!(plan.wanted.get(&(cluster.name, key.clone())), Some(Err(Blocked::Held | Blocked::Problem(_))))
+    })
 }
 
 /// A pod without pull Secrets gets those of its account, and a member has its own account `default`.
@@ -136,9 +138,7 @@ fn check_default_account<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, key: &Key
 
 fn fail<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, cluster: &Cluster<'a>, key: &Key, blocked: Blocked) -> Blocked {
     plan.unapplied.insert((cluster.name, key.clone()));
-    if let Some(why) = blocked.clone().problem() {
-        plan.report(policy).problems.insert(format!("{key} in {}: {why}", cluster.name));
-    }
+    plan.report(policy).add_copy_problem(key, cluster.name, blocked.clone());
     blocked
 }
 
@@ -189,7 +189,7 @@ fn ensure<'a>(
                 Some(first) => {
                     let why =
                         format!("the policy {} places it there too, so this override is not applied", first.key.name);
-                    plan.report(policy).problems.insert(format!("{key} in {}: {why}", cluster.name));
+                    plan.report(policy).add_copy_problem(key, cluster.name, Blocked::Problem(why));
                     progress
                 }
                 None => progress,

@@ -32,12 +32,11 @@ pub use adoption::{ADOPTER, adopted};
 pub use copies::named;
 pub use policies::selects_hub;
 pub use put::{FOREIGN, has_generated_spec};
-pub use restore::HELD;
 pub use shortfall::Shortfalls;
 pub use stateful::deletes_claims;
 pub use status::locations;
 
-use crate::api::{HASH, HUB, MemberSpec, POLICY};
+use crate::api::{CopyReason, HASH, HUB, MemberSpec, POLICY};
 use crate::client::Propagation;
 use crate::health::State;
 use crate::kinds::Kind;
@@ -138,6 +137,10 @@ enum Blocked {
     Pending,
     /// The member has an object of its own with that name.
     Foreign,
+    /// It differs from what a restored hub has.
+    Held,
+    /// It is applied, and this delays its removal.
+    Leaving(String),
     Problem(String),
 }
 
@@ -237,7 +240,16 @@ impl Blocked {
         match self {
             Self::Pending => None,
             Self::Foreign => Some(FOREIGN.to_owned()),
-            Self::Problem(problem) => Some(problem),
+            Self::Held => Some(restore::HELD.to_owned()),
+            Self::Leaving(problem) | Self::Problem(problem) => Some(problem),
+        }
+    }
+
+    fn reason(&self) -> CopyReason {
+        match self {
+            Self::Held => CopyReason::Held,
+            Self::Leaving(_) => CopyReason::Leaving,
+            Self::Pending | Self::Foreign | Self::Problem(_) => CopyReason::Failed,
         }
     }
 }
@@ -266,7 +278,7 @@ impl<'a> Plan<'a> {
     fn request(&mut self, cluster: &'a str, key: &Key, operation: Operation) -> Blocked {
         let old = self.view.clusters.iter().find(|other| other.name == cluster).and_then(|cluster| cluster.get(key));
         if old.is_some_and(|old| self.is_held(cluster, old)) {
-            return Blocked::Problem(HELD.to_owned());
+            return Blocked::Held;
         }
         self.request_despite_hold(cluster, key, operation)
     }

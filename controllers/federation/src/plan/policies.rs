@@ -1,7 +1,7 @@
 //! Reads the placement policies, checks their authors' rights, and writes their statuses.
 
 use super::{Blocked, Cluster, Operation, Plan, Progress, View};
-use crate::api::{HUB, Labels, POLICY, PolicySpec, PolicyStatus, Replicas, ResourceSelector};
+use crate::api::{CopyProblem, HUB, Labels, POLICY, PolicySpec, PolicyStatus, Replicas, ResourceSelector};
 use crate::kinds::{Kind, Resource};
 use crate::objects::{Key, Object, Objects, decode, in_namespace, of_kind};
 use crate::reviews::{Check, Review, Verdict};
@@ -44,9 +44,23 @@ pub struct Policies<'a> {
 pub struct Report {
     pub objects: usize,
     pub problems: BTreeSet<String>,
+    /// Each also has a line in `problems`.
+    copy_problems: BTreeSet<CopyProblem>,
     pub notes: BTreeSet<String>,
     /// A review or a list is under way, so the report is not complete.
     pub is_pending: bool,
+}
+
+impl Report {
+    /// Reports the problem of an object in one cluster, unless it is only pending.
+    pub fn add_copy_problem(&mut self, key: &Key, cluster: &str, blocked: Blocked) {
+        let reason = blocked.reason();
+        let Some(message) = blocked.problem() else { return };
+        let kind = key.kind.name().to_owned();
+        let problem = CopyProblem { kind, name: key.name.clone(), cluster: cluster.to_owned(), reason, message };
+        self.problems.insert(problem.to_string());
+        self.copy_problems.insert(CopyProblem { message: shortened(&problem.message), ..problem });
+    }
 }
 
 /// Whether the hub is one of the sites, and so can take over from its only member.
@@ -283,6 +297,7 @@ pub fn write_statuses(plan: &mut Plan<'_>) {
             objects: report.objects,
             runs_jobs_once_from: policy.runs_jobs_once_from(),
             problems: limited(policy.faults(&plan.view.clusters).into_iter().chain(report.problems)),
+            copy_problems: report.copy_problems.into_iter().take(LINES_LIMIT).collect(),
             notes: limited(policy.spec.author.is_none().then(|| NO_AUTHOR.to_owned()).into_iter().chain(report.notes)),
         };
         if !report.is_pending && decode::<PolicyStatus>(&policy.object.json["status"]) != status {

@@ -1,7 +1,7 @@
 //! Reports what a copy refers to, if that neither follows it nor exists in the member.
 
 use super::policies::Policy;
-use super::{Cluster, Plan, copies};
+use super::{Blocked, Cluster, Plan, copies};
 use crate::body::Body;
 use crate::kinds::Kind;
 use crate::mirror::Presence;
@@ -26,18 +26,23 @@ pub fn check<'a>(plan: &mut Plan<'a>, policy: &Policy<'a>, cluster: &Cluster<'a>
         }
         let is_polled = lookups.contains(target);
         let presence = if is_polled { cluster.mirror.measured.presence.get(target) } else { Some(&Presence::Unknown) };
-        let subject = format!("{key} in {}: it refers to {target}", cluster.name);
+        let note = |why: &str| format!("{key} in {}: {why}", cluster.name);
         let report = plan.report(policy);
         match presence {
             None | Some(Presence::Exists) => {}
             Some(Presence::Unknown) => {
-                report.notes.insert(format!("{subject}, which does not follow it; check that the member has it"));
+                let why = format!("it refers to {target}, which does not follow it; check that the member has it");
+                report.notes.insert(note(&why));
             }
             Some(Presence::Missing) => {
                 // An application may create its own Secrets and Services later, and static volumes need no class.
                 let may_work = target.kind.is_namespaced() || target.kind.name() == "StorageClass";
-                let lines = if may_work { &mut report.notes } else { &mut report.problems };
-                lines.insert(format!("{subject}, which that member lacks; create it there, or place it"));
+                let why = format!("it refers to {target}, which that member lacks; create it there, or place it");
+                if may_work {
+                    report.notes.insert(note(&why));
+                } else {
+                    report.add_copy_problem(key, cluster.name, Blocked::Problem(why));
+                }
             }
         }
     }

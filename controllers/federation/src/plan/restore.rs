@@ -87,7 +87,7 @@ impl<'a> Plan<'a> {
         }
         let difference = Difference { replicas: whole_replicas(self, old), ..difference };
         self.comparison(cluster).differences.insert(key, difference);
-        Blocked::Problem(HELD.to_owned())
+        Blocked::Held
     }
 }
 
@@ -128,7 +128,7 @@ pub fn check_creation<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, key: &Key,
     };
     let difference = Difference { obstacle: obstacle.to_owned(), ..Difference::new(key, Change::Create, &detail) };
     plan.comparison(cluster).differences.insert(key.clone(), difference);
-    Err(Blocked::Problem(HELD.to_owned()))
+    Err(Blocked::Held)
 }
 
 /// Fails while the member's object is held. `is_final` means that the copy's replica count is not provisional.

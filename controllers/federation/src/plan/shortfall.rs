@@ -2,7 +2,7 @@
 
 use super::policies::Policy;
 use super::status::Share;
-use super::{Cluster, Plan, stateful};
+use super::{Blocked, Cluster, Plan, stateful};
 use crate::kinds::Kind;
 use crate::objects::Object;
 use crate::queue::Target;
@@ -91,7 +91,7 @@ pub fn report<'a>(
         } else {
             continue;
         };
-        plan.report(policy).problems.insert(format!("{key} in {}: {why}", share.cluster.name));
+        plan.report(policy).add_copy_problem(&key, share.cluster.name, Blocked::Problem(why.clone()));
         share.remark = Some(why);
         share.is_short = true;
     }

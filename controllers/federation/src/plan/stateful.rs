@@ -6,7 +6,6 @@ use super::{Cluster, Plan, status};
 use crate::api::{HUB, Replicas, Stateful};
 use crate::kinds::Kind;
 use crate::objects::{Key, Object, with_prefix};
-use kubus_proto::marker::COPY_STAYS;
 use serde_json::json;
 
 pub const ALLOW_MOVE: &str = "to start it without its data, add Move to the policy's allowStateful";
@@ -102,7 +101,7 @@ pub fn obstacle<'a>(
         return None;
     }
     if let Some(cluster) = leaving.iter().find(|cluster| !is_unused(cluster, source)) {
-        return Some(format!("{COPY_STAYS} in {}, which has its state; {ALLOW_MOVE}", cluster.name));
+        return Some(format!("it stays in {}, which has its state; {ALLOW_MOVE}", cluster.name));
     }
     if has_copy() {
         return None;

@@ -4,8 +4,8 @@ use super::policies::Policy;
 use super::replicas::{self, Count};
 use super::status::{self, Share};
 use super::{
-    Blocked, Cluster, HELD, Operation, Plan, Progress, batch, copies, dependencies, history, on_hub, prerequisites,
-    restore, shortfall, stateful,
+    Blocked, Cluster, Operation, Plan, Progress, batch, copies, dependencies, history, on_hub, prerequisites, restore,
+    shortfall, stateful,
 };
 use crate::api::{HUB, Replicas, Rollout};
 use crate::body::Drift;
@@ -14,7 +14,6 @@ use crate::health::State;
 use crate::kinds::Kind;
 use crate::objects::{Key, Object};
 use kubus_proto::json::items;
-use kubus_proto::marker::COPY_STAYS;
 use serde_json::json;
 
 /// One workload and its policy.
@@ -178,9 +177,11 @@ impl<'a> Placement<'_, 'a> {
             });
             share.is_settled =
                 progress.is_ok() && !plan.view.queue.is_in_flight(cluster.name, &copies::key_in(cluster.name, key));
-            let problem = progress.err().and_then(Blocked::problem);
+            let problem = progress.clone().err().and_then(Blocked::problem);
             let report = plan.report(policy);
-            report.problems.extend(problem.iter().map(|why| format!("{key} in {}: {why}", cluster.name)));
+            if let Err(blocked) = progress {
+                report.add_copy_problem(key, cluster.name, blocked);
+            }
             report.notes.extend(share.remark.iter().map(|remark| format!("{key} in {}: {remark}", cluster.name)));
             share.problem = problem.or(dependencies.err().and_then(Blocked::problem));
         }
@@ -255,12 +256,14 @@ impl<'a> Placement<'_, 'a> {
         let Some(old) = share.copy else { return share };
         let progress = match self.awaited(plan, cluster.name, Some(old), shares, is_complete) {
             _ if old.is_deleting() => retire(plan, cluster, key, old),
-            Some(what) => Err(Blocked::Problem(format!("{COPY_STAYS} until {what}"))),
+            Some(what) => Err(Blocked::Leaving(format!("it stays until {what}"))),
             None => retire(plan, cluster, key, old),
         };
-        let why = progress.err().and_then(Blocked::problem);
-        if let Some(why) = why.as_ref().filter(|_| self.obstacle.is_none()) {
-            plan.report(self.policy).problems.insert(format!("{key} in {}: {why}", cluster.name));
+        let why = progress.clone().err().and_then(Blocked::problem);
+        if let Err(blocked) = progress
+            && self.obstacle.is_none()
+        {
+            plan.report(self.policy).add_copy_problem(key, cluster.name, blocked);
         }
         share.problem.clone_from(&self.obstacle);
         share.remark = Some(why.unwrap_or_else(|| "it is being removed".to_owned()));
@@ -271,7 +274,7 @@ impl<'a> Placement<'_, 'a> {
 /// Deletes the copy of a workload whose replacement serves. It stays visible until its pods are gone.
 pub fn retire<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, source: &Key, old: &Object) -> Progress {
     if plan.is_held(cluster.name, old) {
-        return Err(Blocked::Problem(HELD.to_owned()));
+        return Err(Blocked::Held);
     }
     if stateful::deletes_claims(old) && !old.is_deleting() {
         return Err(Blocked::Problem(
@@ -288,7 +291,7 @@ pub fn retire<'a>(plan: &mut Plan<'a>, cluster: &Cluster<'a>, source: &Key, old:
         return Err(Blocked::Pending);
     }
     if items(&old.workload.status.active).next().is_some() {
-        return Err(Blocked::Problem(format!("{COPY_STAYS} until its Jobs have finished")));
+        return Err(Blocked::Leaving("it stays until its Jobs have finished".to_owned()));
     }
     Err(plan.delete(cluster.name, old, Propagation::Foreground))
 }

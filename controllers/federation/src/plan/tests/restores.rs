@@ -1,9 +1,10 @@
 //! A hub that goes back in time.
 
 use super::world::{IMAGE, World, image, key, marked, policy_key, web, workload};
-use crate::api::{Change, HUB, WRITTEN};
+use crate::api::{Change, CopyReason, HUB, PolicyStatus, WRITTEN};
 use crate::health::State;
 use crate::kinds::Kind;
+use crate::objects::decode;
 use serde_json::json;
 
 /// Since the backup, `web` was updated and scaled, `db` was created, and the CronJob `old` was deleted.
@@ -31,6 +32,11 @@ fn restored_hub_lists_differences_and_overwrites_them_on_request() {
     assert_eq!(world.field(&web(), IMAGE), ["v2", "v2"]);
     let listed: Vec<_> = world.member("east").differences.iter().map(|held| (held.change, held.deletes_data)).collect();
     assert_eq!(listed, [(Change::Revert, false), (Change::Delete, true), (Change::Create, false)]);
+    let status: PolicyStatus = decode(&world.get(HUB, &policy_key())["status"]);
+    let problem = status.copy_problems.iter().find(|problem| problem.kind == "Deployment" && problem.cluster == "east");
+    let problem = problem.expect("a problem of the held Deployment");
+    assert_eq!(problem.reason, CopyReason::Held);
+    assert!(status.problems.contains(&problem.to_string()), "{status:?}");
     let secret = key(Kind::Secret, "pull");
     world.patch(HUB, &secret, &json!({"data": {"key": "new"}})).settle();
     assert_eq!(world.field(&secret, "/data/key"), ["new", "new"], "what was equal is not held");

@@ -2,8 +2,7 @@
 
 use super::{all, differences};
 use anyhow::ensure;
-use kubus_federation::HELD;
-use kubus_federation::api::{Member, PolicySpec, PolicyStatus};
+use kubus_federation::api::{CopyReason, Member, PolicySpec, PolicyStatus};
 use kubus_federation::client::Client;
 use kubus_federation::health::State;
 use kubus_federation::kinds::Kind;
@@ -45,7 +44,10 @@ pub async fn status(hub: &Client, print: impl Fn(&str)) -> anyhow::Result<()> {
         if status.observed_generation != policy.meta.generation {
             notes.push(format!("{name}: the hub has not acted on its last change yet"));
         }
-        let unlisted = status.problems.iter().filter(|problem| held.is_empty() || !problem.ends_with(HELD));
+        // Held objects have a section of their own.
+        let held_copies = status.copy_problems.iter().filter(|problem| problem.reason == CopyReason::Held);
+        let listed: Vec<String> = held_copies.map(ToString::to_string).collect();
+        let unlisted = status.problems.iter().filter(|problem| held.is_empty() || !listed.contains(problem));
         problems.extend(unlisted.map(|problem| format!("{name}: {problem}")));
         notes.extend(status.notes.iter().map(|note| format!("{name}: {note}")));
     }
