@@ -223,8 +223,8 @@ pub(crate) async fn follow_placement(
         return done;
     }
     let Ok(members) = members(context).await else { return done };
-    let holders =
-        locations(text(&placed["message"])).filter_map(|holder| members.iter().find(|(name, _)| name == holder));
+    let locations = locations(|name| condition(&workload, name).map(|condition| text(&condition["message"])));
+    let holders = locations.into_iter().filter_map(|holder| members.iter().find(|(name, _)| name == holder));
     for (name, member) in holders.filter(|(_, member)| member.status.state == State::Ready) {
         match route(&member.spec, flags, words, context).await {
             Ok(route) if needs_pod => {

@@ -13,8 +13,11 @@ use kubus_proto::time::timestamp;
 use kubus_why::rollout::{MEMBER_FAILED, MEMBER_UNREACHABLE, PODS_FAILING, PodFailure};
 use serde_json::{Value, json};
 
-/// The condition that lists each cluster's part. `kubus why` and the dashboard read it.
+/// The condition that describes each cluster's part. `kubus why` and the dashboard show it.
 pub const PLACED: &str = "Placed";
+/// The condition whose message is only the names of those clusters, separated by commas. A built-in kind's status has no
+/// field for them, and an annotation would not survive `kubectl replace`.
+const CLUSTERS: &str = "PlacedClusters";
 pub const REFUSED: &str = "Refused";
 
 /// One cluster's part of a workload.
@@ -41,14 +44,23 @@ pub struct Share<'a> {
     pub remark: Option<String>,
 }
 
-/// The clusters that the message of the condition `Placed` names.
-pub fn locations(message: &str) -> impl Iterator<Item = &str> {
-    message.split("; ").filter_map(|part| part.split([':', ' ']).next()).filter(|name| !name.is_empty())
+/// The clusters that the hub last reported a workload in. `message_of` returns the message of one of its conditions.
+pub fn locations<'a>(message_of: impl Fn(&str) -> Option<&'a str>) -> Vec<&'a str> {
+    let mut names: Vec<&str> = match message_of(CLUSTERS) {
+        Some(names) => names.split(',').collect(),
+        // A status that release 0.5.0 stored may be the only record of a failed member's Job or data.
+        None => {
+            let parts = message_of(PLACED).unwrap_or_default().split("; ");
+            parts.filter_map(|part| part.split([':', ' ']).next()).collect()
+        }
+    };
+    names.retain(|name| !name.is_empty());
+    names
 }
 
 /// Whether the hub last reported a workload in a cluster.
 pub fn was_in(source: &Object, cluster: &str) -> bool {
-    source.condition(PLACED).is_some_and(|placed| locations(&placed.message).any(|name| name == cluster))
+    locations(|name| source.condition(name).map(|condition| condition.message.as_str())).contains(&cluster)
 }
 
 /// The status fields for all, updated, ready and available pods.
@@ -275,6 +287,8 @@ pub fn summarize(source: &Object, shares: &[Share<'_>], is_divided: bool, now: T
         let message = policies::shortened(&format!("in {cluster}, {}", failure.message));
         conditions.push(condition(source, PODS_FAILING, true, failure.kind.reason(), &message, now));
     }
+    let names: Vec<&str> = shares.iter().map(|share| share.cluster.name).collect();
+    conditions.push(condition(source, CLUSTERS, true, "Recorded", &names.join(","), now));
     status.conditions = Some(conditions);
     status
 }
@@ -368,5 +382,20 @@ fn cron_job(source: &Object, shares: &[Share<'_>]) -> Summary {
         last_schedule_time: latest(|status| &status.last_schedule_time),
         last_successful_time: latest(|status| &status.last_successful_time),
         ..Summary::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locations_are_read_from_the_record_or_a_status_of_release_0_5() {
+        let placed = "east: 1 of 1 available, 1 updated; west is Failed: no response";
+        for (record, expected) in
+            [(Some("north,hub"), &["north", "hub"][..]), (Some(""), &[]), (None, &["east", "west"])]
+        {
+            assert_eq!(locations(|name| if name == PLACED { Some(placed) } else { record }), expected);
+        }
     }
 }
