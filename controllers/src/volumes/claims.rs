@@ -10,7 +10,7 @@ use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Object};
 use crate::object::{self, Key};
-use crate::plan::{Action, EventDraft, Live, Plan, Severity, Target};
+use crate::plan::{Action, EventDraft, Live, Plan, Severity, Step, Target};
 use crate::snapshots::restores;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatus};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -234,6 +234,7 @@ pub(super) fn target(claim: &PersistentVolumeClaim) -> Target {
 /// Binds both sides, the volume first, so that a claim that loses a race for it stays unchanged.
 fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan) {
     let metadata = &claim.metadata;
+    let name = object::name(&volume.metadata);
     let kept = volume.spec.as_ref().and_then(|s| s.claim_ref.as_ref());
     if kept.and_then(|k| k.uid.as_deref()) != Some(object::uid(metadata)) {
         let mut patch = json!({"spec": {"claimRef": {"apiVersion": "v1", "kind": persistent_volume_claim::ROW.kind,
@@ -242,17 +243,16 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Pla
         if kept.is_none() {
             patch["metadata"] = json!({"annotations": {BOUND_BY_CONTROLLER: "yes"}});
         }
-        plan.act(Action::Patch {
-            target: Target::exact(&persistent_volume::ROW, &volume.metadata),
-            subresource: "",
-            patch,
-        });
+        let target = Target::exact(&persistent_volume::ROW, &volume.metadata);
+        // Admission refuses a host's directory to a confined namespace, whose users see neither the volume nor our log.
+        let message = format!("Cannot bind to volume {name:?}: ");
+        let otherwise = Some(claim_event(claim, Severity::Warning, "VolumeBindingFailed", message));
+        plan.steps.push(Step { action: Action::Patch { target, subresource: "", patch }, then: None, otherwise });
     }
     let mut annotations = json!({BIND_COMPLETED: "yes"});
     if claim.spec.as_ref().and_then(|s| s.volume_name.as_deref()).is_none_or(str::is_empty) {
         annotations[BOUND_BY_CONTROLLER] = json!("yes");
     }
-    let name = object::name(&volume.metadata);
     let patch = json!({"metadata": {"annotations": annotations}, "spec": {"volumeName": name}});
     plan.act(Action::Patch { target: target(claim), subresource: "", patch });
 }

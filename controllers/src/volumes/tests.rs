@@ -191,6 +191,19 @@ fn claim_has_attributes_class_from_binding_until_its_volume_is_given_away() {
 }
 
 #[test]
+fn refused_binding_is_an_event_of_the_claim() {
+    let mut cluster = Simulation::new(&["persistentvolumeclaim"]);
+    cluster.create(&persistent_volume::ROW, volume("v", json!({})));
+    cluster.create(&persistent_volume_claim::ROW, claim("c", json!({"spec": {"volumeName": "v"}})));
+    let refusal = kubus_proto::ApiError::new(kubus_proto::Reason::Forbidden, "the namespace ns is confined");
+    cluster.api.0.lock().expect("lock").refusal = Some(Box::new(move |_| Some(refusal.clone().into())));
+    cluster.deliver_all();
+    cluster.reconcile(0, &Key::new("ns", "c"));
+    let expected = "VolumeBindingFailed Cannot bind to volume \"v\": the namespace ns is confined";
+    assert_eq!(cluster.take_events(), [expected]);
+}
+
+#[test]
 fn volume_kept_for_a_claim_that_names_another_becomes_available() {
     let mut cluster = Simulation::new(&["persistentvolume"]);
     let claim = cluster.create(&persistent_volume_claim::ROW, claim("c", json!({})));
