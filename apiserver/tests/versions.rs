@@ -111,6 +111,8 @@ async fn events_are_the_same_objects_in_both_groups() {
         let list = cluster.get(&format!("{EVENTS}?fieldSelector={selector}")).await.ok(200);
         assert_eq!(list["items"].as_array().map(Vec::len), Some(count), "{selector}");
     }
+    let missing = cluster.get(&format!("{EVENTS}/events")).await;
+    assert_eq!(missing.body["message"], "events.events.k8s.io \"events\" not found");
     // Fields of the other group's Event are none of this one's.
     let mut wrong = event.clone();
     wrong["message"] = json!("x");

@@ -7,7 +7,8 @@ mod event;
 use crate::strategy::{FieldValidation, decode, decode_as};
 use kubus_proto::kinds::versions::{ServedVersion, old_kind};
 use kubus_proto::path::ResourcePath;
-use kubus_proto::{ApiError, ApiResponse, Verb, codec};
+use kubus_proto::status::qualified;
+use kubus_proto::{ApiError, ApiResponse, Reason, Verb, codec};
 use kubus_schema::Schema;
 use kubus_schema::causes::Causes;
 use serde_json::{Value, json};
@@ -74,9 +75,8 @@ pub fn answer(path: &ResourcePath, verb: Verb, answer: Result<ApiResponse, ApiEr
     }
     let Ok(mut body) = codec::decode::<Value>(&response.body) else { return Ok(response) };
     if convert(served, &mut body) {
-        let encoded = codec::encode(&body).map_err(|error| {
-            ApiError::new(kubus_proto::Reason::InternalError, format!("failed to encode the response: {error}"))
-        })?;
+        let encoded = codec::encode(&body)
+            .map_err(|error| ApiError::new(Reason::InternalError, format!("failed to encode the response: {error}")))?;
         response.body = encoded.into();
     }
     Ok(response)
@@ -104,12 +104,10 @@ fn convert(served: &ServedVersion, body: &mut Value) -> bool {
 fn renamed(served: &ServedVersion, mut error: ApiError) -> ApiError {
     let row = served.row;
     if error.group == row.group && (error.kind == row.plural || error.kind == row.kind) {
-        for name in [row.plural, row.kind] {
-            let (stored, asked) =
-                [row.group, served.group].map(|group| kubus_proto::status::qualified(name, group)).into();
-            if let Some(rest) = error.message.strip_prefix(&format!("{stored} ")) {
-                error.message = format!("{asked} {rest}");
-            }
+        // As in `ApiError`'s constructors, all but a conflict have the resource as their subject.
+        if error.reason != Reason::Conflict {
+            let stored = qualified(&error.kind, row.group);
+            error.message = error.message.replacen(&stored, &qualified(&error.kind, served.group), 1);
         }
         error.group = served.group.to_owned();
     }
