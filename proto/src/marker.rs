@@ -17,24 +17,12 @@ pub const NEXT_STEP: &str = "; next: ";
 
 /// Ends the name of a Service's port in an Event about a clash with a process of the host.
 pub const PORT_STATE: &str = " is ";
-/// Precedes the operating system's error for a connection to a pod's port.
-pub const DIAL_FAILED: &str = "inside the pod: ";
 /// Starts the error for an image from `kubus image load`.
 pub const LOADED_IMAGE_FAILED: &str = "cannot get the loaded image";
 /// In the scheduler's rejection of a node whose deleted volumes take up the space that a claim needs.
 pub const CAN_PURGE: &str = "`kubus volume purge` can free";
-/// Starts a placement policy's problem about a copy that is applied, and waits to be removed.
-pub const COPY_STAYS: &str = "it stays";
 
 /// The condition of an autoscaler whose target runs in a federation's members. Its time is that of the sample.
 pub const MEMBER_METRICS: &str = "MemberMetrics";
-
-/// The message of that condition.
-pub fn member_sample(replicas: usize, clusters: &[&str]) -> String {
-    format!("{replicas} replicas were measured, in {}", clusters.join(", "))
-}
-
-/// The number of replicas in a [`member_sample`].
-pub fn sampled_replicas(message: &str) -> Option<i32> {
-    message.split(' ').next()?.parse().ok()
-}
+/// The condition that comes with a sample. Its message is only the number of replicas that were measured.
+pub const MEMBER_REPLICAS: &str = "MemberReplicas";

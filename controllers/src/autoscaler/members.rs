@@ -5,14 +5,16 @@ use super::evaluation::{Evaluation, milli};
 use super::proposal::{Proposal, Tolerance, fraction};
 use jiff::SignedDuration;
 use k8s_openapi::api::autoscaling::v2::{MetricSpec, MetricStatus};
-use kubus_proto::marker::{MEMBER_METRICS, sampled_replicas};
+use kubus_proto::marker::{MEMBER_METRICS, MEMBER_REPLICAS};
 
 const SAMPLE_LIFETIME: SignedDuration = SignedDuration::from_mins(1);
 
 /// `None` if the target is not placed, or the metric is not of its pods' resources.
 pub fn evaluate(evaluation: &Evaluation<'_>, metric: &MetricSpec) -> Option<Result<(Proposal, MetricStatus), String>> {
     let status = evaluation.autoscaler.status.as_ref()?;
-    let condition = status.conditions.iter().flatten().find(|condition| condition.type_ == MEMBER_METRICS)?;
+    let find = |name: &str| status.conditions.iter().flatten().find(|condition| condition.type_ == name);
+    let condition = find(MEMBER_METRICS)?;
+    let measured = find(MEMBER_REPLICAS).and_then(|count| count.message.as_deref()?.parse::<i32>().ok());
     let (name, container, target) = match (&metric.resource, &metric.container_resource) {
         (Some(source), _) => (&source.name, None, &source.target),
         (None, source) => source.as_ref().map(|source| (&source.name, Some(&source.container), &source.target))?,
@@ -31,7 +33,7 @@ pub fn evaluate(evaluation: &Evaluation<'_>, metric: &MetricSpec) -> Option<Resu
             Some(percent) => fraction(current.average_utilization?.into(), percent.into()),
             None => fraction(average, milli(target.average_value.as_ref())),
         };
-        let measured = sampled_replicas(message).filter(|_| is_recent)?;
+        let measured = measured.filter(|_| is_recent)?;
         let replicas = replicas(ratio, measured, evaluation.current, evaluation.tolerance());
         Some((Proposal { replicas, average, percent: current.average_utilization }, status.clone()))
     };

@@ -11,7 +11,7 @@ use crate::views::{Autoscaler, AutoscalerSpec, Condition, ResourceMetric};
 use jiff::{SignedDuration, Timestamp};
 use kubus_manifest::json::remove_nulls;
 use kubus_proto::json::items;
-use kubus_proto::marker::{MEMBER_METRICS, member_sample};
+use kubus_proto::marker::{MEMBER_METRICS, MEMBER_REPLICAS};
 use kubus_proto::quantity::Quantity;
 use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ pub fn plan(plan: &mut Plan<'_>) {
         let target = target(plan, &key.namespace, &autoscaler.view::<Autoscaler>().spec);
         match target.filter(|target| !is_placed && target.placement().is_some()) {
             Some(target) => measure(plan, autoscaler, target),
-            None if autoscaler.condition(MEMBER_METRICS).is_some() => publish(plan, autoscaler, None, Vec::new()),
+            None if autoscaler.condition(MEMBER_METRICS).is_some() => publish(plan, autoscaler, &[], Vec::new()),
             None => {}
         }
     }
@@ -78,7 +78,7 @@ fn measure(plan: &mut Plan<'_>, autoscaler: &Object, target: &Object) {
     if pods.is_empty() {
         if old.is_none_or(|old| old.message != fault) {
             let condition = status::condition(autoscaler, MEMBER_METRICS, false, "NoMetrics", &fault, view.now);
-            publish(plan, autoscaler, Some(condition), Vec::new());
+            publish(plan, autoscaler, &[condition], Vec::new());
         }
         return;
     }
@@ -90,9 +90,10 @@ fn measure(plan: &mut Plan<'_>, autoscaler: &Object, target: &Object) {
     let policy = target.placement().and_then(|name| plan.policies.get(&key.namespace, name));
     let is_divided = policy.is_some_and(|policy| policy.spec.replicas != Replicas::Duplicate);
     let replicas = if is_divided { pods.len() } else { pods.len().div_ceil(clusters.len()) };
-    let message = member_sample(replicas, &clusters);
+    let message = format!("{replicas} replicas were measured, in {}", clusters.join(", "));
     let mut condition = status::condition(autoscaler, MEMBER_METRICS, true, "Measured", &message, view.now);
     condition.last_transition_time = timestamp(view.now);
+    let count = status::condition(autoscaler, MEMBER_REPLICAS, true, "Measured", &replicas.to_string(), view.now);
     let metrics = autoscaler.view::<Autoscaler>().spec.metrics;
     let metrics = metrics.iter().map(|metric| match (&metric.resource, &metric.container_resource) {
         (Some(source), _) => json!({"type": "Resource", "resource": average(source, &pods)}),
@@ -100,7 +101,7 @@ fn measure(plan: &mut Plan<'_>, autoscaler: &Object, target: &Object) {
         // Clients match statuses to metrics by position.
         _ => json!({"type": ""}),
     });
-    publish(plan, autoscaler, Some(condition), metrics.collect());
+    publish(plan, autoscaler, &[condition, count], metrics.collect());
 }
 
 /// The status of a resource metric. It has a utilization only if every container has a request.
@@ -121,9 +122,10 @@ fn average(source: &ResourceMetric, pods: &[&PodUsage]) -> Value {
     status
 }
 
-fn publish(plan: &mut Plan<'_>, autoscaler: &Object, condition: Option<Condition>, metrics: Vec<Value>) {
-    let others = items(&autoscaler.json["status"]["conditions"]).filter(|other| other["type"] != MEMBER_METRICS);
-    let conditions: Vec<Value> = others.cloned().chain(condition.map(|condition| json!(condition))).collect();
+fn publish(plan: &mut Plan<'_>, autoscaler: &Object, own: &[Condition], metrics: Vec<Value>) {
+    let others = items(&autoscaler.json["status"]["conditions"])
+        .filter(|other| other["type"] != MEMBER_METRICS && other["type"] != MEMBER_REPLICAS);
+    let conditions: Vec<Value> = others.cloned().chain(own.iter().map(|condition| json!(condition))).collect();
     // The autoscaler controller writes the other conditions.
     let metadata = json!({"resourceVersion": autoscaler.meta.resource_version});
     let patch = json!({"metadata": metadata, "status": {"conditions": conditions, "currentMetrics": metrics}});

@@ -149,4 +149,6 @@ fn the_hubs_autoscaler_gets_the_members_usage() {
         json!({"averageValue": "200m", "averageUtilization": 20})
     );
     assert_eq!(status["conditions"][0]["message"], "6 replicas were measured, in east, west");
+    assert_eq!(status["conditions"][1]["type"], "MemberReplicas");
+    assert_eq!(status["conditions"][1]["message"], "6");
 }
