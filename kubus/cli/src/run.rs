@@ -13,6 +13,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
+/// That of a main thread. Unoptimized, the code that builds the grammar has large frames.
+const PARSER_STACK_BYTES: usize = 8 << 20;
+
 /// Runs the process's command line and returns its exit code.
 pub fn main() -> i32 {
     // Logging is off unless requested, because it would mix with the command's output.
@@ -37,7 +40,7 @@ pub fn main() -> i32 {
     let code = runtime.block_on(async {
         let console = Arc::new(Console::standard());
         let words: Vec<OsString> = std::env::args_os().collect();
-        match parse(&words, &console) {
+        match parse_on_own_thread(&words, &console) {
             Ok(invocation) => run_with_cluster(invocation, &words, console).await,
             // An unknown command may be a plugin.
             Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
@@ -73,6 +76,16 @@ pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context:
         Ok(invocation) => run(invocation, &words, context).await,
         Err(error) => report_usage(&error, &words, &context.console),
     }
+}
+
+/// The grammar takes megabytes. The allocator returns them when their thread ends, but not while it only waits, as the
+/// main thread of a supervisor does.
+fn parse_on_own_thread(words: &[OsString], console: &Console) -> Result<Invocation, clap::Error> {
+    std::thread::scope(|scope| {
+        let builder = std::thread::Builder::new().stack_size(PARSER_STACK_BYTES);
+        let parser = builder.spawn_scoped(scope, || parse(words, console))?;
+        parser.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 pub(crate) fn parse(words: &[OsString], console: &Console) -> Result<Invocation, clap::Error> {
