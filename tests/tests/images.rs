@@ -113,6 +113,22 @@ fn loaded_image_is_backed_up_once_and_returns_with_the_cluster() {
     let new = upload();
     assert!(new.len() == 1 && new != old, "{new:?}");
 
+    run(first, "backup check").unwrap();
+    let damage_is_reported = |object: &str| {
+        bucket.contents().objects.get_mut(object).unwrap()[100] ^= 1;
+        for line in ["backup check", "status", "backup check"] {
+            let error = format!("{:#}", run(first, line).unwrap_err());
+            assert!(error.contains("is damaged") && error.contains(object), "{error}");
+        }
+    };
+    damage_is_reported(&new[0]);
+    let mended = upload();
+    assert!(mended.len() == 1 && mended != new, "{mended:?}");
+    let archive = bucket.contents().objects.keys().rfind(|name| name.contains("/cluster.")).unwrap().clone();
+    damage_is_reported(&archive);
+    assert_eq!(upload(), mended);
+    run(first, "backup check").unwrap();
+
     let backup = run(first, "get backupledger offsite -o jsonpath={.status.lastBackup}").unwrap();
     first.lose_disk().unwrap();
     let restore = format!(

@@ -113,10 +113,6 @@ fn work(attempt: &Attempt<'_>, spec: &ClusterSpec) -> anyhow::Result<()> {
         Action::Check => {
             let record = read_record()?;
             schedule::ensure_own_bucket(&record, offsite)?;
-            ensure!(
-                schedule::has_repositories(&record, offsite),
-                "backup-volumes is false, so there are no volumes to check; see: kubus backup restore --drill"
-            );
             let depth = if attempt.request.spec.scheduled { Depth::Daily } else { Depth::All };
             restic::maintain(&Uploader::new(attempt, spec, offsite)?, depth).inspect_err(note_failure)?;
             let problems = Vec::from_iter(read_record()?.check_problems.clone());
@@ -155,7 +151,7 @@ fn upload(attempt: &Attempt<'_>, spec: &ClusterSpec, offsite: &Offsite) -> anyho
         Record::update(controller, |record| _ = record.warning.get_or_insert_with(|| warning.clone()))?;
     }
     if attempt.request.spec.scheduled {
-        schedule::request_check_if_due(controller, offsite)?;
+        schedule::request_check_if_due(controller)?;
     }
     Ok(())
 }

@@ -36,29 +36,24 @@ pub fn request_upload_if_due(job: &Job, spec: &ClusterSpec) -> anyhow::Result<Op
     match need(job, offsite, interval) {
         // A check that failed or was cancelled is repeated after the next backup.
         Ok(Need::Satisfied(time)) if was_checked_since(time) => Ok(Some(time)),
-        Ok(Need::Satisfied(time)) => request_check_if_due(&job.controller, offsite).map(|()| Some(time)),
+        Ok(Need::Satisfied(time)) => request_check_if_due(&job.controller).map(|()| Some(time)),
         Ok(Need::Waiting) => Ok(None),
         // The upload meets the error again, and reports it.
         Ok(Need::Upload(_)) | Err(_) => request(&job.controller, Action::Upload).map(|()| None),
     }
 }
 
-pub fn request_check_if_due(controller: &Admin, offsite: &Offsite) -> anyhow::Result<()> {
+pub fn request_check_if_due(controller: &Admin) -> anyhow::Result<()> {
     let record = controller.wait(Record::read(&controller.bus))?;
     let age = record.last_check.map(|time| Timestamp::now().duration_since(time).unsigned_abs());
     // Only a check of the claim's next backup ends that report.
     let has_damage = record.check_found_damage == Some(true);
-    let is_due = has_repositories(&record, offsite) && (has_damage || age.is_none_or(|age| age >= CHECK_INTERVAL));
+    let is_due = has_damage || age.is_none_or(|age| age >= CHECK_INTERVAL);
     if is_due { request(controller, Action::Check) } else { Ok(()) }
 }
 
 fn request(controller: &Admin, action: Action) -> anyhow::Result<()> {
     controller.all::<ClusterBackup>().create(&ClusterBackup::request(action, true)).map(drop)
-}
-
-/// Repositories that are left after volumes were turned off still have to go.
-pub fn has_repositories(record: &Record, offsite: &Offsite) -> bool {
-    offsite.has_volumes() || record.last_check.is_some()
 }
 
 pub fn ensure_own_bucket(record: &Record, offsite: &Offsite) -> anyhow::Result<()> {

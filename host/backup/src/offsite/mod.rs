@@ -1,6 +1,7 @@
 //! Off-site backups: the cluster's objects, keys, settings and volumes, encrypted, in an S3-compatible bucket.
 
 mod application;
+mod archives;
 pub mod attempt;
 pub mod catalog;
 pub mod copies;

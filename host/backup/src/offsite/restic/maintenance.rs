@@ -7,7 +7,7 @@ use crate::offsite::manifest::fingerprint;
 use crate::offsite::restore::signed_manifest;
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::offsite::upload::Uploader;
-use crate::offsite::{catalog, signing, volume_ledger};
+use crate::offsite::{archives, catalog, signing, volume_ledger};
 use anyhow::{Context, ensure};
 use jiff::{SignedDuration, Timestamp};
 use kubus_host::restic::program;
@@ -36,9 +36,20 @@ pub enum Depth {
     All,
 }
 
-/// Tests the restores, checks and prunes every repository, and records the problems.
+impl Depth {
+    /// Whether today's check reads this object of the bucket.
+    pub fn includes(self, object: &str) -> bool {
+        self == Self::All || object.bytes().map(i64::from).sum::<i64>() % PARTS == part_of_today()
+    }
+}
+
+fn part_of_today() -> i64 {
+    Timestamp::now().as_second() / DAY_SECONDS % PARTS
+}
+
+/// Checks the newest backup's archives, tests the restores, checks and prunes every repository, and records the problems.
 pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
-    let Uploader { attempt, admin, controller, spec, bucket, .. } = uploader;
+    let Uploader { attempt, admin, controller, spec, offsite, bucket } = uploader;
     let key = signing::signing_key(controller)?;
     let objects = bucket.list()?;
     // After the listing, so that it has the volume of every listed repository.
@@ -48,7 +59,10 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
     let prefix = directory(&spec.id);
     let repository_name = |object: &str| Some(format!("{prefix}{}", object.strip_prefix(&prefix)?.split_once('/')?.0));
     let listed: BTreeSet<String> = objects.iter().filter_map(|(object, _)| repository_name(object)).collect();
-    let needed = Needed::read(uploader, &catalog::backups(&objects))?;
+    let backups = catalog::backups(&objects);
+    // Repositories that are left after volumes were turned off still have to go.
+    let has_repositories = offsite.has_volumes() || !listed.is_empty();
+    let needed = Needed::read(uploader, if has_repositories { backups.as_slice() } else { &[] })?;
 
     // A damaged repository is no longer its volume's, and so is not read again.
     let unmended = current.iter().filter(|(name, volume)| needed.is_newest_damaged(volume, name));
@@ -58,6 +72,16 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
         })
         .collect();
     let mut has_damage = !problems.is_empty();
+    match archives::check(uploader, &objects, &backups, depth) {
+        Ok(damage) => {
+            has_damage |= damage.is_some();
+            problems.extend(damage);
+        }
+        Err(error) => {
+            attempt.job.check()?;
+            problems.push(format!("the newest backup's archives were not checked: {error:#}"));
+        }
+    }
     let subjects = current.iter().filter_map(|(name, &volume)| {
         let newest = needed.newest_of(volume).filter(|newest| newest.snapshot.repository == *name)?;
         Some(Subject { volume, newest, password: password(&key, name) })
@@ -193,7 +217,7 @@ impl Maintainer<'_> {
         if !repository.list("locks/")?.is_empty() {
             self.restic(&mut repository, &["unlock"])?;
         }
-        let part = Timestamp::now().as_second() / DAY_SECONDS % PARTS + 1;
+        let part = part_of_today() + 1;
         let subset =
             if depth == Depth::All { "--read-data".to_owned() } else { format!("--read-data-subset={part}/{PARTS}") };
         let output = self.restic(&mut repository, &["check", &subset])?;
