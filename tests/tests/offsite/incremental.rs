@@ -111,6 +111,10 @@ fn backup_without_restic_or_the_permission_to_get_is_partial_and_names_the_remed
     site.bucket.contents().refuses_gets = false;
     assert_eq!(site.kubus("backup list").unwrap().matches("Partial").count(), 2);
 
+    site.kubus("backup check").unwrap();
+    let log = site.kubus("get clusterbackups -o jsonpath={.items[*].status.log}").unwrap();
+    assert!(log.contains("app1/data-db-0 has no backup to test yet"), "{log}");
+
     site.kubus("backup upload").unwrap();
     assert_eq!(site.read_backup(&newest_backup(&site), 1).unwrap(), [1]);
 }

@@ -105,13 +105,19 @@ impl Survey {
     /// Also asks the hosts for the directories of the nodes that have volumes.
     pub fn take(admin: &Admin) -> anyhow::Result<Self> {
         let mut survey = Self { hosts: admin.hosts()?, ..Self::of_objects(admin)? };
-        let claims = admin.all::<PersistentVolumeClaim>().list()?;
-        let claims: BTreeMap<&str, &PersistentVolumeClaim> = claims.iter().map(|claim| (claim.uid(), claim)).collect();
-        survey.volumes.iter_mut().for_each(|volume| volume.read_policy(&claims));
+        survey.read_policies(admin)?;
         let nodes: BTreeSet<String> = survey.volumes.iter().map(|volume| volume.node.clone()).collect();
         survey.listings =
             nodes.into_iter().filter_map(|node| Some((node.clone(), survey.list(admin, &node)?))).collect();
         Ok(survey)
+    }
+
+    /// Gives each volume the policy of its claim.
+    pub(super) fn read_policies(&mut self, admin: &Admin) -> anyhow::Result<()> {
+        let claims = admin.all::<PersistentVolumeClaim>().list()?;
+        let claims: BTreeMap<&str, &PersistentVolumeClaim> = claims.iter().map(|claim| (claim.uid(), claim)).collect();
+        self.volumes.iter_mut().for_each(|volume| volume.read_policy(&claims));
+        Ok(())
     }
 
     /// Asks all nodes, once the node agents have moved back the deleted volumes whose objects a restore has returned.

@@ -53,7 +53,8 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
     let key = signing::signing_key(controller)?;
     let objects = bucket.list()?;
     // After the listing, so that it has the volume of every listed repository.
-    let survey = Survey::of_objects(admin)?;
+    let mut survey = Survey::of_objects(admin)?;
+    survey.read_policies(admin)?;
     let current: BTreeMap<String, &LocalVolume> =
         survey.volumes.iter().map(|volume| (repository_of(&spec.id, &key, volume), volume)).collect();
     let prefix = directory(&spec.id);
@@ -63,6 +64,11 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
     // Repositories that are left after volumes were turned off still have to go.
     let has_repositories = offsite.has_volumes() || !listed.is_empty();
     let needed = Needed::read(uploader, if has_repositories { backups.as_slice() } else { &[] })?;
+    for volume in survey.volumes.iter().filter(|volume| offsite.has_volumes() && volume.is_required()) {
+        if !needed.newest.contains_key(&fingerprint(volume.directory())) {
+            attempt.note(format!("Warning: {} has no backup to test yet; run: kubus backup upload", volume.claim()));
+        }
+    }
 
     // A damaged repository is no longer its volume's, and so is not read again.
     let unmended = current.iter().filter(|(name, volume)| needed.is_newest_damaged(volume, name));
