@@ -181,6 +181,7 @@ fn only_changes_are_uploaded_an_earlier_state_is_restored_and_damage_is_found() 
     assert_fails(site.kubus("backup check"), "it has no newer one");
     assert_fails(site.kubus("status"), "its backups are damaged");
     site.kubus("backup upload").unwrap();
+    assert_fails(site.kubus("status"), "is unchecked; to check again: kubus backup check");
     site.kubus("backup check").unwrap();
     assert_eq!(site.read_backup(&newest_backup(&site), 1).unwrap(), [3]);
     restore_test_passes_and_then_fails_on_damage(&site);

@@ -148,6 +148,10 @@ impl<'a> Uploader<'a> {
             record.signer = Some(signer.clone());
             if gaps.is_empty() {
                 record.last_complete = Some(backup.time);
+                if record.check_found_damage == Some(true) {
+                    record.check_problems =
+                        Some("the last check found damage, and the backup since then is unchecked".to_owned());
+                }
             }
             // A busy claim must not keep the restore open, since each outage of a node would then stop the uploads.
             if gaps.is_empty() || survey.gaps().is_empty() {
