@@ -73,7 +73,7 @@ pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
         // First, so that a pod finds its image when it gets its data. A failure must not keep the data from the others.
         let images = images::run(admin, &source, &chosen);
         let rest = delivery::run(admin, &source, &chosen, &mut progress, args.all_volumes)
-            .and_then(|()| finish(admin, &mut progress));
+            .and_then(|()| finish(admin, &source, &chosen, &mut progress));
         match (images, rest) {
             (Err(images), Err(rest)) => bail!("{images:#}\n{rest:#}"),
             (images, rest) => images.and(rest),
@@ -282,7 +282,7 @@ fn take_id(spec: ClusterSpec, id: &str, home: &Home) -> anyhow::Result<()> {
 }
 
 /// Lets uploads and the federation resume, and says what is left to do.
-fn finish(admin: &Admin, progress: &mut Progress) -> anyhow::Result<()> {
+fn finish(admin: &Admin, source: &Source, chosen: &Candidate, progress: &mut Progress) -> anyhow::Result<()> {
     let survey = copies::survey(admin)?;
     let describe = |volume: &LocalVolume| format!("{} on {}", volume.claim(), volume.node);
     let (absent, lost): (Vec<_>, Vec<_>) = survey.missing().partition(|volume| survey.host_of(&volume.node).is_none());
@@ -317,9 +317,16 @@ fn finish(admin: &Admin, progress: &mut Progress) -> anyhow::Result<()> {
     if !lost.is_empty() {
         eprintln!(
             "Warning: these claims have no data: {}",
-            summary(&lost.into_iter().map(describe).collect::<Vec<_>>())
+            summary(&Vec::from_iter(lost.iter().copied().map(describe)))
         );
-        eprintln!("Next:  run this with --claim NAMESPACE/NAME, which also looks in the other backups");
+    }
+    for volume in lost.iter().filter(|volume| volume.has_claim()) {
+        let (namespace, name) = volume.claim_key();
+        if source.candidates.iter().any(|other| other.holder(volume.directory(), &volume.node).is_some()) {
+            eprintln!("Next:  kubus backup restore --key FILE --claim {namespace}/{name}");
+        } else {
+            eprintln!("Next:  kubus volume start-empty {name} -n {namespace}    # no backup has its data");
+        }
     }
     let unclaimed = survey.unclaimed(admin);
     if !unclaimed.is_empty() {
@@ -328,8 +335,15 @@ fn finish(admin: &Admin, progress: &mut Progress) -> anyhow::Result<()> {
     if let Some(problem) = Progress::problem(&ClusterSpec::existing(&admin.home)?, &admin.home) {
         eprintln!("Warning: {problem}");
     }
-    match copies::problem(admin, &survey)? {
-        Some(problem) => anyhow::bail!("the cluster runs, but {problem}"),
-        None => Ok(()),
+    if let Some(problem) = copies::problem(admin, &survey)? {
+        bail!("the cluster runs, but {problem}");
     }
+    // A complete backup lacks only the claims that the settings leave out.
+    let failed = Vec::from_iter(lost.into_iter().filter(|volume| volume.is_required()).map(describe));
+    ensure!(
+        failed.is_empty() || chosen.backup.state == State::Complete,
+        "the cluster runs, but these claims have no data: {}; run the commands above, and then this one again",
+        summary(&failed)
+    );
+    Ok(())
 }
