@@ -156,8 +156,11 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Vec<String>> {
     let survey = copies::survey(admin)?;
     let is_lost =
         |volume: &&LocalVolume| survey.presence(volume) == Presence::Lost || !survey.nodes.contains_key(&volume.node);
+    let is_restoring = Progress::is_running(&admin.home);
     let describe = |volume: &LocalVolume| {
         let backup = match (volume.backups.restorable_backup(), volume.last_backup()) {
+            // The restored ledger is older than the backup that it came from.
+            _ if is_restoring => "the cluster's restore has not finished".to_owned(),
             (Some(name), _) => format!("last backup {name}"),
             (None, Some(name)) => format!("last backup {name}, which the present bucket lacks"),
             (None, None) => "no backup is known".to_owned(),
