@@ -100,7 +100,9 @@ impl Candidate {
     pub fn check(&self, signer: Option<&str>) -> anyhow::Result<()> {
         let name = self.backup.name();
         if let Proof::Invalid(reason) = &self.proof {
-            bail!("the backup {name} cannot be trusted: {reason}; choose another with --backup NAME");
+            bail!(
+                "the backup {name} cannot be trusted: {reason}; choose another from `kubus backup list` with --backup NAME"
+            );
         }
         match signer.filter(|wanted| Some(*wanted) != self.signer()) {
             Some(wanted) => bail!("the backup {name} is not signed by {wanted}"),

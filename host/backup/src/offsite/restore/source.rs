@@ -84,7 +84,9 @@ impl Source {
         let unreadable = || format!("cannot read {object}");
         let download = Counted { inner: self.bucket.get(object), bytes: 0, progress };
         let download = Hashed::new(download, signed.transpose().with_context(unreadable)?);
-        let decryptor = age::Decryptor::new(download).with_context(unreadable)?;
+        // age's error has the text of its source, which would be printed twice.
+        let decryptor =
+            age::Decryptor::new(download).map_err(|error| anyhow::anyhow!("{error}")).with_context(unreadable)?;
         let plain = decryptor.decrypt([&self.key as &dyn age::Identity].into_iter());
         Ok(zstd::Decoder::new(plain.with_context(|| format!("this key does not decrypt {object}"))?)?)
     }

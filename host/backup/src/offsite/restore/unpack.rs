@@ -13,8 +13,9 @@ const ENCRYPTION_KEYS: &str = "encryption.yaml";
 pub fn download(source: &Source, from: &Candidate, directory: &Path) -> anyhow::Result<()> {
     let name = from.backup.name();
     let progress = step(format!("Downloading {name}"));
+    let unreadable =
+        || format!("cannot read {name}; try again, or choose another from `kubus backup list` with --backup NAME");
     let mut archive = source.archive(from, &from.backup.cluster_object(), &progress)?;
-    let unreadable = || format!("cannot read {name}; try again, or choose another with --backup NAME");
     tar::Archive::new(&mut archive).unpack(directory).with_context(unreadable)?;
     std::io::copy(&mut archive, &mut std::io::sink()).with_context(unreadable)?;
     drop(archive);
