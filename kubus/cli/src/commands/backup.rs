@@ -40,7 +40,7 @@ pub(crate) enum Command {
     },
     /// Upload a backup to the cluster's bucket now
     Upload,
-    /// Restore each claim's newest backup as a test, read all incremental backups back, and remove expired data
+    /// Restore each claim's newest backup as a test, read the backups of volumes and images back, and remove expired data
     Check,
     /// List the backups in a bucket
     List(BucketArgs),
