@@ -125,6 +125,25 @@ fn failures_stay_reported_and_forged_backups_are_not_restored() {
 }
 
 #[test]
+fn cluster_restore_fails_until_a_claim_without_a_backup_is_started_empty() {
+    let mut site = Site::start(&[]).unwrap();
+    site.bucket.contents().fault = Fault::Volumes;
+    assert_fails(site.kubus("backup upload"), "is partial");
+    site.bucket.contents().fault = Fault::None;
+    site.lose_control_plane().unwrap();
+
+    let restore = site.restore_line(site.control(), "--replace");
+    assert_fails(site.kubus(&restore), "kubus volume start-empty data-db-0 -n app0");
+    assert_fails(site.kubus("status"), "is missing: app0/data-db-0");
+    let running = "get pod db-0 -n app0 -o jsonpath={.status.containerStatuses[0].state.running}";
+    site.wait("the pod's new status", || Ok(site.kubus(running)?.trim().is_empty())).unwrap();
+    site.kubus("volume start-empty data-db-0 -n app0").unwrap();
+    site.wait("the empty volume", || Ok(site.volume(site.control(), 0)?.exists())).unwrap();
+    assert!(site.volume(site.control(), 0).unwrap().starts_with(site.control().home()));
+    site.kubus(&restore).unwrap();
+}
+
+#[test]
 fn excluded_claim_stays_out_of_backups_and_a_lost_released_volume_is_no_gap() {
     let site = Site::start(&[]).unwrap();
     let upload = || {

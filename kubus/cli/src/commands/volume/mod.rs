@@ -5,6 +5,7 @@ mod moving;
 mod objects;
 mod purge;
 pub(crate) mod restore;
+mod start_empty;
 
 pub(super) use moving::{Destination, move_claims_of};
 
@@ -15,13 +16,8 @@ use crate::error::Result;
 use crate::fail;
 use crate::grammar::GlobalArgs;
 use clap::Subcommand;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kubus_api::volume_operation::{AdoptSpec, OperationType, VolumeOperationSpec};
-use kubus_client::Patch;
-use kubus_proto::storage::CREATE_DIRECTORY;
-use objects::{belongs_to, bound_volume, is_provisioned, node_of};
 use purge::Selection;
-use serde_json::json;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
@@ -119,36 +115,8 @@ pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context
             }
             purge::run(&Selection { namespace: namespace(all_namespaces), claims: &claims }, &dry_run, context).await
         }
-        Command::StartEmpty { claim, dry_run } => start_empty(&claim, &dry_run, context).await,
+        Command::StartEmpty { claim, dry_run } => start_empty::run(&claim, &dry_run, context).await,
     }
-}
-
-async fn start_empty(name: &str, dry_run: &DryRunArgs, context: &Context) -> Result<()> {
-    let claim = context.api::<PersistentVolumeClaim>(context.namespace()).get(name).await?;
-    let otherwise = "to start empty, delete the claim and create it again";
-    let Some(volume_name) = bound_volume(&claim) else { fail!("the claim {name:?} is not bound; {otherwise}") };
-    let volumes = context.api::<PersistentVolume>("");
-    let volume = volumes.get(volume_name).await?;
-    if !belongs_to(&volume, &claim) {
-        fail!("the volume {volume_name} belongs to another claim; {otherwise}");
-    }
-    if !is_provisioned(&volume) && volume.spec.as_ref().is_none_or(|spec| spec.local.is_none()) {
-        fail!("the volume {volume_name} is not a local one; {otherwise}");
-    }
-    let host = node_of(&volume);
-    if host.is_empty() {
-        fail!("the volume {volume_name} is not tied to one node; create its directory yourself");
-    }
-    if context.api::<Node>("").get_opt(&host).await?.is_none() {
-        fail!("the node {host} of the volume no longer exists; {otherwise}");
-    }
-    if !dry_run.is_client() {
-        let patch = json!({"metadata": {"uid": volume.metadata.uid, "annotations": {CREATE_DIRECTORY: "empty"}}});
-        dry_run.applied_to(volumes).patch(volume_name, Patch::Merge(&patch)).await?;
-    }
-    let result = format!("persistentvolumeclaim/{name} gets an empty directory on {host}, unless it still has its own");
-    context.console.line(&dry_run.message(&result));
-    Ok(())
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ impl<'a> Groups<'a> {
 }
 
 /// Not its ephemeral volumes, which go with the pod.
-fn claims_of(pod: &Pod) -> impl Iterator<Item = &str> {
+pub(super) fn claims_of(pod: &Pod) -> impl Iterator<Item = &str> {
     let sources = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     sources.filter_map(|source| Some(source.persistent_volume_claim.as_ref()?.claim_name.as_str()))
 }
