@@ -92,7 +92,9 @@ fn of_settings(spec: &ClusterSpec, chosen: &HostConfig) -> Vec<String> {
     if let Some(offsite) = &spec.offsite {
         if offsite.may_lack_volumes_by_default() {
             lines.push(
-                "The bucket gets all local volumes too. To keep them out, set backup-volumes to false.".to_owned(),
+                "The bucket gets all local volumes too, at once. To keep them out, run `kubus up --backup-interval 0` \
+                 now, and set backup-volumes to false after the upgrade."
+                    .to_owned(),
             );
         }
         if chosen.backup_keep_daily.is_none() || chosen.backup_keep_weekly.is_none() {
@@ -211,6 +213,7 @@ mod tests {
     fn bucket_without_volumes_is_named() {
         let lines = of_settings(&with_released_bucket(), &HostConfig::default());
         assert!(lines[0].contains("all local volumes") && lines[1].contains("7 days and 4 weeks"), "{lines:?}");
+        assert!(lines[0].contains("--backup-interval 0"), "0.5.0 cannot record a refusal, so uploads must stop first");
     }
 
     #[test]
