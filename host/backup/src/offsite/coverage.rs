@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kubus_api::backups::VolumeEntry;
 use kubus_client::HasMetadata;
 use kubus_host::summary;
+use kubus_proto::storage::CREATE_DIRECTORY;
 use std::collections::BTreeMap;
 
 const FOREIGN_ADVICE: &str =
@@ -39,6 +40,10 @@ impl Coverage {
             let volume = volume_name_of(claim).and_then(|name| volumes.get(name).copied());
             let Some(volume) = volume.filter(|volume| are_bound(volume, claim)) else { continue };
             if claim.metadata.deletion_timestamp.is_some() || Policy::from_metadata(&claim.metadata).is_excluded {
+                continue;
+            }
+            // It has no data until a pod starts, so no backup could end the notice.
+            if volume.annotation(CREATE_DIRECTORY).is_some() {
                 continue;
             }
             let name = format!("{}/{}", claim.namespace(), claim.name());
@@ -92,7 +97,10 @@ mod tests {
 
     #[test]
     fn claims_without_an_offsite_copy_are_named_unless_they_are_excluded() {
+        let mut unused = bound("unused", true, true);
+        unused.1.metadata.annotations = Some([(CREATE_DIRECTORY.to_owned(), "empty".to_owned())].into());
         let all = [
+            unused,
             bound("saved", true, true),
             bound("new", true, true),
             bound("cache", true, false),
