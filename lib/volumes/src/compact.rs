@@ -5,6 +5,7 @@
 //! rest of those extents is moved too.
 
 use crate::image::{Image, btrfs};
+use crate::staging::lock;
 use crate::sync::walk;
 use crate::view::VIEWS;
 use crate::volume::Volume;
@@ -45,7 +46,7 @@ impl Compactor {
             return Ok(0);
         }
         let files = volume.with_files(|files| File::open(files))?;
-        let compaction = Compaction { files, counter, size_bytes, is_wanted };
+        let compaction = Compaction { directory: volume.directory(), files, counter, size_bytes, is_wanted };
         let result = compaction.run();
         // Other failures would only recur, and cost space each time.
         if !result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy) {
@@ -100,8 +101,25 @@ fn too_full() -> io::Error {
     io::Error::other("the volume is too full to be compacted; expand the claim")
 }
 
+/// Steps that no snapshot may interrupt. A half-moved extent takes its space twice, and the snapshot would keep both.
+struct Stretch {
+    /// The volume's, which a snapshot takes too.
+    _lock: File,
+    /// At its start.
+    free_bytes: u64,
+    moved_bytes: u64,
+}
+
+impl Stretch {
+    /// Whether an old extent has been freed. The pods' new data can hide that, so it also ends after the longest extent.
+    fn is_over(&self, free_bytes: u64) -> bool {
+        free_bytes >= self.free_bytes || self.moved_bytes >= EXTENT_LIMIT_BYTES
+    }
+}
+
 /// One pass over a volume's files.
 struct Compaction<'a> {
+    directory: &'a Path,
     files: File,
     counter: PathBuf,
     size_bytes: u64,
@@ -159,15 +177,25 @@ impl Compaction<'_> {
     fn rewrite(&self, file: &File, floor: u64) -> io::Result<()> {
         let length = file.metadata()?.len();
         let mut offset = 0;
+        let mut stretch: Option<Stretch> = None;
         while let Some(start) = seek(file, SeekFrom::Data(offset)).ok().filter(|start| *start < length) {
-            self.check()?;
             let free_bytes = self.free_bytes()?;
+            if stretch.take_if(|stretch| stretch.is_over(free_bytes)).is_some() {
+                // The next commit gives a waiting snapshot the time to take the lock.
+                continue;
+            }
+            let stretch = match &mut stretch {
+                Some(stretch) => stretch,
+                None => stretch.insert(Stretch { _lock: lock(self.directory)?, free_bytes, moved_bytes: 0 }),
+            };
+            self.check()?;
             if free_bytes < floor {
                 return Err(too_full());
             }
             let step = (free_bytes / FREE_DIVISOR).next_multiple_of(SMALLEST_STEP_BYTES).min(LARGEST_STEP_BYTES);
             let range = [format!("-s{start}"), format!("-l{step}"), format!("-t{EXTENT_LIMIT_BYTES}")];
             btrfs(&["filesystem", "defragment", "-f", &range[0], &range[1], &range[2]], &[&path_of(file)])?;
+            stretch.moved_bytes += step;
             offset = start + step;
         }
         nix::unistd::syncfs(file).map_err(io::Error::from)
@@ -198,6 +226,16 @@ mod tests {
         let mut compactor = Compactor { lowest_bytes: 800 };
         let due = [825, 826, 600, 651].map(|data_bytes| compactor.is_due(data_bytes, 1_000));
         assert_eq!(due, [false, true, false, true]);
+    }
+
+    #[test]
+    fn snapshot_waits_until_a_moved_extent_is_freed_but_no_longer_than_for_one() {
+        let is_over = |moved_bytes, free_bytes| {
+            Stretch { _lock: tempfile::tempfile().expect("a file"), free_bytes: 1_000, moved_bytes }.is_over(free_bytes)
+        };
+        assert!(!is_over(100, 900));
+        assert!(is_over(100, 1_010));
+        assert!(is_over(EXTENT_LIMIT_BYTES, 900));
     }
 
     #[test]
