@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
 fn request(name: &str) -> Value {
-    let key = rcgen::KeyPair::generate().expect("key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key");
     let parameters = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
     let pem = parameters.serialize_request(&key).expect("request").pem().expect("PEM");
     json!({"metadata": {"name": name}, "spec": {"request": STANDARD.encode(pem), "usages": ["client auth"],

@@ -30,15 +30,15 @@ type Reply = dyn Fn(&Value) -> Value + Send + Sync;
 impl Hook {
     /// Starts a webhook that computes each response from the request.
     pub async fn new(answer: impl Fn(&Value) -> Value + Send + Sync + 'static) -> Self {
-        let authority_key = KeyPair::generate().expect("key");
+        let authority_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key");
         let mut authority = CertificateParams::new(Vec::new()).expect("params");
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let certificate = authority.self_signed(&authority_key).expect("authority");
         let issuer = Issuer::new(authority, authority_key);
-        let key = KeyPair::generate().expect("key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key");
         let own = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("params");
         let own = own.signed_by(&key, &issuer).expect("certificate");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(kubus_http::tls::provider());
         let tls = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")

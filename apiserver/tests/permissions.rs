@@ -312,7 +312,7 @@ fn certificate_request(name: &str, organization: &str) -> Value {
     let mut params = rcgen::CertificateParams::new(Vec::<String>::new()).expect("parameters");
     params.distinguished_name.push(rcgen::DnType::CommonName, "jane");
     params.distinguished_name.push(rcgen::DnType::OrganizationName, organization);
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let pem = params.serialize_request(&key).expect("a request").pem().expect("pem");
     let request = base64::engine::general_purpose::STANDARD.encode(pem);
     json!({"metadata": {"name": name}, "spec": {"request": request, "usages": ["client auth"],

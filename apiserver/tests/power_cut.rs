@@ -7,7 +7,7 @@ use kubus_storage::store::disk::{Batch, Disk};
 use kubus_storage::store::layout::{log_end, log_key};
 use kubus_storage::{JOURNAL_FILE, JournaledDisk};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::path::Path;
 

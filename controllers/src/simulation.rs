@@ -23,7 +23,7 @@ use kubus_client::watch::Event;
 use kubus_proto::kinds::{KIND_TABLE, custom, custom_resource_definition};
 use kubus_proto::rng::HashMap;
 use kubus_proto::{ApiError, KindRow, Reason};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -44,7 +44,13 @@ async fn containers_of_a_pod_share_network_and_name_and_leave_nothing() {
     assert_eq!(server["image"].as_str(), Some(host.image.as_str()));
     // containerd gives an imported image a digest too.
     let prefix = if host.has_containerd_images().await { "docker-pullable://" } else { "docker://" };
-    let image = host.docker.inspect_image(&host.image).await.unwrap().id.unwrap();
+    let image = host
+        .docker
+        .inspect_image(&host.image, None::<bollard::query_parameters::InspectImageOptions>)
+        .await
+        .unwrap()
+        .id
+        .unwrap();
     assert!(server["imageID"].as_str().is_some_and(|id| id.starts_with(prefix) && id.ends_with(&image)), "{server}");
     let logs = async {
         loop {

@@ -52,7 +52,7 @@ pub fn unique_volume_name(driver: &str, handle: &str) -> String {
 
 /// The name of the VolumeAttachment of a CSI volume on a node, as Kubernetes computes it.
 pub fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
-    format!("csi-{:x}", Sha256::digest(format!("{handle}{driver}{node}")))
+    format!("csi-{}", hex::encode(Sha256::digest(format!("{handle}{driver}{node}"))))
 }
 
 fn class<'a>(metadata: &'a ObjectMeta, field: Option<&'a String>) -> &'a str {

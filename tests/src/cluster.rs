@@ -44,14 +44,14 @@ fn remove_leftovers() {
     }
 }
 
-/// A program of ours, built before the tests run: beside the caller, or (for a test) one folder above. `$KUBUS_BINARIES`
+/// A program of ours, built before the tests run: beside the caller, or in a folder above it. `$KUBUS_BINARIES`
 /// names another directory, such as an unpacked release.
 pub fn program(name: &str) -> PathBuf {
     if let Some(directory) = std::env::var_os("KUBUS_BINARIES") {
         return Path::new(&directory).join(name);
     }
     let caller = std::env::current_exe().expect("a program has a path");
-    let found = caller.ancestors().skip(1).take(2).map(|folder| folder.join(name)).find(|path| path.is_file());
+    let found = caller.ancestors().skip(1).map(|folder| folder.join(name)).find(|path| path.is_file());
     found.unwrap_or_else(|| panic!("{name} is not built beside {}; run: cargo xtask test", caller.display()))
 }
 

@@ -7,9 +7,10 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair};
+use rustls::client::WantsClientCert;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use serde_json::Value;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,14 @@ use tokio_rustls::client::TlsStream;
 
 /// How long any answer may take.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Begins the configuration of a TLS client.
+pub fn trusting(roots: RootCertStore) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    #[expect(deprecated, reason = "ring is the only provider that is built")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    builder.expect("versions of TLS").with_root_certificates(roots)
+}
 
 /// Version of HTTP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +67,7 @@ impl Identity {
             rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds)
         };
         (parameters.not_before, parameters.not_after) = (at(valid.0), at(valid.1));
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = parameters.signed_by(&key, &issuer).expect("a certificate");
         Self { certificate: certificate.pem(), key: key.serialize_pem() }
     }
@@ -198,11 +207,7 @@ impl Https {
         for certificate in CertificateDer::pem_slice_iter(&authority) {
             roots.add(certificate.expect("PEM")).expect("an authority");
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("versions of TLS")
-            .with_root_certificates(roots);
+        let builder = trusting(roots);
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {

@@ -6,7 +6,7 @@ use async_nats::{Client, Subscriber};
 use futures::StreamExt;
 use kubus_testbed::NatsServer;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::time::Duration;
 
 /// How badly events are treated, in percent.

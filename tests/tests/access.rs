@@ -89,7 +89,7 @@ fn the_context_says_which_namespace(cluster: &Cluster) {
 }
 
 fn certificates_are_approved(cluster: &Cluster) {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut wanted = rcgen::CertificateParams::default();
     wanted.distinguished_name.push(rcgen::DnType::CommonName, "kate");
     let request = STANDARD.encode(wanted.serialize_request(&key).unwrap().pem().unwrap());

@@ -239,7 +239,7 @@ async fn what_is_wrong_is_refused_in_kubernetes_words() {
 fn foreign_authority(cluster: &Cluster) -> Identity {
     let folder = cluster.home().join("foreign");
     std::fs::create_dir(&folder).unwrap();
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut authority = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap();
     authority.distinguished_name.push(rcgen::DnType::CommonName, "kubus-ca");
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -10,7 +10,7 @@ use kubus_tests::Cluster;
 use kubus_tests::relay::{Faults, Relay};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

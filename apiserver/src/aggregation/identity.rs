@@ -14,7 +14,7 @@ impl ClientCertificate {
     /// Issues a front-proxy client certificate from the CA's certificate and key, both in PEM.
     pub fn front_proxy(ca_certificate: &str, key: &str) -> Result<Self, rcgen::Error> {
         let issuer = Issuer::from_ca_cert_pem(ca_certificate, KeyPair::from_pem(key)?)?;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::new(Vec::<String>::new())?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, FRONT_PROXY);

@@ -36,7 +36,7 @@ impl Remote {
             namespace,
             service: name,
             port,
-            authorities: Some(ca_bundle).filter(|_| spec["insecureSkipTLSVerify"] != true),
+            authorities: (spec["insecureSkipTLSVerify"] != true).then_some(ca_bundle),
         })
     }
 

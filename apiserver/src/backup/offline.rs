@@ -32,7 +32,7 @@ impl Offline {
         let keyring = self.encryption_provider_config.as_deref().map(Keyring::load).transpose()?.unwrap_or_default();
         let keyring = Arc::new(keyring);
         if !self.store.is_empty() {
-            let backups = self.store.chunks_exact(2).filter_map(|store| {
+            let backups = self.store.as_chunks::<2>().0.iter().filter_map(|store| {
                 let backup = self.read_store(&store[0], &store[1], keyring.clone());
                 backup.inspect_err(|error| eprintln!("cannot back up {}: {error:#}", store[0].display())).ok()
             });

@@ -110,10 +110,8 @@ fn checked(i: usize, sent: &Value, mut found: Value, wanted: &Value) -> Result<V
             found["apiVersion"]
         ));
     }
-    for key in ["kind"] {
-        if found[key] != sent[key] {
-            return Err(format!("returned object {i} has wrong {key}: expected {}, got {}", sent[key], found[key]));
-        }
+    if found["kind"] != sent["kind"] {
+        return Err(format!("returned object {i} has wrong kind: expected {}, got {}", sent["kind"], found["kind"]));
     }
     for key in ["uid", "name", "namespace"] {
         let (before, after) = (&sent["metadata"][key], &found["metadata"][key]);

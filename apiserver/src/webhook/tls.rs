@@ -81,7 +81,9 @@ mod tests {
         client_certificate.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         (client_certificate.not_before, client_certificate.not_after) =
             (date_time_ymd(2024, 1, 1), date_time_ymd(2025, 1, 1));
-        client_certificate.self_signed(&KeyPair::generate().expect("key")).expect("certificate")
+        client_certificate
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key"))
+            .expect("certificate")
     }
 
     #[test]

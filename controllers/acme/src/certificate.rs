@@ -113,7 +113,10 @@ mod tests {
 
     #[test]
     fn certificate_without_its_key_covers_no_name() {
-        for key in [String::new(), rcgen::KeyPair::generate().expect("a key").serialize_pem()] {
+        for key in [
+            String::new(),
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem(),
+        ] {
             assert!(Certificate::from_secret(&secret(&chain(), &key)).expect("managed").names.is_empty());
         }
     }

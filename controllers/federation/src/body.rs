@@ -62,7 +62,7 @@ pub struct Body {
 }
 
 pub fn digest(text: &str) -> String {
-    format!("{:x}", Sha256::digest(text))[..16].to_owned()
+    hex::encode(Sha256::digest(text))[..16].to_owned()
 }
 
 fn remove(object: Option<&mut Value>, names: &[&str]) {

@@ -106,7 +106,7 @@ mod tests {
         let asked = plan(now, &Key::new("", "r"), None, &Live::default());
         let mut live = Live::default();
         live.insert(&asked.lookups[0], Found::Object(request));
-        let key = rcgen::KeyPair::generate().expect("a key");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut authority = rcgen::CertificateParams::new(Vec::<String>::new()).expect("parameters");
         authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let certificate = authority.self_signed(&key).expect("an authority");

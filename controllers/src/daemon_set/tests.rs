@@ -4,7 +4,7 @@ use super::*;
 use crate::simulation::Simulation;
 use kubus_proto::KindRow;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@ use crate::plan::Propagation;
 use crate::simulation::Simulation;
 use kubus_client::BusError;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 const NAMES: [&str; 3] = ["deployment", "replicaset", "garbagecollector"];

@@ -6,7 +6,7 @@ use kubus_client::BusError;
 use kubus_proto::kinds::{job, pod};
 use kubus_proto::pod::json::is_finished;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -9,7 +9,7 @@ use kubus_proto::Reason;
 use kubus_proto::kinds::{namespace, replica_set as replica_set_kind, replication_controller};
 use kubus_proto::rng::HashSet;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use std::time::Duration;
 

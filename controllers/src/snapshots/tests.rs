@@ -10,7 +10,7 @@ use kubus_proto::local_snapshots::{Request, SNAPSHOT_LIMIT, SOURCE_NODE};
 use kubus_proto::sized_volumes::CAPACITY;
 use kubus_proto::storage::{CLONE_SOURCE, LOCAL_PROVISIONER};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 const CLAIM_FINALIZER: &str = "snapshot.storage.kubernetes.io/pvc-as-source-protection";

@@ -6,7 +6,7 @@ use crate::simulation::Simulation;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::node;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const SET: &KindRow = &stateful_set::ROW;
 

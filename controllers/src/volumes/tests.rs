@@ -6,7 +6,7 @@ use crate::simulation::Simulation;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, pod, storage_class};
 use kubus_proto::storage::{LOCAL_FINALIZER, LOCAL_PROVISIONER};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 const CONTROLLERS: [&str; 4] = ["persistentvolumeclaim", "persistentvolume", "pvcprotection", "pvprotection"];

@@ -104,7 +104,8 @@ impl Upload<'_> {
         let tags = self.tags.iter().map(String::as_str);
         let action = bucket.bucket.complete_multipart_upload(Some(&bucket.credentials), &self.key, &self.id, tags);
         let url = action.sign(SIGNATURE_LIFETIME);
-        let Err(error) = bucket.exchange(&Method::POST, url.as_str(), action.body().as_bytes(), self.timeout) else {
+        let body = action.body()?;
+        let Err(error) = bucket.exchange(&Method::POST, url.as_str(), body.as_bytes(), self.timeout) else {
             return Ok(());
         };
         // An earlier attempt may have succeeded, and its response been lost.

@@ -23,7 +23,7 @@ const MESSAGE_LIMIT_BYTES: usize = 2_000;
 /// Runs until it is dropped. `check_backups` returns the problems of the off-site backups and the volumes.
 pub async fn follow<F: Future<Output = Vec<String>>>(home: Home, check_backups: impl Fn(ClusterSpec, Bus) -> F) {
     let mut printed = String::new();
-    for round in 1_u64.. {
+    for round in 1..=u64::MAX {
         tokio::time::sleep(INTERVAL).await;
         let work = Box::pin(publish(&home, &check_backups, round.is_multiple_of(SLOW_ROUNDS)));
         let result = tokio::time::timeout(TIMEOUT, silently(work)).await.unwrap_or_else(|timeout| Err(timeout.into()));

@@ -98,7 +98,7 @@ pub fn sha256(input: &mut dyn Read) -> std::io::Result<String> {
     while let length @ 1.. = input.read(&mut buffer)? {
         digest.update(&buffer[..length]);
     }
-    Ok(digest.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(digest.finish()))
 }
 
 /// The archive's checksum, which must be the `given` one, or else the one in the list beside it.

@@ -37,7 +37,10 @@ fn expire_after(parameters: &mut CertificateParams, life: Duration) {
 /// The key in `file`, created if it is missing. Renewals keep their key, so that revoking it covers them all.
 fn key(home: &Home, file: &str) -> anyhow::Result<KeyPair> {
     if !home.pki(file).exists() {
-        write_private(&home.pki(file), KeyPair::generate()?.serialize_pem().as_bytes())?;
+        write_private(
+            &home.pki(file),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem().as_bytes(),
+        )?;
     }
     Ok(KeyPair::from_pem(&std::fs::read_to_string(home.pki(file))?)?)
 }
@@ -53,7 +56,10 @@ pub fn ensure(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         issue_server(spec, home).context("cannot issue the NATS server certificate")?;
     }
     if !home.pki("service-account.key").exists() {
-        write_private(&home.pki("service-account.key"), KeyPair::generate()?.serialize_pem().as_bytes())?;
+        write_private(
+            &home.pki("service-account.key"),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem().as_bytes(),
+        )?;
     }
     let authority = std::fs::read_to_string(home.pki("ca.crt"))?;
     if needs("admin.crt") {
@@ -174,7 +180,7 @@ fn issue_admin(home: &Home, authority: &str, life: Duration) -> anyhow::Result<(
 }
 
 fn create_ca(home: &Home) -> anyhow::Result<()> {
-    let ca_key = KeyPair::generate()?;
+    let ca_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut ca = CertificateParams::new(Vec::<String>::new())?;
     ca.distinguished_name = name(CA_NAME);
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -101,7 +101,7 @@ async fn repeat(home: &Home) {
     let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
     let mut tasks = Tasks::default();
     ClusterSpec::existing(home).iter().for_each(|spec| tasks.update(spec, home));
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         tokio::time::sleep(stretch(INTERVAL)).await;
         let Ok(spec) = ClusterSpec::existing(home) else { continue };
         tasks.update(&spec, home);

@@ -13,7 +13,7 @@ pub const KEY_ID_PREFIX: &str = "x509-";
 
 /// Names the key of a certificate, and so all its renewals too.
 pub fn key_id(certificate: &X509Certificate<'_>) -> String {
-    format!("{KEY_ID_PREFIX}{:x}", Sha256::digest(certificate.public_key().raw))
+    format!("{KEY_ID_PREFIX}{}", hex::encode(Sha256::digest(certificate.public_key().raw)))
 }
 
 /// The content of a [`REVOKED_FILE`]. A supervisor rewrites the file at any time, so read it for each check.

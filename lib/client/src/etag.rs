@@ -7,7 +7,7 @@ pub const IF_NONE_MATCH: &str = "ifNoneMatch";
 
 /// The quoted tag of a response body.
 pub fn of(body: &[u8]) -> String {
-    format!("\"{:X}\"", Sha256::digest(body))
+    format!("\"{}\"", hex::encode_upper(Sha256::digest(body)))
 }
 
 /// Whether the value of an `If-None-Match` header lists `tag`.

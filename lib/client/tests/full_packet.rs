@@ -31,7 +31,7 @@ fn nats_delivers_a_full_packet_message_in_a_record_that_fills_a_packet() -> anyh
     BufReader::new(&socket).read_line(&mut String::new())?;
     let mut roots = RootCertStore::empty();
     roots.add(issued.cert.der().clone())?;
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(kubus_http::tls::provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();

@@ -269,7 +269,7 @@ async fn heartbeats_are_heard_over_reconnects() {
     assert_eq!(soon("the first", heard.next()).await, Some(beat(0)));
     nats.restart();
     let beating = tokio::spawn(async move {
-        for sequence in 1.. {
+        for sequence in 1..=u64::MAX {
             heartbeat::publish(&node, &beat(sequence)).await.unwrap();
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

@@ -10,7 +10,7 @@ use kubus_client::watch::{Event, EventType, Requester, WatchError, WatchEvent, o
 use kubus_client::{Api, BusError, HasMetadata};
 use kubus_proto::{Reason, codec};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -63,7 +63,7 @@ async fn an_informer_ends_with_exactly_the_servers_state() {
         ["", "labelSelector=app%3Da", "fieldSelector=spec.nodeName%3Dn1", "fieldSelector=status.phase%3DRunning"];
     let mut watchers = Vec::new();
     for query in queries {
-        let mut events = watch(&bus, "/api/v1/pods", query, Some("0").filter(|_| query.is_empty()));
+        let mut events = watch(&bus, "/api/v1/pods", query, query.is_empty().then_some("0"));
         let (sender, receiver) = tokio::sync::watch::channel(BTreeMap::new());
         tokio::spawn(async move {
             let mut believer = Believer::default();

@@ -115,9 +115,7 @@ impl Forwarder {
 async fn verified(response: Response<Incoming>, digest: &str) -> Response<Body> {
     let (head, body) = response.into_parts();
     match Limited::new(body, MANIFEST_LIMIT_BYTES).collect().await.map(|body| body.to_bytes()) {
-        Ok(manifest) if format!("{:x}", Sha256::digest(&manifest)) == digest => {
-            Response::from_parts(head, full(manifest))
-        }
+        Ok(manifest) if hex::encode(Sha256::digest(&manifest)) == digest => Response::from_parts(head, full(manifest)),
         Ok(_) => failure(StatusCode::FAILED_DEPENDENCY, "the manifest does not match its digest"),
         Err(error) => failure(StatusCode::FAILED_DEPENDENCY, &error.to_string()),
     }

@@ -53,7 +53,8 @@ fn select(variable: impl Fn(&str) -> Option<String>) -> Result<Option<PathBuf>, 
     let current = || Some(read(&directory.join("config.json")).ok()?["currentContext"].as_str()?.to_owned());
     let name = variable("DOCKER_CONTEXT").or_else(current).filter(|name| !name.is_empty() && name != DEFAULT);
     let Some(name) = name else { return Ok(None) };
-    let context = match read(&directory.join(format!("contexts/meta/{:x}/meta.json", Sha256::digest(&name)))) {
+    let context = match read(&directory.join(format!("contexts/meta/{}/meta.json", hex::encode(Sha256::digest(&name)))))
+    {
         Ok(context) => context,
         Err(error) => return Err(ContextError::Unreadable { name, error }),
     };

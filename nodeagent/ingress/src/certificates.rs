@@ -6,6 +6,7 @@ use crate::table::{Key, Query, Table};
 use crate::termination::Termination;
 use arc_swap::ArcSwap;
 use k8s_openapi::api::core::v1::Secret;
+use kubus_http::tls::provider;
 use kubus_http::tls::{CertificateRequest, certified_key};
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
@@ -42,10 +43,6 @@ pub enum CertificateError {
     Unmade(#[from] rcgen::Error),
 }
 
-pub(crate) fn provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
-}
-
 /// Parses a Secret of type `kubernetes.io/tls`.
 pub fn read(secret: &Secret) -> Result<CertifiedKey, CertificateError> {
     let part = |name: &'static str| {
@@ -64,7 +61,7 @@ pub fn read(secret: &Secret) -> Result<CertifiedKey, CertificateError> {
 }
 
 fn default_certificate() -> Result<CertifiedKey, CertificateError> {
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut parameters = rcgen::CertificateParams::new(vec!["ingress.local".to_owned()])?;
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters.distinguished_name.push(rcgen::DnType::CommonName, DEFAULT_COMMON_NAME);

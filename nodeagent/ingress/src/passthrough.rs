@@ -62,7 +62,7 @@ impl<'a> Pods<'a> {
     pub fn of(rule: &'a Rule) -> Option<Self> {
         let split = rule.filters.as_ref().and_then(|filters| filters.split.as_ref());
         let chosen = split.and_then(|split| split.by_weight(rand::random())).map_or(rule, |chosen| chosen);
-        let addresses: Vec<_> = chosen.route.backends.choose_multiple(&mut rand::rng(), ATTEMPTS).copied().collect();
+        let addresses: Vec<_> = chosen.route.backends.sample(&mut rand::rng(), ATTEMPTS).copied().collect();
         let tls = chosen.filters.as_ref().and_then(|filters| filters.backend_tls.as_deref());
         (!addresses.is_empty()).then_some(Self { addresses, tls })
     }

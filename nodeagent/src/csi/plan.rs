@@ -16,8 +16,8 @@ pub fn inline(pod: &Pod, name: &str, source: &CSIVolumeSource) -> PersistentVolu
     let csi = CSIPersistentVolumeSource {
         driver: source.driver.clone(),
         volume_handle: format!(
-            "csi-{:x}",
-            Sha256::digest(format!("{}{name}", pod.metadata.uid.as_deref().unwrap_or_default()))
+            "csi-{}",
+            hex::encode(Sha256::digest(format!("{}{name}", pod.metadata.uid.as_deref().unwrap_or_default())))
         ),
         fs_type: source.fs_type.clone(),
         read_only: source.read_only,

@@ -73,7 +73,7 @@ impl Csi {
             block::staging_path(&self.directory, name)
         } else {
             let of_driver = self.directory.root().join("plugins/kubernetes.io/csi").join(&source.driver);
-            of_driver.join(format!("{:x}/globalmount", Sha256::digest(&source.volume_handle)))
+            of_driver.join(format!("{}/globalmount", hex::encode(Sha256::digest(&source.volume_handle))))
         };
         let earlier = records::read(&directory)?;
         let record = Record {

@@ -51,7 +51,7 @@ impl Intent {
 }
 
 fn hash(text: &str) -> String {
-    format!("{:x}", Sha256::digest(text))
+    hex::encode(Sha256::digest(text))
 }
 
 /// Identifies credentials without revealing them. Any registry would accept a password that it has never seen, so its name is part.

@@ -16,11 +16,11 @@ impl Served {
     }
 
     fn directory(&self, id: &str) -> PathBuf {
-        self.0.join(format!("{:x}", Sha256::digest(id)))
+        self.0.join(hex::encode(Sha256::digest(id)))
     }
 
     fn file(&self, id: &str, name: &Reference) -> PathBuf {
-        self.directory(id).join(format!("{:x}", Sha256::digest(reference::repository(name))))
+        self.directory(id).join(hex::encode(Sha256::digest(reference::repository(name))))
     }
 
     pub fn record(&self, id: &str, name: &Reference) -> io::Result<()> {

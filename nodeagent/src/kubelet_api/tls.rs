@@ -45,7 +45,7 @@ impl Tls {
         authorities.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
         let own = rcgen::generate_simple_self_signed([node.to_owned(), address.to_owned()])?;
         let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-        let mut server = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let mut server = ServerConfig::builder_with_provider(Arc::new(kubus_http::tls::provider()))
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(Arc::new(CertificateRequest::optional(roots.subjects())))
             .with_single_cert(vec![own.cert.der().clone()], key.into())?;

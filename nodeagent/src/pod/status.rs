@@ -231,7 +231,7 @@ fn terminated_state(ended: &Ended) -> ApiState {
             message: Some(ended.message.clone()).filter(|m| !m.is_empty()),
             started_at: started_at.map(|t| Time(second(t))),
             finished_at: Some(Time(second(ended.exit.finished_at))),
-            container_id: Some(format!("docker://{}", ended.id)).filter(|_| !ended.id.is_empty()),
+            container_id: (!ended.id.is_empty()).then(|| format!("docker://{}", ended.id)),
             ..ContainerStateTerminated::default()
         }),
         ..ApiState::default()

@@ -41,7 +41,7 @@ impl StatusWriter {
             // would otherwise look overtaken and cause another write.
             self.revision = revision;
         }
-        self.written = Some(status).filter(|_| !is_overtaken);
+        self.written = (!is_overtaken).then_some(status);
     }
 
     /// Whether `status` has to be written.

@@ -146,7 +146,7 @@ fn pod(mut given: Value, origin: Origin, node: &str, now: Timestamp) -> Result<P
 /// The same for the same pod on the same node, whenever it is read.
 fn hash(given: &Value, origin: Origin, node: &str) -> String {
     let digest = Sha256::digest(format!("{node}\n{}\n{given}", origin.as_str()));
-    let letters: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let letters = hex::encode(digest);
     letters[..HASH_LENGTH].to_owned()
 }
 

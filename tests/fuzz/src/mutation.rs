@@ -1,7 +1,7 @@
 //! Mutates corpus inputs. Deterministic for a given random number generator.
 
 use crate::{Form, Target};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::{Map, Value, json};
 
@@ -33,7 +33,7 @@ const ODD_TEXTS: [&str; 14] = [
 ];
 
 /// Generates an input by mutating entries of `corpus`, which must not be empty.
-pub fn input(target: &Target, corpus: &[Vec<u8>], random: &mut impl Rng) -> Vec<u8> {
+pub fn input(target: &Target, corpus: &[Vec<u8>], random: &mut impl RngExt) -> Vec<u8> {
     let pick = |random: &mut _| corpus.choose(random).cloned().unwrap_or_default();
     let (mut input, other) = (pick(random), pick(random));
     let changes = random.random_range(1..=CHANGES_LIMIT);
@@ -56,14 +56,14 @@ pub fn input(target: &Target, corpus: &[Vec<u8>], random: &mut impl Rng) -> Vec<
     input
 }
 
-fn range(length: usize, random: &mut impl Rng) -> std::ops::Range<usize> {
+fn range(length: usize, random: &mut impl RngExt) -> std::ops::Range<usize> {
     let start = random.random_range(0..=length);
     // Prefer short ranges.
     let most = if random.random_bool(0.7) { (length - start).min(8) } else { length - start };
     start..start + random.random_range(0..=most)
 }
 
-fn change_bytes(input: &mut Vec<u8>, other: &[u8], words: &[&str], random: &mut impl Rng) {
+fn change_bytes(input: &mut Vec<u8>, other: &[u8], words: &[&str], random: &mut impl RngExt) {
     let at = random.random_range(0..=input.len());
     match random.random_range(0..9) {
         0 if at < input.len() => input[at] ^= 1 << random.random_range(0..8),
@@ -97,7 +97,7 @@ fn change_bytes(input: &mut Vec<u8>, other: &[u8], words: &[&str], random: &mut 
 }
 
 /// Picks a random node of a JSON value, descending each level with probability 4/5.
-fn place<'v>(value: &'v mut Value, random: &mut impl Rng) -> &'v mut Value {
+fn place<'v>(value: &'v mut Value, random: &mut impl RngExt) -> &'v mut Value {
     let count = match &*value {
         Value::Array(items) => items.len(),
         Value::Object(fields) => fields.len(),
@@ -117,7 +117,7 @@ fn place<'v>(value: &'v mut Value, random: &mut impl Rng) -> &'v mut Value {
     }
 }
 
-fn odd_value(words: &[&str], random: &mut impl Rng) -> Value {
+fn odd_value(words: &[&str], random: &mut impl RngExt) -> Value {
     match random.random_range(0..9) {
         0 => Value::Null,
         1 => json!(random.random::<bool>()),
@@ -130,7 +130,7 @@ fn odd_value(words: &[&str], random: &mut impl Rng) -> Value {
     }
 }
 
-fn change_value(value: &mut Value, other: &Value, words: &[&str], random: &mut impl Rng) {
+fn change_value(value: &mut Value, other: &Value, words: &[&str], random: &mut impl RngExt) {
     let place = place(value, random);
     match (random.random_range(0..8), place) {
         (0, Value::Array(items)) if !items.is_empty() => {

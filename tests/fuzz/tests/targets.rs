@@ -3,7 +3,7 @@
 
 use kubus_fuzz::{TARGETS, Target, campaign, corpus};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use regex::Regex;
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -5,7 +5,7 @@ use futures::future::{BoxFuture, FutureExt};
 use kubus_storage::raft::simulation::SimulatedReplica;
 use kubus_storage::raft::{CallError, Transport};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

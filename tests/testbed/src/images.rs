@@ -78,7 +78,7 @@ pub(crate) fn import_all(docker: &dyn Fn() -> Command) {
 
 /// Adds a file that is named after its digest, and returns that.
 fn add_blob(archive: &mut tar::Builder<Vec<u8>>, content: &[u8]) -> String {
-    let digest = format!("{:x}", Sha256::digest(content));
+    let digest = hex::encode(Sha256::digest(content));
     add_file(archive, &digest, content, 0o644);
     digest
 }

@@ -126,7 +126,7 @@ fn certificates_show_the_verdict_of_why(cluster: &Cluster, browser: &Browser) {
     for (name, kind, year) in [("current", "kubernetes.io/tls", 2200), ("old", "Opaque", 2001)] {
         let mut parameters = rcgen::CertificateParams::new([format!("{name}.test")]).unwrap();
         parameters.not_after = rcgen::date_time_ymd(year, 6, 15);
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "type": kind,
             "stringData": {"tls.crt": parameters.self_signed(&key).unwrap().pem(), "tls.key": key.serialize_pem()}});
         cluster.run(&format!("create -n shop -f {}", cluster.manifest("secret.json", &secret.to_string())));

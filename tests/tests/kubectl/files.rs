@@ -4,7 +4,7 @@ use super::{documents, kubectl, kubus};
 use kubus_tests::cluster::text;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -11,7 +11,8 @@ const SKIPPED: [&str; 4] = ["/metadata/name", "/metadata/resourceVersion", "/met
 pub fn objects() -> Vec<Value> {
     let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/objects.yaml"))
         .expect("the objects");
-    let request = rcgen::CertificateParams::default().serialize_request(&rcgen::KeyPair::generate().expect("a key"));
+    let request = rcgen::CertificateParams::default()
+        .serialize_request(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"));
     let request = base64::Engine::encode(
         &base64::prelude::BASE64_STANDARD,
         request.and_then(|request| request.pem()).expect("a CSR"),

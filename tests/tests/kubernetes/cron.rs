@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use kubus_tests::Cluster;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use kubus_proto::json::{entries, items, list, text};
 use kubus_tests::https::Answer;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

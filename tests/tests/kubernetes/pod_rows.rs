@@ -3,7 +3,7 @@
 use super::{merge_patch, reference, stop_controllers};
 use kubus_tests::Cluster;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";

@@ -7,7 +7,7 @@ use kubus_proto::path::ResourcePath;
 use kubus_proto::typed;
 use kubus_tests::Cluster;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 const WRITES_PER_KIND: usize = 40;

@@ -3,7 +3,7 @@
 use super::{compare, source, temporary, write_layer};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The number of stacks, unless `KUBUS_CASES` is set.
 const CASES: usize = 80;
@@ -19,7 +19,7 @@ fn fields(rng: &mut StdRng, layer: &str) -> String {
         let (name, is_list) = lines[0].split_once(' ').map(|(name, count)| (name, count == "many")).expect("a header");
         if rng.random_bool(FIELD_CHANCE) {
             let count = if is_list { rng.random_range(1..=3) } else { 1 };
-            let values = lines[1..].choose_multiple(rng, count).copied().collect::<Vec<_>>();
+            let values = lines[1..].sample(rng, count).copied().collect::<Vec<_>>();
             text += &format!("{name}:\n{}{}\n", if is_list { "- " } else { "  " }, values.join("\n- "));
         }
     }

@@ -5,7 +5,7 @@ use super::{assert_fails, attributes};
 use kubus_tests::testbed::command::output;
 use kubus_tests::{require, tools};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;

@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use kubus_tests::testbed::{Host, Testbed};
 use nix::sys::signal::Signal;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::Value;
 use std::process::Stdio;

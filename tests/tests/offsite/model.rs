@@ -10,7 +10,7 @@ use kubus_tests::cluster::program;
 use kubus_tests::testbed::{Host, command};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -34,9 +34,7 @@ impl Client {
     pub fn new(root_file: &str) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(root_file)?)?;
-        let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-        let mut config =
-            builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+        let mut config = kubus_tests::https::trusting(roots).with_no_client_auth();
         // A resumed session would not show the present certificate.
         config.resumption = Resumption::disabled();
         Ok(Self(config.into()))

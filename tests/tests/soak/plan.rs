@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::time::Duration;
 
 pub const CONTROL_PLANES: usize = 3;

@@ -10,7 +10,7 @@ use kubus_telemetry::SOCKETS_PATH;
 
 /// The data of a TLS Secret with a new key.
 pub fn tls_data(parameters: &rcgen::CertificateParams) -> String {
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let pem = parameters.self_signed(&key).expect("a certificate").pem();
     format!("data: {{tls.key: '{}', tls.crt: '{}'}}", STANDARD.encode(key.serialize_pem()), STANDARD.encode(pem))
 }

@@ -75,7 +75,7 @@ mod tests {
     fn certificate_is_described_and_other_content_is_not() {
         let mut parameters = rcgen::CertificateParams::new(["shop.test".to_owned()]).expect("a name");
         parameters.not_after = rcgen::date_time_ymd(2031, 2, 3);
-        let key = rcgen::KeyPair::generate().expect("a key");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let secret = |pem: String| json!({"data": {"tls.crt": STANDARD.encode(pem)}});
         let described = describe(&secret(parameters.self_signed(&key).expect("a certificate").pem())).expect("valid");
         assert_eq!(described["names"], json!(["shop.test"]));

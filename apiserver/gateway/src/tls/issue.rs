@@ -46,7 +46,7 @@ pub fn serving(authority: &str, authority_key: &str, names: &[String], life_s: u
     let epoch = date_time_ymd(1970, 1, 1);
     parameters.not_before = epoch + Duration::from_secs(now_s.saturating_sub(CLOCK_SKEW_S));
     parameters.not_after = epoch + Duration::from_secs(now_s + life_s);
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let certificate = parameters.signed_by(&key, &issuer)?;
     Ok(Issued { certificate: certificate.pem(), key: key.serialize_pem() })
 }

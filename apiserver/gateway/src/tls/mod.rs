@@ -5,8 +5,8 @@ pub(crate) mod issue;
 pub(crate) mod serving;
 
 use clients::ClientVerifier;
+use kubus_http::tls::provider;
 use rustls::ServerConfig;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serving::ServingCertificate;
@@ -65,10 +65,6 @@ pub fn configuration(serving: &Arc<ServingCertificate>) -> Result<Tls, TlsError>
         .with_cert_resolver(serving.clone());
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Tls { server: Arc::new(server), clients })
-}
-
-fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {

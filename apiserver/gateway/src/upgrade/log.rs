@@ -53,7 +53,7 @@ pub async fn handle(
         let socket = web_socket::socket(upgraded).await;
         web_socket::serve(socket, |incoming, messages| web_socket::send_all(outgoing, incoming, messages)).await;
     });
-    Ok(handshake::web_socket(&key, Some(*protocol).filter(|_| !offered.is_empty())))
+    Ok(handshake::web_socket(&key, (!offered.is_empty()).then_some(*protocol)))
 }
 
 /// The log as a byte stream. An interrupted log yields an error, so that it does not look complete.

@@ -54,7 +54,7 @@ pub async fn handle(
                 let Ok(upgraded) = upgrade.await else { return };
                 serve(Connection::new(TokioIo::new(upgraded)), opener, first).await;
             });
-            Ok(handshake::spdy(Some(*protocol).filter(|_| !offered.is_empty())))
+            Ok(handshake::spdy((!offered.is_empty()).then_some(*protocol)))
         }
         UpgradeRequest::WebSocket { key, offered } if offered.iter().any(|offer| offer == TUNNEL) => {
             opener.check().await.map_err(bus_error)?;
@@ -74,7 +74,7 @@ pub async fn handle(
                 let Ok(upgraded) = upgrade.await else { return };
                 channel_ports::serve(upgraded, protocol, ports, opener).await;
             });
-            Ok(handshake::web_socket(&key, Some(protocol.name).filter(|_| !offered.is_empty())))
+            Ok(handshake::web_socket(&key, (!offered.is_empty()).then_some(protocol.name)))
         }
     }
 }

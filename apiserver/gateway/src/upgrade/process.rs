@@ -104,7 +104,7 @@ pub async fn handle(
                 })
                 .await;
             });
-            Ok(handshake::web_socket(&key, Some(protocol.name).filter(|_| !offered.is_empty())))
+            Ok(handshake::web_socket(&key, (!offered.is_empty()).then_some(protocol.name)))
         }
         UpgradeRequest::Spdy { offered } => {
             let protocol = handshake::negotiate(&offered, &spdy_process::PROTOCOLS, |protocol| protocol.name)?;
@@ -117,7 +117,7 @@ pub async fn handle(
                 let Ok(upgraded) = upgrade.await else { return };
                 spdy_process::serve(upgraded, bus, options, protocol, &command).await;
             });
-            Ok(handshake::spdy(Some(protocol.name).filter(|_| !offered.is_empty())))
+            Ok(handshake::spdy((!offered.is_empty()).then_some(protocol.name)))
         }
     }
 }

@@ -79,7 +79,7 @@ impl Managed {
     pub fn after(fields: Option<Value>, stored: Value) -> Self {
         if fields.as_ref().is_none_or(|fields| entry::equal_ignoring_times(fields, &stored)) {
             let changed = fields.is_none() && !stored.is_null();
-            return Self { fields: Some(stored).filter(|_| !changed), changed };
+            return Self { fields: (!changed).then_some(stored), changed };
         }
         Self { fields, changed: true }
     }

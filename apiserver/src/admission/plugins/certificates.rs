@@ -103,7 +103,7 @@ mod tests {
         let mut parameters = CertificateParams::new(Vec::new()).expect("parameters");
         parameters.distinguished_name.push(DnType::CommonName, FRONT_PROXY);
         parameters.distinguished_name.push(DnType::OrganizationName, MASTERS);
-        let key = KeyPair::generate().expect("key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key");
         let pem = parameters.serialize_request(&key).expect("request").pem().expect("PEM");
         let subject = Subject::of(&Value::String(STANDARD.encode(pem)));
         assert!(subject.names.contains(&FRONT_PROXY.to_owned()), "{:?}", subject.names);

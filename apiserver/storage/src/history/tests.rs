@@ -9,7 +9,7 @@ use crate::store::disk::{Batch, Disk, MemoryDisk};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{config_map, event, lease, secret};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 const SMALL: Retention = Retention { age_s: 1_000, bytes: 256 << 10 };

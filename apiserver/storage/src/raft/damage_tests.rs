@@ -7,7 +7,7 @@ use crate::store::disk::Batch;
 use crate::store::journal::JOURNAL_FILE;
 use crate::store::{SledDisk, layout};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;

@@ -7,8 +7,8 @@ use kubus_proto::rng::random;
 use openraft::OptionalSend;
 use openraft::async_runtime::AsyncRuntime;
 use openraft::impls::TokioRuntime;
-use rand_10::SeedableRng;
-use rand_10::rngs::SmallRng;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 use std::time::Duration;
 
 /// [`TokioRuntime`] with another source of random numbers.

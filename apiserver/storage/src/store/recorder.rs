@@ -1,7 +1,7 @@
 //! A disk for tests of power failures.
 
 use super::disk::{Batch, Disk, DiskError, MemoryDisk, Row, Rows};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

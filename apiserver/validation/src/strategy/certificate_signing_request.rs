@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     fn pem() -> String {
-        let key = rcgen::KeyPair::generate().expect("key");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key");
         let parameters = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
         STANDARD.encode(parameters.serialize_request(&key).expect("request").pem().expect("PEM"))
     }

@@ -113,7 +113,7 @@ pub fn room(free: &[Amounts], requests: &Amounts) -> u64 {
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     #[test]
     fn replicas_reach_their_weights_and_never_drop_below_the_desired_count() {

@@ -7,7 +7,7 @@ use crate::executor::UNSAVED_TIMEOUT;
 use crate::progress::Progress;
 use kubus_api::problems::checker::{self, PAUSE_LIMIT};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const NAMES: [&str; 4] = ["flapping", "b", "c", "d"];
 const STEPS: u64 = 3 * 3_600 / STEP_S;

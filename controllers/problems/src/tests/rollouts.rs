@@ -8,7 +8,7 @@ use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiRequest, ApiResponse, codec};
 use kubus_why::Health;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 const WATCH_INTERVAL_S: u64 = 30;

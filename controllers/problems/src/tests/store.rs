@@ -9,7 +9,7 @@ use kubus_api::Object;
 use kubus_client::BusError;
 use kubus_proto::{ApiError, Reason};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Mutex;

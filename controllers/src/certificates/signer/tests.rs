@@ -6,7 +6,7 @@ use rcgen::{BasicConstraints, CertificateParams, DistinguishedName};
 use x509_parser::certificate::X509Certificate;
 
 fn signer() -> Signer {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut authority = CertificateParams::new(Vec::<String>::new()).expect("parameters");
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     let certificate = authority.self_signed(&key).expect("an authority");
@@ -27,7 +27,7 @@ fn request(
     params.distinguished_name.push(DnType::CommonName, name);
     params.distinguished_name.push(DnType::OrganizationName, organization);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let pem = params.serialize_request(&key).expect("a request").pem().expect("pem");
     CertificateSigningRequestSpec {
         request: ByteString(pem.into_bytes()),
@@ -99,6 +99,10 @@ fn names_that_not_everybody_reads_are_refused() {
     let name = rcgen::string::TeletexString::try_from("front-proxy").expect("a name");
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, DnValue::TeletexString(name));
-    let pem = params.serialize_request(&KeyPair::generate().expect("a key")).expect("a request").pem().expect("pem");
+    let pem = params
+        .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+        .expect("a request")
+        .pem()
+        .expect("pem");
     assert!(matches!(plain_subject(&pem), Err(SignError::Rule(_))));
 }

@@ -72,7 +72,7 @@ struct Envelope {
 }
 
 fn hex(digest: digest::Digest) -> String {
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest)
 }
 
 pub fn sha256(bytes: &[u8]) -> String {

@@ -326,7 +326,7 @@ impl<'a> Uploader<'a> {
         let file = run_file(&self.admin.home, "upload");
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        if lines.chunks_exact(2).all(|upload| self.bucket.abort(upload[0], upload[1]).is_ok()) {
+        if lines.as_chunks::<2>().0.iter().all(|upload| self.bucket.abort(upload[0], upload[1]).is_ok()) {
             _ = std::fs::remove_file(file);
         }
     }

@@ -51,7 +51,7 @@ fn images(spec: &ContainerSpec) -> anyhow::Result<String> {
 
 fn fingerprint(text: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-    digest.as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&digest.as_ref()[..6])
 }
 
 /// Returns the image with this binary, and builds it if there is none.

@@ -1,6 +1,6 @@
 //! Generates directory trees, and compares them with tools that share no code with the copies.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rustix::fs::{CWD, FileType, IFlags, Mode, XattrFlags};

@@ -49,7 +49,7 @@ impl RemovalArgs {
 
     /// Delete options for recreating an object, which waits for the old one to terminate gracefully.
     pub fn options_to_recreate(&self, context: &Context) -> Result<Value> {
-        self.options_with(Some(self.grace_period.max(1)).filter(|_| self.grace_period >= 0), context)
+        self.options_with((self.grace_period >= 0).then_some(self.grace_period.max(1)), context)
     }
 
     fn options_with(&self, grace: Option<i64>, context: &Context) -> Result<Value> {

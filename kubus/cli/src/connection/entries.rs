@@ -98,7 +98,7 @@ impl Entry<'_> {
         if flag.is_none() && !path.is_empty() && !data.is_empty() {
             return Err(self.invalid(format!("{key}-data and {key} are both specified")));
         }
-        match flag.or(Some(Path::new(&path)).filter(|_| !path.is_empty())) {
+        match flag.or((!path.is_empty()).then_some(Path::new(&path))) {
             Some(path) => kubus_manifest::read_bytes(path, SMALL_FILE_LIMIT_BYTES).map_err(|error| {
                 self.invalid(format!("unable to read {key} {}: {}", path.display(), go_error_text(&error)))
             }),

@@ -262,7 +262,7 @@ impl<'a> Selector<'a> {
     fn cache_file(&self, cluster: &str) -> Option<PathBuf> {
         let default = || Some(self.environment.user_home.as_ref()?.join(".kube/cache"));
         let directory = self.flags.kubectl.cache_dir.clone().or_else(default)?;
-        Some(directory.join("kubus").join(format!("{:x}.json", Sha256::digest(cluster))))
+        Some(directory.join("kubus").join(format!("{}.json", hex::encode(Sha256::digest(cluster)))))
     }
 
     fn no_cluster(&self, source: Source, files: &KubeconfigFiles) -> CliError {

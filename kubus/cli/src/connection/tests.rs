@@ -141,7 +141,8 @@ fn nats_is_used_only_for_the_same_cluster_and_identity() {
 #[test]
 fn admin_certificate_from_before_a_renewal_selects_nats_until_it_expires() {
     let machine = machine();
-    let [key, other_key] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("a key"));
+    let [key, other_key] =
+        [(); 2].map(|()| rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"));
     let issue = |name: &str, key: &rcgen::KeyPair, last_year| {
         let mut parameters = rcgen::CertificateParams::default();
         parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
@@ -164,7 +165,7 @@ fn admin_certificate_from_before_a_renewal_selects_nats_until_it_expires() {
 #[test]
 fn the_admin_key_selects_nats_in_either_encoding() {
     let machine = machine();
-    let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem();
     write(&machine.path().join(".kubus/pki/admin.key"), &key);
     for encoded in [key.as_bytes(), &kubus_http::tls::to_sec1(key.as_bytes())] {
         let admin = json!({"client-certificate-data": "Y2VydA==", "client-key-data": STANDARD.encode(encoded)});

@@ -81,7 +81,7 @@ impl LinkEvents {
     fn record_drop(&self) {
         let now_ms = self.begun.elapsed().as_millis() as u64;
         let due = |last: u64| (last == 0 || now_ms >= last + BURST_MS).then_some(now_ms.max(1));
-        if self.lost_at_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, due).is_ok() {
+        if self.lost_at_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, due).is_ok() {
             metrics::BUS.losses.inc();
             self.link.send_modify(|link| link.losses += 1);
         }

@@ -89,6 +89,8 @@ impl Settings {
         }
         if self.is_encrypted() {
             options = options.add_root_certificates(super::trust::file(&credentials.certificate_authority)?);
+            // Members have no common name, and the CA is the cluster's own.
+            options = options.verify_discovered_servers_by_ip();
         }
         Ok(options)
     }

@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn an_authority_is_one_file_that_can_be_read_again() {
-        let key = rcgen::KeyPair::generate().expect("a key");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = rcgen::CertificateParams::default().self_signed(&key).expect("a certificate");
         let path = file(&certificate.pem()).expect("a file");
         assert_eq!(file(&certificate.pem()).expect("the same"), path);

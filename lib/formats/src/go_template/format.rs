@@ -109,7 +109,7 @@ fn shown(value: &Value<'_>, spec: Spec) -> String {
         (Value::Text(text), 'v' | 's') => pad(&cut(text, spec), spec),
         (Value::Text(text), 'q') => pad(&quoted(&cut(text, spec)), spec),
         (Value::Text(text), 'x' | 'X') => {
-            let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+            let digits = hex::encode(text.as_bytes());
             pad(&if spec.verb == 'X' { digits.to_uppercase() } else { digits }, spec)
         }
         (Value::Number(number) | Value::Integer(number), verb) => integer(*number, verb, spec).unwrap_or_else(bad),

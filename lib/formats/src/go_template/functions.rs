@@ -265,7 +265,7 @@ fn base64_decode<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     let text = arguments[0].plain();
     let bytes = STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|error| {
         let at = match error {
-            base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+            base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
             base64::DecodeError::InvalidLength(length) => length,
             base64::DecodeError::InvalidPadding => text.trim_end_matches('=').len(),
         };

@@ -42,7 +42,7 @@ fn of(object: &Value) -> String {
 
 /// The suffix that kubectl and kustomize derive from an object's encoded content.
 pub fn hash_suffix(content: &str) -> String {
-    let hash = format!("{:x}", Sha256::digest(content));
+    let hash = hex::encode(Sha256::digest(content));
     // No vowels and no digits that look like them: the hash must not read as a word.
     let spoken = |character| match character {
         '0' => 'g',

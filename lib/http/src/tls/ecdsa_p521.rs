@@ -3,7 +3,7 @@
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::{Signature, VerifyingKey};
 use rustls::SignatureScheme;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 use std::sync::LazyLock;
@@ -22,7 +22,7 @@ const FOR_CERTIFICATES: &[Algorithm] = &[&P521::Sha256, &P521::Sha384, &P521::Sh
 const FOR_HANDSHAKES: &[Algorithm] = &[&P521::Sha512];
 
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let built_in = ring::default_provider().signature_verification_algorithms;
+    let built_in = crate::tls::provider().signature_verification_algorithms;
     WebPkiSupportedAlgorithms {
         all: [built_in.all, FOR_CERTIFICATES].concat().leak(),
         mapping: [built_in.mapping, &[(SignatureScheme::ECDSA_NISTP521_SHA512, FOR_HANDSHAKES)]].concat().leak(),

@@ -15,7 +15,7 @@ pub use clients::{CertificateRequest, ClientCa};
 pub use sec1::to_sec1;
 pub use servers::{ServerVerifier, client_config};
 
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
@@ -23,12 +23,21 @@ use rustls::{CertificateError, Error, InconsistentKeys};
 use std::sync::Arc;
 use x509_parser::certificate::X509Certificate;
 
+/// The cryptography of every TLS connection.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, but its alternative is a second, far larger C library"
+)]
+pub fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 fn algorithms() -> WebPkiSupportedAlgorithms {
     *ecdsa_p521::ALGORITHMS
 }
 
 fn verifying_provider() -> Arc<CryptoProvider> {
-    Arc::new(CryptoProvider { signature_verification_algorithms: algorithms(), ..ring::default_provider() })
+    Arc::new(CryptoProvider { signature_verification_algorithms: algorithms(), ..provider() })
 }
 
 fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, Error> {
@@ -60,7 +69,7 @@ fn has_issued(issuer: &X509Certificate<'_>, leaf: &X509Certificate<'_>) -> bool 
 
 /// A chain and its key, to present to a peer. Fails if they do not match.
 pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<CertifiedKey, Error> {
-    let key = ring::default_provider().key_provider.load_private_key(key)?;
+    let key = provider().key_provider.load_private_key(key)?;
     let leaf = chain.first().ok_or(Error::NoCertificatesPresented)?;
     let expected = parse(leaf)?.public_key().raw.to_vec();
     if key.public_key().is_some_and(|own| own.as_ref() != expected.as_slice()) {

@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn a_p256_key_becomes_sec1_and_others_stay() {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let sec1 = PrivateSec1KeyDer::from_pem_slice(&to_sec1(key.serialize_pem().as_bytes())).expect("SEC1");
         let signer = rustls::crypto::ring::sign::any_ecdsa_type(&sec1.into()).expect("a valid key");
         assert_eq!(signer.public_key().as_deref(), Some(&key.subject_public_key_info()[..]));

@@ -3,7 +3,6 @@
 use super::{algorithms, check_time, has_issued, parse, signature, verifying_provider};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -56,7 +55,7 @@ fn is_unrestricted_ca(certificate: &X509Certificate<'_>) -> bool {
 /// The configuration of a client that presents `identity` if the server asks for a certificate.
 #[expect(clippy::disallowed_methods)]
 pub fn client_config(verifier: ServerVerifier, identity: Option<Arc<CertifiedKey>>) -> ClientConfig {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(crate::tls::provider()))
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
         .dangerous()

@@ -25,7 +25,8 @@ fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
 }
 
 fn new_ca() -> (CertificateDer<'static>, KeyPair) {
-    let (mut parameters, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    let (mut parameters, key) =
+        (CertificateParams::default(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"));
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     (parameters.self_signed(&key).expect("a CA").der().clone(), key)
 }
@@ -45,7 +46,7 @@ fn private(key: &KeyPair) -> PrivateKeyDer<'static> {
 
 #[expect(clippy::disallowed_methods, reason = "it selects the protocol version")]
 async fn shakes_hands(version: &'static SupportedProtocolVersion, server: CertifiedKey, client: CertifiedKey) -> bool {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crate::tls::provider());
     let server = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[version])
         .expect("supported")
@@ -65,11 +66,15 @@ async fn shakes_hands(version: &'static SupportedProtocolVersion, server: Certif
 
 #[tokio::test]
 async fn version_1_certificate_completes_a_handshake_only_with_its_key() {
-    let (key, other_key) = (KeyPair::generate().expect("a key"), KeyPair::generate().expect("a key"));
+    let (key, other_key) = (
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
+    );
     let chain = vec![version_1(&key, &new_ca())];
     assert!(certified_key(chain.clone(), private(&other_key)).is_err());
     let own = certified_key(chain.clone(), private(&key)).expect("they match");
-    let mismatched = CertifiedKey::new(chain, ring::sign::any_supported_type(&private(&other_key)).expect("a key"));
+    let mismatched =
+        CertifiedKey::new(chain, rustls::crypto::ring::sign::any_supported_type(&private(&other_key)).expect("a key"));
     for version in [&TLS12, &TLS13] {
         assert!(shakes_hands(version, own.clone(), own.clone()).await, "{version:?}");
         assert!(!shakes_hands(version, mismatched.clone(), own.clone()).await, "{version:?}");
@@ -81,7 +86,8 @@ async fn version_1_certificate_completes_a_handshake_only_with_its_key() {
 fn version_1_client_certificate_needs_a_trusted_issuer_and_a_valid_date() {
     const YEAR_SECONDS: u64 = 31_557_600;
     // Both have the same name.
-    let (trusted, untrusted, key) = (new_ca(), new_ca(), KeyPair::generate().expect("a key"));
+    let (trusted, untrusted, key) =
+        (new_ca(), new_ca(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"));
     let mut roots = RootCertStore::empty();
     roots.add(trusted.0.clone()).expect("a root");
     let ca = ClientCa::new(vec![trusted.0.clone()], Arc::new(roots), &[]).expect("a verifier");
@@ -102,7 +108,7 @@ fn required_client_certificate_needs_a_listed_ca() {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.0.clone()).expect("a root");
     let ca = ClientCa::new(vec![trusted.0.clone()], Arc::new(roots), &[]).expect("a verifier");
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let certificates = [version_1(&key, &trusted), version_1(&key, &new_ca())];
     for (request, is_mandatory, expected) in [
         (CertificateRequest::optional(Vec::new()), false, [true, true]),
@@ -150,7 +156,9 @@ fn server_certificate_marked_as_a_ca_needs_its_name_its_purpose_and_a_trusted_is
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.extended_key_usages = vec![purpose];
         let issuer = rcgen::Issuer::from_ca_cert_der(ca, ca_key).expect("a CA");
-        let leaf = parameters.signed_by(&KeyPair::generate().expect("a key"), &issuer).expect("a certificate");
+        let leaf = parameters
+            .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"), &issuer)
+            .expect("a certificate");
         let server = ServerName::try_from("web.test").expect("a name");
         let result = verifier.verify_server_cert(leaf.der(), &[], &server, &[], UnixTime::now());
         assert_eq!(result.is_ok(), expected, "{name}: {result:?}");

@@ -38,7 +38,7 @@ pub(super) fn first_length(data: &[u8]) -> usize {
 }
 
 pub(super) fn hexadecimal(digest: ring::digest::Digest) -> String {
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest)
 }
 
 /// SHA-256 in hexadecimal.

@@ -6,7 +6,6 @@ use http::HeaderValue;
 use kubus_proto::ingress_annotations::{Affinity, Canary, HeaderValueMatch};
 use regex::bytes::Regex;
 use ring::digest::{SHA256, digest};
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -85,11 +84,7 @@ fn is_requested(selector: &Canary, regex: Option<&Regex>, exchange: &Exchange<'_
 /// Names a pod in a cookie. It is the same on every controller and after a restart.
 fn token(route: &Route, pod: SocketAddr) -> String {
     let hash = digest(&SHA256, format!("{}/{}/{pod}", route.ingress.0, route.service).as_bytes());
-    let mut text = String::new();
-    for byte in &hash.as_ref()[..TOKEN_BYTES] {
-        _ = write!(text, "{byte:02x}");
-    }
-    text
+    hex::encode(&hash.as_ref()[..TOKEN_BYTES])
 }
 
 /// The pod that the request's cookie names, if the route still has it.

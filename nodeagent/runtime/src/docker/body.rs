@@ -73,7 +73,7 @@ pub(super) fn sandbox(spec: &SandboxSpec, cluster: &str, node: &str, oom_floor: 
     };
     ContainerCreateBody {
         // A host-network pod has the host's name.
-        hostname: Some(hostname).filter(|_| !spec.host_network),
+        hostname: (!spec.host_network).then_some(hostname),
         image: Some(format!("{}:{}", pause::IMAGE.0, pause::IMAGE.1)),
         entrypoint: Some(vec![pause::PATH.to_owned()]),
         exposed_ports: some(exposed),

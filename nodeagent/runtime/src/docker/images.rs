@@ -5,7 +5,8 @@ use crate::{ImageInfo, NamedImage, RuntimeError};
 use bollard::Docker;
 use bollard::models::ImageInspect;
 use bollard::query_parameters::{
-    ImportImageOptions, ListContainersOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions,
+    ImportImageOptions, InspectImageOptions, ListContainersOptions, ListImagesOptions, RemoveImageOptions,
+    TagImageOptions,
 };
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
@@ -39,7 +40,7 @@ pub(super) async fn find(docker: &Docker, reference: &str) -> Result<Option<Imag
 
 async fn inspect(docker: &Docker, reference: &str) -> Result<Option<ImageInspect>, RuntimeError> {
     for name in [reference.to_owned()].into_iter().chain(pins::from_name(reference)) {
-        match docker.inspect_image(&name).await {
+        match docker.inspect_image(&name, None::<InspectImageOptions>).await {
             Ok(details) => return Ok(Some(details)),
             Err(error) if is_missing(&error) => {}
             Err(error) => return Err(failure(reference, error)),

@@ -97,8 +97,8 @@ pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -
         Err(error) => return Err(error),
     };
     let started = match (docker.start_container(&id, None).await, veth) {
-        (Ok(()), Some(veth)) => veth.attach(runtime, &id).await,
-        (started, _) => started.map_err(|error| failure(&id, error)),
+        (Ok(_), Some(veth)) => veth.attach(runtime, &id).await,
+        (started, _) => started.map(drop).map_err(|error| failure(&id, error)),
     };
     if let Err(error) = started {
         // Free its host ports and its name.

@@ -72,7 +72,7 @@ pub(super) fn archive(architecture: &str) -> std::io::Result<Vec<u8>> {
     let mut layer = tar::Builder::new(Vec::new());
     append(&mut layer, PATH.trim_start_matches('/'), 0o755, binary)?;
     let layer = layer.into_inner()?;
-    let digest: String = Sha256::digest(&layer).iter().map(|b| format!("{b:02x}")).collect();
+    let digest = hex::encode(Sha256::digest(&layer));
     let configuration = json!({
         "architecture": platform, "os": "linux", "created": "1970-01-01T00:00:00Z",
         "config": {"Entrypoint": [PATH]},

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio_util::io::ReaderStream;
+use tokio_util::io::{ReaderStream, simplex};
 
 /// Capacity of a simulated pipe.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -19,7 +19,7 @@ const HEALTHY: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: clo
 
 /// A simulated process and its eventual exit code.
 pub(super) fn exec(id: String, spec: &ExecSpec) -> (Session, i32) {
-    let (reader, writer) = tokio::io::simplex(PIPE_BYTES);
+    let (writer, reader) = simplex::new(PIPE_BYTES);
     let words: Vec<&str> = spec.command.iter().map(String::as_str).collect();
     let (output, code): (BoxStream<'static, _>, i32) = match words.as_slice() {
         ["cat", ..] => (echo(reader), 0),
@@ -37,13 +37,13 @@ pub(super) fn exec(id: String, spec: &ExecSpec) -> (Session, i32) {
 
 /// A main process that echoes its input.
 pub(super) fn attach(id: &str) -> Session {
-    let (reader, writer) = tokio::io::simplex(PIPE_BYTES);
+    let (writer, reader) = simplex::new(PIPE_BYTES);
     Session { id: SessionId::Attach(id.to_owned()), output: echo(reader), input: Box::pin(writer) }
 }
 
 /// A connection to an echo server.
 pub(super) fn dial() -> Box<dyn Connection> {
-    let (reader, writer) = tokio::io::simplex(PIPE_BYTES);
+    let (writer, reader) = simplex::new(PIPE_BYTES);
     Box::new(tokio::io::join(reader, writer))
 }
 

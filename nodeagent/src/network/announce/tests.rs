@@ -5,7 +5,7 @@ use super::election::{Election, Standing, TICK};
 use super::frames::{self, ETHERTYPE_HEARTBEAT, Frame, Message};
 use kubus_os::arp::{Mac, Packet};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tokio::time::Instant;

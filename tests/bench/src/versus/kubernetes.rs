@@ -113,7 +113,7 @@ impl ControlPlane {
 
     fn write_credentials(&self, port: u16, token: &str) -> anyhow::Result<()> {
         let server = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-        let accounts = rcgen::KeyPair::generate()?;
+        let accounts = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let kubeconfig = json!({"apiVersion": "v1", "kind": "Config", "current-context": "c",
             "clusters": [{"name": "c", "cluster": {"server": format!("https://127.0.0.1:{port}"), "insecure-skip-tls-verify": true}}],
             "users": [{"name": "c", "user": {"token": token}}],

@@ -5,7 +5,7 @@ use crate::measurement::print_value;
 use kubus_tests::Cluster;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Instant;

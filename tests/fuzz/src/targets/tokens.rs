@@ -29,7 +29,7 @@ pub static TOKENS: Target = Target {
         assert!(KEY.verify(&text).is_err(), "accepted the unsigned token {text:?}");
         // Treat the input as edits of a valid token: two bytes of position and one of value each.
         let mut changed = TOKEN.clone().into_bytes();
-        for change in input.chunks_exact(3) {
+        for change in input.as_chunks::<3>().0 {
             let place = usize::from(u16::from_be_bytes([change[0], change[1]])) % changed.len();
             changed[place] = change[2] & 0x7f;
         }

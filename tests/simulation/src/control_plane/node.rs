@@ -73,7 +73,7 @@ async fn send_heartbeats(bus: &Bus, node: &str, progress: &Progress) {
     let probes = heartbeat::probes(bus, progress.clone()).await.expect("a subscription");
     let mut prompts = futures::stream::select(probes, connection::reconnects(bus)).chain(futures::stream::pending());
     let boot_id = rng::uuid();
-    for sequence in 0.. {
+    for sequence in 0..=u64::MAX {
         let message =
             Heartbeat { node: node.to_owned(), boot_id, sequence, ready: true, message: String::new(), leaving: false };
         // The next heartbeat replaces a lost one.

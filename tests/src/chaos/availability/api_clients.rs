@@ -99,7 +99,7 @@ fn counter(value: u64) -> String {
 async fn keep_writing(https: Https, log: Log) {
     let mut writes = JoinSet::new();
     let mut idle = None;
-    for value in 0_u64.. {
+    for value in 0..=u64::MAX {
         while let Some(result) = writes.try_join_next() {
             if let Ok(Ok(Ok(connection))) = result {
                 idle = Some(connection);

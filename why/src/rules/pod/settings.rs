@@ -214,7 +214,7 @@ fn mount<'a>(view: &View<'a>, pod: Pod<'a>, spec: &'a VolumeMount) -> Option<Mou
                 _ => continue,
             };
             // Binary data is still encoded.
-            let value = Some(value).filter(|_| object.json["binaryData"][key].is_null());
+            let value = object.json["binaryData"][key].is_null().then_some(value);
             files.push(Setting { name, value, source: Some(object.reference()), via: None });
         }
     }

@@ -14,12 +14,16 @@ impl Ca {
     fn new() -> Self {
         let mut parameters = CertificateParams::default();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = CertifiedIssuer::self_signed(parameters, KeyPair::generate().expect("a key")).expect("a CA");
+        let issuer = CertifiedIssuer::self_signed(
+            parameters,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
+        )
+        .expect("a CA");
         Self(issuer, tempfile::tempdir().expect("a directory"))
     }
 
     fn issue(&self, name: &str, trusted: &Ca) -> PeerIdentity {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let issued = CertificateParams::new(["127.0.0.1".to_owned()]).and_then(|new| new.signed_by(&key, &self.0));
         let [certificate, key] =
             [("crt", issued.expect("a certificate").pem()), ("key", key.serialize_pem())].map(|(extension, pem)| {

@@ -1,7 +1,7 @@
 //! Mutual TLS between API servers. The files are read for each handshake, since certificates are renewed in place.
 
 use kubus_client::certificate;
-use rustls::crypto::ring::default_provider;
+use kubus_http::tls::provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -43,7 +43,7 @@ impl PeerIdentity {
     }
 
     fn server_config(&self) -> Result<ServerConfig> {
-        let ((chain, key), provider) = (self.read()?, Arc::new(default_provider()));
+        let ((chain, key), provider) = (self.read()?, Arc::new(provider()));
         let clients = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider.clone());
         let clients = clients.build().map_err(Error::other)?;
         ServerConfig::builder_with_provider(provider)
@@ -61,7 +61,7 @@ impl PeerIdentity {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let (chain, key) = self.read()?;
-        let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(provider()))
             .with_protocol_versions(&[&TLS13])
             .and_then(|builder| builder.with_root_certificates(self.roots.clone()).with_client_auth_cert(chain, key))
             .map_err(Error::other)?;

@@ -4,7 +4,7 @@ use super::*;
 use crate::store::disk::MemoryDisk;
 use crate::store::recorder::Recorder;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::path::PathBuf;
 
 struct Store {

@@ -7,7 +7,7 @@ use crate::store::disk::MemoryDisk;
 use crate::store::recorder::Recorder;
 use kubus_proto::kinds::config_map;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use std::sync::{Mutex, PoisonError};
 use uuid::Uuid;

@@ -42,23 +42,28 @@ pub struct ResourceRequest {
 
 opaque!(
     /// The authorizer of one user.
-    Authorizer(Subject), "kubernetes.authorization.Authorizer"
+    Authorizer(Subject),
+    "kubernetes.authorization.Authorizer"
 );
 opaque!(
     /// A check of a non-resource URL.
-    PathCheck((Subject, String)), "kubernetes.authorization.PathCheck"
+    PathCheck((Subject, String)),
+    "kubernetes.authorization.PathCheck"
 );
 opaque!(
     /// A check with an API group but no resource yet.
-    GroupCheck((Subject, String)), "kubernetes.authorization.GroupCheck"
+    GroupCheck((Subject, String)),
+    "kubernetes.authorization.GroupCheck"
 );
 opaque!(
     /// A check of a resource.
-    ResourceCheck(ResourceRequest), "kubernetes.authorization.ResourceCheck"
+    ResourceCheck(ResourceRequest),
+    "kubernetes.authorization.ResourceCheck"
 );
 opaque!(
     /// The result of a check.
-    CheckDecision(Decision), "kubernetes.authorization.Decision"
+    CheckDecision(Decision),
+    "kubernetes.authorization.Decision"
 );
 
 pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {

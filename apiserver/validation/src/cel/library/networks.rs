@@ -7,11 +7,13 @@ use std::net::IpAddr;
 
 opaque!(
     /// An IP address.
-    Ip(IpAddr), "net.IP"
+    Ip(IpAddr),
+    "net.IP"
 );
 opaque!(
     /// A CIDR: an address and a prefix length.
-    Cidr((IpAddr, u8)), "net.CIDR"
+    Cidr((IpAddr, u8)),
+    "net.CIDR"
 );
 
 pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {

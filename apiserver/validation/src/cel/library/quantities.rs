@@ -8,7 +8,8 @@ use std::cmp::Ordering;
 
 opaque!(
     /// A resource quantity.
-    Quantity(Amount), "kubernetes.Quantity"
+    Quantity(Amount),
+    "kubernetes.Quantity"
 );
 
 pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {

@@ -23,7 +23,8 @@ enum Step {
 
 opaque!(
     /// A version.
-    Semver(Version), "kubernetes.Semver"
+    Semver(Version),
+    "kubernetes.Semver"
 );
 
 pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {

@@ -18,7 +18,8 @@ pub struct Parts {
 
 opaque!(
     /// A URL.
-    Url(Parts), "kubernetes.URL"
+    Url(Parts),
+    "kubernetes.URL"
 );
 
 pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {

@@ -11,7 +11,7 @@ use kubus_proto::PLACEMENT;
 use kubus_proto::json::number;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 const SEEDS: u64 = 12;
@@ -63,7 +63,7 @@ impl Model {
     fn random_policy(&mut self) -> Value {
         let random = &mut self.random;
         let count = random.random_range(1..=3);
-        let names: Vec<_> = ["east", "north", "west", HUB].choose_multiple(random, count).collect();
+        let names: Vec<_> = ["east", "north", "west", HUB].sample(random, count).collect();
         let resources = json!([{"kind": "Deployment", "matchLabels": {"placed": "yes"}}, {"kind": "StatefulSet"},
             {"kind": "Service"}, {"kind": "Secret", "name": "unused"}]);
         json!({"spec": {

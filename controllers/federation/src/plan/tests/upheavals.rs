@@ -9,7 +9,7 @@ use crate::kinds::Kind;
 use crate::objects::Key;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -38,10 +38,7 @@ fn change(world: &mut World, random: &mut StdRng) {
         6 if is_set => world.add(HUB, &extra, marked(workload("extra", count, &json!({})))),
         6 => _ = world.remove(HUB, &extra),
         7 => _ = world.set_policy(&json!({"weights": {member: count % 3}})),
-        _ => {
-            _ = world
-                .set_policy(&json!({"clusters": {"names": MEMBERS.choose_multiple(random, 2).collect::<Vec<_>>()}}))
-        }
+        _ => _ = world.set_policy(&json!({"clusters": {"names": MEMBERS.sample(random, 2).collect::<Vec<_>>()}})),
     }
 }
 

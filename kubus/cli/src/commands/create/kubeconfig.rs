@@ -154,7 +154,8 @@ async fn issue_certificate(
     context: &Context,
 ) -> Result<(String, String)> {
     let failed = |error: rcgen::Error| CliError::message(format!("cannot create a certificate request: {error}"));
-    let (key, mut parameters) = (KeyPair::generate().map_err(failed)?, CertificateParams::default());
+    let (key, mut parameters) =
+        (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?, CertificateParams::default());
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, args.name.as_str());
     parameters.distinguished_name.push(DnType::OrganizationName, group);
