@@ -43,12 +43,13 @@ impl Tls {
         let authorities = CertificateDer::pem_slice_iter(authority.as_bytes()).collect::<Result<Vec<_>, _>>()?;
         let mut roots = RootCertStore::empty();
         authorities.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
-        let own = rcgen::generate_simple_self_signed([node.to_owned(), address.to_owned()])?;
-        let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let own = rcgen::CertificateParams::new([node.to_owned(), address.to_owned()])?.self_signed(&pair)?;
+        let key = PrivatePkcs8KeyDer::from(pair.serialize_der());
         let mut server = ServerConfig::builder_with_provider(Arc::new(kubus_http::tls::provider()))
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(Arc::new(CertificateRequest::optional(roots.subjects())))
-            .with_single_cert(vec![own.cert.der().clone()], key.into())?;
+            .with_single_cert(vec![own.der().clone()], key.into())?;
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Self { server: Arc::new(server), clients: ClientCa::new(authorities, Arc::new(roots), &[])? })
     }

@@ -12,6 +12,7 @@ use instant_acme::{
 };
 use kubus_api::acme::{Challenge, Reason, Report};
 use kubus_http::tls::certified_key;
+use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::time::Duration;
@@ -31,6 +32,14 @@ pub struct Issued {
 
 pub fn failed(message: impl AsRef<str>) -> Report {
     Report::new(Reason::OrderFailed, message)
+}
+
+/// Also returns its new key, as PEM. The library's own would be on P-384, which makes each TLS handshake much slower.
+fn signing_request(hosts: Vec<String>) -> Result<(CertificateSigningRequest, String), rcgen::Error> {
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let mut parameters = CertificateParams::new(hosts)?;
+    parameters.distinguished_name = DistinguishedName::new();
+    Ok((parameters.serialize_request(&key)?, key.serialize_pem()))
 }
 
 impl Attempt<'_> {
@@ -56,7 +65,8 @@ impl Attempt<'_> {
 
     async fn issue(&mut self) -> Result<Issued, Report> {
         let solvers = self.solvers.iter().filter(|(_, solver)| !matches!(solver, Solver::Lego { .. }));
-        let names = Vec::from_iter(solvers.map(|(name, _)| Identifier::Dns(name.clone())));
+        let hosts = Vec::from_iter(solvers.map(|(name, _)| name.clone()));
+        let names = Vec::from_iter(hosts.iter().cloned().map(Identifier::Dns));
         if names.is_empty() {
             return self.order_with_lego().await;
         }
@@ -67,8 +77,10 @@ impl Attempt<'_> {
             // The CA reuses the account's valid authorizations, so lego has only its own names to validate.
             return self.order_with_lego().await;
         }
+        let (request, private_key) =
+            signing_request(hosts).map_err(|error| failed(format!("cannot create the signing request: {error}")))?;
         self.may_be_issued = true;
-        let private_key = order.finalize().await.map_err(|error| {
+        order.finalize_csr(request.der()).await.map_err(|error| {
             self.may_be_issued = !matches!(error, Error::Api(_));
             self.refusal(error)
         })?;
@@ -205,5 +217,16 @@ impl Attempt<'_> {
         let secret = to_secret(existing, &self.task.key, chain, private_key, self.settings.directory());
         self.context.put_secret(&secret, Mode::Write).await.map_err(not_writable)?;
         Ok(Outcome::Issued)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_of_a_certificate_is_on_p256() {
+        let (_, key) = signing_request(vec!["*.shop.test".to_owned()]).expect("a request");
+        assert_eq!(KeyPair::from_pem(&key).expect("a key").algorithm(), &PKCS_ECDSA_P256_SHA256);
     }
 }

@@ -112,7 +112,10 @@ impl ControlPlane {
     }
 
     fn write_credentials(&self, port: u16, token: &str) -> anyhow::Result<()> {
-        let server = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+        // The curve of Kubus' certificates, so that handshakes cost the same.
+        let signing_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let cert = rcgen::CertificateParams::new(["localhost".to_owned()])?.self_signed(&signing_key)?;
+        let server = rcgen::CertifiedKey { cert, signing_key };
         let accounts = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let kubeconfig = json!({"apiVersion": "v1", "kind": "Config", "current-context": "c",
             "clusters": [{"name": "c", "cluster": {"server": format!("https://127.0.0.1:{port}"), "insecure-skip-tls-verify": true}}],
