@@ -21,8 +21,9 @@ const HEALTHY: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: clo
 pub(super) fn exec(id: String, spec: &ExecSpec) -> (Session, i32) {
     let (writer, reader) = simplex::new(PIPE_BYTES);
     let words: Vec<&str> = spec.command.iter().map(String::as_str).collect();
+    let session = |output| Session { id: SessionId::Exec(id), output, input: Box::pin(writer) };
     let (output, code): (BoxStream<'static, _>, i32) = match words.as_slice() {
-        ["cat", ..] => (echo(reader), 0),
+        ["cat", ..] => return (session(echo(reader)), 0),
         ["yes", ..] => (stream::repeat_with(|| Ok(Output::Stdout(Bytes::from_static(YES)))).boxed(), 0),
         ["echo", rest @ ..] => (once(format!("{}\n", rest.join(" "))), 0),
         _ => match Program::of(&spec.command, &[]) {
@@ -32,7 +33,11 @@ pub(super) fn exec(id: String, spec: &ExecSpec) -> (Session, i32) {
             }
         },
     };
-    (Session { id: SessionId::Exec(id), output, input: Box::pin(writer) }, code)
+    // A process that does not read its input still keeps it open, so a writer stalls.
+    let output = output.inspect(move |_| {
+        let _open = &reader;
+    });
+    (session(output.boxed()), code)
 }
 
 /// A main process that echoes its input.
