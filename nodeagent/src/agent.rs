@@ -27,6 +27,7 @@ use crate::telemetry::{LazyLogStore, StoppedRuns};
 use crate::{static_pods, usage};
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
+use kubus_proto::sized_volumes::REPORTS_CAPACITY;
 use kubus_proto::storage::{LOCAL_DIRECTORY, LOCAL_SOURCE};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -131,6 +132,7 @@ impl Agent {
             annotations: [
                 (LOCAL_DIRECTORY.to_owned(), volumes.display().to_string()),
                 (LOCAL_SOURCE.to_owned(), "local".to_owned()),
+                (REPORTS_CAPACITY.to_owned(), config.host.is_some().to_string()),
             ]
             .into(),
             max_pods: config.max_pods,

@@ -134,7 +134,7 @@ pub(crate) struct CsiVolume {
     pub(crate) is_provisioned: bool,
 }
 
-/// The space that a sized local volume takes.
+/// The space that a sized local volume reserves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SizedVolume {
     /// The [`HOSTNAME`] label of its node.
@@ -146,7 +146,7 @@ pub(crate) struct SizedVolume {
 
 impl SizedVolume {
     fn read(volume: &api::PersistentVolume) -> Option<Self> {
-        let spec = volume.spec.as_ref().filter(|_| sized_volumes::is_sized(volume))?;
+        let spec = volume.spec.as_ref().filter(|_| sized_volumes::is_reserved(volume))?;
         let terms = &spec.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms;
         let mut expressions = terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
         let hostname = expressions.find(|expression| expression.key == HOSTNAME)?.values.as_ref()?.first()?;
@@ -154,7 +154,7 @@ impl SizedVolume {
         Some(Self {
             hostname: hostname.as_str().into(),
             moving_to: moving_to.map(|hold| move_target(hold).into()),
-            bytes: sized_volumes::reserved_bytes(volume),
+            bytes: sized_volumes::capacity_bytes(volume),
         })
     }
 }
@@ -260,6 +260,8 @@ pub struct Class {
     pub(crate) provisioner: Arc<str>,
     /// The format of its volumes with the mode `Filesystem`, if it enforces their size.
     sized_format: Option<Format>,
+    /// Whether those volumes reserve nothing, and can be on any node.
+    is_thin: bool,
 }
 
 impl Class {
@@ -276,6 +278,7 @@ impl Class {
             provisioner: class.provisioner.as_str().into(),
             // The provisioner reports wrong parameters, and creates nothing.
             sized_format: sized_volumes::format_for(class, &api::PersistentVolumeClaim::default()).ok().flatten(),
+            is_thin: sized_volumes::gives_thin(class, Format::Btrfs),
         };
         Some((class.metadata.name.as_deref()?.into(), read))
     }
@@ -285,9 +288,10 @@ impl Class {
         &*self.provisioner == LOCAL_PROVISIONER
     }
 
-    /// The format of the sized volume that it gives to `claim`.
+    /// The format of the volume that it gives to `claim`, if that reserves its size.
     pub(crate) fn format_for(&self, claim: &Claim) -> Option<Format> {
-        self.sized_format.map(|format| if claim.is_block { Format::Block } else { format })
+        let format = self.sized_format?;
+        if claim.is_block { Some(Format::Block) } else { (!self.is_thin).then_some(format) }
     }
 
     /// Whether a volume can be provisioned for `node`.

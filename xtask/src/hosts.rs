@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// What both guests have.
-const PACKAGES: &str = "docker.io,docker-cli,kmod,nftables,iproute2,tzdata,busybox-static,dropbear-bin";
+const PACKAGES: &str = "btrfs-progs,docker.io,docker-cli,kmod,nftables,iproute2,tzdata,busybox-static,dropbear-bin";
 /// What the x86-64 guest has beside those and the essential packages.
 const X86_PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,dbus,udev,apparmor,ufw,nfs-kernel-server,\
     wireguard-tools,containernetworking-plugins,curl,openssl,procps";

@@ -98,6 +98,7 @@ fn main() -> anyhow::Result<()> {
             if !is_simulated {
                 tools::ensure_docker_daemon()?;
                 tools::ensure(tools::NETWORK)?;
+                tools::ensure(&[&tools::BTRFS])?;
             }
             // Its installation needs root, and a simulated cluster does not.
             if !is_simulated || flags.contains("--backup-bucket") {

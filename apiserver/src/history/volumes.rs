@@ -11,7 +11,7 @@ use kubus_api::backups::{VOLUMES_LEDGER, newest_backup};
 use kubus_proto::json::{items, text};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::local_data::{DELETED_VOLUMES, PURGE_PREFIX, UNDELETE};
-use kubus_proto::sized_volumes::{FORMAT, Format};
+use kubus_proto::sized_volumes::{FORMAT, Format, THIN};
 use kubus_proto::storage::{
     CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, VOLUME_PROTECTION,
 };
@@ -318,6 +318,9 @@ fn from_listing(name: &str, claim: &Value, state: &State) -> Option<Value> {
         volume["metadata"]["annotations"][FORMAT] = json!(format.name());
         volume["spec"]["capacity"] = json!({"storage": entry["bytes"].as_u64()?.to_string()});
         volume["spec"]["volumeMode"] = json!(if format == Format::Block { "Block" } else { "Filesystem" });
+    }
+    if entry["thin"] == true {
+        volume["metadata"]["annotations"][THIN] = json!("true");
     }
     if let Some(class) = stored(state, &class_key).filter(|class| class["mountOptions"].is_array()) {
         volume["spec"]["mountOptions"] = class["mountOptions"].clone();

@@ -20,7 +20,7 @@ use kubus_api::kept_data::{self, UNDELETE_SNAPSHOT};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::local_data::DELETED_VOLUMES;
 use kubus_proto::local_snapshots::{Request, SNAPSHOT_LIMIT, State};
-use kubus_proto::sized_volumes::{CAPACITY, reserved_bytes};
+use kubus_proto::sized_volumes::{CAPACITY, capacity_bytes};
 use kubus_proto::storage::{CREATE_DIRECTORY, directory_of};
 use serde_json::json;
 use std::time::Duration;
@@ -191,7 +191,7 @@ fn write_ready(caches: &Caches, api: &Api, content: &Content, handle: &Handle, t
     }
     let source_size = || match content.source_volume() {
         // With a pending expansion, since the node may have grown the volume already.
-        Some((_, name)) => caches.persistent_volumes.get(&Key::new("", name)).map(|volume| reserved_bytes(&volume)),
+        Some((_, name)) => caches.persistent_volumes.get(&Key::new("", name)).map(|volume| capacity_bytes(&volume)),
         None => contents_with_same_data(api, content).iter().find_map(|other| other.restore_size),
     };
     // Backup tools take the handle as the sign that the point in time has passed, so it is not written earlier.

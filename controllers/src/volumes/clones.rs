@@ -5,7 +5,7 @@ use super::is_local_path;
 use super::matching::reaches;
 use super::room::quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use kubus_proto::sized_volumes::reserved_bytes;
+use kubus_proto::sized_volumes::capacity_bytes;
 use kubus_proto::storage::{LOCAL_PROVISIONER, cloned_claim, directory_of};
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub fn source_directory(
         volumes.iter().find(is_source).ok_or_else(|| format!("the source claim {name:?} is missing or not bound"))?;
     let source_mode = source.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem");
     let mode = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem");
-    let source_bytes = reserved_bytes(source);
+    let source_bytes = capacity_bytes(source);
     match directory_of(source).filter(|_| is_local_path(source)) {
         None => Err(format!("the source claim {name:?} was not provisioned by {LOCAL_PROVISIONER}")),
         Some(_) if !reaches(source, node) => Err(format!("the source claim {name:?} is on another node")),

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition, PersistentVolumeClaimStatus,
 };
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
-use kubus_proto::sized_volumes::{EXPAND_TO, EXPANSION, Expansion, Format, expand_to, is_sized};
+use kubus_proto::sized_volumes::{EXPAND_TO, EXPANSION, Expansion, Format, expand_to, is_sized, is_thin};
 use kubus_proto::storage::class_of_claim;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -119,6 +119,7 @@ fn expand_image(
         return (Progress::Finished, None);
     }
     let obstacle = match caches.nodes.all().iter().find(|node| reaches(volume, node)) {
+        Some(_) if is_thin(volume) => None,
         Some(node) => shortage(node, &caches.persistent_volumes.all(), format, wanted.saturating_sub(current)),
         None => Some("the node of the volume no longer exists".to_owned()),
     };

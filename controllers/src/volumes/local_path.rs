@@ -1,4 +1,4 @@
-//! The provisioner `kubus.io/local-path`: a volume is a directory on the node selected for its first pod.
+//! The provisioner `kubus.io/local-path`: a volume is a directory or a disk image on the node selected for its first pod.
 
 use super::PROVISIONED_BY;
 use super::room::{capacity_for, quantity};
@@ -7,7 +7,7 @@ use crate::plan::Action;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
-use kubus_proto::sized_volumes::{FORMAT, Format, SIZED_SUFFIX};
+use kubus_proto::sized_volumes::{FORMAT, Format, SIZED_SUFFIX, THIN, gives_thin};
 use kubus_proto::storage::{
     CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, LOCAL_SOURCE, class_of_claim,
 };
@@ -63,6 +63,9 @@ pub(super) fn new_volume(
     if let Some(format) = format {
         object["metadata"]["annotations"][FORMAT] = json!(format.name());
         object["spec"]["capacity"] = json!({"storage": quantity(capacity_for(claim, Some(format)))});
+    }
+    if format.is_some_and(|format| gives_thin(class, format)) {
+        object["metadata"]["annotations"][THIN] = json!("true");
     }
     if format == Some(Format::Block) {
         object["spec"]["volumeMode"] = json!("Block");

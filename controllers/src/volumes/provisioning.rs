@@ -11,13 +11,15 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_proto::kinds::{node, persistent_volume_claim};
 use kubus_proto::local_snapshots::{DIRECTORY, SOURCE_NODE};
-use kubus_proto::sized_volumes::{ENFORCE_SIZE, Format, format_for};
+use kubus_proto::sized_volumes::{ENFORCE_SIZE, Format, format_for, gives_thin, supports_thin};
 use kubus_proto::storage::{CLONE_SOURCE, LOCAL_DIRECTORY};
 use serde_json::json;
 use std::time::Duration;
 
 /// How often a claim whose data source cannot be used is checked again.
 const SOURCE_RECHECK: Duration = Duration::from_secs(15);
+/// How soon a claim is checked again whose node has yet to report its formats.
+const NODE_RECHECK: Duration = Duration::from_millis(200);
 
 /// The data source of a claim.
 pub(crate) struct DataSource<'a> {
@@ -125,9 +127,23 @@ fn try_provision(
         let why = format!("the snapshot is on node {}, not on the selected node {selected}", handle.node);
         return Err(reschedule(claim, why, plan));
     }
-    if let Some(why) = format.and_then(|format| shortage(node, &observed.volumes, format, bytes)) {
-        return Err(reschedule(claim, why, plan));
-    }
+    let format = match format {
+        Some(thin) if gives_thin(class, thin) => match supports_thin(node) {
+            Some(true) => format,
+            Some(false) => {
+                plan.events.push(without_size(claim, selected));
+                None
+            }
+            None => {
+                plan.again_after(NODE_RECHECK);
+                return Ok(());
+            }
+        },
+        Some(reserved) if let Some(why) = shortage(node, &observed.volumes, reserved, bytes) => {
+            return Err(reschedule(claim, why, plan));
+        }
+        _ => format,
+    };
 
     // 3. The volume.
     let mut action = local_path::new_volume(claim, class, node, format)
@@ -147,6 +163,16 @@ fn try_provision(
         otherwise: Some(failure(claim, "failed to provision volume: ")),
     });
     Ok(())
+}
+
+fn without_size(claim: &PersistentVolumeClaim, node: &str) -> EventDraft {
+    let message = format!(
+        "the claim is a directory without a size limit or live snapshots, since node {node} lacks root, btrfs-progs or \
+         loop devices; add those, and run: kubus volume convert {} -n {}",
+        object::name(&claim.metadata),
+        object::namespace(&claim.metadata)
+    );
+    claim_event(claim, Severity::Warning, "SizeNotEnforced", message)
 }
 
 /// Has the scheduler select another node. Returns `why`.

@@ -6,7 +6,7 @@ use crate::object;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kubus_proto::local_data::{MOVING_TO, move_target};
 use kubus_proto::quantity::Quantity;
-use kubus_proto::sized_volumes::{Capacity, Format, is_sized, reserved_bytes};
+use kubus_proto::sized_volumes::{Capacity, Format, capacity_bytes, is_reserved};
 use std::sync::Arc;
 
 /// The bytes of the volume that the claim's request needs: an image of this format, or else a plain directory.
@@ -32,8 +32,8 @@ pub(super) fn shortage(node: &Node, volumes: &[Arc<PersistentVolume>], format: F
     // During a move, both nodes have the image.
     let is_arriving =
         |volume: &PersistentVolume| annotation(&volume.metadata, MOVING_TO).map(move_target) == Some(name);
-    let on_node = volumes.iter().filter(|volume| is_sized(volume) && (reaches(volume, node) || is_arriving(volume)));
-    let reserved = on_node.map(|volume| reserved_bytes(volume)).fold(0, u64::saturating_add);
+    let on_node = volumes.iter().filter(|volume| is_reserved(volume) && (reaches(volume, node) || is_arriving(volume)));
+    let reserved = on_node.map(|volume| capacity_bytes(volume)).fold(0, u64::saturating_add);
     let free = capacity.bytes.saturating_sub(reserved);
     if bytes <= free {
         return None;

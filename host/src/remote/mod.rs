@@ -70,6 +70,8 @@ pub enum Request {
     ReceiveVolume(PassRequest),
     /// Removes what the moves of a volume have left on a node.
     EndMove { node: String, directory: String, sets_aside: bool, keeps_until_purged: Option<bool> },
+    /// Completes or abandons the conversion of a directory to a sized volume.
+    EndConversion { node: String, directory: String, is_switched: bool },
     /// Makes the old copy with this ID the volume's directory. Returns the directory of the node's volumes.
     ReturnOldCopy { node: String, directory: String, id: String },
     /// Gives up a deleted volume, and returns whether its node has yet to remove files of it.
@@ -143,6 +145,9 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         }
         Request::PurgeVolume { node, uid } => {
             kubus_volumes::deleted::purge(&archive::directory(&spec, home, &node)?, &uid)?.into()
+        }
+        Request::EndConversion { node, directory, is_switched } => {
+            serde_json::json!(moves::end_conversion(&spec, home, &node, &directory, is_switched)?)
         }
         Request::EndMove { node, directory, sets_aside, keeps_until_purged } => {
             serde_json::json!(moves::end(

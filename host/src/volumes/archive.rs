@@ -219,9 +219,9 @@ fn unpack(directory: PathBuf, selection: Option<&Selection>, input: &mut dyn Rea
         let target = volume.directory().to_owned();
         let mut data = unpacked.path().join(source);
         let wrapper = tempfile::tempdir_in(unpacked.path())?;
-        match (Volume::at(&data).is_plain(), volume.is_plain()) {
-            (true, false) => data = arrange(&data, wrapper.path(), &volume)?,
-            (false, true) => data = arrange(&only_entry(&data)?, wrapper.path(), &volume)?,
+        match (Volume::at(&data).has_sized_name(), volume.has_sized_name()) {
+            (false, true) => data = arrange(&data, wrapper.path(), &volume)?,
+            (true, false) => data = arrange(&only_entry(&data)?, wrapper.path(), &volume)?,
             _ => {}
         }
         if target.symlink_metadata().is_ok() && selection.is_none() {
@@ -230,7 +230,7 @@ fn unpack(directory: PathBuf, selection: Option<&Selection>, input: &mut dyn Rea
         }
         // Its own file system could hold them, but the files get there by way of the node's disk.
         let is_own_loss = |line: &&&str| line.contains(&format!("/{source}/")) && !line.contains("security.selinux");
-        if !volume.is_plain()
+        if volume.has_sized_name()
             && let Some(loss) = losses.iter().find(is_own_loss)
         {
             written.refused.push(refused_attributes(&name, loss));

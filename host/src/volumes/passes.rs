@@ -6,7 +6,7 @@ use crate::{Home, pipe};
 use anyhow::Context;
 use kubus_proto::sized_volumes::Format;
 use kubus_volumes::old_copies::set_aside_moved;
-use kubus_volumes::{Move, Pass, Size, Users, Volume, rename_durably, set_aside, set_aside_until_purged};
+use kubus_volumes::{Conversion, Move, Pass, Size, Users, Volume, rename_durably, set_aside, set_aside_until_purged};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -30,6 +30,12 @@ pub struct PassRequest {
     pub format: Option<String>,
     /// The volume's capacity.
     pub bytes: u64,
+    /// Whether a sized volume takes the disk only as it fills.
+    #[serde(default)]
+    pub is_thin: bool,
+    /// Whether the source is the same node's directory, which the copy replaces after the switch.
+    #[serde(default)]
+    pub is_conversion: bool,
     /// Always true. Without it, a source of release 0.5.0 leaves out inode flags and shared extents.
     #[serde(default)]
     pub is_target_current: bool,
@@ -80,7 +86,14 @@ pub fn receive(spec: &ClusterSpec, home: &Home, request: &PassRequest, input: &m
     let _waiting = pipe::waiting();
     let place = Place::find(spec, home, &request.node, &request.directory)?;
     let format = request.format.as_deref().map(|name| Format::from_name(name).context(crate::refusal::UNKNOWN_REQUEST));
-    let size = format.transpose()?.map(|format| Size { format, bytes: format.image_bytes(request.bytes) });
+    let size = format.transpose()?.map(|format| Size {
+        format,
+        bytes: format.image_bytes(request.bytes),
+        is_thin: request.is_thin,
+    });
+    if let Some(size) = size.filter(|_| request.is_conversion) {
+        return Ok(Conversion::new(place.volume).receive(request.pass(), size, input, request.is_last)?);
+    }
     let commit = |copy: &Path| {
         // An earlier copy may be here: from before a restore elsewhere, or from a move that ended before its switch.
         place.wait_until_unused()?;
@@ -89,6 +102,23 @@ pub fn receive(spec: &ClusterSpec, home: &Home, request: &PassRequest, input: &m
     };
     let commit = request.is_last.then_some(commit);
     Ok(Move::new(place.volume.clone()).receive(request.pass(), size, input, commit)?)
+}
+
+/// Puts the copy of a volume that `is_switched` in its place, and removes what else its conversion has left. Returns
+/// where the directory is now.
+pub fn end_conversion(
+    spec: &ClusterSpec,
+    home: &Home,
+    node: &str,
+    name: &str,
+    is_switched: bool,
+) -> anyhow::Result<Option<PathBuf>> {
+    let place = Place::find(spec, home, node, name)?;
+    let conversion = Conversion::new(place.volume.clone());
+    let aside = if is_switched { conversion.finish()? } else { None };
+    conversion.discard()?;
+    Move::new(place.volume).discard()?;
+    Ok(aside)
 }
 
 /// Returns where the node's copy is now, if it `sets_aside` one.

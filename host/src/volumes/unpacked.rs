@@ -10,13 +10,14 @@ pub const FILES: &str = "files";
 pub const BLOCK_IMAGE: &str = "block.img";
 
 /// Returns the directory that can be renamed to `volume`. `data` is a directory of files, from a volume of any class, or a
-/// block image. It moves into `wrapper`, an empty directory, if the volume is sized.
+/// block image. It moves into `wrapper`, an empty directory, if the volume was created as a sized one. The node converts
+/// the files of a converted volume again.
 pub fn arrange(data: &Path, wrapper: &Path, volume: &Volume) -> anyhow::Result<PathBuf> {
     // Another host has made the backup. It must bring neither a link nor a file system's image.
     let kind = data.symlink_metadata()?.file_type();
-    let is_block = kind.is_file() && data.ends_with(BLOCK_IMAGE) && !volume.is_plain();
+    let is_block = kind.is_file() && data.ends_with(BLOCK_IMAGE) && volume.has_sized_name();
     ensure!(kind.is_dir() || is_block, "the backup is of another kind of volume");
-    if volume.is_plain() {
+    if !volume.has_sized_name() {
         return Ok(data.to_owned());
     }
     fs::rename(data, wrapper.join(if is_block { BLOCK_IMAGE } else { FILES }))?;

@@ -1,12 +1,13 @@
 //! The disk image of a sized volume, and its loop device. The caller holds the lock of the image's directory.
 
 use crate::command::{run, tool};
+use crate::room::Layout;
 use kubus_os::facts::find_tool;
 use kubus_proto::sized_volumes::Format;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::unistd::{SysconfVar, sysconf};
-use rustix::fs::{IFlags, SeekFrom, ioctl_getflags, ioctl_setflags, seek};
+use rustix::fs::{SeekFrom, seek};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -75,15 +76,16 @@ impl Image {
         self.path.metadata().map_or(0, |metadata| (metadata.blocks() * 512).min(metadata.len()))
     }
 
-    /// Gives it at least `bytes`, and takes all its blocks from the node's disk, so that a full disk cannot fail its writes.
+    /// Gives it at least `bytes`, and takes those blocks from the node's disk, so that a full disk cannot fail their writes.
     pub fn allocate(&self, bytes: u64) -> io::Result<()> {
         let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&self.path)?;
         let earlier_bytes = file.metadata()?.len();
-        let bytes = bytes.max(earlier_bytes);
+        // Only Btrfs keeps to the start of its image.
+        let bytes = if self.format == Format::Btrfs { bytes } else { bytes.max(earlier_bytes) };
         match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes) {
             Ok(()) => {}
             // ZFS cannot reserve blocks. The size still limits the volume.
-            Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(bytes)?,
+            Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(bytes.max(earlier_bytes))?,
             Err(error) => {
                 // ext4 keeps what it could allocate, which would leave the disk full.
                 file.set_len(earlier_bytes)?;
@@ -93,9 +95,9 @@ impl Image {
         file.sync_all()
     }
 
-    /// Creates an empty volume.
-    pub fn create(&self, bytes: u64) -> io::Result<()> {
-        self.allocate(bytes)?;
+    /// Makes an image that was just allocated an empty volume.
+    pub fn create(&self, layout: Layout) -> io::Result<()> {
+        self.set_length(layout.length_bytes)?;
         // Btrfs writes whole nodes for each sync, and reserves several for each dirty range. A page is the smallest.
         let page_bytes = sysconf(SysconfVar::PAGE_SIZE)?.ok_or(io::ErrorKind::Unsupported)?;
         let node_size = format!("--nodesize={page_bytes}");
@@ -109,14 +111,11 @@ impl Image {
         mkfs.args(options).arg(&self.path);
         run(mkfs)?;
         // mkfs may zero a range by punching a hole.
-        self.allocate(bytes)?;
+        self.allocate(layout.reserved_bytes)?;
         let mounted = self.mount()?;
         let files = mounted.top().join(FILES);
         if self.format == Format::Btrfs {
             btrfs(&["subvolume", "create"], &[&files])?;
-            // Everything below inherits this. With copy-on-write, partly overwritten extents would fill the volume.
-            let top = File::open(&files)?;
-            ioctl_setflags(&top, ioctl_getflags(&top)? | IFlags::NOCOW)?;
         } else {
             fs::create_dir(&files)?;
         }
@@ -175,20 +174,40 @@ impl Image {
         }
     }
 
-    /// Grows it and its file system, also while pods use it. It may be repeated.
+    /// Grows an ext4 or block image, also while pods use it. It may be repeated.
     pub fn grow(&self, bytes: u64) -> io::Result<()> {
         self.allocate(bytes)?;
+        let device = self.update_device()?;
+        if self.format == Format::Ext4 { self.grow_ext4(device, bytes) } else { Ok(()) }
+    }
+
+    /// Grows or shrinks a Btrfs image, also while pods use it. It may be repeated.
+    pub fn resize_btrfs(&self, bytes: u64) -> io::Result<()> {
+        let mounted = self.mount()?;
+        if self.path.metadata()?.len() < bytes {
+            self.set_length(bytes)?;
+        }
+        self.update_device()?;
+        // The kernel commits the new length before this returns, so a power cut cannot leave data beyond the image's end.
+        btrfs(&["filesystem", "resize", &bytes.to_string()], &[&mounted.top()])?;
+        if self.path.metadata()?.len() > bytes {
+            mounted.sync()?;
+            self.set_length(bytes)?;
+        }
+        Ok(())
+    }
+
+    fn set_length(&self, bytes: u64) -> io::Result<()> {
+        let file = File::options().write(true).open(&self.path)?;
+        file.set_len(bytes)?;
+        file.sync_all()
+    }
+
+    /// Gives its loop device, if it has one, the image's length.
+    fn update_device(&self) -> io::Result<Option<PathBuf>> {
         let device = self.device()?;
         device.iter().try_for_each(|device| losetup(&["--set-capacity"], device).map(drop))?;
-        match self.format {
-            Format::Block => Ok(()),
-            Format::Btrfs => {
-                let mounted = self.mount()?;
-                btrfs(&["filesystem", "resize", "max"], &[&mounted.top()])?;
-                mounted.sync()
-            }
-            Format::Ext4 => self.grow_ext4(device, bytes),
-        }
+        Ok(device)
     }
 
     /// Without pods it grows unmounted, which needs no `CAP_SYS_RESOURCE`.

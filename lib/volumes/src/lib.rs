@@ -6,8 +6,9 @@
 //! | `NAME.sized/btrfs.img`, `ext4.img` | A file system whose directory `files` is the volume |
 //! | `NAME.sized/block.img` | A block volume |
 //! | `NAME.sized/files/` | Files that a restore has brought, and that go into an image before their next use |
+//! | `NAME/btrfs.img` | The image of a converted volume, if `.converted/` has the token in its link `.kubus-converted` |
 //! | `.snapshots/ID/` | `files/` or `block.img`, and `snapshot.json` |
-//! | `.moves/NAME/` | The state of a move, and on its target the copy |
+//! | `.moves/NAME/`, `.conversions/NAME/` | The state of a move or a conversion, and on its target the copy |
 //! | `.deleted/ID/`, `.replaced/*/` | Deleted volumes and snapshots, and old copies, until they are purged |
 //! | `.staging/*/` | Unfinished work, which is removed once no process holds its lock |
 //!
@@ -15,13 +16,14 @@
 
 mod capture;
 mod command;
-mod compact;
+mod conversion;
 pub mod deleted;
 mod disks;
 mod image;
 mod mounts;
 mod moves;
 pub mod old_copies;
+mod room;
 mod snapshots;
 mod space;
 mod staging;
@@ -31,16 +33,18 @@ mod view;
 mod volume;
 
 pub use capture::{Capture, Changes, LastPass};
-pub use compact::Compactor;
+pub use conversion::Conversion;
 pub use disks::Disks;
 pub use image::supported_formats;
+pub use kubus_proto::sized_volumes::Size;
 pub use mounts::{refuse_mount_at, refuse_mounts_below};
 pub use moves::{Move, Pass};
 pub use old_copies::{set_aside, set_aside_until_purged};
+pub use room::Upkeep;
 pub use snapshots::Snapshots;
 pub use space::{ReserveGuard, Space};
 pub use staging::{Staging, rename_durably};
 pub use sync::{Inspection, Outline, copy_exactly, extended_bytes_at};
 pub use users::Users;
 pub use view::View;
-pub use volume::{Size, Volume};
+pub use volume::Volume;

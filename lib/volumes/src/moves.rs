@@ -4,10 +4,10 @@ use crate::mounts::refuse_mount_at;
 use crate::space::Space;
 use crate::staging::{lock, unlocked_entries};
 use crate::sync;
-use crate::view::descriptor_path;
-use crate::volume::{Size, Volume};
+use crate::view::View;
+use crate::volume::Volume;
 use kubus_proto::local_snapshots::is_id;
-use kubus_proto::sized_volumes::{Format, SIZED_SUFFIX};
+use kubus_proto::sized_volumes::{Format, SIZED_SUFFIX, Size};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
@@ -41,8 +41,17 @@ pub struct Move {
 impl Move {
     /// That of `volume`.
     pub fn new(volume: Volume) -> Self {
-        let state = volume.root().join(DIRECTORY).join(volume.directory().file_name().unwrap_or_default());
+        Self::within(DIRECTORY, volume)
+    }
+
+    /// With its state in another directory among the local volumes.
+    pub(crate) fn within(directory: &str, volume: Volume) -> Self {
+        let state = volume.root().join(directory).join(volume.directory().file_name().unwrap_or_default());
         Self { volume, state }
+    }
+
+    pub(crate) fn state(&self) -> &Path {
+        &self.state
     }
 
     /// Runs `work` in the attempt's directory, if `pass` is its next one. A failure ends the attempt on this node.
@@ -102,7 +111,7 @@ impl Move {
             refuse_mount_at(self.volume.directory())?;
             let began = SystemTime::now();
             let view = self.volume.view()?;
-            sync::send(&view.path(), began, &directory.join(INDEX), output)
+            sync::send(&view.path(), began, &directory.join(INDEX), &mut Checked { view: &view, output })
         })
     }
 
@@ -114,14 +123,31 @@ impl Move {
         input: &mut dyn Read,
         commit: Option<impl FnOnce(&Path) -> io::Result<()>>,
     ) -> io::Result<u64> {
-        if size.is_some() == self.volume.is_plain() {
+        self.receive_checked(pass, size, input, |_| Ok(()), commit)
+    }
+
+    /// The same with a `check` of the copy after the pass.
+    pub(crate) fn receive_checked(
+        &self,
+        pass: Pass<'_>,
+        size: Option<Size>,
+        input: &mut dyn Read,
+        check: impl FnOnce(&Volume) -> io::Result<()>,
+        commit: Option<impl FnOnce(&Path) -> io::Result<()>>,
+    ) -> io::Result<u64> {
+        let is_converted = !self.volume.has_sized_name() && size.is_some_and(|size| size.is_thin);
+        if size.is_some() != self.volume.has_sized_name() && !is_converted {
             return Err(io::Error::other("the volume's format does not match its directory"));
         }
         self.run(pass, |directory| {
             let name = format!("{COPY}{}", size.map_or("", |_| SIZED_SUFFIX));
             let copy = Volume::within(self.volume.root(), &directory.join(name));
             let bytes = write_copy(&copy, size, input)?;
+            check(&copy)?;
             if let Some(commit) = commit {
+                if is_converted {
+                    crate::conversion::mark(copy.root(), copy.directory())?;
+                }
                 let _newest = self.check_current(pass)?;
                 commit(copy.directory())?;
             }
@@ -130,13 +156,30 @@ impl Move {
     }
 }
 
+/// Ends a pass whose snapshot is about to fill the volume.
+struct Checked<'a> {
+    view: &'a View,
+    output: &'a mut dyn Write,
+}
+
+impl Write for Checked<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.view.check()?;
+        self.output.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.output.flush()
+    }
+}
+
 fn write_copy(copy: &Volume, size: Option<Size>, input: &mut dyn Read) -> io::Result<u64> {
     if let Some(size) = size.filter(|size| size.format != Format::Block) {
         if !copy.directory().exists() {
-            copy.create(size, |_| Ok(()))?;
+            copy.create_empty(size)?;
         }
-        let files = copy.with_files(|files| File::open(files))?;
-        return sync::receive(&descriptor_path(&files), input, || Ok(())).map_err(|error| match error.kind() {
+        let check = || if size.is_thin { copy.require_disk() } else { Ok(()) };
+        return copy.fill(size, |files| sync::receive(files, input, check)).map_err(|error| match error.kind() {
             io::ErrorKind::StorageFull => {
                 io::Error::other(format!("{error}; expand the claim, or stop its pods first"))
             }

@@ -73,8 +73,18 @@ pub fn set_aside_until_purged(directory: &Path) -> io::Result<Option<PathBuf>> {
 
 /// [`set_aside`] for the source of a move, whose last pass ended at `sent`.
 pub fn set_aside_moved(directory: &Path, sent: SystemTime) -> io::Result<Option<PathBuf>> {
+    rename_aside(directory, &moved_mark(sent))
+}
+
+/// The same for what was the volume's `directory` until its conversion, and is now at `path`.
+pub(crate) fn set_aside_converted(path: &Path, directory: &Path, sent: SystemTime) -> io::Result<PathBuf> {
+    let aside = place_aside(directory, &moved_mark(sent))?;
+    rename_durably(path, &aside).map(|()| aside)
+}
+
+fn moved_mark(sent: SystemTime) -> String {
     let sent_ms = sent.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
-    rename_aside(directory, &format!("{MOVED}{sent_ms}{EXPIRES}"))
+    format!("{MOVED}{sent_ms}{EXPIRES}")
 }
 
 /// Makes an old copy of a volume its `directory` again. It replaces nothing, and may be repeated.
@@ -93,13 +103,17 @@ fn rename_aside(directory: &Path, mark: &str) -> io::Result<Option<PathBuf>> {
     if directory.symlink_metadata().is_err() {
         return Ok(None);
     }
+    let aside = place_aside(directory, mark)?;
+    rename_durably(directory, &aside).map(|()| Some(aside))
+}
+
+fn place_aside(directory: &Path, mark: &str) -> io::Result<PathBuf> {
     let parent = directory.with_file_name(DIRECTORY);
     fs::create_dir_all(&parent)?;
     let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let mut name = format!("{time}{mark}_{}", directory.file_name().unwrap_or_default().display());
     name.truncate(name.floor_char_boundary(NAME_LIMIT_BYTES));
-    let aside = parent.join(name);
-    rename_durably(directory, &aside).map(|()| Some(aside))
+    Ok(parent.join(name))
 }
 
 /// Keeps the newest old copy of a lost volume from expiring, since it may be all that is left.

@@ -170,7 +170,7 @@ fn in_use_message(is_block: bool) -> String {
     let needs = if is_block {
         "a node that keeps its local volumes on XFS or Btrfs"
     } else {
-        "a StorageClass with the parameter enforceSize: \"true\" and the default fsType"
+        "a Btrfs claim, as from `kubus volume convert`"
     };
     format!("a pod uses the volume, so a copy would not be one point in time; stop its pods, or use {needs}")
 }

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 const SHARED_RESERVE_PERCENT: u64 = 15;
 /// The same on a disk that has only volumes.
 const DEDICATED_RESERVE_PERCENT: u64 = 3;
+/// The most that thin volumes leave free beyond the level at which pods are evicted.
+const CUSHION_LIMIT_BYTES: u64 = 2 << 30;
 /// How much a copy writes between two measurements of the disk.
 const GUARD_INTERVAL_BYTES: u64 = 1 << 20;
 
@@ -33,6 +35,12 @@ impl Space {
     /// What the node offers to the scheduler, if its sized volumes occupy `allocated_bytes`.
     pub fn offered_bytes(self, allocated_bytes: u64) -> u64 {
         allocated_bytes + self.available_bytes.saturating_sub(self.reserve_bytes)
+    }
+
+    /// What Btrfs volumes may still grow by. They stop before pods are evicted or deleted data is purged.
+    pub(crate) fn spare_bytes(self) -> u64 {
+        let third = self.reserve_bytes / 3;
+        self.available_bytes.saturating_sub(2 * third + third.min(CUSHION_LIMIT_BYTES))
     }
 
     /// Fails if the reserve is being used. A copy of unknown size checks this now and then, long before pods are evicted.

@@ -12,12 +12,16 @@ use nix::mount::{MsFlags, mount};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How often a full Btrfs volume is given time to reclaim space before a snapshot of it fails.
 const RECLAIM_ATTEMPTS: u32 = 6;
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(500);
+/// A snapshot is given up if the volume has less room left than half of what was written since, within these bounds.
+const LEAST_WRITTEN_BYTES: u64 = 16 << 20;
+const ROOM_LIMIT_BYTES: u64 = 256 << 20;
 /// The directory in a Btrfs image that has a directory for each view, with a read-only snapshot of the files.
 pub const VIEWS: &str = "views";
 /// The directory among the local volumes in which they are mounted again for a moment.
@@ -34,8 +38,10 @@ pub struct View {
     is_stable: bool,
     /// That of a block image which is read in place, when it was opened.
     write_stamp: Option<WriteStamp>,
+    /// The directory of a plain volume, and its inode.
+    identity: Option<(PathBuf, u64)>,
     /// Dropped after `parent`, whose lock marks a Btrfs snapshot as in use.
-    _resource: Resource,
+    resource: Resource,
 }
 
 /// What a view holds on to.
@@ -48,13 +54,17 @@ enum Resource {
     Reflink {
         _copy: Staging,
     },
-    Subvolume(Volume),
+    Subvolume {
+        volume: Volume,
+        /// What the file system had when the snapshot was taken.
+        used_bytes: u64,
+    },
 }
 
 impl Drop for Resource {
     fn drop(&mut self) {
         // Mounting it removes the snapshots that are no longer locked.
-        if let Self::Subvolume(volume) = self
+        if let Self::Subvolume { volume, .. } = self
             && let Err(error) = volume.with_files(|_| Ok(()))
         {
             tracing::warn!(volume = %volume.directory().display(), %error, "cannot remove a Btrfs snapshot");
@@ -68,10 +78,13 @@ impl View {
         let directory = volume.directory();
         if volume.is_plain() {
             refuse_mounts_below(directory)?;
-            if is_confined {
-                return Self::of_confined_directory(volume);
-            }
-            return Self::new(directory, ".".as_ref(), false, Resource::Nothing);
+            let view = match is_confined {
+                true => Self::of_confined_directory(volume)?,
+                false => Self::new(directory, ".".as_ref(), false, Resource::Nothing)?,
+            };
+            let identity = Some((directory.to_owned(), view.path().metadata()?.ino()));
+            // A conversion may have ended meanwhile.
+            return if volume.is_plain() { Ok(Self { identity, ..view }) } else { Self::open(volume, is_confined) };
         }
         let lock = lock(directory)?;
         let Some(image) = volume.image() else {
@@ -103,7 +116,8 @@ impl View {
             is_block: false,
             is_stable,
             write_stamp: None,
-            _resource: resource,
+            identity: None,
+            resource,
         })
     }
 
@@ -180,8 +194,33 @@ impl View {
         self.write_stamp.is_some() && self.write_stamp == volume.image().and_then(|image| image.write_stamp())
     }
 
+    /// Fails if the view's reader is to stop, since its snapshot would soon make the pods' writes fail. The node gives the
+    /// volume more room as long as it can, so this is rare.
+    pub fn check(&self) -> io::Result<()> {
+        let Resource::Subvolume { used_bytes: earlier_bytes, .. } = self.resource else { return Ok(()) };
+        let (used_bytes, available_bytes) = used_and_available(&self.parent)?;
+        let written_bytes = used_bytes.saturating_sub(earlier_bytes);
+        if written_bytes >= LEAST_WRITTEN_BYTES && available_bytes < ROOM_LIMIT_BYTES.min(written_bytes / 2) {
+            return Err(io::Error::other(
+                "its snapshot was given up, since its pods needed the room; expand the claim, or free the node's disk",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Fails if a plain volume's directory was replaced, so that a reader which opens paths has missed files.
+    pub fn check_identity(&self) -> io::Result<()> {
+        match &self.identity {
+            Some((directory, inode)) if directory.metadata().ok().map(|found| found.ino()) != Some(*inode) => {
+                Err(io::Error::other("the volume was deleted, moved or replaced while it was read"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Copies it to a directory that exists, or to a block image. The copy stops when the periodic `check` fails.
-    pub fn copy_to(&self, target: &Path, check: impl FnMut() -> io::Result<()> + Send) -> io::Result<()> {
+    pub fn copy_to(&self, target: &Path, mut check: impl FnMut() -> io::Result<()> + Send) -> io::Result<()> {
+        let check = || self.check().and_then(|()| check());
         if !self.is_block {
             return copy_exactly(&self.path(), target, check);
         }
@@ -237,16 +276,24 @@ impl Subvolume {
             return Err(io::Error::other("the volume has no room for a snapshot; expand the claim, or delete files"));
         }
         let parent = created?;
-        let resource = Resource::Subvolume(self.volume);
+        let resource = Resource::Subvolume { volume: self.volume, used_bytes: used_and_available(&parent)?.0 };
         Ok(View {
             parent,
             name: FILES.into(),
             is_block: false,
             is_stable: true,
             write_stamp: None,
-            _resource: resource,
+            identity: None,
+            resource,
         })
     }
+}
+
+/// The bytes of a file system.
+pub(crate) fn used_and_available(file: &File) -> io::Result<(u64, u64)> {
+    let disk = nix::sys::statvfs::fstatvfs(file)?;
+    let available_bytes = disk.blocks_available() * disk.fragment_size();
+    Ok((disk.blocks().saturating_sub(disk.blocks_free()) * disk.fragment_size(), available_bytes))
 }
 
 /// Returns the locked directory of a new Btrfs snapshot. What a failure leaves goes with the abandoned snapshots.

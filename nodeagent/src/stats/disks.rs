@@ -200,7 +200,10 @@ fn measure_volumes(pod: &Pod, pod_directory: &Path, claims: &Path) -> Vec<Volume
     let all = spec(pod).volumes.iter().flatten().filter(|volume| volume.host_path.is_none() && volume.image.is_none());
     all.filter_map(|volume| {
         let directory = volume_directory(pod_directory, &volume.name);
-        let (disk, used_bytes) = measure_directory(&directory, &[pod_directory, claims])?;
+        let (disk, used_bytes) = match volumes::source_of(pod_directory, &volume.name).and_then(|data| data.limit()) {
+            Some(limit_bytes) => measure_btrfs(&directory, limit_bytes)?,
+            None => measure_directory(&directory, &[pod_directory, claims])?,
+        };
         Some(VolumeUsage {
             uid: uid(pod).to_owned(),
             namespace: pod.metadata.namespace.clone().unwrap_or_default(),
@@ -223,6 +226,15 @@ fn device(path: &Path) -> Option<u64> {
 /// kubelet directory, which may be on another disk.
 fn is_shared(path: &Path, sources: &[&Path]) -> bool {
     device(path) == path.parent().and_then(device) || sources.iter().any(|source| device(source) == device(path))
+}
+
+/// The file system of a Btrfs volume also has room for snapshots and overwritten data, which are not the pods' concern.
+fn measure_btrfs(link: &Path, limit_bytes: u64) -> Option<(DiskUsage, u64)> {
+    let (disk, occupied_bytes) = measure_directory(link, &[])?;
+    // Files may share blocks.
+    let used_bytes = volumes::size(&link.canonicalize().ok()?).min(occupied_bytes);
+    let available_bytes = disk.available_bytes.min(limit_bytes.saturating_sub(used_bytes));
+    Some((DiskUsage { capacity_bytes: limit_bytes, available_bytes, ..disk }, used_bytes))
 }
 
 /// A directory's file system and the bytes that it uses. Only one that shares its file system is walked.

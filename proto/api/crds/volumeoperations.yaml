@@ -63,6 +63,7 @@ spec:
                 properties:
                   toNode: {type: string, minLength: 1, maxLength: 253, description: The node that the claims go to.}
                   force: {type: boolean, description: Also delete pods that no controller creates again.}
+                  convert: {type: boolean, description: 'Turn directories into sized claims. `toNode` must be their present node.'}
               restore:
                 type: object
                 description: >-

@@ -58,6 +58,9 @@ pub struct MoveSpec {
     pub to_node: String,
     /// Whether pods that no controller creates again may be deleted.
     pub force: bool,
+    /// Whether the claims are directories on that node, which become sized volumes there.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub convert: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -19,7 +19,7 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// `None` unless the claim's class enforces its size.
+    /// `None` unless the claim's class reserves its size.
     pub(super) fn for_claim(snapshot: &Snapshot, claim: &Claim) -> Option<Self> {
         let format = snapshot.object_cache().classes.get(&claim.class)?.format_for(claim)?;
         Some(Self { format, bytes: format.image_bytes(u64::try_from(claim.bytes).unwrap_or(0)) })

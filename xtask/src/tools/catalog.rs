@@ -147,7 +147,7 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
 ];
 /// What those with root also need, besides [`NODE_TESTS`].
 pub const SANDBOXED_TESTS: &[&Tool] = &[
-    &debian("btrfs-progs", &["mkfs.btrfs"], "formats sized volumes"),
+    &BTRFS,
     &E2FSPROGS,
     &RESTIC,
     &debian("rsync", &["rsync"], "compares the copies of volumes with their sources"),
@@ -166,6 +166,7 @@ const WIREGUARD_GO: Tool = unpacked(
     &["wireguard-go"],
     "encrypts pod traffic without the kernel's module",
 );
+pub const BTRFS: Tool = debian("btrfs-progs", &["mkfs.btrfs"], "gives claims their sizes and snapshots");
 pub const RESTIC: Tool = debian("restic", &["restic"], "writes and reads the backups of volumes");
 
 /// What only cluster tests outside the short tier need, besides [`FAULTS`].

@@ -21,6 +21,7 @@ export const steps = (lines) => h("pre", { class: "scrolling steps" }, lines.joi
 
 /** @param {KubeObject} operation */
 function titleOf({ spec }) {
+  if (spec.move?.convert) return "Convert to a sized claim";
   if (spec.move) return `Move to ${spec.move.toNode}`;
   if (spec.restore) return spec.restore.into ? `Restore as ${spec.restore.into}` : "Restore in place";
   return spec.type ?? spec.action;

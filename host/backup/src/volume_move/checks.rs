@@ -10,7 +10,7 @@ use kubus_client::api::collection_path;
 use kubus_host::{Admin, Host, summary};
 use kubus_proto::node_affinity::NodeAffinity;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::sized_volumes::{Capacity, EXPAND_TO, FORMAT, Format};
+use kubus_proto::sized_volumes::{Capacity, EXPAND_TO, FORMAT, Format, supports_thin};
 use kubus_proto::toleration::{Taint, Toleration, tolerated};
 use serde::Deserialize;
 use std::path::PathBuf;
@@ -156,14 +156,34 @@ pub fn claims(volumes: &[&LocalVolume]) -> String {
     volumes.iter().map(|volume| volume.claim()).collect::<Vec<_>>().join(", ")
 }
 
+/// Fails unless directories can become sized volumes on `target`.
+pub fn check_conversion(volumes: &[&LocalVolume], target: &Target<'_>) -> anyhow::Result<()> {
+    let node = target.name;
+    if let Some(volume) = volumes.iter().find(|volume| volume.node != node) {
+        bail!("{} is on {}, and is converted only there", volume.claim(), volume.node);
+    }
+    ensure!(
+        supports_thin(&target.object) == Some(true),
+        "the node {node} cannot hold sized claims; it needs an agent that runs as root, loop devices and btrfs-progs"
+    );
+    Ok(())
+}
+
 impl Group<'_> {
     /// The plan, for the user.
-    pub fn describe(&self, target: &Target<'_>) -> String {
+    pub fn describe(&self, target: &Target<'_>, is_conversion: bool) -> String {
         let describe =
             |pod: &Pod| format!("{} is {}", full_name(pod), if is_managed(pod) { "restarted" } else { "deleted" });
         let pods: Vec<String> = self.pods.iter().map(describe).collect();
         let (verb, pronoun) = if self.volumes.len() == 1 { ("goes", "it") } else { ("go", "them") };
         let effect = if pods.is_empty() { format!("no pod uses {pronoun}") } else { summary(&pods) };
+        if is_conversion {
+            return format!(
+                "{} {verb} from a directory to a sized volume on {}; {effect}",
+                claims(&self.volumes),
+                target.name
+            );
+        }
         let source = self.volumes.first().map_or("", |volume| &volume.node);
         format!("{} {verb} from {source} to {}; {effect}", claims(&self.volumes), target.name)
     }

@@ -47,6 +47,24 @@ pub fn finish(run: &Run<'_>, volumes: &[&LocalVolume], target: &str) -> anyhow::
     Ok(())
 }
 
+/// Has the node put the copies of `volumes` in place, or remove them if they are among the `unconverted`.
+pub fn end_conversions(run: &Run<'_>, volumes: &[&LocalVolume], unconverted: &[&LocalVolume]) -> anyhow::Result<()> {
+    let hosts = run.job.releaser.hosts()?;
+    for volume in volumes {
+        let node = &volume.node;
+        // The next pod completes the conversion too, and the next attempt removes a partial copy.
+        let Some(host) = hosts.iter().find(|host| host.has_node(node)) else { continue };
+        let is_switched = unconverted.iter().all(|other| other.name() != volume.name());
+        let request =
+            Request::EndConversion { node: node.clone(), directory: volume.directory().to_owned(), is_switched };
+        let ended: anyhow::Result<Option<PathBuf>> = run.job.releaser.call(host, request, &mut std::io::empty());
+        if is_switched {
+            ended.with_context(|| format!("{} is a sized claim now, but {node} has not cleaned up", volume.claim()))?;
+        }
+    }
+    Ok(())
+}
+
 /// Removes the move's state from a node, and with `sets_aside` its copy of a volume that is now elsewhere.
 fn end(run: &Run<'_>, host: &Host, node: &str, volume: &LocalVolume, sets_aside: bool) -> anyhow::Result<()> {
     // Only the copy that this move has read is known to be outdated.

@@ -6,7 +6,7 @@ use crate::operations::Run;
 use anyhow::Context;
 use kubus_host::Request;
 use kubus_host::passes::PassRequest;
-use kubus_proto::sized_volumes::FORMAT;
+use kubus_proto::sized_volumes::{FORMAT, Format, is_thin};
 use std::io::{self, Write};
 
 /// The most passes while the pods run.
@@ -19,6 +19,7 @@ pub struct Copier<'a> {
     pub survey: &'a Survey,
     pub target: Target<'a>,
     pub attempt: &'a str,
+    pub is_conversion: bool,
 }
 
 impl Copier<'_> {
@@ -45,13 +46,16 @@ impl Copier<'_> {
             "the changes of "
         };
         let admin = &self.run.job.admin;
+        let format = if self.is_conversion { Some(Format::Btrfs.name()) } else { volume.annotation(FORMAT) };
         let request = |node: &str| PassRequest {
             node: node.to_owned(),
             directory: volume.directory().to_owned(),
             attempt: self.attempt.to_owned(),
             number,
             is_last,
-            format: volume.annotation(FORMAT).map(str::to_owned),
+            format: format.map(str::to_owned),
+            is_thin: self.is_conversion || is_thin(&volume.decoded),
+            is_conversion: self.is_conversion,
             bytes: capacity_bytes(volume),
             is_target_current: true,
         };

@@ -12,6 +12,8 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use kubus_client::{HasMetadata, Patch, stored};
 use kubus_host::{Admin, record};
 use kubus_proto::local_data::{MOVE_HOLD_TIMEOUT, MOVING_TO, annotation};
+use kubus_proto::quantity::Quantity;
+use kubus_proto::sized_volumes::{FORMAT, Size, THIN, capacity_bytes};
 use kubus_proto::storage::CREATE_DIRECTORY;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -62,6 +64,16 @@ fn relocation(current: &Current, hostname: &str, path: &Path) -> anyhow::Result<
         patch["spec"]["hostPath"] = json!({"path": path, "type": "Directory"});
     }
     Ok(patch)
+}
+
+/// The patch that ends a directory's hold, and makes it a sized volume.
+fn conversion(current: &Current) -> anyhow::Result<Value> {
+    let size = Size::converted(capacity_bytes(&current.decoded));
+    let capacity = Quantity::from_bytes(size.bytes.try_into()?).to_string();
+    Ok(json!({
+        "metadata": {"annotations": {MOVING_TO: null, CREATE_DIRECTORY: null, FORMAT: size.format.name(), THIN: "true"}},
+        "spec": {"capacity": {"storage": capacity}},
+    }))
 }
 
 /// Points a volume at its restored copy in `directory`, on the node with this hostname label. It may be repeated.
@@ -128,11 +140,20 @@ impl<'a> Hold<'a> {
 
     /// Points the volume at another copy, and ends its hold. No other write changes a volume's node or path.
     pub fn switch(&self, volume: &LocalVolume, hostname: &str, directory: &Path) -> anyhow::Result<()> {
+        self.end(volume, |current| relocation(current, hostname, &directory.join(volume.directory())))
+    }
+
+    /// Ends the hold of a directory. Its node puts the converted copy in its place before a pod gets it.
+    pub fn switch_format(&self, volume: &LocalVolume) -> anyhow::Result<()> {
+        self.end(volume, conversion)
+    }
+
+    fn end(&self, volume: &LocalVolume, patch: impl Fn(&Current) -> anyhow::Result<Value>) -> anyhow::Result<()> {
         self.update(volume, |current| {
             if self.holder(&current.decoded) != Holder::Attempt {
                 bail!(expired());
             }
-            relocation(current, hostname, &directory.join(volume.directory())).map(Some)
+            patch(current).map(Some)
         })
     }
 

@@ -1,4 +1,4 @@
-//! Executes the VolumeOperations that take local volumes to another node.
+//! Executes the VolumeOperations that take local volumes to another node, or from a directory into an image.
 //!
 //! Until one write points a PersistentVolume at the new copy, the old one is the volume. So wherever the controller stops,
 //! pods get one whole copy.
@@ -22,10 +22,11 @@ use anyhow::{Context, anyhow, bail, ensure};
 use checks::{Target, claims};
 use copy::Copier;
 use hold::Hold;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kubus_api::volume_operation::{MoveSpec, MoveStatus, MovedVolume};
 use kubus_host::Host;
 use kubus_proto::local_data::MOVE_HOLD_TIMEOUT;
+use kubus_proto::sized_volumes::is_sized;
 use plan::{Action, Facts, Goal, Stage};
 use std::time::{Duration, Instant};
 
@@ -40,9 +41,11 @@ pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
     let volumes = run.volumes(&survey)?;
     volumes.iter().try_for_each(|volume| run.authorize("patch", "persistentvolumes", "", volume.name()))?;
     let is_continued = operation.status.r#move.is_some();
-    let (arrived, away): (Vec<&LocalVolume>, Vec<_>) = volumes.iter().partition(|volume| volume.node == spec.to_node);
+    let (arrived, away): (Vec<&LocalVolume>, Vec<_>) =
+        volumes.iter().partition(|volume| has_arrived(spec, &survey, &volume.decoded));
     for volume in arrived.iter().filter(|_| !is_continued) {
-        run.report(format!("{} is on {} already", volume.claim(), spec.to_node))?;
+        let state = if spec.convert { "a sized claim".to_owned() } else { format!("on {}", spec.to_node) };
+        run.report(format!("{} is {state} already", volume.claim()))?;
     }
     let mover = Mover { run, spec, survey: &survey, volumes };
     if operation.spec.dry_run {
@@ -53,7 +56,9 @@ pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
     }
     let Err(error) = mover.drive(Goal::Move) else { return Ok(()) };
     let Some(status) = run.operation().status.r#move else { return Err(error) };
-    let message = format!("cannot move {}: {error:#}. No data is lost; see: kubus volume list", claims(&mover.volumes));
+    let verb = if spec.convert { "convert" } else { "move" };
+    let message =
+        format!("cannot {verb} {}: {error:#}. No data is lost; see: kubus volume list", claims(&mover.volumes));
     // What interrupted the move may still keep a node or a pod from being ready.
     if !is_continued && !is_transient(&error) {
         return Err(anyhow!(message));
@@ -78,6 +83,15 @@ pub fn release(run: &Run<'_>) -> anyhow::Result<bool> {
     Ok(have_arrived && mover.volumes.len() == status.volumes.len())
 }
 
+/// Whether a volume is what the operation is to make it.
+fn has_arrived(spec: &MoveSpec, survey: &Survey, volume: &PersistentVolume) -> bool {
+    if spec.convert {
+        return is_sized(volume);
+    }
+    let hostname = survey.nodes.get(&spec.to_node).map_or(&spec.to_node, |node| &node.hostname);
+    hostname_of(volume) == Some(hostname.as_str())
+}
+
 fn host<'a>(survey: &'a Survey, node: &str) -> anyhow::Result<&'a Host> {
     Ok(survey.host_of(node).ok_or_else(|| Transient(format!("no host with the node {node} responds")))?)
 }
@@ -95,6 +109,7 @@ impl<'a> Mover<'a> {
         let run = self.run;
         let node = self.spec.to_node.as_str();
         let admin = if goal == Goal::Move { &run.job.admin } else { &run.job.releaser };
+        let is_conversion = self.spec.convert;
         let began = Instant::now();
         let mut stage = Stage::New;
         let mut planned_pods = Vec::new();
@@ -105,8 +120,15 @@ impl<'a> Mover<'a> {
             admin.check_stop()?;
             let status = run.operation().status.r#move.unwrap_or_default();
             let hold = self.hold(&status);
-            let copier =
-                || self.target().map(|target| Copier { run, survey: self.survey, target, attempt: &status.attempt });
+            let copier = || {
+                self.target().map(|target| Copier {
+                    run,
+                    survey: self.survey,
+                    target,
+                    attempt: &status.attempt,
+                    is_conversion,
+                })
+            };
             let (away, facts) = self.observe(&status)?;
             let action = plan::next(&facts, stage, goal);
             match action {
@@ -138,15 +160,17 @@ impl<'a> Mover<'a> {
                     run.save(|status| status.r#move.get_or_insert_default().copied = true)
                 })?,
                 Action::Switch => {
-                    let target = self.target()?;
-                    hold.switch(away[0], target.hostname, &target.directory)?;
+                    let result = self.switch(&hold, away[0])?;
                     if away.len() == 1 {
                         let pause = paused.map(|since| format!(" after a pause of {:.1?}", since.elapsed()));
-                        run.report(format!("Moved {} to {node}{}", claims(&self.volumes), pause.unwrap_or_default()))?;
+                        run.report(result + &pause.unwrap_or_default())?;
                     }
                 }
                 Action::Release => away.iter().try_for_each(|volume| hold.release(volume))?,
                 Action::Expire => bail!(hold::expired()),
+                Action::Discard | Action::Finish if is_conversion => {
+                    return cleanup::end_conversions(run, &self.volumes, &away).map(|()| away.is_empty());
+                }
                 Action::Discard => {
                     cleanup::discard(run, &away, node)?;
                     if facts.has_arrivals {
@@ -162,6 +186,17 @@ impl<'a> Mover<'a> {
         }
     }
 
+    /// Makes the copy the volume. Returns what has happened once all volumes are switched.
+    fn switch(&self, hold: &Hold<'_>, volume: &LocalVolume) -> anyhow::Result<String> {
+        if self.spec.convert {
+            hold.switch_format(volume)?;
+            return Ok(format!("Converted {}", claims(&self.volumes)));
+        }
+        let target = self.target()?;
+        hold.switch(volume, target.hostname, &target.directory)?;
+        Ok(format!("Moved {} to {}", claims(&self.volumes), target.name))
+    }
+
     fn hold(&self, status: &MoveStatus) -> Hold<'a> {
         Hold::new(&self.run.job.controller, &self.spec.to_node, &status.attempt)
     }
@@ -172,12 +207,11 @@ impl<'a> Mover<'a> {
 
     /// Also returns the volumes that are not on the target.
     fn observe(&self, status: &MoveStatus) -> anyhow::Result<(Vec<&'a LocalVolume>, Facts)> {
-        let hostname = self.survey.nodes.get(&self.spec.to_node).map_or(&self.spec.to_node, |node| &node.hostname);
         let mut away = Vec::new();
         let mut facts = Facts { away: Vec::new(), has_arrivals: false, is_copied: status.copied };
         for volume in &self.volumes {
             let current = hold::read(&self.run.job.admin, volume)?.decoded;
-            if hostname_of(&current) == Some(hostname.as_str()) {
+            if has_arrived(self.spec, self.survey, &current) {
                 facts.has_arrivals = true;
             } else {
                 away.push(*volume);
@@ -191,12 +225,17 @@ impl<'a> Mover<'a> {
     fn check(&self, volumes: &[&'a LocalVolume]) -> anyhow::Result<Vec<Pod>> {
         let admin = &self.run.job.admin;
         let target = self.target()?;
-        let group = checks::group(admin, self.survey, volumes)?;
+        let group = if self.spec.convert {
+            checks::check_conversion(volumes, &target)?;
+            checks::Group { volumes: volumes.to_vec(), pods: checks::pods_of(admin, volumes)? }
+        } else {
+            checks::group(admin, self.survey, volumes)?
+        };
         group.check(self.survey, &target, self.spec.force)?;
         volumes.iter().try_for_each(|volume| checks::check_waiting_pods(admin, volume, &target))?;
         group.pods.iter().try_for_each(|pod| checks::check_node_name(admin, pod, target.name))?;
         group.pods.iter().try_for_each(|pod| pods::evict(admin, pod, true))?;
-        self.run.report(group.describe(&target))?;
+        self.run.report(group.describe(&target, self.spec.convert))?;
         Ok(group.pods)
     }
 }

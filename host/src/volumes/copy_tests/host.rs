@@ -17,7 +17,7 @@ use std::process::Command;
 
 pub const SOURCE: &str = "source";
 pub const TARGET: &str = "target";
-const SIZE: Size = Size { format: Format::Btrfs, bytes: 256 << 20 };
+const SIZE: Size = Size { format: Format::Btrfs, bytes: 256 << 20, is_thin: false };
 const DISK_BYTES: u64 = 4 << 30;
 const ID: &str = "00000000-0000-4000-8000-000000000000";
 const PASSWORD: &str = "password";

@@ -123,14 +123,19 @@ fn run_restic(
     let mut snapshot = None;
     for _ in 0..ATTEMPTS {
         let restic = backup_command(home, request, view, inspection)?;
-        let ended = program::run(restic, |request| {
-            if request.method == "POST"
-                && let Some(id) = request.path.strip_prefix("snapshots/")
-            {
-                snapshot = Some(id.to_owned());
-            }
-            control_plane.send(Message::Request(request))
-        })?;
+        let ended = program::run_checked(
+            restic,
+            || view.check(),
+            |request| {
+                if request.method == "POST"
+                    && let Some(id) = request.path.strip_prefix("snapshots/")
+                {
+                    snapshot = Some(id.to_owned());
+                }
+                control_plane.send(Message::Request(request))
+            },
+        )?;
+        view.check_identity()?;
         match outcome(&ended, view.is_stable()) {
             // The control plane takes the last snapshot, and later prunes the others.
             Outcome::Whole => return Ok(snapshot),
@@ -138,7 +143,7 @@ fn run_restic(
             Outcome::Failed => return Err(program::failure(&ended)),
         }
     }
-    bail!("its pods keep removing symbolic links while restic reads them; use a sized claim with Btrfs")
+    bail!("its pods keep removing symbolic links while restic reads them; run `kubus volume convert` on the claim")
 }
 
 fn backup_command(

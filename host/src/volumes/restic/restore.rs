@@ -8,12 +8,12 @@ use crate::volumes::archive::volume;
 use crate::volumes::unpacked::{FILES, arrange, lost_attributes, only_entry, refused_attributes};
 use crate::{Home, pipe};
 use anyhow::Context;
-use kubus_proto::sized_volumes::Format;
 use kubus_volumes::{Size, Space, Staging, Volume, rename_durably, set_aside};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 pub fn restore(
@@ -30,38 +30,48 @@ pub fn restore(
     let mut download = Download { home, request, root, control_plane, restores_holes: program::restores_holes() };
     // First, since it frees the space of killed restores.
     let staging = Staging::new(root)?;
-    download.require_room()?;
+    let restored_bytes = download.require_room()?;
     let snapshot = download.query(&["cat", "snapshot"])?;
-    let mut loss = download.extract(staging.path())?;
-    let top = only_entry(staging.path())?;
     let lacking =
         |files: &Path| witness::incomplete_file(&snapshot, files).map(|path| format!("such as those of {path:?}"));
-    loss = lacking(&top).or(loss);
-    let data = arrange(&top, staging.path(), &volume)?;
+    let is_of_image = snapshot["paths"][0].as_str().is_some_and(|path| Path::new(path).ends_with(FILES));
+    let btrfs_bytes = request.btrfs_bytes.filter(|_| is_of_image);
 
-    // A Btrfs volume holds more attributes than ext4 does. It is the second choice, since reflinks may not fit into it.
-    let mut image = None;
-    if let Some(bytes) = request.btrfs_bytes.filter(|_| top.ends_with(FILES) && !volume.is_plain())
-        && let Some(example) = loss.take()
-    {
-        match download.extract_into_image(&volume, bytes, lacking) {
-            Ok(staged) => image = Some(staged),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => loss = Some(format!("{example}; {error}")),
-            Err(error) => {
-                let example = format!("{example}; in the claim's image: {error:#}");
-                anyhow::bail!(io::Error::new(error.kind(), refused_attributes(&request.directory, &example)));
-            }
+    // The way over the node's disk takes the space twice. It is for files that fit only once they share blocks again.
+    let direct_bytes = btrfs_bytes.filter(|bytes| restored_bytes / 2 <= *bytes);
+    let mut extracted = match direct_bytes {
+        Some(bytes) => download.extract_into_image(&volume, bytes, lacking)?,
+        None => {
+            let loss = download.extract(staging.path())?;
+            let top = only_entry(staging.path())?;
+            let loss = lacking(&top).or(loss);
+            Extracted { directory: arrange(&top, staging.path(), &volume)?, loss, _staging: staging }
         }
+    };
+    // A Btrfs volume holds more attributes than ext4 does.
+    if let Some((bytes, example)) = btrfs_bytes.zip(extracted.loss.clone()).filter(|_| direct_bytes.is_none()) {
+        extracted = download.extract_into_image(&volume, bytes, lacking).map_err(|error| {
+            let example = format!("{example}; in the claim's image: {error:#}");
+            io::Error::new(error.kind(), refused_attributes(&request.directory, &example))
+        })?;
     }
-    let data = image.as_ref().map_or(data.as_path(), Staging::path);
+    let data = &extracted.directory;
     nix::unistd::syncfs(File::open(data)?)?;
 
     let mut control_plane = download.control_plane;
     control_plane.send(Message::Complete)?;
     let replaced = set_aside(volume.directory())?;
     rename_durably(data, volume.directory()).context("cannot put the volume in place")?;
-    let warnings = Vec::from_iter(loss.as_deref().map(lost_attributes));
+    let warnings = Vec::from_iter(extracted.loss.as_deref().map(lost_attributes));
     control_plane.finish(json!(Restored { root: root.to_owned(), replaced, warnings }))
+}
+
+/// A directory that can become the volume.
+struct Extracted {
+    directory: PathBuf,
+    /// An example of the extended attributes that its files lack.
+    loss: Option<String>,
+    _staging: Staging,
 }
 
 struct Download<'a> {
@@ -92,14 +102,16 @@ impl Download<'_> {
     }
 
     /// restic allocates a file at once, so a periodic check would come too late for the node's other volumes.
-    fn require_room(&mut self) -> anyhow::Result<()> {
+    /// Returns the size of the files.
+    fn require_room(&mut self) -> anyhow::Result<u64> {
         let space = Space::measure(self.root)?;
-        let mut bytes = self.size("--mode=restore-size")?;
+        let restored_bytes = self.size("--mode=restore-size")?;
+        let mut bytes = restored_bytes;
         if self.restores_holes && space.require_copy(bytes).is_err() {
             // That size includes holes. This one is the least that the files can take.
             bytes = self.size("--mode=raw-data")?;
         }
-        Ok(space.require_copy(bytes)?)
+        Ok(space.require_copy(bytes).map(|()| restored_bytes)?)
     }
 
     fn size(&mut self, mode: &str) -> anyhow::Result<u64> {
@@ -124,11 +136,22 @@ impl Download<'_> {
         volume: &Volume,
         bytes: u64,
         lacking: impl Fn(&Path) -> Option<String>,
-    ) -> io::Result<Staging> {
-        volume.stage_mounted(Size { format: Format::Btrfs, bytes: Format::Btrfs.image_bytes(bytes) }, |top| {
-            let loss = self.extract(top).map_err(io::Error::other)?.or_else(|| lacking(&top.join(FILES)));
-            loss.map_or(Ok(()), |_| Err(io::Error::new(io::ErrorKind::InvalidData, "Btrfs cannot store them either")))
-        })
+    ) -> io::Result<Extracted> {
+        let mut loss = None;
+        // If the volume reserves its size, its node does that afterwards.
+        let staging = volume.stage_mounted(Size::converted(bytes), |top| {
+            let files = top.join(FILES);
+            let subvolume = files.symlink_metadata()?.dev();
+            loss = self.extract(top).map_err(io::Error::other)?;
+            // Another host has made the backup. It must bring neither a link nor anything beside the files.
+            only_entry(top).map_err(io::Error::other)?;
+            if !files.symlink_metadata().is_ok_and(|found| found.is_dir() && found.dev() == subvolume) {
+                return Err(io::Error::other("the backup is of another kind of volume"));
+            }
+            loss = lacking(&files).or(loss.take());
+            Ok(())
+        })?;
+        Ok(Extracted { directory: staging.path().to_owned(), loss, _staging: staging })
     }
 }
 

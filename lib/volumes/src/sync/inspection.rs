@@ -77,7 +77,7 @@ impl Inspector {
         self.file_count += 1;
         let mut lost = flags::read(file)?;
         if self.is_sized {
-            // Every file of a new image inherits it.
+            // Every file in an image of release 0.5.0 has it, and a restored one should get checksums.
             lost.remove(IFlags::NOCOW);
         }
         for letter in flags::letters(lost).chars() {

@@ -35,8 +35,8 @@ pub fn copy_exactly(source: &Path, target: &Path, mut check: impl FnMut() -> io:
 }
 
 /// Copies restored files into an image. A backup has no flags, so they get the image's, even if the node's disk is Btrfs.
-pub fn copy_restored(source: &Path, target: &Path) -> io::Result<()> {
-    copy(source, target, false, &mut || Ok(()))
+pub fn copy_restored(source: &Path, target: &Path, mut check: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    copy(source, target, false, &mut check)
 }
 
 fn copy(

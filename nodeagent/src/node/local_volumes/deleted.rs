@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kubus_api::kept_data::Kind;
 use kubus_proto::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
-use kubus_proto::sized_volumes::{Format, is_sized, reserved_bytes};
+use kubus_proto::sized_volumes::{Format, capacity_bytes, is_sized, is_thin};
 use kubus_volumes::Snapshots;
 use kubus_volumes::deleted::{DIRECTORY, PURGING, purge};
 use kubus_volumes::old_copies::{self, OldCopy};
@@ -104,7 +104,8 @@ impl Deleted {
             claim: claim.name.unwrap_or_default(),
             claim_uid: claim.uid.unwrap_or_default(),
             format: Format::from_volume(volume).map(|format| format.name().to_owned()),
-            bytes: is_sized(volume).then(|| reserved_bytes(volume)),
+            bytes: is_sized(volume).then(|| capacity_bytes(volume)),
+            thin: is_thin(volume),
         };
         let entry = self.entry(volume.metadata.uid.as_deref().unwrap_or(&record.volume));
         let prepared = entry.clone();

@@ -30,6 +30,7 @@ pub struct Record {
     /// For a sized volume, its format and its size.
     pub format: Option<String>,
     pub bytes: Option<u64>,
+    pub thin: bool,
 }
 
 impl Record {
@@ -58,8 +59,9 @@ impl Kept {
             && directory_of(volume).map(Path::new) == Some(&self.record.path)
     }
 
+    /// The space that it has reserved.
     pub fn image_bytes(&self) -> u64 {
-        self.record.bytes.unwrap_or(0)
+        self.record.bytes.filter(|_| !self.record.thin).unwrap_or(0)
     }
 
     fn expiry(&self, retention: Duration) -> Timestamp {
@@ -108,7 +110,7 @@ pub fn listing(kept: &[Kept], retention: Duration) -> Option<String> {
 }
 
 fn entry(kept: &Kept, retention: Duration) -> Value {
-    let Record { volume, namespace, claim, claim_uid, path, format, bytes } = &kept.record;
+    let Record { volume, namespace, claim, claim_uid, path, format, bytes, thin } = &kept.record;
     let until = kept.expires.then(|| format!("{:.0}", kept.expiry(retention)));
     if kept.kind != Kind::DeletedClaim {
         return json!({"kind": kept.kind, "namespace": namespace, "claim": claim, "until": until});
@@ -123,6 +125,9 @@ fn entry(kept: &Kept, retention: Duration) -> Value {
     if format.is_some() {
         entry["format"] = json!(format);
         entry["bytes"] = json!(bytes);
+    }
+    if *thin {
+        entry["thin"] = json!(true);
     }
     entry
 }

@@ -2,7 +2,7 @@
 
 use super::Storage;
 use crate::node::local_volumes;
-use kubus_proto::sized_volumes::{CAPACITY, Capacity, reserved_bytes};
+use kubus_proto::sized_volumes::{CAPACITY, Capacity, capacity_bytes, is_reserved};
 use kubus_proto::storage::directory_of;
 use kubus_volumes::{Space, Volume, supported_formats};
 use serde_json::json;
@@ -41,10 +41,10 @@ fn patch(storage: &Storage) -> Option<serde_json::Value> {
 fn measure(storage: &Storage) -> Option<Capacity> {
     let allocated = |volume| {
         let directory = Path::new(directory_of(volume)?);
-        Some(Volume::at(directory).allocated_bytes().min(reserved_bytes(volume)))
+        Some(Volume::at(directory).allocated_bytes().min(capacity_bytes(volume)))
     };
     let volumes = storage.volumes.borrow();
-    let allocated_bytes = volumes.as_ref()?.iter().filter_map(allocated).sum();
+    let allocated_bytes = volumes.as_ref()?.iter().filter(|volume| is_reserved(volume)).filter_map(allocated).sum();
     std::fs::create_dir_all(&storage.root).ok()?;
     Some(Capacity {
         bytes: Space::measure(&storage.root).ok()?.offered_bytes(allocated_bytes),

@@ -3,7 +3,7 @@
 use super::{RETRY_INTERVAL, Storage, outcome};
 use crate::api::ApiFailure;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::sized_volumes::{EXPANSION, Expansion, expand_to};
+use kubus_proto::sized_volumes::{EXPANSION, Expansion, Size, expand_to};
 use kubus_proto::storage::directory_of;
 use kubus_volumes::Volume;
 use serde_json::json;
@@ -31,9 +31,11 @@ pub(super) async fn serve(mut storage: Storage) {
 /// Returns whether only a change of the volume can make more work.
 async fn expand(storage: &Storage, volume: &PersistentVolume) -> bool {
     let directory = directory_of(volume).map(Path::new);
-    let Some((directory, bytes)) = directory.zip(expand_to(volume)) else { return true };
+    let (Some(directory), Some(bytes), Some(size)) = (directory, expand_to(volume), Size::from_volume(volume)) else {
+        return true;
+    };
     let data = Volume::at(directory);
-    let result = Expansion { bytes, error: outcome(move || data.grow(bytes)).await.err() };
+    let result = Expansion { bytes, error: outcome(move || data.grow(size)).await.err() };
     if Expansion::from_volume(volume).as_ref() == Some(&result) {
         return false;
     }

@@ -9,9 +9,9 @@ mod snapshots;
 mod upkeep;
 
 use crate::api::NodeApi;
+use crate::pod::volumes::sized;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use kubus_proto::sized_volumes::is_sized;
 use kubus_volumes::Staging;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,13 +48,13 @@ pub(crate) async fn run(api: Arc<dyn NodeApi>, data_dir: PathBuf) {
         volume_sender.send_modify(|known: &mut Option<Vec<PersistentVolume>>| {
             let known = known.get_or_insert_default();
             super::local_volumes::apply(known, change);
-            known.retain(is_sized);
+            known.retain(|volume| !matches!(sized::size(volume, &root), Ok(None)));
         });
         std::future::ready(())
     });
     let swept = root.clone();
     tokio::task::spawn_blocking(move || Staging::sweep(&swept));
-    let storage = Storage { api: api.clone(), data_dir, root, node, volumes };
+    let storage = Storage { api: api.clone(), data_dir, root: root.clone(), node, volumes };
     tokio::join!(
         follow_node,
         follow_volumes,

@@ -5,12 +5,15 @@ use super::{RETRY_INTERVAL, Storage, outcome};
 use crate::api::ApiFailure;
 use crate::node::local_volumes::annotation;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::sized_volumes::{Format, UNPACK, UNPACK_PENDING, reserved_bytes};
+use kubus_proto::sized_volumes::{Size, UNPACK, UNPACK_PENDING};
 use kubus_proto::storage::directory_of;
-use kubus_volumes::{Size, Volume};
+use kubus_volumes::Volume;
 use serde_json::json;
 use std::io;
 use std::path::Path;
+
+/// A full Btrfs volume can have a little more than its size. Its backup must fit into a volume like it.
+const EXCESS_DIVISOR: u64 = 4;
 
 pub(super) async fn serve(mut storage: Storage) {
     loop {
@@ -40,7 +43,9 @@ async fn unpack(storage: &Storage, volume: PersistentVolume) -> bool {
 }
 
 fn prepare(volume: &PersistentVolume) -> io::Result<()> {
-    let found = directory_of(volume).zip(Format::from_volume(volume));
-    let (directory, format) = found.ok_or_else(|| io::Error::other("the node does not know the volume's format"))?;
-    Volume::at(Path::new(directory)).prepare(Size { format, bytes: format.image_bytes(reserved_bytes(volume)) })
+    let found = directory_of(volume).zip(Size::from_volume(volume));
+    let (directory, size) = found.ok_or_else(|| io::Error::other("the node does not know the volume's format"))?;
+    let data = Volume::at(Path::new(directory));
+    data.prepare(size)?;
+    data.check_fit(size.bytes.saturating_add(size.bytes / EXCESS_DIVISOR))
 }

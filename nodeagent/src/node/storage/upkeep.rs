@@ -1,61 +1,66 @@
 //! Keeps the whole size of each sized volume available to its pods.
 
 use super::Storage;
+use crate::pod::volumes::sized;
 use kubus_os::retry::Backoff;
 use kubus_proto::storage::directory_of;
-use kubus_volumes::{Compactor, Volume};
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use kubus_volumes::{Size, Upkeep, Volume};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 
-/// The time between two checks of a volume, which grows while they fail.
-const INTERVAL: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(15));
+/// The time until the next check of a volume after a failure.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 
 /// Runs a task for each volume, so that a long compaction delays no other.
 pub(super) async fn serve(mut storage: Storage) {
     let mut tasks = JoinSet::new();
-    let mut running: BTreeMap<PathBuf, AbortHandle> = BTreeMap::new();
+    // A task ends when its sender is dropped.
+    let mut running: BTreeMap<PathBuf, watch::Sender<Size>> = BTreeMap::new();
     while storage.volumes.changed().await.is_ok() {
-        let directories: BTreeSet<PathBuf> =
-            storage.volumes.borrow_and_update().iter().flatten().filter_map(directory_of).map(PathBuf::from).collect();
-        running.iter().filter(|(directory, _)| !directories.contains(*directory)).for_each(|(_, task)| task.abort());
-        running.retain(|directory, _| directories.contains(directory));
-        for directory in directories {
-            running.entry(directory).or_insert_with_key(|directory| tasks.spawn(maintain(Volume::at(directory))));
+        let with_size = |volume| Some((directory_of(volume)?.into(), sized::size(volume, &storage.root).ok()??));
+        let volumes = storage.volumes.borrow_and_update();
+        let sizes: BTreeMap<PathBuf, Size> = volumes.iter().flatten().filter_map(with_size).collect();
+        running.retain(|directory, _| sizes.contains_key(directory));
+        for (directory, size) in sizes {
+            let start = |directory: &PathBuf| {
+                let (sender, receiver) = watch::channel(size);
+                tasks.spawn(maintain(Volume::at(directory), receiver));
+                sender
+            };
+            running.entry(directory).or_insert_with_key(start).send_replace(size);
         }
         while tasks.try_join_next().is_some() {}
     }
 }
 
-async fn maintain(volume: Volume) {
-    // Blocking work cannot be aborted, so it stops when it finds this dropped.
-    let alive = Arc::new(());
-    let mut compactor = Compactor::default();
+async fn maintain(volume: Volume, size: watch::Receiver<Size>) {
+    let mut upkeep = Upkeep::new(volume.clone());
     let mut failures = 0;
-    let mut is_logged = false;
-    loop {
-        tokio::time::sleep(INTERVAL.delay(failures)).await;
-        let task = Arc::downgrade(&alive);
-        let data = volume.clone();
+    while size.has_changed().is_ok() {
+        let size = size.clone();
         let check = move || {
-            let result = data.refill().and(compactor.run(&data, &|| task.strong_count() > 0));
-            (compactor, result)
+            let result = upkeep.run(&|| size.has_changed().ok().map(|_| *size.borrow()));
+            (upkeep, result)
         };
         let Ok((updated, result)) = tokio::task::spawn_blocking(check).await else { return };
-        compactor = updated;
-        failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };
-        let directory = volume.directory().display();
-        match result {
-            Ok(0) => is_logged = false,
-            Ok(gained_bytes) => tracing::info!(%directory, gained_bytes, "compacted a Btrfs volume"),
-            Err(error) if is_logged || error.kind() == io::ErrorKind::ResourceBusy => {}
-            Err(error) => {
-                tracing::warn!(%directory, %error, "a volume does not have all its space");
-                is_logged = true;
+        upkeep = updated;
+        let pause = match result {
+            Ok(pause) => {
+                failures = 0;
+                pause
             }
-        }
+            Err(error) => {
+                if failures == 0 {
+                    let directory = volume.directory().display();
+                    tracing::warn!(%directory, %error, "a volume does not have all its space");
+                }
+                failures += 1;
+                RETRY.delay(failures - 1)
+            }
+        };
+        tokio::time::sleep(pause).await;
     }
 }

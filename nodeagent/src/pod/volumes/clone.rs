@@ -23,12 +23,12 @@ pub fn source(volume: &PersistentVolume) -> Option<PathBuf> {
 /// Creates `volume`, unless it exists or is to be an empty directory.
 pub async fn fill(context: &Context, volume: &PersistentVolume, source: Option<PathBuf>) -> Result<(), Cause> {
     let Some(target) = directory_of(volume).map(PathBuf::from) else { return Ok(()) };
-    let size = sized::size(volume)?;
+    let own = local_volumes::directory(&context.node.data_dir);
+    let size = sized::size(volume, &own)?;
     let lock = COPIES.get(&target.to_string_lossy(), Default::default).lock_owned().await;
     if target.exists() || (source.is_none() && size.is_none()) {
         return Ok(());
     }
-    let own = local_volumes::directory(&context.node.data_dir);
     let is_foreign = |path: &&PathBuf| Volume::at(path).root() != own || path.file_name().is_none();
     if let Some(foreign) = source.iter().chain([&target]).find(is_foreign) {
         return Err(Cause::ForeignCloneSource(foreign.clone()));

@@ -15,7 +15,7 @@ mod ownership;
 mod payload;
 mod presence;
 pub(crate) mod setup;
-mod sized;
+pub(crate) mod sized;
 mod write;
 
 pub(crate) use claim::name as claim_name;
@@ -30,6 +30,7 @@ pub(crate) use nesting::arrange as arrange_mounts;
 pub use ownership::of as ownership;
 pub(crate) use ownership::{Owners, give as apply_ownership};
 pub use payload::File;
+pub(crate) use presence::source_of;
 
 use super::env::{DownwardValues, Needs, Sources};
 use super::state::spec;

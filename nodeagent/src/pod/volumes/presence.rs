@@ -182,6 +182,11 @@ pub fn record_source(pod_dir: &Path, volume: &str, path: &Path) -> io::Result<()
     write::link(&source_link(pod_dir, volume), path)
 }
 
+/// The local volume behind a pod's volume.
+pub fn source_of(pod_dir: &Path, volume: &str) -> Option<Volume> {
+    std::fs::read_link(source_link(pod_dir, volume)).ok().map(|path| Volume::at(&path))
+}
+
 /// Whether the directory behind a pod's volume was removed or replaced since the volume was set up.
 pub fn is_stale(pod_dir: &Path, volume: &str) -> bool {
     let source = source_link(pod_dir, volume);

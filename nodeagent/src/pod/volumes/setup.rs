@@ -259,13 +259,17 @@ impl Setup<'_> {
         Ok(write::link(&link, &target)?)
     }
 
+    fn size(&self, volume: &PersistentVolume) -> Result<Option<kubus_volumes::Size>, Cause> {
+        sized::size(volume, &local_volumes::directory(&self.context.node.data_dir))
+    }
+
     /// Creates or checks a claim's directory, and mounts it where backup tools look or to apply its options.
     async fn prepare_directory(&self, pod_dir: &Path, path: &mut PathBuf, kind: &str, open: bool) -> Result<(), Cause> {
         let Some(claimed @ Claimed { volume: Some(volume), .. }) = self.claimed else { return Ok(()) };
         if claim::is_local(volume) {
             presence::establish(self.context, self.pod, claimed, path).await?;
         }
-        if let Some(size) = sized::size(volume)? {
+        if let Some(size) = self.size(volume)? {
             let target = self.mount_point(Kind::Local)?;
             sized::prepare(path, size).await?;
             sized::mount(path, target.clone(), self.mount_options()).await?;
@@ -291,7 +295,7 @@ impl Setup<'_> {
             return Err(Cause::UnsupportedType);
         };
         let path = PathBuf::from(&local.path);
-        let Some(size) = sized::size(volume)? else {
+        let Some(size) = self.size(volume)? else {
             return host_path::check(&path, "BlockDevice", false).map(|()| path);
         };
         let host = self.host.ok_or(Cause::NeedsRoot)?;

@@ -3,18 +3,21 @@
 use super::error::{Cause, blocking};
 use crate::mounts;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::sized_volumes::{Format, is_sized, reserved_bytes};
+use kubus_proto::sized_volumes::{Format, capacity_bytes, is_sized};
+use kubus_proto::storage::directory_of;
 use kubus_volumes::{Size, Space, Staging, Volume};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What the image of `volume` is to be; `None` for a plain directory.
-pub fn size(volume: &PersistentVolume) -> Result<Option<Size>, Cause> {
-    if !is_sized(volume) {
-        return Ok(None);
+/// What the image of `volume` is to be; `None` for a plain directory. `root` has the node's local volumes.
+pub fn size(volume: &PersistentVolume, root: &Path) -> Result<Option<Size>, Cause> {
+    if is_sized(volume) {
+        return Size::from_volume(volume).map(Some).ok_or(Cause::UnsupportedType);
     }
-    let format = Format::from_volume(volume).ok_or(Cause::UnsupportedType)?;
-    Ok(Some(Size { format, bytes: format.image_bytes(reserved_bytes(volume)) }))
+    // A restore can bring back the object from before a conversion.
+    let data = directory_of(volume).map(|path| Volume::at(Path::new(path)));
+    let is_converted = data.is_some_and(|data| data.root() == root && data.is_converted());
+    Ok(is_converted.then(|| Size::converted(capacity_bytes(volume))))
 }
 
 /// Creates a volume, empty or as a copy of `source`. Blocks.
@@ -25,15 +28,22 @@ pub fn create(target: &Volume, size: Option<Size>, source: Option<&Volume>) -> i
         if view.is_block() != size.is_some_and(|size| size.format == Format::Block) {
             return Err(io::Error::other("the data source has another volumeMode"));
         }
-        // A sized volume has its space already.
-        view.copy_to(data, || if size.is_some() { Ok(()) } else { Space::measure(target.root())?.require_reserve() })
+        view.copy_to(data, || match size {
+            Some(size) if size.is_thin => target.require_disk(),
+            // It has its space already.
+            Some(_) => Ok(()),
+            None => Space::measure(target.root())?.require_reserve(),
+        })
     };
-    if let Some(size) = size {
-        return target.create(size, fill);
+    match size {
+        Some(size) if source.is_none() => target.create_empty(size),
+        Some(size) => target.create(size, fill),
+        None => {
+            let staging = Staging::new(target.root())?;
+            fill(staging.path())?;
+            staging.commit(target.directory())
+        }
     }
-    let staging = Staging::new(target.root())?;
-    fill(staging.path())?;
-    staging.commit(target.directory())
 }
 
 /// Makes the volume in `directory` ready for a pod.

@@ -1,4 +1,4 @@
-//! `kubus volume`: lists, moves and restores local volumes, purges the data that nodes keep aside, and gives up the data of a lost one.
+//! `kubus volume`: lists, moves, converts and restores local volumes, purges the data that nodes keep aside, and gives up the data of a lost one.
 
 mod list;
 mod moving;
@@ -35,6 +35,17 @@ pub(crate) enum Command {
         /// Node that they go to
         #[arg(long, value_name = "NODE")]
         to_node: String,
+        /// Also delete pods that no controller creates again
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        dry_run: DryRunArgs,
+    },
+    /// Turn directories into sized claims with snapshots and checksums, and restart their pods
+    Convert {
+        /// Names of the claims
+        #[arg(value_name = "CLAIM", required = true)]
+        claims: Vec<String>,
         /// Also delete pods that no controller creates again
         #[arg(long)]
         force: bool,
@@ -91,6 +102,7 @@ pub(crate) async fn run(command: Command, global: &GlobalArgs, context: &Context
             let destination = Destination { node: &to_node, force, dry_run: &dry_run };
             moving::move_claims(&claims, destination, context).await
         }
+        Command::Convert { claims, force, dry_run } => moving::convert_claims(&claims, force, &dry_run, context).await,
         Command::Restore(args) => restore::run(args, global, context).await,
         Command::Adopt { claims, node, dry_run } => {
             let spec = VolumeOperationSpec {

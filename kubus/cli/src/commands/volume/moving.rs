@@ -1,4 +1,4 @@
-//! `kubus volume move`, and the same for `kubus drain`: one VolumeOperation for each set of claims that pods share.
+//! `kubus volume move` and `convert`, and the move for `kubus drain`: one VolumeOperation for each set of claims that pods share.
 
 use super::objects::{belongs_to, bound_volume, claim_of, is_provisioned, list, local_volumes, node_of, phase};
 use crate::commands::dry_run::DryRunArgs;
@@ -11,13 +11,19 @@ use kubus_api::volume_operation::{MoveSpec, OperationType, VolumeOperation, Volu
 use kubus_client::{BusError, HasMetadata, stored};
 use kubus_proto::Reason;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Where volumes go, and how.
 pub struct Destination<'a> {
     pub node: &'a str,
     pub force: bool,
     pub dry_run: &'a DryRunArgs,
+}
+
+impl Destination<'_> {
+    fn spec(&self) -> MoveSpec {
+        MoveSpec { to_node: self.node.to_owned(), force: self.force, convert: false }
+    }
 }
 
 /// The volume of a claim, if the local provisioner has made it.
@@ -68,18 +74,39 @@ pub(super) fn claims_of(pod: &Pod) -> impl Iterator<Item = &str> {
     sources.filter_map(|source| Some(source.persistent_volume_claim.as_ref()?.claim_name.as_str()))
 }
 
-pub async fn move_claims(claims: &[String], destination: Destination<'_>, context: &Context) -> Result<()> {
+/// Also returns the node of each claim.
+async fn named_groups<'a>(
+    claims: &'a [String],
+    pods: &'a [Pod],
+    context: &'a Context,
+) -> Result<(Groups<'a>, BTreeMap<&'a str, String>)> {
     let namespace = context.namespace();
-    let pods: Vec<Pod> = list(namespace, context).await?;
     let mut groups = Groups::default();
+    let mut nodes = BTreeMap::new();
     for name in claims {
-        named_volume(name, context).await?;
+        nodes.insert(name.as_str(), node_of(&named_volume(name, context).await?));
         groups.join(namespace, [name.as_str()]);
     }
-    for pod in &pods {
+    for pod in pods {
         groups.join(namespace, claims_of(pod).filter(|claim| claims.iter().any(|named| named == claim)));
     }
-    run(groups, destination, context).await
+    Ok((groups, nodes))
+}
+
+pub async fn move_claims(claims: &[String], destination: Destination<'_>, context: &Context) -> Result<()> {
+    let pods: Vec<Pod> = list(context.namespace(), context).await?;
+    let (groups, _) = named_groups(claims, &pods, context).await?;
+    run(groups, |_| destination.spec(), destination.dry_run, context).await
+}
+
+pub async fn convert_claims(claims: &[String], force: bool, dry_run: &DryRunArgs, context: &Context) -> Result<()> {
+    let pods: Vec<Pod> = list(context.namespace(), context).await?;
+    let (groups, nodes) = named_groups(claims, &pods, context).await?;
+    let spec = |group: &BTreeSet<&str>| {
+        let node = group.first().and_then(|claim| nodes.get(claim));
+        MoveSpec { to_node: node.cloned().unwrap_or_default(), force, convert: true }
+    };
+    run(groups, spec, dry_run, context).await
 }
 
 /// Moves the local claims of those pods that have one on `node`.
@@ -123,19 +150,24 @@ pub async fn move_claims_of(node: &str, pods: &[Value], destination: Destination
         );
         context.console.error_line(&warning);
     }
-    run(groups, destination, context).await
+    run(groups, |_| destination.spec(), destination.dry_run, context).await
 }
 
 /// Creates all operations first, so that none depends on this command or on another's success.
-async fn run(groups: Groups<'_>, destination: Destination<'_>, context: &Context) -> Result<()> {
+async fn run(
+    groups: Groups<'_>,
+    settings: impl Fn(&BTreeSet<&str>) -> MoveSpec,
+    dry_run: &DryRunArgs,
+    context: &Context,
+) -> Result<()> {
     let mut started = Vec::new();
     let mut errors = Vec::new();
     for (namespace, claims) in groups.0 {
         let spec = VolumeOperationSpec {
             r#type: OperationType::Move,
+            r#move: Some(settings(&claims)),
             claims: claims.into_iter().map(str::to_owned).collect(),
-            dry_run: destination.dry_run.is_dry(),
-            r#move: Some(MoveSpec { to_node: destination.node.to_owned(), force: destination.force }),
+            dry_run: dry_run.is_dry(),
             ..Default::default()
         };
         match operation::start(spec.into_operation(namespace), context).await {

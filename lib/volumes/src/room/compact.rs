@@ -1,0 +1,180 @@
+//! Takes back the space that overwritten data still occupies in a Btrfs volume. An extent is freed only when none of its
+//! blocks is in use, so the rest of it has to be moved.
+
+use super::plan::Facts;
+use crate::image::btrfs;
+use crate::sync::walk;
+use crate::view::VIEWS;
+use rustix::fs::{OFlags, SeekFrom, seek};
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// Btrfs writes no longer extent. In a small volume, an extent has about a tenth of its length at most.
+const EXTENT_LIMIT_BYTES: u64 = 128 << 20;
+/// Less waste than this, or than half of the files, is not worth rewriting them.
+const TOLERATED_BYTES: u64 = 128 << 20;
+/// Smaller files are not worth a commit each.
+const SMALLEST_FILE_BYTES: u64 = 1 << 20;
+/// A pod's `fsync` may have to wait for one step.
+const STEP_BYTES: u64 = 16 << 20;
+/// The time between two attempts.
+const INTERVAL: Duration = Duration::from_secs(15);
+
+fn wasted_bytes(facts: &Facts) -> u64 {
+    facts.usage.data_bytes.saturating_sub(facts.live_bytes)
+}
+
+fn tolerated_bytes(facts: &Facts) -> u64 {
+    (facts.live_bytes / 2).max(TOLERATED_BYTES)
+}
+
+/// Decides when one volume is compacted.
+#[derive(Debug, Default)]
+pub struct Schedule {
+    /// The waste that the last compaction could not remove, such as deleted files that are still open.
+    residue_bytes: u64,
+    attempted_at: Option<Instant>,
+}
+
+impl Schedule {
+    pub fn is_due(&mut self, facts: &Facts, now: Instant) -> bool {
+        self.residue_bytes = self.residue_bytes.min(wasted_bytes(facts));
+        self.is_worthwhile(facts) && self.attempted_at.is_none_or(|time| now - time >= INTERVAL)
+    }
+
+    pub fn is_worthwhile(&self, facts: &Facts) -> bool {
+        wasted_bytes(facts) > self.residue_bytes + tolerated_bytes(facts)
+    }
+
+    pub fn postpone(&mut self, now: Instant) {
+        self.attempted_at = Some(now);
+    }
+
+    pub fn finish(&mut self, facts: &Facts, now: Instant) {
+        let is_compact = wasted_bytes(facts) <= tolerated_bytes(facts);
+        *self = Self { residue_bytes: if is_compact { 0 } else { wasted_bytes(facts) }, attempted_at: Some(now) };
+    }
+}
+
+/// A path for a tool, which no pod can redirect.
+fn path_of(file: &File) -> PathBuf {
+    format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()).into()
+}
+
+/// Whether the file shares no block with a copy. Rewriting it would take that space twice.
+fn is_exclusive(file: &File) -> io::Result<bool> {
+    let table = btrfs(&["filesystem", "du", "--raw"], &[&path_of(file)])?;
+    let columns: Vec<&str> = table.lines().last().unwrap_or_default().split_whitespace().collect();
+    Ok(matches!(columns[..], [total, exclusive, ..] if total == exclusive))
+}
+
+/// A compaction gains nothing until it has moved a whole extent, and must leave the pods as much room again.
+fn require_room(facts: &Facts) -> io::Result<()> {
+    let length = facts.usage.length_bytes;
+    if length.saturating_sub(facts.usage.used_bytes()) < EXTENT_LIMIT_BYTES.min(length / 10) + STEP_BYTES {
+        return Err(io::Error::other(
+            "the volume is too full to be compacted; expand the claim, or free the node's disk",
+        ));
+    }
+    Ok(())
+}
+
+/// One pass over a volume's files. Its steps fail with `ResourceBusy` while the volume has a snapshot.
+pub struct Compaction {
+    files: File,
+}
+
+impl Compaction {
+    pub fn begin(files: File) -> io::Result<Self> {
+        let compaction = Self { files };
+        compaction.require_no_snapshot()?;
+        // This also makes Btrfs drop the deleted snapshots, with which the files still share their blocks.
+        btrfs(&["filesystem", "sync"], &[&path_of(&compaction.files)])?;
+        if !btrfs(&["subvolume", "list", "-d"], &[&path_of(&compaction.files)])?.is_empty() {
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
+        Ok(compaction)
+    }
+
+    /// `adjust` runs before each step, and returns the present facts.
+    pub fn run(&self, before: &Facts, mut adjust: impl FnMut() -> io::Result<Facts>) -> io::Result<()> {
+        let goal_bytes = tolerated_bytes(before) / 4;
+        walk::descend(&self.files, Path::new(""), &mut |parent, _, entry, kind| {
+            let metadata = walk::unless_gone(entry.metadata())?;
+            if kind.is_file()
+                && metadata.is_some_and(|metadata| metadata.len() >= SMALLEST_FILE_BYTES)
+                && wasted_bytes(&adjust()?) > goal_bytes
+                && let Some(file) = walk::open(parent, &entry.file_name(), OFlags::RDONLY)?
+                && file.metadata()?.is_file()
+                && is_exclusive(&file)?
+            {
+                self.rewrite(&file, &mut adjust)?;
+            }
+            Ok(())
+        })?;
+        // A new snapshot would have made every file look shared.
+        self.require_no_snapshot()
+    }
+
+    /// The kernel moves the blocks, which is safe beside the pods' writes and in a crash.
+    fn rewrite(&self, file: &File, adjust: &mut impl FnMut() -> io::Result<Facts>) -> io::Result<()> {
+        let length = file.metadata()?.len();
+        let mut offset = 0;
+        while let Some(start) = seek(file, SeekFrom::Data(offset)).ok().filter(|start| *start < length) {
+            self.require_no_snapshot()?;
+            require_room(&adjust()?)?;
+            let range = [format!("-s{start}"), format!("-l{STEP_BYTES}"), format!("-t{EXTENT_LIMIT_BYTES}")];
+            btrfs(&["filesystem", "defragment", "-f", &range[0], &range[1], &range[2]], &[&path_of(file)])?;
+            // Only a commit frees the old extents.
+            nix::unistd::syncfs(file)?;
+            offset = start + STEP_BYTES;
+        }
+        Ok(())
+    }
+
+    /// A snapshot would keep every old extent.
+    fn require_no_snapshot(&self) -> io::Result<()> {
+        let views = path_of(&self.files).join("..").join(VIEWS);
+        let has_view = fs::read_dir(views).is_ok_and(|mut entries| entries.next().is_some());
+        if has_view { Err(io::ErrorKind::ResourceBusy.into()) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::room::plan::Activity;
+    use crate::room::usage::Usage;
+    use kubus_proto::sized_volumes::Size;
+
+    /// A volume with 1,000 MiB of files, in mebibytes.
+    fn facts(data: u64, length: u64) -> Facts {
+        let usage = Usage { length_bytes: length << 20, data_bytes: data << 20, ..Usage::default() };
+        Facts {
+            size: Size::converted(1 << 30),
+            usage,
+            live_bytes: 1_000 << 20,
+            spare_bytes: 0,
+            activity: Activity::Idle,
+        }
+    }
+
+    #[test]
+    fn waste_that_a_compaction_has_left_starts_no_other() {
+        let mut schedule = Schedule::default();
+        let now = Instant::now();
+        assert_eq!([1_500, 1_501].map(|data| schedule.is_due(&facts(data, 4_000), now)), [false, true]);
+        schedule.finish(&facts(1_600, 4_000), now);
+        let due = [2_100, 2_101, 1_000, 1_501].map(|data| schedule.is_due(&facts(data, 4_000), now + INTERVAL));
+        assert_eq!(due, [false, true, false, true]);
+    }
+
+    #[test]
+    fn compaction_continues_only_with_room_for_an_extent() {
+        assert!(require_room(&facts(1_600, 1_700)).is_err());
+        assert!(require_room(&facts(1_600, 1_750)).is_ok());
+    }
+}

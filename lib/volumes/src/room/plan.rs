@@ -1,0 +1,206 @@
+//! Decides how long a Btrfs volume's file system is, and how much of it the node's disk reserves. No I/O.
+
+use super::usage::Usage;
+use kubus_proto::sized_volumes::Size;
+
+const MEBIBYTE: u64 = 1 << 20;
+/// The kernel makes no file system shorter.
+const SHORTEST_BYTES: u64 = 256 * MEBIBYTE;
+/// The longest file system, in claim sizes: the files, their overwritten parts, and a snapshot's version of both.
+const LENGTH_FACTOR: u64 = 4;
+/// The room for overwrites is as large as the data, within these bounds. The upper one outlasts a few checks.
+const LEAST_MARGIN_BYTES: u64 = 64 * MEBIBYTE;
+const MOST_MARGIN_BYTES: u64 = 4_096 * MEBIBYTE;
+/// Reserved beyond the chunks. A volume keeps this when its neighbours have filled the disk.
+const HEADROOM_BYTES: u64 = 256 * MEBIBYTE;
+/// An idle volume returns unused blocks to a disk that is not short of space once it has this many.
+const SURPLUS_BYTES: u64 = 1_024 * MEBIBYTE;
+/// The smallest resize, which also covers the gaps between chunks.
+const STEP_BYTES: u64 = 16 * MEBIBYTE;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    Idle,
+    /// Pods add data fast and overwrite none. They would fill a margin before the next check.
+    Appending,
+    Changing,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Facts {
+    pub size: Size,
+    pub usage: Usage,
+    /// See [`super::live_bytes`].
+    pub live_bytes: u64,
+    /// What the node's disk can still give.
+    pub spare_bytes: u64,
+    pub activity: Activity,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Layout {
+    pub length_bytes: u64,
+    /// From the start of the image.
+    pub reserved_bytes: u64,
+}
+
+impl Facts {
+    /// Files that share their blocks take them only once.
+    pub fn is_full(&self) -> bool {
+        self.live_bytes.min(self.usage.used_bytes()) > self.size.bytes
+    }
+
+    /// The shortest length that needs no chunk to be given up.
+    fn occupied_bytes(&self) -> u64 {
+        (self.usage.chunk_bytes + STEP_BYTES).next_multiple_of(MEBIBYTE)
+    }
+
+    fn shortest_bytes(&self) -> u64 {
+        if self.size.is_thin { SHORTEST_BYTES } else { self.size.bytes }
+    }
+
+    fn needed_reservation(&self) -> u64 {
+        (self.occupied_bytes() + HEADROOM_BYTES).max(self.shortest_bytes())
+    }
+
+    /// Keeps a length within the limit of the claim and of the node's disk.
+    fn bounded(&self, length_bytes: u64) -> u64 {
+        let affordable = self.usage.allocated_bytes + self.spare_bytes;
+        let length = length_bytes.clamp(self.size.bytes, self.size.bytes.saturating_mul(LENGTH_FACTOR));
+        length.min(affordable).max(self.shortest_bytes()) / MEBIBYTE * MEBIBYTE
+    }
+
+    fn wanted_length(&self) -> u64 {
+        let Self { size, usage, .. } = *self;
+        if self.is_full() {
+            return self.bounded(0);
+        }
+        let for_files = size.bytes.saturating_add(usage.data_bytes.saturating_sub(self.live_bytes));
+        if self.activity == Activity::Appending {
+            return self.bounded(for_files);
+        }
+        let margin = usage.data_bytes.min(size.bytes).clamp(LEAST_MARGIN_BYTES, MOST_MARGIN_BYTES);
+        // Free space in chunks of data is of no use to metadata.
+        let for_metadata = self.occupied_bytes() + LEAST_MARGIN_BYTES;
+        self.bounded(for_files.max(usage.used_bytes() + margin).max(for_metadata))
+    }
+
+    /// Whether the image has many blocks on the node's disk that deleted data has left.
+    fn has_surplus(&self) -> bool {
+        let needed = self.needed_reservation();
+        let surplus = self.usage.allocated_bytes.saturating_sub(needed);
+        surplus > self.spare_bytes.max(HEADROOM_BYTES)
+            || (self.activity == Activity::Idle && surplus > needed.max(SURPLUS_BYTES))
+    }
+
+    fn with_length(&self, length_bytes: u64) -> Layout {
+        Layout { length_bytes, reserved_bytes: self.needed_reservation().min(length_bytes) }
+    }
+}
+
+/// The layout of an empty volume.
+pub fn initial(size: Size, spare_bytes: u64) -> Layout {
+    let facts = Facts { size, usage: Usage::default(), live_bytes: 0, spare_bytes, activity: Activity::Idle };
+    facts.with_length(facts.bounded(0))
+}
+
+pub fn widest(facts: &Facts) -> Layout {
+    facts.with_length(facts.bounded(u64::MAX).max(facts.usage.length_bytes))
+}
+
+pub fn next(facts: &Facts) -> Layout {
+    facts.with_length(next_length(facts))
+}
+
+/// Each resize is a commit, so small differences stay.
+fn next_length(facts: &Facts) -> u64 {
+    let Facts { size, usage, spare_bytes, .. } = *facts;
+    let length = usage.length_bytes;
+    if facts.has_surplus() {
+        // Only cutting the image returns blocks. The next plan grows it again, without them.
+        return facts.needed_reservation().min(length);
+    }
+    let wanted = facts.wanted_length();
+    if wanted > length {
+        let step = (length.saturating_sub(usage.used_bytes()) / 4).max(STEP_BYTES);
+        let reaches_size = length < size.bytes && wanted >= size.bytes;
+        return if wanted - length >= step || reaches_size { wanted } else { length };
+    }
+    let is_unaffordable = length > usage.allocated_bytes + spare_bytes + spare_bytes / 4;
+    let is_oversized = facts.activity == Activity::Idle && length > wanted + wanted / 4;
+    let shorter = wanted.max(facts.occupied_bytes());
+    let must_shrink = facts.is_full() || is_unaffordable || is_oversized;
+    if must_shrink && shorter + STEP_BYTES <= length { shorter } else { length }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Activity::{Appending, Changing, Idle};
+    use super::*;
+    use kubus_proto::sized_volumes::Format;
+
+    /// A thin volume on a large disk, in mebibytes. Its chunks are just those of its data.
+    fn facts(size: u64, length: u64, data: u64, live: u64, activity: Activity) -> Facts {
+        let usage = Usage {
+            length_bytes: length * MEBIBYTE,
+            data_bytes: data * MEBIBYTE,
+            metadata_bytes: 0,
+            chunk_bytes: data * MEBIBYTE,
+            allocated_bytes: length.min(data + 272) * MEBIBYTE,
+        };
+        let size = Size::converted(size * MEBIBYTE);
+        Facts { size, usage, live_bytes: live * MEBIBYTE, spare_bytes: 1 << 40, activity }
+    }
+
+    fn planned(facts: Facts) -> [u64; 2] {
+        let layout = next(&facts);
+        [layout.length_bytes, layout.reserved_bytes].map(|bytes| bytes / MEBIBYTE)
+    }
+
+    #[test]
+    fn length_follows_the_overwritten_data_and_not_the_files() {
+        for (case, length, data, live, activity, expected) in [
+            ("empty", 1_000, 0, 0, Idle, 1_000),
+            ("being filled", 1_000, 900, 900, Appending, 1_000),
+            ("being filled beside overwritten data", 1_000, 700, 500, Appending, 1_200),
+            ("nearly full", 1_000, 900, 900, Idle, 1_800),
+            ("a little overwritten", 1_800, 950, 900, Changing, 1_800),
+            ("overwritten beside a snapshot", 1_800, 1_700, 900, Changing, 2_700),
+            ("overwritten without end", 3_900, 3_800, 900, Changing, 4_000),
+            ("after the snapshot", 2_700, 900, 900, Idle, 1_800),
+            ("full", 1_800, 1_100, 1_100, Changing, 1_116),
+            ("full, and cut already", 1_116, 1_115, 1_115, Changing, 1_116),
+            ("with shared blocks", 1_000, 600, 3_000, Changing, 1_200),
+        ] {
+            assert_eq!(planned(facts(1_000, length, data, live, activity))[0], expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn thin_volume_reserves_its_chunks_and_never_has_more_than_the_disk_can_give() {
+        let on_disk =
+            |spare: u64, length| Facts { spare_bytes: spare * MEBIBYTE, ..facts(8_000, length, 500, 500, Idle) };
+        assert_eq!(planned(on_disk(20_000, 8_000)), [8_000, 772]);
+        assert_eq!(planned(on_disk(2_000, 8_000)), [2_772, 772]);
+        assert_eq!(planned(on_disk(0, 2_772)), [772, 772]);
+        assert_eq!(planned(on_disk(20_000, 772)), [8_000, 772]);
+        let empty = initial(Size::converted(100 << 30), 5 << 30);
+        assert_eq!(empty, Layout { length_bytes: 5 << 30, reserved_bytes: 272 * MEBIBYTE });
+    }
+
+    #[test]
+    fn reserved_volume_keeps_its_size_on_a_full_disk() {
+        let mut full_disk = Facts { spare_bytes: 0, ..facts(1_000, 1_800, 100, 100, Idle) };
+        full_disk.size = Size { format: Format::Btrfs, bytes: 1_000 * MEBIBYTE, is_thin: false };
+        assert_eq!(planned(full_disk), [1_000, 1_000]);
+    }
+
+    #[test]
+    fn blocks_of_deleted_data_return_when_the_volume_is_idle_or_the_disk_is_short() {
+        for (activity, spare, expected) in [(Idle, 20_000, 372), (Changing, 20_000, 8_000), (Changing, 100, 372)] {
+            let mut emptied = Facts { spare_bytes: spare * MEBIBYTE, ..facts(8_000, 8_000, 100, 100, activity) };
+            emptied.usage.allocated_bytes = 6_000 * MEBIBYTE;
+            assert_eq!(planned(emptied)[0], expected, "{activity:?} {spare}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Measures a Btrfs volume.
+
+use crate::image::Image;
+use crate::sync::walk;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+
+/// Where the superblock has the file system's UUID and its length.
+const UUID_OFFSET: u64 = 0x1_0020;
+const LENGTH_OFFSET: u64 = 0x1_0070;
+/// The metadata of an empty file or a directory.
+const ENTRY_BYTES: u64 = 512;
+
+/// The counters of a mounted file system.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    pub length_bytes: u64,
+    /// The data extents, with those that are yet to be written.
+    pub data_bytes: u64,
+    pub metadata_bytes: u64,
+    /// What Btrfs has divided into chunks. It writes nowhere else, and takes new chunks from the lowest addresses.
+    pub chunk_bytes: u64,
+    /// What the image occupies on the node's disk.
+    pub allocated_bytes: u64,
+}
+
+impl Usage {
+    /// `None` unless the image is mounted. This starts no process.
+    pub fn read(image: &Image) -> io::Result<Option<Self>> {
+        let mut uuid = format!("{:032x}", u128::from_be_bytes(superblock_field(image, UUID_OFFSET)?));
+        for position in [20, 16, 12, 8] {
+            uuid.insert(position, '-');
+        }
+        let directory = Path::new("/sys/fs/btrfs").join(uuid).join("allocation");
+        let read = |name: &&str| fs::read_to_string(directory.join(name)).ok()?.trim().parse::<u64>().ok();
+        let sum = |names: &[&str]| names.iter().map(read).sum::<Option<u64>>();
+        let (Some(data_bytes), Some(metadata_bytes), Some(chunk_bytes)) = (
+            sum(&["data/bytes_may_use", "data/bytes_reserved", "data/bytes_used"]),
+            sum(&["metadata/bytes_used"]),
+            sum(&["data/disk_total", "metadata/disk_total", "system/disk_total"]),
+        ) else {
+            return Ok(None);
+        };
+        let length_bytes = file_system_bytes(image)?;
+        let allocated_bytes = image.allocated_bytes();
+        Ok(Some(Self { length_bytes, data_bytes, metadata_bytes, chunk_bytes, allocated_bytes }))
+    }
+
+    pub fn used_bytes(self) -> u64 {
+        self.data_bytes + self.metadata_bytes
+    }
+}
+
+/// The length of the file system. After an interrupted resize, its image is longer.
+pub fn file_system_bytes(image: &Image) -> io::Result<u64> {
+    superblock_field(image, LENGTH_OFFSET).map(u64::from_le_bytes)
+}
+
+fn superblock_field<const BYTES: usize>(image: &Image, offset: u64) -> io::Result<[u8; BYTES]> {
+    let mut bytes = [0; BYTES];
+    File::open(&image.path)?.read_exact_at(&mut bytes, offset).map(|()| bytes)
+}
+
+/// What counts against a claim's size: the blocks of its files. `step` runs for each entry.
+pub fn live_bytes(files: &File, mut step: impl FnMut() -> io::Result<()>) -> io::Result<u64> {
+    let mut bytes = 0;
+    walk::descend(files, Path::new(""), &mut |_, _, entry, _| {
+        if let Some(metadata) = walk::unless_gone(entry.metadata())? {
+            bytes += (metadata.blocks() * 512 / metadata.nlink().max(1)).max(ENTRY_BYTES);
+        }
+        step()
+    })?;
+    Ok(bytes)
+}
