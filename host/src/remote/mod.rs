@@ -140,7 +140,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
         Request::ReceiveVolume(pass) => moves::receive(&spec, home, &pass, input)?.into(),
         Request::ReturnOldCopy { node, directory, id } => {
             let volume = archive::volume(&spec, home, &node, &directory)?;
-            kubus_volumes::old_copies::put_back(volume.directory(), &id)?;
+            crate::volumes::unpacked::return_old_copy(&volume, &id)?;
             serde_json::json!(volume.root())
         }
         Request::PurgeVolume { node, uid } => {

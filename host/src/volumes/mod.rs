@@ -6,4 +6,4 @@ mod copy_tests;
 pub mod import;
 pub mod passes;
 pub mod restic;
-mod unpacked;
+pub(crate) mod unpacked;

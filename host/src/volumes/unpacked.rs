@@ -1,7 +1,8 @@
-//! What the restores of full and of incremental backups share.
+//! Gives restored data the layout of its volume, whichever format the data had.
 
 use anyhow::ensure;
-use kubus_volumes::Volume;
+use kubus_proto::sized_volumes::SIZED_SUFFIX;
+use kubus_volumes::{Volume, old_copies, rename_durably};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -22,6 +23,30 @@ pub fn arrange(data: &Path, wrapper: &Path, volume: &Volume) -> anyhow::Result<P
     }
     fs::rename(data, wrapper.join(if is_block { BLOCK_IMAGE } else { FILES }))?;
     Ok(wrapper.to_owned())
+}
+
+/// Makes an old copy the volume's directory. The copy may be of the claim before it was deleted, or before it became a
+/// sized one. It replaces nothing, and may be repeated.
+pub fn return_old_copy(volume: &Volume, id: &str) -> anyhow::Result<()> {
+    ensure!(!id.contains('/'), "{id:?} is not the ID of an old copy");
+    let directory = volume.directory();
+    // Not a staging directory, which would be removed with the data after a crash.
+    let wrapper = volume.root().join(format!(".returning-{id}"));
+    let found = old_copies::list(volume.root()).into_iter().find(|copy| copy.id() == id);
+    if let Some(copy) = found.filter(|copy| !directory.ends_with(&copy.name)) {
+        ensure!(directory.symlink_metadata().is_err(), "the node has the claim's data again; see: kubus status");
+        let is_plain = !copy.name.ends_with(SIZED_SUFFIX);
+        if is_plain == volume.is_plain() {
+            return Ok(rename_durably(&copy.path, directory)?);
+        }
+        ensure!(is_plain, "the old copy is an image, and the claim is a directory; take a backup with --backup NAME");
+        fs::create_dir_all(&wrapper)?;
+        rename_durably(&copy.path, &wrapper.join(FILES))?;
+    }
+    if wrapper.join(FILES).exists() {
+        return Ok(rename_durably(&wrapper, directory)?);
+    }
+    Ok(old_copies::put_back(directory, id)?)
 }
 
 pub fn only_entry(directory: &Path) -> anyhow::Result<PathBuf> {
@@ -46,4 +71,32 @@ pub fn refused_attributes(volume: &str, example: &str) -> String {
          its volumes on XFS, or without them into a directory, with `kubus backup restore-namespace` and --storage-class",
         example.replace(char::is_control, " ")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_copy_returns_under_another_name_and_into_a_sized_volume() -> anyhow::Result<()> {
+        for (earlier, present, file) in [
+            ("a", "a", Some("orders")),
+            ("a", "b", Some("orders")),
+            ("a", "a.sized", Some("files/orders")),
+            ("a.sized", "b.sized", Some("orders")),
+            ("a.sized", "a", None),
+        ] {
+            let root = tempfile::tempdir()?;
+            fs::create_dir_all(root.path().join(earlier).join("orders"))?;
+            old_copies::set_aside(&root.path().join(earlier))?;
+            let id = old_copies::list(root.path())[0].id();
+            let volume = Volume::at(&root.path().join(present));
+            for _ in 0..2 {
+                assert_eq!(return_old_copy(&volume, &id).is_ok(), file.is_some(), "{earlier} as {present}");
+            }
+            assert_eq!(volume.directory().join(file.unwrap_or_default()).exists(), file.is_some());
+            assert_eq!(old_copies::list(root.path()).is_empty(), file.is_some());
+        }
+        Ok(())
+    }
 }
