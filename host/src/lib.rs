@@ -58,7 +58,7 @@ pub use installation::release::{FLAG as RELEASE_FLAG, Release};
 pub use membership::hosts;
 pub use processes::{operations, process};
 pub use progress::{Step, log_messages, silently, step, summary, write_line, write_message};
-pub use remote::{Admin, Host, Objects, Request};
+pub use remote::{Admin, Host, Objects, Request, listener_credentials};
 pub use security::stored_keys;
 pub use supervisor::hub;
 pub use supervisor::hub::enable as enable_hub;

@@ -32,6 +32,7 @@ mod list;
 mod members;
 mod metadata;
 mod metrics;
+mod offsite;
 mod options;
 mod parts;
 mod patch;

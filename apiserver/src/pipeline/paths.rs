@@ -18,7 +18,7 @@ use kubus_proto::request::Method;
 use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, CLOCKS_PATH, ClusterIdentity, IDENTITY_PATH, STATUS_PATH};
 use kubus_proto::{ApiError, ApiResponse, INGRESS_TOKEN_PATH, Reason};
 use kubus_storage::state::{Key, State};
-use kubus_telemetry::RUNNING_AGENT_PATH;
+use kubus_telemetry::{OFFSITE_PATH, RUNNING_AGENT_PATH};
 use std::sync::Arc;
 
 impl Api {
@@ -93,6 +93,7 @@ impl Api {
             "/metrics" if call.query == "seats" => response::value(200, &SeatMetrics(self.store.clone()).lines()),
             path if path == "/metrics" || path.starts_with("/metrics/") => response::value(200, "ok"),
             BACKUP_PATH => self.backup(&call).await,
+            OFFSITE_PATH => self.offsite(&call).await,
             STATUS_PATH => response::value(200, &self.store.status()),
             CLOCKS_PATH => response::value(200, &self.clocks().await),
             IDENTITY_PATH => self.identity(),

@@ -12,7 +12,7 @@ mod streams;
 mod transfer;
 
 pub use objects::Objects;
-pub use serve::follow;
+pub use serve::{follow, listener_credentials};
 
 use crate::config::spec::ClusterSpec;
 use crate::membership::hosts;

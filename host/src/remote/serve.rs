@@ -95,11 +95,17 @@ pub async fn follow(home: Home, companion: Companion) {
     }
 }
 
-/// A control plane issues itself the token of a node that does not exist.
 fn credentials(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Credentials> {
-    let Some(id) = spec.replica() else { return Ok(Credentials::load(&home.credentials(&identity::own_node(spec)?))?) };
+    match spec.replica() {
+        Some(id) => listener_credentials(spec, home, member_listener(id)),
+        None => Ok(Credentials::load(&home.credentials(&identity::own_node(spec)?))?),
+    }
+}
+
+/// A control plane issues itself the token of a node that does not exist.
+pub fn listener_credentials(spec: &ClusterSpec, home: &Home, node: String) -> anyhow::Result<Credentials> {
     // The admin's key is revoked when the member is removed.
-    let (admin, node) = (Credentials::load(&home.credentials(ADMIN))?, member_listener(id));
+    let admin = Credentials::load(&home.credentials(ADMIN))?;
     let (identity, key) = (subject::node_identity(&node), pki::public_key(home, ADMIN)?);
     let token = pki::operator(home)?.issue_token(&identity, &Role::Node(node), &key, Some(spec.settings.lifetime()))?;
     Ok(Credentials { identity, token, ..admin })
