@@ -9,6 +9,7 @@ pub async fn run_controllers(home: Home) {
     tokio::select! {
         () = crate::runner::run(home.clone(), Operations::default()) => {}
         () = offsite::restore::node_loss::follow(home.clone()) => {}
+        () = offsite::relay::serve(home.clone()) => {}
         () = cluster_backup::follow(home.clone()) => {}
     }
 }

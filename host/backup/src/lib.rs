@@ -18,6 +18,6 @@ mod volume_move;
 pub use controllers::run_controllers;
 pub use import::{ImportArgs, SourceCluster, import, restart_source};
 pub use offsite::copies::find_moved_claims;
-pub use offsite::restore::namespace::{Author, NamespaceArgs, is_being_restored, restore_namespace};
+pub use offsite::restore::namespace::{Author, NamespaceArgs, RunOperations, is_being_restored, restore_namespace};
 pub use offsite::restore::{Remainder, RestoreArgs, restore_cluster, restore_with_key};
 pub use offsite::{BucketArgs, Coverage, create_key, status};

@@ -74,6 +74,7 @@ spec:
                   at: {type: string, format: date-time, description: Take the newest data up to this time. The default is the newest of all.}
                   backup: {type: string, minLength: 1, maxLength: 253, description: Take the backup with this name. Excludes `at`.}
                   into: {type: string, minLength: 1, maxLength: 253, description: The name of a new claim for the data. The original is not changed.}
+                  fromVolume: {type: string, minLength: 1, maxLength: 255, description: "The directory name of another volume, whose data the claim gets. The author needs `create` and `patch` on PersistentVolumes."}
                   toNode: {type: string, minLength: 1, maxLength: 253, description: Another node for the data. The author needs `patch` on the PersistentVolume.}
                   overwrite: {type: boolean, description: Restore in place although the claim has data. Its node keeps that data aside.}
                   skipIfPresent: {type: boolean, description: Succeed without a change if the claim has data.}
@@ -138,6 +139,7 @@ spec:
                   toNode: {type: string, description: The node that gets the data.}
                   directory: {type: string, description: The name of the data's directory on that node.}
                   hadData: {type: boolean, description: Whether the claim had data when the copy was complete.}
+                  needsUnpacking: {type: boolean, description: "Whether the data is from another volume or format, so that it may not fit."}
                   command:
                     type: object
                     description: The report of the command that has the recovery key.

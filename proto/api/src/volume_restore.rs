@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
 
 /// It names no repository or snapshot. The controller finds those through the claim's own volume, in manifests that the
-/// cluster has signed, so an author cannot ask for another claim's data.
+/// cluster has signed, so only an author who may create volumes can ask for another one's data, with `from_volume`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RestoreSpec {
@@ -16,6 +16,8 @@ pub struct RestoreSpec {
     pub backup: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub into: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from_volume: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to_node: Option<String>,
     pub overwrite: bool,
@@ -51,6 +53,7 @@ pub struct RestoreStatus {
     pub to_node: String,
     pub directory: String,
     pub had_data: bool,
+    pub needs_unpacking: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<CommandReport>,
 }

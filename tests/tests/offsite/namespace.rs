@@ -2,6 +2,7 @@
 
 use super::assert_fails;
 use super::site::{CLAIM, Site};
+use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::output;
 use std::process::Command;
 
@@ -11,6 +12,17 @@ fn helm(site: &Site, line: &str) {
     let mut helm = Command::new("helm-4");
     helm.env("KUBECONFIG", site.control().home().join("kubeconfig")).env("NO_PROXY", "*");
     output(helm.current_dir(site.directory.path()).args(line.split(' '))).unwrap();
+}
+
+/// Runs `kubus` outside the hosts, in a directory with nothing but the administrator's kubeconfig and the recovery key.
+fn laptop(site: &Site, line: &str) -> anyhow::Result<String> {
+    let directory = tempfile::tempdir()?;
+    let kubeconfig = directory.path().join("kubeconfig");
+    std::fs::copy(site.control().home().join("kubeconfig"), &kubeconfig)?;
+    std::fs::copy(site.file("key"), directory.path().join("recovery.key"))?;
+    let mut command = Command::new(program("kubus"));
+    command.env_clear().env("HOME", directory.path()).env("KUBECONFIG", kubeconfig);
+    output(command.current_dir(&directory).args(line.split_whitespace()))
 }
 
 /// Makes `app1` a Helm release and a StatefulSet that owns its claim, and backs up version 1 of its data.
@@ -38,18 +50,20 @@ fn field(site: &Site, object: &str, path: &str) -> String {
 #[test]
 fn copy_is_held_resumes_and_leaves_the_original_alone() {
     let site = site_with_backup();
-    let copy = |flags: &str| site.kubus(&format!("{RESTORE} --key={} --into=app2 {flags}", site.file("key")));
+    let copy = |flags: &str| laptop(&site, &format!("{RESTORE} --key=recovery.key --into=app2 {flags}"));
     site.kubus("create clusterrole volumes --verb=get,list,patch --resource=*.*").unwrap();
     site.kubus("create clusterrolebinding volumes --clusterrole=volumes --user=jane").unwrap();
+    assert_fails(copy("--as=jane"), "run this as the cluster's administrator");
+    site.kubus("create clusterrole offsite --verb=get --non-resource-url=/kubus/v1/offsite").unwrap();
+    site.kubus("create clusterrolebinding offsite --clusterrole=offsite --user=jane").unwrap();
     assert_fails(copy("--as=jane"), "you cannot create secrets");
     site.kubus("delete rolebinding bob -n app1").unwrap();
     copy("--dry-run").unwrap();
     assert_fails(site.kubus("get namespace app2"), "not found");
 
     let intact = site.bucket.contents().objects.clone();
-    for (_, archive) in site.bucket.contents().objects.iter_mut().filter(|(name, _)| name.contains("/volumes-")) {
-        archive.truncate(archive.len() - 1);
-    }
+    // restic cannot open a repository without its keys.
+    site.bucket.contents().objects.retain(|name, _| !name.contains("/keys/"));
     assert_fails(copy(""), "The restore is unfinished");
     assert_fails(site.kubus("get sts db -n app2"), "not found");
     assert_fails(site.kubus("status"), "the restore of the namespace app2");
@@ -58,6 +72,17 @@ fn copy_is_held_resumes_and_leaves_the_original_alone() {
     copy("").unwrap();
     site.wait("the copy's pod", || site.is_ready(2)).unwrap();
     assert_eq!([1, 2].map(|application| site.read(site.control(), application).unwrap()), [Some(2), Some(1)]);
+
+    // A namespace's admin cannot ask for the data of another namespace's volume.
+    site.kubus("create rolebinding joe -n app2 --clusterrole=admin --user=joe").unwrap();
+    let original = site.volume(site.control(), 1).unwrap();
+    let operation = serde_json::json!({"apiVersion": "kubus.io/v1alpha1", "kind": "VolumeOperation",
+        "metadata": {"name": "other"}, "spec": {"type": "Restore", "claims": [CLAIM],
+            "restore": {"overwrite": true, "fromVolume": original.file_name().unwrap().to_str()}}});
+    std::fs::write(site.file("operation.json"), operation.to_string()).unwrap();
+    site.kubus(&format!("create -n app2 --as=joe -f {}", site.file("operation.json"))).unwrap();
+    let message = || field(&site, "volumeoperation/other -n app2", ".status.message");
+    site.wait("the refusal", || Ok(message().contains("cannot create persistentvolumes"))).unwrap();
 
     let exposure = || {
         let objects =
@@ -80,7 +105,7 @@ fn copy_is_held_resumes_and_leaves_the_original_alone() {
 #[test]
 fn deleted_namespace_returns_in_place_and_in_another_cluster() {
     let site = site_with_backup();
-    let restore = |flags: &str| site.kubus(&format!("{RESTORE} --key={} {flags}", site.file("key")));
+    let restore = |flags: &str| laptop(&site, &format!("{RESTORE} --key=recovery.key {flags}"));
     let service = field(&site, "svc/web -n app1", ".spec");
     site.kubus("delete namespace app1").unwrap();
     site.wait("the deletion", || Ok(!site.kubus("get pv")?.contains("app1/"))).unwrap();
@@ -97,7 +122,8 @@ fn deleted_namespace_returns_in_place_and_in_another_cluster() {
     helm(&site, "upgrade shop ./chart -n app1");
 
     site.write(1, 3).unwrap();
-    restore("").unwrap();
+    // A control plane runs the same code.
+    site.kubus(&format!("{RESTORE} --key={}", site.file("key"))).unwrap();
     assert_fails(restore("--overwrite"), "first stop the pods");
     assert_eq!(site.read(site.control(), 1).unwrap(), Some(3));
     site.kubus("scale sts db -n app1 --replicas=0").unwrap();
@@ -107,6 +133,12 @@ fn deleted_namespace_returns_in_place_and_in_another_cluster() {
     restore("--overwrite").unwrap();
     site.kubus("get secret settings -n app1").unwrap();
     site.wait("the pod", || site.is_ready(1)).unwrap();
+    assert_eq!(site.read(site.control(), 1).unwrap(), Some(1));
+
+    site.kubus("scale sts db -n app1 --replicas=0").unwrap();
+    site.kubus(&format!("delete pvc {CLAIM} -n app1")).unwrap();
+    site.wait("the claim's deletion", || Ok(!site.kubus("get pv")?.contains("app1/"))).unwrap();
+    laptop(&site, &format!("volume restore {CLAIM} -n app1 --key=recovery.key --at=1s")).unwrap();
     assert_eq!(site.read(site.control(), 1).unwrap(), Some(1));
 
     let other = site.spare();

@@ -7,18 +7,18 @@ use super::reader::Reader;
 use super::source::SourceCluster;
 use super::{directory, title};
 use crate::mapping::Object;
-use crate::offsite::restore::earlier_contents;
 use crate::offsite::restore::namespace::contents::volume_object;
 use crate::offsite::restore::namespace::marks::Marks;
 use crate::offsite::restore::namespace::target::{VOLUMES, claims_path, pods_path};
-use crate::offsite::restore::namespace::unpack;
-use crate::offsite::restore::namespace::volumes::Volumes;
-use crate::offsite::survey::{LocalVolume, Presence};
+use crate::offsite::restore::namespace::{Author, volumes};
+use crate::offsite::restore::{earlier_contents, fit};
+use crate::offsite::survey::{LocalVolume, Presence, Survey};
 use anyhow::{Context, ensure};
 use kubus_client::{HasMetadata, Patch, Unless};
 use kubus_host::import::{ARCHIVE_SCRIPT, CHECKSUM_SCRIPT, ImportRequest, read_checksum};
 use kubus_host::{Admin, Request, Step, step};
 use kubus_proto::Reason;
+use serde_json::json;
 use std::io::{self, Read};
 use std::path::PathBuf;
 
@@ -58,7 +58,10 @@ pub fn check(source: Option<&SourceCluster>, plan: &Plan<'_>) -> Vec<String> {
 }
 
 pub struct Copier<'a> {
-    pub volumes: Volumes<'a>,
+    pub admin: &'a Admin,
+    pub controller: &'a Admin,
+    pub author: &'a Author,
+    pub survey: &'a Survey,
     pub source: Option<&'a SourceCluster>,
 }
 
@@ -89,14 +92,15 @@ impl Copier<'_> {
     }
 
     fn import(&self, step: &ClaimStep<'_>) -> anyhow::Result<()> {
-        let claim = self.volumes.claim(step.existing, &step.mapped, step.volume.is_some())?;
+        let claim = volumes::claim(self.author, step.existing, &step.mapped, step.volume.is_some())?;
         if let Some((place, spec)) = &step.volume {
-            self.volumes.create(&claim, spec, place)?;
+            let volume = volumes::new_volume(self.author, &claim, json!({"spec": spec}), place)?;
+            self.controller.at::<Object>(VOLUMES).create(&volume)?;
         }
         match &step.data {
             Data::None => Ok(()),
             Data::Shared(volume) => {
-                self.volumes.author.writer(VOLUMES).create(volume.json()).unless(Reason::AlreadyExists).map(drop)
+                self.author.writer(VOLUMES).create(volume.json()).unless(Reason::AlreadyExists).map(drop)
             }
             Data::Directory(path) => self.fill(&claim, &|script| directory::run(path, script)),
             Data::Pod(pod) => {
@@ -107,21 +111,21 @@ impl Copier<'_> {
     }
 
     fn fill(&self, claim: &Object, shell: Shell<'_>) -> anyhow::Result<()> {
-        self.volumes.while_reserved(claim, |admin, volume, presence| {
+        volumes::while_reserved(self.admin, self.survey, claim, |admin, survey, volume| {
             // Another run may have finished it, and its pods may have written since.
-            let current = self.volumes.author.at::<Object>(&claims_path(claim.namespace())).get(claim.name())?;
+            let current = self.author.at::<Object>(&claims_path(claim.namespace())).get(claim.name())?;
             if !Marks::of(&current).is_unfinished() {
                 return Ok(());
             }
-            self.copy(admin, volume, presence == Presence::Present, shell)?;
-            unpack::run(admin, self.volumes.controller, volume)
+            self.copy(admin, volume, survey.presence(volume) == Presence::Present, shell)?;
+            fit::unpack(admin, self.controller, volume.name(), &volume.node)
         })
     }
 
     fn copy(&self, admin: &Admin, volume: &LocalVolume, has_data: bool, shell: Shell<'_>) -> anyhow::Result<()> {
         let node = &volume.node;
         let claim = volume.claim();
-        let host = self.volumes.host(node)?;
+        let host = self.survey.host_of(node).with_context(|| format!("no host with the node {node} responds"))?;
         let progress = step(format!("Copying {claim} to {node}"));
         progress.update("checksum of the source");
         let checksum = read_checksum(&mut shell(CHECKSUM_SCRIPT)?)?;
@@ -143,7 +147,7 @@ impl Copier<'_> {
             let earlier: Option<PathBuf> = admin.call(host, Request::ImportVolume(request), &mut archive)?;
             Ok((earlier, archive.bytes))
         })?;
-        volume.annotate(self.volumes.controller, CHECKSUM, Some(&checksum))?;
+        volume.annotate(self.controller, CHECKSUM, Some(&checksum))?;
         progress.done(format!("Copied {claim} to {node} ({} MiB), and verified it", bytes.div_ceil(1 << 20)));
         earlier.iter().for_each(|path| eprintln!("{}", earlier_contents(path, node)));
         Ok(())

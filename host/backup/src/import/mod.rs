@@ -22,7 +22,6 @@ mod tests;
 pub use source::SourceCluster;
 
 use crate::mapping::{Object, label};
-use crate::offsite::restore::namespace::volumes::Volumes;
 use crate::offsite::restore::namespace::{Author, SYSTEM_NAMESPACES, class_pair};
 use anyhow::{Context, ensure};
 use kubus_client::HasMetadata;
@@ -175,8 +174,7 @@ fn run(admin: &Admin, author: &Author, source: Option<&SourceCluster>, args: &Im
     let execute = || {
         let written = objects::begin(author, controller, &plan)?;
         source.map_or(Ok(()), |source| source.stop(&plan))?;
-        let volumes = Volumes { admin, controller, author, survey: &target.survey };
-        data::Copier { volumes, source }.run(&plan.claims)?;
+        data::Copier { admin, controller, author, survey: &target.survey, source }.run(&plan.claims)?;
         objects::finish(author, controller, &plan, written)
     };
     let result = execute();

@@ -11,6 +11,7 @@ use crate::offsite::restore::namespace::marks::{RESTORED_FROM, RESTORING, STARTE
 use crate::offsite::restore::namespace::objects::{Present, mark_namespace, return_owners, write};
 use crate::offsite::restore::namespace::step::{Action, Step};
 use crate::offsite::restore::namespace::target::{CLASSES, NAMESPACES, NODES, Target, VOLUMES, claims_path};
+use crate::offsite::survey::Survey;
 use anyhow::ensure;
 use kubus_api::references;
 use kubus_client::{HasMetadata, Patch};
@@ -42,8 +43,8 @@ pub fn read_target(admin: &Admin, author: &Author, selection: &Selection, args: 
     for collection in collections {
         target.read_collection(author, &collection)?;
     }
-    target.read_allocations(admin)?;
-    target.read_volumes(admin)?;
+    target.read_allocations(author)?;
+    target.survey = Survey::of_all_nodes(admin)?;
     Ok(target)
 }
 
@@ -115,7 +116,11 @@ fn namespaces<'a>(plan: &'a Plan<'_>) -> impl Iterator<Item = &'a Object> {
 
 fn mark_namespaces(controller: &Admin, plan: &Plan<'_>, stage: Option<&str>) -> anyhow::Result<()> {
     for namespace in namespaces(plan) {
-        mark_namespace(controller, namespace.name(), &json!({RESTORING: stage, RESTORED_FROM: origin(namespace)}))?;
+        mark_namespace(
+            &controller.at(NAMESPACES),
+            namespace.name(),
+            &json!({RESTORING: stage, RESTORED_FROM: origin(namespace)}),
+        )?;
     }
     Ok(())
 }

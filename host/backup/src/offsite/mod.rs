@@ -13,6 +13,7 @@ mod key;
 mod known_signers;
 pub mod local_volume;
 mod manifest;
+pub mod relay;
 pub mod restic;
 pub mod restore;
 mod retained;
@@ -65,9 +66,13 @@ impl BucketArgs {
     }
 
     fn open(&self, home: &Home) -> anyhow::Result<Bucket> {
-        let Some(url) = &self.bucket else {
-            return configured(&ClusterSpec::load(home)?.context("there is no cluster here; pass --bucket")?)?.bucket();
-        };
+        match &self.bucket {
+            Some(url) => self.at(url),
+            None => configured(&ClusterSpec::load(home)?.context("there is no cluster here; pass --bucket")?)?.bucket(),
+        }
+    }
+
+    fn at(&self, url: &str) -> anyhow::Result<Bucket> {
         Bucket::new(Location {
             url,
             region: &self.region,

@@ -84,15 +84,20 @@ pub struct Survey {
 }
 
 impl Survey {
+    pub fn new(nodes: &[Node], volumes: Vec<Value>) -> anyhow::Result<Self> {
+        let nodes = nodes.iter().map(|node| (node.name().to_owned(), NodeFacts::from_node(node))).collect();
+        let mut survey = Self { nodes, ..Self::default() };
+        for object in volumes {
+            survey.volumes.extend(LocalVolume::decode(object, &survey.nodes)?);
+        }
+        Ok(survey)
+    }
+
     /// Reads the objects, and asks no host.
     pub fn of_objects(admin: &Admin) -> anyhow::Result<Self> {
         let nodes = admin.all::<Node>().list()?;
-        let nodes = nodes.iter().map(|node| (node.name().to_owned(), NodeFacts::from_node(node))).collect();
         let (objects, version) = admin.all::<PersistentVolume>().cast::<Value>().list_with_version()?;
-        let mut survey = Self { nodes, revision: version.parse().unwrap_or_default(), ..Self::default() };
-        for object in objects {
-            survey.volumes.extend(LocalVolume::decode(object, &survey.nodes)?);
-        }
+        let mut survey = Self { revision: version.parse().unwrap_or_default(), ..Self::new(&nodes, objects)? };
         if !survey.volumes.is_empty() {
             let entries = volume_ledger::read(admin)?;
             for volume in &mut survey.volumes {
@@ -110,6 +115,13 @@ impl Survey {
         survey.listings =
             nodes.into_iter().filter_map(|node| Some((node.clone(), survey.list(admin, &node)?))).collect();
         Ok(survey)
+    }
+
+    /// With the directories of every node that responds, whether or not the cluster has volumes.
+    pub fn of_all_nodes(admin: &Admin) -> anyhow::Result<Self> {
+        let survey = Self { hosts: admin.hosts()?, ..Self::of_objects(admin)? };
+        let listings = survey.nodes.keys().filter_map(|node| Some((node.clone(), survey.list(admin, node)?))).collect();
+        Ok(Self { listings, ..survey })
     }
 
     /// Gives each volume the policy of its claim.

@@ -1,13 +1,16 @@
-//! `kubus backup restore-namespace`. It moves data with this host's credentials, and writes objects as the selected user.
+//! `kubus backup restore-namespace`. It writes objects and creates VolumeOperations as the selected user.
 
 use super::backup::failure;
+use super::operation;
 use super::volume::restore::{home_for_key, restore_time};
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
+use kubus_api::volume_operation::VolumeOperation;
 use kubus_backup::{Author, NamespaceArgs, restore_namespace};
 use kubus_host::Home;
+use tokio::runtime::Handle;
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct RestoreNamespaceArgs {
@@ -26,8 +29,28 @@ pub(super) async fn run(args: RestoreNamespaceArgs, global: &GlobalArgs, context
 }
 
 pub(super) async fn execute(request: NamespaceArgs, global: &GlobalArgs, context: &Context) -> Result<()> {
-    let home = control_plane(global, context).await?;
-    restore_namespace(request, author(context), &home).await.map_err(failure)
+    let home = home_for_key(global, context).await?;
+    let runtime = Handle::current();
+    let follower = context.clone();
+    let run = move |operations| runtime.block_on(run_operations(operations, &follower));
+    restore_namespace(request, author(context), Box::new(run), home).await.map_err(failure)
+}
+
+async fn run_operations(operations: Vec<VolumeOperation>, context: &Context) -> Vec<anyhow::Result<()>> {
+    // All are created first, so that all continue if the command is interrupted.
+    let mut started = Vec::new();
+    for operation in operations {
+        started.push(operation::start(operation, context).await);
+    }
+    let mut results = Vec::new();
+    for created in started {
+        let result = async { operation::finish(&created?, context).await }.await;
+        results.push(result.map_err(|error| match error {
+            CliError::Message(message) => anyhow::anyhow!(message),
+            error => anyhow::anyhow!("{error}"),
+        }));
+    }
+    results
 }
 
 /// This host's home, if the user may move data with its credentials.

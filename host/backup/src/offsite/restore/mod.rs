@@ -6,6 +6,7 @@ mod claims;
 mod cluster;
 mod delivery;
 pub mod facts;
+pub mod fit;
 mod images;
 mod legacy;
 pub mod namespace;

@@ -3,12 +3,12 @@
 use super::origin::{self, Origin};
 use super::plan::{self, Action, Facts};
 use super::transfer::{self, earlier_contents};
-use super::{beside, choice, facts, node_loss, reservation, rights, source};
+use super::{beside, choice, facts, fit, node_loss, reservation, rights, source};
 use crate::offsite::restic::{self, Restore, Stored};
 use crate::offsite::survey::{LocalVolume, Survey};
 use crate::offsite::{configured, copies, signing};
 use crate::operations::{Run, Transient, is_transient};
-use crate::volume_move::{choose_target, repoint};
+use crate::volume_move::choose_target;
 use anyhow::{Context, anyhow, bail, ensure};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -16,6 +16,7 @@ use kubus_api::volume_operation::VolumeOperation;
 use kubus_api::volume_restore::{RestoreSpec, RestoreStatus, RestoreStep};
 use kubus_host::bucket::Bucket;
 use kubus_host::{Admin, ClusterSpec, Home, Step, step};
+use kubus_proto::sized_volumes::UNPACK;
 use serde_json::Value;
 use std::cell::Cell;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -53,13 +54,18 @@ pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
         run.job.check()?;
         let (volume, facts, action) = decide(run, spec, &survey)?;
         match action {
+            // An earlier operation has brought the data, which may not have fitted.
+            Action::Skip(_) if spec.from_volume.is_some() && !request.dry_run => {
+                ensure!(facts.is_present, Transient(format!("no host with the node {} responds", facts.node)));
+                return fit::unpack(&run.job.admin, &run.job.controller, volume.name(), &volume.node);
+            }
             Action::Skip(reason) => return run.report(reason),
             Action::Wait(reason) => bail!(Transient(reason)),
             Action::Choose if request.dry_run => return choose(run, spec, &survey, volume, &facts.target),
             Action::Choose => choose(run, spec, &survey, volume, &facts.target)?,
             Action::Copy => copy(run, spec, &survey, volume)?,
-            Action::Switch => return switch(run, spec, &survey, volume),
-            Action::CreateClaim => return beside::create(run, &survey, volume, &saved(run)),
+            Action::Switch => return switch(run, spec, &survey, volume).and_then(|()| unpack(run, volume.name())),
+            Action::CreateClaim => return unpack(run, &beside::create(run, volume, &saved(run))?),
         }
         survey = facts::refresh(&run.job.admin, &survey, &facts.node)?;
     }
@@ -67,6 +73,14 @@ pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
 
 fn saved(run: &Run<'_>) -> RestoreStatus {
     run.operation().status.restore.unwrap_or_default()
+}
+
+fn unpack(run: &Run<'_>, volume: &str) -> anyhow::Result<()> {
+    let status = saved(run);
+    if !status.needs_unpacking {
+        return Ok(());
+    }
+    fit::unpack(&run.job.admin, &run.job.controller, volume, &status.to_node)
 }
 
 fn bucket(run: &Run<'_>) -> anyhow::Result<Bucket> {
@@ -106,13 +120,14 @@ fn choose(
     let candidates = source::candidates(&bucket(run)?, spec.backup.as_deref())?;
     choice::warnings(&candidates, Timestamp::now()).try_for_each(|warning| run.report(warning))?;
     let named = spec.backup.as_deref().map(|name| choice::named(&candidates, name)).transpose()?;
-    let backup = choice::for_volume(volume, named, spec.at.as_ref().map(|at| at.0), &candidates, Some(&signer));
-    let sources = origin::for_request(spec, volume, survey, backup, target)?;
+    let stored = &volume.with_source(spec.from_volume.as_deref());
+    let backup = choice::for_volume(stored, named, spec.at.as_ref().map(|at| at.0), &candidates, Some(&signer));
+    let sources = origin::for_request(spec, stored, survey, backup, target)?;
     let (backup, old_copy) = match sources.chosen {
         Origin::OldCopy { copy, .. } => (String::new(), Some(copy.id())),
         Origin::Backup { from, .. } => {
             let backup = from.backup.name();
-            if from.snapshot_of(volume).is_none() {
+            if from.snapshot_of(stored).is_none() {
                 ensure!(spec.into.is_none(), "--into needs an incremental backup, and {backup} is not one");
                 bail!(
                     "{backup} is not incremental, so it needs the recovery key; as the administrator on a control plane, \
@@ -124,7 +139,7 @@ fn choose(
             (backup, None)
         }
     };
-    let time = sources.chosen.time(volume).unwrap_or_default();
+    let time = sources.chosen.time(stored).unwrap_or_default();
     rights::check_data(run, volume, time)?;
     sources.describe(target, Timestamp::now()).iter().try_for_each(|line| run.report(line))?;
     if let Some(name) = &spec.into {
@@ -142,6 +157,7 @@ fn choose(
         from_node: volume.node.clone(),
         to_node: target.to_owned(),
         directory: if spec.into.is_some() { beside::directory(run, volume) } else { volume.directory().to_owned() },
+        needs_unpacking: sources.chosen.stored_as(stored) != volume.directory(),
         ..RestoreStatus::default()
     };
     run.save(|status| status.restore = Some(chosen))
@@ -169,7 +185,7 @@ fn copy(run: &Run<'_>, spec: &RestoreSpec, survey: &Survey, volume: &LocalVolume
     }
     let bucket = bucket(run)?;
     let key = signing::stored_key(admin)?.context("the cluster's signing key was deleted")?;
-    let snapshot = source::own_snapshot(&bucket, backup, &key, volume)?;
+    let snapshot = source::own_snapshot(&bucket, backup, &key, &volume.with_source(spec.from_volume.as_deref()))?;
     let password = signing::password(admin, &key, &snapshot.repository)?;
     let stored = Stored { claim: volume.claim(), password, snapshot };
     let restore = Restore { stored: &stored, host, node, directory, btrfs_bytes: restic::btrfs_bytes(volume) };
@@ -215,16 +231,11 @@ fn switch(run: &Run<'_>, spec: &RestoreSpec, survey: &Survey, volume: &LocalVolu
         volume.annotate(controller, node_loss::LEFT_ON, Some(lost))?;
     }
     let directory = transfer::volumes_directory(&run.job.releaser, target)?;
-    repoint(controller, volume, transfer::hostname(survey, target), &directory)?;
+    // A lost node's copy has the last writes, which no user has given up.
+    let notes = transfer::switch(&run.job.releaser, controller, survey, volume, target, &directory, spec.overwrite)?;
     if spec.lost_node.is_some() {
         node_loss::report_restored(controller, volume, &status);
     }
-    let mut notes = transfer::release_pods(&run.job.releaser, volume, target)?;
-    // A lost node's copy has the last writes, which no user has given up.
-    if spec.overwrite {
-        notes.extend(transfer::set_earlier_aside(&run.job.releaser, survey, volume, target));
-    }
-    notes.extend(transfer::departure_notes(survey, volume, target));
     run.report(format!("* Restored 1 volume(s) of {} on {target}", status.from_node))?;
     notes.iter().try_for_each(|note| run.report(note))
 }
@@ -245,6 +256,8 @@ pub fn release(run: &Run<'_>) -> anyhow::Result<bool> {
     let survey = Survey::take(admin)?;
     let is_on_target = |volume: &&LocalVolume| volume.node == *node && volume.directory() == status.directory;
     match survey.volumes.iter().find(is_on_target) {
+        // The data is in place, but has not fitted into its volume.
+        Some(volume) if status.needs_unpacking && volume.annotation(UNPACK).is_some() => {}
         Some(volume) if spec.into.is_some() => return beside::keep_if_claimed(run, volume),
         Some(volume) if status.step == RestoreStep::Placed => return switch(run, spec, &survey, volume).map(|()| true),
         Some(_) => run.report(format!(

@@ -4,11 +4,13 @@
 //! is in no listing, and a purge renames a copy before it removes a file.
 
 use super::choice::{Candidate, Inconsistent};
+use crate::offsite::local_volume::converted_name;
 use crate::offsite::survey::{LocalVolume, Survey};
 use anyhow::{anyhow, bail, ensure};
 use jiff::Timestamp;
 use kubus_api::volume_restore::RestoreSpec;
 use kubus_host::archive::OldCopy;
+use kubus_proto::sized_volumes::SIZED_SUFFIX;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Origin<'a> {
@@ -23,12 +25,27 @@ pub enum Origin<'a> {
     },
 }
 
-impl Origin<'_> {
+impl<'a> Origin<'a> {
+    /// The node that has had the data.
+    pub fn node(&self) -> &'a str {
+        match self {
+            Self::Backup { holder: node, .. } | Self::OldCopy { node, .. } => node,
+        }
+    }
+
     /// The time that its data is from. Only the copy that a move has left has one.
     pub fn time(&self, volume: &LocalVolume) -> Option<Timestamp> {
         match self {
             Self::Backup { from, .. } => Some(from.time_of(volume)),
             Self::OldCopy { copy, .. } => Timestamp::from_millisecond(copy.moved_ms?).ok(),
+        }
+    }
+
+    /// The name that the volume's directory has there.
+    pub fn stored_as(&self, volume: &LocalVolume) -> String {
+        match self {
+            Self::Backup { from, .. } => from.stored_as(volume.directory()),
+            Self::OldCopy { copy, .. } => copy.name.clone(),
         }
     }
 
@@ -47,7 +64,7 @@ impl Origin<'_> {
         Ok(())
     }
 
-    fn describe(&self, now: Timestamp) -> String {
+    pub fn describe(&self, now: Timestamp) -> String {
         match self {
             Self::Backup { from, .. } => from.describe(now),
             Self::OldCopy { node, .. } => format!("the old copy on {node}"),
@@ -79,15 +96,18 @@ pub fn choose<'a>(
     copies: Copies<'_>,
 ) -> anyhow::Result<Sources<'a>> {
     let mut others = Vec::new();
+    let converted = converted_name(volume.directory());
     for (node, listing) in &survey.listings {
         // The directory's name has the claim's UID.
-        let own = listing.old_copies.iter().filter(|copy| copy.name == volume.directory());
+        let own = listing.old_copies.iter().filter(|copy| copy.name == volume.directory() || copy.name == converted);
         others.extend(own.map(|copy| Origin::OldCopy { node, copy }));
     }
     if let Ok((from, holder)) = backup {
         others.push(Origin::Backup { from, holder });
     }
     let is_usable = |origin: &Origin<'_>| match (origin, copies) {
+        // An image cannot become a directory.
+        (Origin::OldCopy { copy, .. }, _) if copy.name == converted && converted.ends_with(SIZED_SUFFIX) => false,
         (Origin::Backup { .. }, _) | (_, Copies::All) => true,
         (Origin::OldCopy { node, .. }, Copies::OnNode(target)) => *node == target,
         (Origin::OldCopy { .. }, Copies::Ignored) => false,
@@ -146,21 +166,20 @@ pub fn for_request<'a>(
 impl Sources<'_> {
     /// The plan of the volume's restore.
     pub fn describe(&self, target: &str, now: Timestamp) -> Vec<String> {
-        let mut lines = vec![
-            format!("{} goes to {target}, from {}", self.volume.claim(), self.chosen.describe(now)),
-            format!("  Its data is from {}", self.age(self.chosen, now)),
-        ];
-        if matches!(self.chosen, Origin::Backup { from, .. } if from.is_inconsistent(self.volume)) {
-            lines.push("  Warning: it changed while it was read, so this data may be unusable".to_owned());
-        }
-        lines.extend(self.describe_others(now).iter().map(|line| format!("  {line}")));
-        lines
+        let title = format!("{} goes to {target}, from {}", self.volume.claim(), self.chosen.describe(now));
+        std::iter::once(title).chain(self.ages(now).iter().map(|line| format!("  {line}"))).collect()
     }
 
-    pub fn describe_others(&self, now: Timestamp) -> Vec<String> {
-        let describe =
-            |other: &Origin<'_>| format!("Not used: {}, with data from {}", other.describe(now), self.age(*other, now));
-        self.others.iter().map(describe).collect()
+    /// The age of the chosen data, and of all other.
+    pub fn ages(&self, now: Timestamp) -> Vec<String> {
+        let mut lines = vec![format!("Its data is from {}", self.age(self.chosen, now))];
+        if matches!(self.chosen, Origin::Backup { from, .. } if from.is_inconsistent(self.volume)) {
+            lines.push("Warning: it changed while it was read, so this data may be unusable".to_owned());
+        }
+        for other in &self.others {
+            lines.push(format!("Not used: {}, with data from {}", other.describe(now), self.age(*other, now)));
+        }
+        lines
     }
 
     fn age(&self, origin: Origin<'_>, now: Timestamp) -> String {
@@ -185,7 +204,7 @@ mod tests {
     /// The source of a claim that goes to `a`. Its backup is from the second 10. A copy is `NODE:DIRECTORY:SECOND`.
     fn outcome(words: &str) -> String {
         let has = |word: &str| words.split(' ').any(|found| found == word);
-        let volume = LocalVolume::example(json!({}), "lost", "/v/uid");
+        let volume = LocalVolume::example(json!({}), "lost", if has("sized") { "/v/uid.sized" } else { "/v/uid" });
         let mut survey = Survey::default();
         for word in words.split(' ') {
             let [node, name, second] = word.split(':').collect::<Vec<_>>()[..] else { continue };
@@ -230,6 +249,8 @@ mod tests {
     fn claim_gets_its_newest_source_of_known_age() {
         for (words, expected) in [
             ("a:uid:11", "copy on a"),
+            ("a:uid:11 sized", "copy on a"),
+            ("a:uid.sized:11", "backup, 1 more"),
             ("a:uid:10", "backup, 1 more"),
             ("a:uid:unknown", "backup, 1 more"),
             ("a:other-uid:11", "backup, 0 more"),

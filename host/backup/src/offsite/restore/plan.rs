@@ -52,6 +52,8 @@ pub fn check_request(spec: &RestoreSpec, claims: usize) -> anyhow::Result<()> {
     ensure!(claims == 1, "a restore takes one claim; create an operation for each");
     ensure!(spec.at.is_none() || spec.backup.is_none(), "set only one of at and backup");
     ensure!(spec.to_node.is_none() || spec.lost_node.is_none(), "set only one of toNode and lostNode");
+    let is_in_place = spec.into.is_none() && spec.lost_node.is_none();
+    ensure!(spec.from_volume.is_none() || is_in_place, "fromVolume excludes into and lostNode");
     let modes = [spec.into.is_some(), spec.overwrite, spec.skip_if_present, spec.lost_node.is_some()];
     let count = modes.into_iter().filter(|is_set| *is_set).count();
     ensure!(count <= 1, "set only one of into, overwrite, skipIfPresent and lostNode");
@@ -127,6 +129,7 @@ mod tests {
         let node = |word: &str| if has(word) { "b" } else { "a" }.to_owned();
         let spec = RestoreSpec {
             into: has("into").then(|| "copy".to_owned()),
+            from_volume: has("other").then(|| "uid".to_owned()),
             overwrite: has("overwrite"),
             skip_if_present: has("skip"),
             lost_node: has("automatic").then(|| "a".to_owned()),
@@ -170,6 +173,8 @@ mod tests {
             ("Placed copy-on-b to-b", "Switch"),
             ("silent", "error: no host"),
             ("into overwrite", "error: set only one"),
+            ("other skip pod", "Choose"),
+            ("other automatic node-lost", "error: fromVolume excludes"),
             ("Copying pod", "Copy"),
             ("Copying silent data", "Wait"),
             ("Copying data", "error: shop/data has data"),

@@ -32,6 +32,12 @@ pub fn check_claim(run: &Run<'_>, spec: &RestoreSpec) -> anyhow::Result<()> {
     for claim in &operation.spec.claims {
         verbs.iter().try_for_each(|verb| authorize(run, verb, CLAIMS, operation.namespace(), claim))?;
     }
+    if spec.from_volume.is_some() {
+        // It may be of any namespace. These rights already reach every directory of every node.
+        for verb in ["create", "patch"] {
+            run.authorize(verb, "persistentvolumes", "", "")?;
+        }
+    }
     let is_same = spec.claim_uid.is_none() || read_claim(run)?.metadata.uid == spec.claim_uid;
     ensure!(is_same, "the claim has another UID than spec.restore.claimUID; it may have been created again");
     Ok(())

@@ -2,23 +2,43 @@
 
 use super::RestoreArgs;
 use super::choice::{self, Candidate, Proof};
+use super::namespace::Author;
 use crate::offsite::catalog::{self, Backup};
 use crate::offsite::manifest::{self, Hashed, Manifest, Snapshot};
 use crate::offsite::restic::Contents;
 use crate::offsite::survey::LocalVolume;
-use crate::offsite::{BucketArgs, key, known_signers};
+use crate::offsite::{BucketArgs, key, known_signers, relay};
 use anyhow::Context;
 use jiff::Timestamp;
 use kubus_host::bucket::Bucket;
 use kubus_host::{Home, Step, step};
 use ring::signature::{Ed25519KeyPair, KeyPair};
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 const CONTENTS_LIMIT_BYTES: u64 = 64 << 20;
 const MARKER: &[u8] = b"{}";
 
+/// How a bucket is reached.
+pub enum Store {
+    Direct(Box<Bucket>),
+    /// Through the cluster's API, with the size of each object.
+    Relayed(Author, BTreeMap<String, u64>),
+}
+
+impl Store {
+    fn get(&self, name: &str) -> Box<dyn Read + '_> {
+        match self {
+            Self::Direct(bucket) => Box::new(bucket.get(name)),
+            Self::Relayed(author, sizes) => {
+                Box::new(relay::Download::new(author, name, sizes.get(name).copied().unwrap_or_default()))
+            }
+        }
+    }
+}
+
 pub struct Source {
-    bucket: Bucket,
+    store: Store,
     key: age::pq::Identity,
     /// The finished backups, oldest first.
     pub candidates: Vec<Candidate>,
@@ -28,16 +48,21 @@ pub struct Source {
 
 impl Source {
     pub fn open(args: &RestoreArgs, home: &Home) -> anyhow::Result<Self> {
-        Self::new(args.bucket.open(home)?, args.key.as_deref().context("pass the recovery key with --key FILE")?)
+        let key = args.key.as_deref().context("pass the recovery key with --key FILE")?;
+        Self::new(Store::Direct(args.bucket.open(home)?.into()), key)
     }
 
-    pub fn new(bucket: Bucket, key_file: &std::path::Path) -> anyhow::Result<Self> {
+    pub fn new(store: Store, key_file: &std::path::Path) -> anyhow::Result<Self> {
         let key = key::read(key_file)?;
         let _progress = step("Reading the backups' manifests");
-        let listed = catalog::backups(&bucket.list()?);
+        let listed = catalog::backups(&match &store {
+            Store::Direct(bucket) => bucket.list()?,
+            Store::Relayed(_, sizes) => Vec::from_iter(sizes.clone()),
+        });
         let finished = listed.iter().filter(|backup| backup.is_finished()).cloned();
-        let candidates = finished.map(|backup| authenticate(&bucket, backup)).collect::<anyhow::Result<_>>()?;
-        Ok(Self { bucket, key, candidates, listed })
+        let candidates =
+            finished.map(|backup| verify(|name| store.get(name), backup)).collect::<anyhow::Result<_>>()?;
+        Ok(Self { store, key, candidates, listed })
     }
 
     /// The signer of what this machine has uploaded to the bucket for this recovery key.
@@ -54,13 +79,14 @@ impl Source {
         let mut seconds = (Timestamp::now().as_second()..).filter_map(|second| Timestamp::from_second(second).ok());
         let time = seconds.find(|time| self.listed.iter().all(|other| other.time != *time)).unwrap_or_default();
         let marker = Backup { epoch: Some(epoch), ..Backup::new(time, cluster) };
-        let mut upload = self.bucket.upload(&marker.manifest_object().unwrap_or_default(), MARKER.len())?;
+        let mut upload = self.bucket()?.upload(&marker.manifest_object().unwrap_or_default(), MARKER.len())?;
         upload.write_all(MARKER)?;
         upload.complete()
     }
 
-    pub fn bucket(&self) -> &Bucket {
-        &self.bucket
+    pub fn bucket(&self) -> anyhow::Result<&Bucket> {
+        let Store::Direct(bucket) = &self.store else { anyhow::bail!("this needs the bucket's credentials") };
+        Ok(bucket)
     }
 
     /// Where an incremental backup has the volumes of `holder`.
@@ -82,7 +108,7 @@ impl Source {
     ) -> anyhow::Result<impl Read + use<'a>> {
         let signed = from.manifest().map(|manifest| manifest.sha256_of(object).cloned().context("it is not signed"));
         let unreadable = || format!("cannot read {object}");
-        let download = Counted { inner: self.bucket.get(object), bytes: 0, progress };
+        let download = Counted { inner: self.store.get(object), bytes: 0, progress };
         let download = Hashed::new(download, signed.transpose().with_context(unreadable)?);
         // age's error has the text of its source, which would be printed twice.
         let decryptor =
@@ -131,11 +157,15 @@ pub fn own_snapshot(
     backup.snapshot_of(volume).cloned().with_context(|| format!("the backup {name} does not have its data"))
 }
 
-fn authenticate(bucket: &Bucket, mut backup: Backup) -> anyhow::Result<Candidate> {
+fn authenticate(bucket: &Bucket, backup: Backup) -> anyhow::Result<Candidate> {
+    verify(|name| bucket.get(name), backup)
+}
+
+fn verify<R: Read>(get: impl FnOnce(&str) -> R, mut backup: Backup) -> anyhow::Result<Candidate> {
     let Some(object) = backup.manifest_object() else { return Ok(Candidate { backup, proof: Proof::Unsigned }) };
     let mut bytes = Vec::new();
     // An older backup must not be chosen only because a request failed.
-    bucket.get(&object).take(manifest::LIMIT_BYTES).read_to_end(&mut bytes)?;
+    get(&object).take(manifest::LIMIT_BYTES).read_to_end(&mut bytes)?;
     let proof = match Manifest::verify(&bytes, &backup) {
         Ok((manifest, signer)) => {
             backup.epoch = Some(manifest.epoch);

@@ -2,6 +2,7 @@
 
 use super::choice::Candidate;
 use super::facts::has_data;
+use super::fit;
 use super::origin::Origin;
 use super::source::Source;
 use crate::offsite::copies;
@@ -9,7 +10,7 @@ use crate::offsite::local_volume::node_of;
 use crate::offsite::restic::{self, Restore};
 use crate::offsite::survey::{LocalVolume, Presence, Survey, directory_of};
 use crate::volume_move::repoint;
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kubus_client::{HasMetadata, Unless};
 use kubus_host::archive::{Selection, Written};
@@ -25,6 +26,8 @@ pub struct Transfer<'a> {
     pub origin: Origin<'a>,
     pub target: &'a str,
     pub volumes: Vec<&'a LocalVolume>,
+    /// The directory of another volume, whose data the only volume gets.
+    pub from_volume: Option<&'a str>,
 }
 
 /// Plans a volume's transfer, so that each archive is downloaded once.
@@ -35,7 +38,7 @@ pub fn add<'a>(transfers: &mut Vec<Transfer<'a>>, origin: Origin<'a>, target: &'
     };
     match transfers.iter().position(is_same) {
         Some(index) => transfers[index].volumes.push(volume),
-        None => transfers.push(Transfer { origin, target, volumes: vec![volume] }),
+        None => transfers.push(Transfer { origin, target, volumes: vec![volume], from_volume: None }),
     }
 }
 
@@ -59,22 +62,25 @@ pub fn run(admin: &Admin, source: &Source, survey: &Survey, transfer: &Transfer<
     transfer.origin.check_target(survey, target)?;
     let progress = step(format!("Restoring {} volume(s) on {target}", volumes.len()));
     let mut written = Written::default();
+    let mut fills = Vec::new();
+    for volume in volumes {
+        let stored_as = transfer.origin.stored_as(&volume.with_source(transfer.from_volume));
+        let fill = Fill { volume, stored_as, has_data: has_data(survey, volume) };
+        fill.check_idle(admin)?;
+        fills.push(fill);
+    }
     let (result, holder) = match transfer.origin {
         Origin::Backup { from, holder } => {
-            let mut fills = Vec::new();
-            for volume in volumes {
-                fills.push(Fill { volume, stored_as: volume.directory(), has_data: has_data(survey, volume) });
-            }
             let download = Download { source, from, holder, host, node: target };
             let result = download.run(admin, &fills, &progress, &mut written);
             (result.map_err(|error| unusable(holder, from, &error)), holder)
         }
         Origin::OldCopy { node, copy } => {
-            if let Some(volume) = volumes.iter().find(|volume| has_data(survey, volume)) {
-                bail!("{} may still be in use on {}; see: kubus status", volume.claim(), volume.node);
+            for Fill { volume, has_data, .. } in &fills {
+                ensure!(!has_data, "{} may still be in use on {}; see: kubus status", volume.claim(), volume.node);
+                written.directory = return_old_copy(admin, host, node, volume.directory(), &copy.id())?;
+                written.restored.push(volume.directory().to_owned());
             }
-            written.directory = return_old_copy(admin, host, node, &copy.name, &copy.id())?;
-            written.restored.push(copy.name.clone());
             (Ok(()), node)
         }
     };
@@ -82,6 +88,9 @@ pub fn run(admin: &Admin, source: &Source, survey: &Survey, transfer: &Transfer<
     adopt(admin, survey, volumes, target, &written)?;
     written.replaced.iter().for_each(|path| eprintln!("{}", earlier_contents(path, target)));
     result?;
+    for fill in fills.iter().filter(|fill| fill.stored_as != fill.volume.directory()) {
+        fit::unpack(admin, &admin.as_controller()?, fill.volume.name(), target)?;
+    }
     progress.done(format!("Restored {} volume(s) of {holder} on {target}", written.restored.len()));
     Ok(())
 }
@@ -93,32 +102,32 @@ pub fn return_old_copy(admin: &Admin, host: &Host, node: &str, directory: &str, 
 }
 
 /// A volume that gets a backup's data, in place of any that the node has.
-pub struct Fill<'a> {
-    pub volume: &'a LocalVolume,
+struct Fill<'a> {
+    volume: &'a LocalVolume,
     /// The name of its directory in the backup.
-    pub stored_as: &'a str,
-    pub has_data: bool,
+    stored_as: String,
+    has_data: bool,
 }
 
 impl Fill<'_> {
-    pub fn check_idle(&self, admin: &Admin) -> anyhow::Result<()> {
+    fn check_idle(&self, admin: &Admin) -> anyhow::Result<()> {
         ensure!(!self.has_data || self.volume.pods(admin)?.is_empty(), "a pod has begun to use it");
         Ok(())
     }
 }
 
 /// The way from the archive of `holder` to `node`.
-pub struct Download<'a> {
-    pub source: &'a Source,
-    pub from: &'a Candidate,
-    pub holder: &'a str,
-    pub host: &'a Host,
-    pub node: &'a str,
+struct Download<'a> {
+    source: &'a Source,
+    from: &'a Candidate,
+    holder: &'a str,
+    host: &'a Host,
+    node: &'a str,
 }
 
 impl Download<'_> {
     /// After an error too, `written` has the volumes that are in place.
-    pub fn run(&self, admin: &Admin, fills: &[Fill<'_>], progress: &Step, written: &mut Written) -> anyhow::Result<()> {
+    fn run(&self, admin: &Admin, fills: &[Fill<'_>], progress: &Step, written: &mut Written) -> anyhow::Result<()> {
         if self.from.is_incremental() {
             self.snapshots(admin, fills, progress, written)?;
         } else {
@@ -135,7 +144,7 @@ impl Download<'_> {
         let name = |fill: &Fill<'_>| fill.volume.directory().to_owned();
         let selection = Selection {
             names: fills.iter().map(name).collect(),
-            sources: fills.iter().map(|fill| (name(fill), fill.stored_as.to_owned())).collect(),
+            sources: fills.iter().map(|fill| (name(fill), fill.stored_as.clone())).collect(),
             is_listed: self.from.manifest().is_some(),
         };
         let line = format!("{}\n", json!(selection));
@@ -158,12 +167,12 @@ impl Download<'_> {
         let mut failures = Vec::new();
         let mut kind = io::ErrorKind::Other;
         for fill in fills {
-            let Some(stored) = contents.get(fill.stored_as) else { continue };
+            let Some(stored) = contents.get(&fill.stored_as) else { continue };
             let claim = fill.volume.claim();
             let directory = fill.volume.directory();
             let restore = Restore { stored, host, node, directory, btrfs_bytes: restic::btrfs_bytes(fill.volume) };
             // A pod may have started during the download.
-            match restic::restore(admin, source.bucket(), &restore, progress, || fill.check_idle(admin)) {
+            match restic::restore(admin, source.bucket()?, &restore, progress, || fill.check_idle(admin)) {
                 Ok(restored) => {
                     written.directory = restored.root;
                     written.restored.push(directory.to_owned());
@@ -198,14 +207,31 @@ pub fn adopt(
     let mut notes = BTreeSet::new();
     for volume in volumes.iter().filter(is_written) {
         admin.check_stop()?;
-        repoint(&controller, volume, hostname(survey, target), &written.directory)?;
-        notes.extend(release_pods(admin, volume, target)?);
-        notes.extend(set_earlier_aside(admin, survey, volume, target));
-        notes.extend(departure_notes(survey, volume, target));
+        notes.extend(switch(admin, &controller, survey, volume, target, &written.directory, true)?);
     }
     notes.iter().rev().for_each(|note| eprintln!("{note}"));
     ensure!(written.refused.is_empty(), summary(&written.refused));
     Ok(())
+}
+
+/// The last step of every restore in place: points a volume at its data in the `directory` of `target`, and lets its
+/// pods follow. With `discards`, another node sets its copy aside. It may be repeated, and returns lines for the user.
+pub fn switch(
+    admin: &Admin,
+    controller: &Admin,
+    survey: &Survey,
+    volume: &LocalVolume,
+    target: &str,
+    directory: &Path,
+    discards: bool,
+) -> anyhow::Result<Vec<String>> {
+    repoint(controller, volume, hostname(survey, target), directory)?;
+    let mut notes = release_pods(admin, volume, target)?;
+    if discards {
+        notes.extend(set_earlier_aside(admin, survey, volume, target));
+    }
+    notes.extend(departure_notes(survey, volume, target));
+    Ok(notes)
 }
 
 /// The label that volumes select a node by.
@@ -226,7 +252,7 @@ pub fn earlier_contents(path: &Path, node: &str) -> String {
 }
 
 /// Sets aside the data of a volume that was overwritten on another node. Returns a line for the user.
-pub fn set_earlier_aside(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) -> Option<String> {
+fn set_earlier_aside(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) -> Option<String> {
     if volume.node == target || survey.presence(volume) != Presence::Present {
         return None;
     }
@@ -236,7 +262,7 @@ pub fn set_earlier_aside(admin: &Admin, survey: &Survey, volume: &LocalVolume, t
 }
 
 /// What the user should know about the node that a volume has left.
-pub fn departure_notes(survey: &Survey, volume: &LocalVolume, target: &str) -> Vec<String> {
+fn departure_notes(survey: &Survey, volume: &LocalVolume, target: &str) -> Vec<String> {
     let node = &volume.node;
     let mut notes = Vec::new();
     if node != target && survey.presence(volume) == Presence::Unreachable {

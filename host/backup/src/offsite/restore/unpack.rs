@@ -25,11 +25,7 @@ pub fn download(source: &Source, from: &Candidate, directory: &Path) -> anyhow::
 
 /// Unpacks the newest readable backup that the signer of `chosen` made after it. Returns whether there is one.
 pub fn download_newest(source: &Source, chosen: &Candidate, directory: &Path) -> anyhow::Result<bool> {
-    let is_later = |other: &&Candidate| {
-        let is_related = other.backup.cluster == chosen.backup.cluster && other.signer() == chosen.signer();
-        is_related && other.signer().is_some() && other.rank() > chosen.rank()
-    };
-    let mut later: Vec<&Candidate> = source.candidates.iter().filter(is_later).collect();
+    let mut later: Vec<&Candidate> = source.candidates.iter().filter(|other| other.follows(chosen)).collect();
     later.sort_by_key(|candidate| candidate.rank());
     for candidate in later.into_iter().rev() {
         // Its damage may be the reason for restoring an older one.

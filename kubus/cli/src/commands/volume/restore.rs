@@ -151,7 +151,7 @@ async fn request_if_deleted(claim: &str, request: &Request, context: &Context) -
         Ok(found) if is_being_restored(&found) => format!("the restore of {claim} is unfinished; continue it"),
         found => return found.map(|_| None),
     };
-    let Some(key) = request.key.clone() else { fail!("{problem} with --key FILE on a control plane") };
+    let Some(key) = request.key.clone() else { fail!("{problem} with --key FILE") };
     Ok(Some(NamespaceArgs {
         source: namespace.to_owned(),
         claim: Some(name.to_owned()),

@@ -6,7 +6,8 @@ use super::marks::{DATA_REPLACED, Marks, RESTORED_FROM, RESTORING};
 use super::placement::{Place, Placement, class_of};
 use super::target::{Target, claims_path, pods_path};
 use crate::mapping::{Mapping, Object};
-use crate::offsite::restore::origin::{self, Copies, Origin};
+use crate::offsite::local_volume::converted_name;
+use crate::offsite::restore::origin::{self, Copies, Origin, Sources};
 use crate::offsite::survey::{LocalVolume, Presence, uses_claim};
 use crate::volume_move::capacity_bytes;
 use anyhow::{Context, bail, ensure};
@@ -14,7 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubus_client::HasMetadata;
 use kubus_host::summary;
 use kubus_proto::pod::is_finished;
-use kubus_proto::sized_volumes::SIZED_SUFFIX;
+use kubus_proto::sized_volumes::{FORMAT, Format, SIZED_SUFFIX};
 
 #[derive(Debug)]
 pub enum ClaimAction {
@@ -36,10 +37,17 @@ pub struct ClaimStep<'a> {
     pub original: &'a Object,
     pub mapped: Object,
     pub existing: Option<&'a Object>,
-    /// Its volume in the backup, and the node whose archive has that.
-    pub data: Option<(&'a LocalVolume, &'a str)>,
+    /// Its volume in the backup, and where that one's data is.
+    pub source: Option<Sources<'a>>,
+    /// Whether the cluster cannot read that data without the recovery key.
+    pub needs_key: bool,
     pub action: ClaimAction,
     pub notes: Vec<String>,
+}
+
+/// The name of a directory has the UID of its first claim, also after an undo.
+fn is_same_volume(live: &LocalVolume, original: &LocalVolume) -> bool {
+    live.directory() == original.directory() || live.directory() == converted_name(original.directory())
 }
 
 pub struct ClaimPlanner<'a> {
@@ -88,22 +96,31 @@ impl<'a> ClaimPlanner<'a> {
         if data.is_some() || is_emptied {
             mapped.remove(&["spec"], &["dataSource", "dataSourceRef", "selector"]);
         }
+        let mut source = None;
+        let mut needs_key = false;
         if let Some((volume, holder)) = data {
             let from = self.contents.backup_of(volume);
             // A claim that stays as it is gets no data.
-            let may_be_filled = existing.is_none() || self.args.overwrite;
+            let may_be_filled =
+                self.args.overwrite || existing.is_none_or(|claim| self.is_lost_original(claim, volume));
             if may_be_filled && from.is_inconsistent(volume) && self.args.backup.is_none() {
                 return Err(from.refuse_inconsistent(volume, None));
             }
-            if from.rank() != self.contents.from.rank() {
+            needs_key = self.args.bucket.is_given()
+                || from.snapshot_of(volume).is_none()
+                || from.signer() != self.target.signer.as_deref();
+            // An old copy is moved, and so can return only to the claim that it is of.
+            let is_same_claim = !mapping.is_copy() && self.args.new_claim.is_none();
+            let takes_newest = is_same_claim && !self.args.names_backup() && !self.args.overwrite && !needs_key;
+            let copies = if takes_newest { Copies::All } else { Copies::Ignored };
+            let sources = origin::choose(volume, &self.target.survey, Ok((from, holder)), copies)?;
+            if matches!(sources.chosen, Origin::Backup { .. }) && from.rank() < self.contents.from.rank() {
                 notes.push(format!("Warning: the backup lacks it, so its data is from {}", from.backup.name()));
             }
-            // An old copy can return only to the volume that it is of, which `kubus volume restore` fills.
-            let sources = origin::choose(volume, &self.target.survey, Ok((from, holder)), Copies::Ignored)?;
-            notes.extend(sources.describe_others(self.target.time));
+            source = Some(sources);
             let origin = format!("{}/{}/{claim}", self.contents.from.backup.name(), self.args.source);
             mapped.annotate(RESTORED_FROM, &origin);
-            if existing.is_none() && !mapping.is_copy() && self.args.new_claim.is_none() {
+            if existing.is_none() && is_same_claim {
                 notes.extend(self.check_newer_data(claim, volume)?);
             }
         }
@@ -112,8 +129,12 @@ impl<'a> ClaimPlanner<'a> {
                 |other| format!("Warning: its pod also used the claim {other}, which is not restored with it");
             notes.extend(self.contents.companions.iter().map(warning));
         }
-        let action = match (existing, data) {
+        let holder = source.as_ref().map(|source| (source.volume, source.chosen.node()));
+        let action = match (existing, holder) {
             (None, Some((volume, holder))) => ClaimAction::Create(self.placement.place(&mapped, volume, holder)?),
+            (Some(existing), Some((volume, _))) if !needs_key && self.is_lost_original(existing, volume) => {
+                ClaimAction::Fill
+            }
             (Some(existing), Some((volume, holder))) => self.for_existing(existing, &mapped, volume, holder)?,
             (Some(existing), None) => {
                 ensure!(
@@ -133,17 +154,37 @@ impl<'a> ClaimPlanner<'a> {
             }
         };
         let target = match &action {
-            ClaimAction::Create(place) => Some(&place.node),
+            ClaimAction::Create(place) => Some((&place.node, place.format.map(Format::name))),
             ClaimAction::Fill | ClaimAction::Replace => {
-                existing.and_then(|claim| self.live_volume(claim)).map(|live| &live.node)
+                existing.and_then(|claim| self.live_volume(claim)).map(|live| (&live.node, live.annotation(FORMAT)))
             }
             ClaimAction::Keep | ClaimAction::Done | ClaimAction::CreateEmpty => None,
         };
-        if let Some(((volume, holder), target)) = data.zip(target) {
-            Origin::Backup { from: self.contents.backup_of(volume), holder }
-                .check_target(&self.target.survey, target)?;
+        if let Some((source, (node, format))) = source.as_ref().zip(target) {
+            ensure!(
+                !needs_key || !self.target.is_remote,
+                "its data is in a full backup of release 0.5.0 or earlier, or in another cluster's backup; run this on a \
+                 control plane, without a kubeconfig"
+            );
+            source.chosen.check_target(&self.target.survey, node)?;
+            if let Origin::OldCopy { node: holder, copy } = source.chosen {
+                let fits = !copy.name.ends_with(SIZED_SUFFIX) || format == source.volume.annotation(FORMAT);
+                ensure!(
+                    holder == node && fits,
+                    "{holder} keeps an old copy that is newer than any backup; use it on that node and in its own \
+                     format, or take the backup with --backup {}",
+                    self.contents.from.backup.name()
+                );
+            }
         }
-        Ok(ClaimStep { original, mapped, existing, data, action, notes })
+        Ok(ClaimStep { original, mapped, existing, source, needs_key, action, notes })
+    }
+
+    /// Whether it is the backup's own claim, has lost its data, and is to get the newest that there is.
+    fn is_lost_original(&self, existing: &Object, original: &LocalVolume) -> bool {
+        let is_lost =
+            |live: &LocalVolume| is_same_volume(live, original) && self.target.survey.presence(live) == Presence::Lost;
+        !self.args.names_backup() && !self.args.overwrite && self.live_volume(existing).is_some_and(is_lost)
     }
 
     /// A node may have kept a deleted claim's data. The backup's takes its place only if the user has chosen a backup.
@@ -207,8 +248,7 @@ impl<'a> ClaimPlanner<'a> {
         if is_from_backup {
             return Ok(ClaimAction::Done);
         }
-        let is_same =
-            volume.directory() == original.directory() || Marks::of(existing).origin.1 == Marks::of(mapped).origin.1;
+        let is_same = is_same_volume(volume, original) || Marks::of(existing).origin.1 == Marks::of(mapped).origin.1;
         if !is_same || is_unfinished || self.args.claim.is_some() {
             bail!("a claim of this name has other data; --overwrite replaces that with the backup's");
         }

@@ -6,17 +6,16 @@ use super::marks::Marks;
 use super::target::Target;
 use crate::mapping::selection::omission;
 use crate::mapping::{CLAIM, Object, warn_if_damaged};
-use crate::offsite::manifest::fingerprint;
+use crate::offsite::known_signers;
 use crate::offsite::restic::Policy;
 use crate::offsite::restore::choice::{self, Candidate, Proof};
 use crate::offsite::restore::source::Source;
 use crate::offsite::survey::LocalVolume;
-use crate::offsite::{known_signers, signing};
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use kubus_client::HasMetadata;
 use kubus_client::api::collection_path;
-use kubus_host::{Admin, OBJECTS_FILE, process, step};
+use kubus_host::{OBJECTS_FILE, process, step};
 use serde_json::{Value, json};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,8 +43,8 @@ impl Item {
 /// One namespace in one backup.
 pub struct Contents {
     pub from: Candidate,
-    /// The backups of the volumes that `from` lacks, by their directories.
-    earlier: BTreeMap<String, Candidate>,
+    /// The backups of the volumes whose data is not to come from `from`, by their directories.
+    others: BTreeMap<String, Candidate>,
     /// Without any field if the backup lacks it.
     pub namespace: Object,
     pub claims: Vec<Object>,
@@ -62,7 +61,7 @@ impl Contents {
     pub fn new(from: &Candidate, exported: Vec<Item>, only_claim: Option<&str>) -> Self {
         let mut contents = Self {
             from: from.clone(),
-            earlier: BTreeMap::new(),
+            others: BTreeMap::new(),
             namespace: Object::from(Value::Null),
             claims: Vec::new(),
             companions: BTreeSet::new(),
@@ -88,24 +87,30 @@ impl Contents {
         self.volumes.iter().find(|volume| is_bound(volume, claim))
     }
 
-    /// Finds the data of the claims whose backups have failed.
-    fn add_earlier(&mut self, all: &[Candidate]) {
-        let mut earlier = BTreeMap::new();
-        for claim in &self.claims {
-            if self.data_of(claim).is_none()
-                && !Policy::from_claim(claim.json()).is_excluded
-                && let Some(volume) = self.volume_of(claim)
-                && let Ok((from, _)) = choice::as_of(volume, &self.from, all)
-            {
-                earlier.insert(volume.directory().to_owned(), from.clone());
+    /// Gives each claim its own backup: an earlier one if its backup has failed, or a later one if its volume has
+    /// outlasted the namespace.
+    pub fn choose_data(&mut self, all: &[Candidate], target: &Target, args: &NamespaceArgs) {
+        let mut others = BTreeMap::new();
+        for claim in self.claims.iter().filter(|claim| !Policy::from_claim(claim.json()).is_excluded) {
+            let Some(volume) = self.volume_of(claim) else { continue };
+            // A claim that is still in use gets new backups, which a repeated command must not mix in.
+            let is_gone = self.from.backup.cluster == target.cluster
+                && !target.survey.volumes.iter().any(|live| live.name() == volume.name() && live.has_claim());
+            let takes_later = !args.names_backup() && (is_gone || target.earlier_backup(args).is_none());
+            let is_later = |other: &&Candidate| {
+                takes_later && other.follows(&self.from) && other.holder(volume.directory(), &volume.node).is_some()
+            };
+            let later = all.iter().filter(is_later).max_by_key(|other| other.rank());
+            if let Ok((from, _)) = choice::as_of(volume, later.unwrap_or(&self.from), all) {
+                others.insert(volume.directory().to_owned(), from.clone());
             }
         }
-        self.earlier = earlier;
+        self.others = others;
     }
 
     /// The backup that the volume's data comes from.
     pub fn backup_of(&self, volume: &LocalVolume) -> &Candidate {
-        self.earlier.get(volume.directory()).unwrap_or(&self.from)
+        self.others.get(volume.directory()).unwrap_or(&self.from)
     }
 
     /// The claim's volume and the node whose archive has it, if the backup has its data.
@@ -116,8 +121,9 @@ impl Contents {
 
     /// Whether the manifest says that pods could write while the volume was backed up.
     pub fn was_read_live(&self, volume: &LocalVolume) -> bool {
-        let key = fingerprint(volume.directory());
-        self.backup_of(volume).manifest().is_some_and(|manifest| manifest.point_in_time.get(&key) == Some(&false))
+        let from = self.backup_of(volume);
+        let key = from.key_of(volume.directory());
+        from.manifest().is_some_and(|manifest| manifest.point_in_time.get(&key) == Some(&false))
     }
 
     fn has_subject(&self, args: &NamespaceArgs) -> bool {
@@ -160,18 +166,17 @@ pub fn volume_object(volume: &LocalVolume) -> Object {
     Object::from(json!(volume.object))
 }
 
-pub fn choose(admin: &Admin, source: &Source, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Contents> {
-    let own_signer = signing::signer(admin)?;
-    let contents = find(source, target, args, own_signer.as_deref())?;
+pub fn choose(source: &Source, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Contents> {
+    let contents = find(source, target, args)?;
     let known = source.known_signer(&args.bucket);
-    let trusted = [args.signer.as_deref(), own_signer.as_deref(), known.as_deref()];
+    let trusted = [args.signer.as_deref(), target.signer.as_deref(), known.as_deref()];
     known_signers::check(&contents.from.backup.name(), contents.from.signer(), &trusted, args.backup.is_some())?;
     Ok(contents)
 }
 
-fn find(source: &Source, target: &Target, args: &NamespaceArgs, own_signer: Option<&str>) -> anyhow::Result<Contents> {
+fn find(source: &Source, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Contents> {
     let is_own = !args.bucket.is_given() && args.from_cluster.iter().all(|cluster| *cluster == target.cluster);
-    let signer = if is_own && args.signer.is_none() { own_signer } else { args.signer.as_deref() };
+    let signer = if is_own && args.signer.is_none() { target.signer.as_deref() } else { args.signer.as_deref() };
     let earlier = target.earlier_backup(args).filter(|_| !args.names_backup());
     let Some(backup) = args.backup.as_deref().or(earlier) else { return search(source, signer, args) };
     if earlier.is_some() {
@@ -222,11 +227,7 @@ fn read(source: &Source, from: &Candidate, args: &NamespaceArgs) -> anyhow::Resu
     let unreadable = || format!("cannot read the backup {}", from.backup.name());
     let exported = export(source, from, &args.source).with_context(unreadable)?;
     exported.iter().for_each(|item| warn_if_damaged(&item.object));
-    let mut contents = Contents::new(from, exported, args.claim.as_deref());
-    if args.claim.is_none() {
-        contents.add_earlier(&source.candidates);
-    }
-    Ok(contents)
+    Ok(Contents::new(from, exported, args.claim.as_deref()))
 }
 
 fn export(source: &Source, from: &Candidate, namespace: &str) -> anyhow::Result<Vec<Item>> {

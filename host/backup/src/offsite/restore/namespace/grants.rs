@@ -2,11 +2,11 @@
 
 use super::NamespaceArgs;
 use super::contents::{Contents, Item};
-use super::target::{NAMESPACES, Target};
+use super::target::{Author, NAMESPACES, Target};
 use crate::mapping::Object;
 use jiff::Timestamp;
 use kubus_client::{HasMetadata, Unless};
-use kubus_host::{Admin, Grants, Objects};
+use kubus_host::{Grants, Objects};
 use kubus_proto::Reason;
 use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
 use serde::de::DeserializeOwned;
@@ -90,34 +90,34 @@ impl Later {
     }
 
     /// Reads the original namespace if it still exists, and otherwise its history. `target` must have its collections.
-    pub fn read(admin: &Admin, contents: &Contents, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Self> {
+    pub fn read(author: &Author, contents: &Contents, target: &Target, args: &NamespaceArgs) -> anyhow::Result<Self> {
         let mut later = Self { is_renamed: args.target() != args.source, ..Self::default() };
         let grants: Vec<&Item> = contents.items.iter().filter(|item| is_grant(&item.object)).collect();
         if grants.is_empty() {
             return Ok(later);
         }
-        let original = admin.at::<Object>(NAMESPACES).get_opt(&args.source)?;
+        let original = author.at::<Object>(NAMESPACES).get_opt(&args.source)?;
         let is_alive =
             original.is_some_and(|original| original.uid() == contents.namespace.uid() && !original.is_terminating());
         let is_own = contents.from.backup.cluster == target.cluster;
         if is_alive {
             later.is_complete = true;
             for item in &grants {
-                later.note(id(item), admin.at::<Object>(item.collection(&args.source)).get_opt(item.object.name())?);
+                later.note(id(item), author.at::<Object>(&item.collection(&args.source)).get_opt(item.object.name())?);
             }
-        } else if is_own && let Some(changes) = last_changes(admin, &args.source)? {
+        } else if is_own && let Some(changes) = last_changes(author, &args.source)? {
             later.is_complete = changes.since.is_some_and(|since| since <= contents.from.backup.time);
             for item in &grants {
                 match changes.last.get(&id(item)) {
                     Some((Operation::Delete, _)) => later.note(id(item), None),
-                    Some((_, revision)) => later.note(id(item), version(admin, &args.source, item, revision)?),
+                    Some((_, revision)) => later.note(id(item), version(author, &args.source, item, revision)?),
                     None => {}
                 }
             }
         }
         // A copy has revocations of its own.
         if (later.is_renamed || !is_own)
-            && let Some(changes) = last_changes(admin, args.target())?
+            && let Some(changes) = last_changes(author, args.target())?
         {
             let deleted = changes.last.into_iter().filter(|(_, (operation, _))| *operation == Operation::Delete);
             later.deleted.extend(deleted.map(|(id, _)| id));
@@ -149,13 +149,13 @@ struct Changes {
 }
 
 /// `None` if history is turned off.
-fn last_changes(admin: &Admin, namespace: &str) -> anyhow::Result<Option<Changes>> {
+fn last_changes(author: &Author, namespace: &str) -> anyhow::Result<Option<Changes>> {
     let mut changes = Changes::default();
     for resource in RESOURCES {
         let mut token = String::new();
         loop {
             // The namespace controller's deletions revoke nothing.
-            let request = history::<Value>(admin, HISTORY_PATH, resource, namespace)
+            let request = history::<Value>(author, HISTORY_PATH, resource, namespace)
                 .parameter("controllers", "false")
                 .parameter("continue", &token);
             let Some(page) = request.document().unless(Reason::Gone)? else { return Ok(None) };
@@ -178,13 +178,13 @@ fn last_changes(admin: &Admin, namespace: &str) -> anyhow::Result<Option<Changes
 }
 
 /// `None` if it is not retained.
-fn version(admin: &Admin, namespace: &str, item: &Item, revision: &str) -> anyhow::Result<Option<Object>> {
-    let request = history::<Object>(admin, HISTORY_OBJECT_PATH, &item.plural, namespace);
+fn version(author: &Author, namespace: &str, item: &Item, revision: &str) -> anyhow::Result<Option<Object>> {
+    let request = history::<Object>(author, HISTORY_OBJECT_PATH, &item.plural, namespace);
     request.parameter("name", item.object.name()).parameter("at", revision).document().unless(Reason::Gone)
 }
 
-fn history<'a, K: DeserializeOwned>(admin: &'a Admin, path: &str, resource: &str, namespace: &str) -> Objects<'a, K> {
-    admin.at::<K>(path).parameter("group", GROUP).parameter("resource", resource).parameter("namespace", namespace)
+fn history<K: DeserializeOwned>(author: &Author, path: &str, resource: &str, namespace: &str) -> Objects<'static, K> {
+    author.at::<K>(path).parameter("group", GROUP).parameter("resource", resource).parameter("namespace", namespace)
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
 //! The annotations of a namespace or a claim from which a repeated restore continues. They go with their object.
-//! They are changed with the controllers' identity, so that an undo does not take that for a user's last change.
 
 use crate::mapping::Object;
 use crate::mapping::hold::HELD;

@@ -15,23 +15,22 @@ pub mod target;
 #[cfg(test)]
 mod tests;
 mod unfinished;
-pub mod unpack;
 pub mod volumes;
 
+pub use data::RunOperations;
 pub use marks::is_being_restored;
 pub use target::Author;
 pub use unfinished::Unfinished;
 
-use super::source::Source;
-use crate::offsite::BucketArgs;
+use super::source::{Source, Store};
+use crate::offsite::{BucketArgs, relay};
 use anyhow::ensure;
 use jiff::Timestamp;
-use kubus_host::{Admin, Home, Progress};
+use kubus_host::{Admin, Home};
 use kubus_proto::selector::is_dns_label;
 use plan::Plan;
 use std::path::PathBuf;
 use target::Target;
-use volumes::Volumes;
 
 /// These have the cluster's own keys, members and leases.
 pub const SYSTEM_NAMESPACES: [&str; 3] = ["kube-system", "kube-public", "kube-node-lease"];
@@ -112,8 +111,14 @@ impl NamespaceArgs {
     }
 }
 
-/// `home` is a control plane's. Its credentials move the data, so the caller checks that `author` may patch volumes.
-pub async fn restore_namespace(args: NamespaceArgs, author: Author, home: &Home) -> anyhow::Result<()> {
+/// All objects are read and written as `author`. `home` is that of a control plane on this host, if `author` may patch
+/// volumes. Only data that the cluster cannot read without the recovery key needs it.
+pub async fn restore_namespace(
+    args: NamespaceArgs,
+    author: Author,
+    run_operations: RunOperations,
+    home: Option<Home>,
+) -> anyhow::Result<()> {
     for name in [args.source.as_str(), args.target()] {
         ensure!(is_dns_label(name), "{name:?} is not a valid name for a namespace");
         ensure!(
@@ -121,22 +126,32 @@ pub async fn restore_namespace(args: NamespaceArgs, author: Author, home: &Home)
             "{name} belongs to its cluster; restore one claim with --claim, or the whole cluster with: kubus backup restore"
         );
     }
-    ensure!(
-        !Progress::is_running(home),
-        "the cluster's restore has not finished; first run `kubus backup restore` again"
-    );
-    Admin::run(home, move |admin| run(admin, &author, &args)).await
+    let admin = match home {
+        Some(home) => Some(Admin::run(&home, |admin| Ok(admin.clone())).await?),
+        None => None,
+    };
+    tokio::task::spawn_blocking(move || run(&author, &run_operations, admin.as_ref(), &args)).await?
 }
 
-fn run(admin: &Admin, author: &Author, args: &NamespaceArgs) -> anyhow::Result<()> {
-    // 1. Choose the backup.
-    let source = Source::new(args.bucket.open(&admin.home)?, &args.key)?;
-    let mut target = Target::read(admin, author, args)?;
-    let contents = contents::choose(admin, &source, &target, args)?;
+fn run(
+    author: &Author,
+    run_operations: &RunOperations,
+    admin: Option<&Admin>,
+    args: &NamespaceArgs,
+) -> anyhow::Result<()> {
+    // 1. Choose the backup, which is decrypted on this machine.
+    let mut target = Target { is_remote: admin.is_none(), ..Target::read(author, args)? };
+    let store = match &args.bucket.bucket {
+        Some(url) => Store::Direct(args.bucket.at(url)?.into()),
+        None => Store::Relayed(author.clone(), relay::objects(author)?),
+    };
+    let source = Source::new(store, &args.key)?;
+    let mut contents = contents::choose(&source, &target, args)?;
     eprintln!("Backup:  {}", contents.from.describe(Timestamp::now()));
 
     // 2. Plan, and refuse before the first change.
-    target.read_related(admin, author, &contents, args)?;
+    target.read_related(author, &contents, args)?;
+    contents.choose_data(&source.candidates, &target, args);
     let mut plan = Plan::new(&contents, &target, args);
     plan.refusals.extend(objects::check(author, &plan, &target, args)?);
     plan.preview.lines.iter().for_each(|line| eprintln!("{line}"));
@@ -147,12 +162,10 @@ fn run(admin: &Admin, author: &Author, args: &NamespaceArgs) -> anyhow::Result<(
     }
 
     // 3. The data precedes everything that could use it.
-    let controller = &admin.as_controller()?;
     let execute = || {
-        objects::begin(author, controller, &plan, &target, args)?;
-        let volumes = Volumes { admin, controller, author, survey: &target.survey };
-        data::Restorer { volumes, source: &source, contents: &contents }.run(&plan.claims)?;
-        objects::restore(author, controller, &plan, args)
+        objects::begin(author, &plan, &target, args)?;
+        data::Restorer { author, run_operations, admin, args }.run(&plan.claims)?;
+        objects::restore(author, &plan, args)
     };
     execute()
         .map_err(|error| anyhow::anyhow!("{error:#}\nThe restore is unfinished; fix the cause and run this again"))?;

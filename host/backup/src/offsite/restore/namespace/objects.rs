@@ -1,6 +1,7 @@
 //! Writes a plan's objects as the command's user.
 
 use super::NamespaceArgs;
+use super::grants::is_grant;
 use super::marks::{DATA_REPLACED, RESTORING};
 use super::plan::{Plan, is_initial_account};
 use super::step::{Action, Step};
@@ -10,9 +11,8 @@ use crate::mapping::selection::Stage;
 use crate::mapping::{Object, as_update, differs, hold, label};
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
-use k8s_openapi::api::core::v1::Namespace;
 use kubus_client::{HasMetadata, Patch, Unless};
-use kubus_host::{Admin, Objects, step};
+use kubus_host::{Objects, step};
 use kubus_proto::Reason;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -35,15 +35,21 @@ pub fn check(author: &Author, plan: &Plan<'_>, target: &Target, args: &Namespace
     let mut record = |object: &Object, result: anyhow::Result<IgnoredAny>| {
         refusals.extend(result.unless(Reason::Conflict).err().map(|error| format!("{}: {error:#}", label(object))));
     };
-    if let Some(wanted) = &plan.namespace {
-        if target.namespace.is_none() {
-            record(wanted, author.dry_run(NAMESPACES).create(wanted.json()));
-        }
+    if let Some(wanted) = &plan.namespace
+        && target.namespace.is_none()
+    {
+        record(wanted, author.dry_run(NAMESPACES).create(wanted.json()));
+    }
+    if plan.namespace.is_some() || !plan.marks.is_null() {
         rights.insert(("patch", "", "namespaces"));
     }
     for claim in &plan.claims {
         let verbs = ["create", "patch"].into_iter().chain(args.overwrite.then_some("delete"));
         rights.extend(verbs.map(|verb| (verb, "", "persistentvolumeclaims")));
+        if claim.source.is_some() {
+            rights.extend(["create", "patch"].map(|verb| (verb, "", "persistentvolumes")));
+            rights.extend([("delete", "", "persistentvolumeclaims"), ("create", kubus_api::GROUP, "volumeoperations")]);
+        }
         if claim.existing.is_none() && target.namespace.is_some() {
             match author.dry_run(&claims_path(namespace)).create(claim.mapped.json()) {
                 Err(error) if plan.steps.iter().any(|step| step.lifts(&format!("{error:#}"))) => {}
@@ -63,24 +69,25 @@ pub fn check(author: &Author, plan: &Plan<'_>, target: &Target, args: &Namespace
             );
         }
     }
+    // A right in the namespace alone would not show the revocations in an earlier one of its name.
+    for step in plan.steps.iter().filter(|step| is_grant(&step.mapped)) {
+        rights.insert(("list", step.mapped.group(), step.item.plural.as_str()));
+    }
     for (verb, group, resource) in rights {
-        let review = json!({"spec": {"resourceAttributes": {"verb": verb, "group": group, "resource": resource, "namespace": namespace}}});
+        let scope = if resource == "persistentvolumes" || verb == "list" { "" } else { namespace };
+        let attributes = json!({"verb": verb, "group": group, "resource": resource, "namespace": scope});
+        let review = json!({"spec": {"resourceAttributes": attributes}});
         let review = author.at::<SelfSubjectAccessReview>(REVIEWS).create(&review)?;
         if !review.status.is_some_and(|status| status.allowed) {
-            refusals.push(format!("Forbidden: you cannot {verb} {resource} in {namespace}"));
+            let place = if scope.is_empty() { "the whole cluster" } else { scope };
+            refusals.push(format!("Forbidden: you cannot {verb} {resource} in {place}"));
         }
     }
     Ok(refusals)
 }
 
 /// Creates or updates the namespace, marks it, and raises the quotas that will be replaced.
-pub fn begin(
-    author: &Author,
-    controller: &Admin,
-    plan: &Plan<'_>,
-    target: &Target,
-    args: &NamespaceArgs,
-) -> anyhow::Result<()> {
+pub fn begin(author: &Author, plan: &Plan<'_>, target: &Target, args: &NamespaceArgs) -> anyhow::Result<()> {
     let namespace = args.target();
     if let Some(wanted) = &plan.namespace {
         let namespaces = author.writer(NAMESPACES);
@@ -92,7 +99,7 @@ pub fn begin(
         }
     }
     if !plan.marks.is_null() {
-        mark_namespace(controller, namespace, &plan.marks)?;
+        mark_namespace(&author.at(NAMESPACES), namespace, &plan.marks)?;
     }
     for step in &plan.steps {
         if let Some(patch) = step.raised_limits() {
@@ -102,9 +109,9 @@ pub fn begin(
     Ok(())
 }
 
-pub fn mark_namespace(controller: &Admin, name: &str, annotations: &Value) -> anyhow::Result<()> {
+pub fn mark_namespace(namespaces: &Objects<'_, Object>, name: &str, annotations: &Value) -> anyhow::Result<()> {
     let patch = json!({"metadata": {"annotations": annotations}});
-    controller.all::<Namespace>().patch(name, Patch::Merge(&patch)).map(drop)
+    namespaces.patch(name, Patch::Merge(&patch)).map(drop)
 }
 
 /// An object of the backup that the cluster has.
@@ -116,7 +123,7 @@ pub struct Present<'a> {
 }
 
 /// Runs when all claims have their data.
-pub fn restore(author: &Author, controller: &Admin, plan: &Plan<'_>, args: &NamespaceArgs) -> anyhow::Result<()> {
+pub fn restore(author: &Author, plan: &Plan<'_>, args: &NamespaceArgs) -> anyhow::Result<()> {
     let namespace = args.target();
     let mut present = Vec::new();
     for claim in &plan.claims {
@@ -128,7 +135,7 @@ pub fn restore(author: &Author, controller: &Admin, plan: &Plan<'_>, args: &Name
     if args.claim.is_some() {
         return return_owners(author, &present);
     }
-    let mark = |stage: Option<&str>| mark_namespace(controller, namespace, &json!({RESTORING: stage}));
+    let mark = |stage: Option<&str>| mark_namespace(&author.at(NAMESPACES), namespace, &json!({RESTORING: stage}));
     if args.overwrite {
         mark(Some(DATA_REPLACED))?;
     }

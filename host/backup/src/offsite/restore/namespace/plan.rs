@@ -112,7 +112,7 @@ impl<'a> Plan<'a> {
         let mut planner = ClaimPlanner::new(contents, target, args);
         for claim in &contents.claims {
             let result = planner.plan(claim, &mapping).map(|step| {
-                plan.preview.describe_claim(&step, contents);
+                plan.preview.describe_claim(&step, contents, target.time);
                 plan.claims.push(step);
             });
             plan.refuse(claim, result);

@@ -3,6 +3,7 @@
 use super::claim_plan::{ClaimAction, ClaimStep};
 use super::contents::Contents;
 use crate::mapping::{Mapping, Object, label};
+use jiff::Timestamp;
 use kubus_host::summary;
 
 #[derive(Default)]
@@ -22,20 +23,21 @@ impl Preview {
         self.lines.extend(notes.iter().map(|note| format!("              {}", note.as_ref())));
     }
 
-    pub fn describe_claim(&mut self, step: &ClaimStep<'_>, contents: &Contents) {
-        let time = step.data.map(|(volume, _)| contents.backup_of(volume).time_of(volume)).unwrap_or_default();
+    pub fn describe_claim(&mut self, step: &ClaimStep<'_>, contents: &Contents, now: Timestamp) {
+        let from = step.source.as_ref().map(|source| source.chosen.describe(now)).unwrap_or_default();
         let (verb, note) = match &step.action {
-            ClaimAction::Done if step.data.is_none() => ("keep", "it gets no data from the backup".to_owned()),
+            ClaimAction::Done if step.source.is_none() => ("keep", "it gets no data from the backup".to_owned()),
             ClaimAction::Keep | ClaimAction::Done => ("keep", "it keeps its present data".to_owned()),
             ClaimAction::CreateEmpty => ("create", "without data".to_owned()),
-            ClaimAction::Create(place) => ("create", format!("on {}, with its data from {time:.0}", place.node)),
-            ClaimAction::Fill => ("fill", format!("with its data from {time:.0}")),
-            ClaimAction::Replace => ("replace", format!("its data is moved aside for that from {time:.0}")),
+            ClaimAction::Create(place) => ("create", format!("on {}, from {from}", place.node)),
+            ClaimAction::Fill => ("fill", format!("from {from}")),
+            ClaimAction::Replace => ("replace", format!("its data is moved aside for that of {from}")),
         };
         let mut notes = vec![note];
         if !matches!(step.action, ClaimAction::Keep | ClaimAction::Done) {
+            notes.extend(step.source.iter().flat_map(|source| source.ages(now)));
             notes.extend_from_slice(&step.notes);
-            if step.data.is_some_and(|(volume, _)| contents.was_read_live(volume)) {
+            if step.source.as_ref().is_some_and(|source| contents.was_read_live(source.volume)) {
                 notes.push("Warning: its data is not from one point in time".to_owned());
             }
         }

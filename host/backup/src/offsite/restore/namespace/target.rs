@@ -6,12 +6,13 @@ use super::marks::Marks;
 use super::{NamespaceArgs, plan};
 use crate::mapping::selection::{omission, requirements};
 use crate::mapping::{Object, allocations, warn_if_damaged};
+use crate::offsite::relay;
 use crate::offsite::survey::Survey;
 use anyhow::ensure;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Node, Service};
 use kubus_client::{Api, HasMetadata, Server, Unless};
-use kubus_host::{Admin, ClusterSpec, Objects, step};
+use kubus_host::{Objects, step};
 use kubus_proto::Reason;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
@@ -25,6 +26,7 @@ pub const NODES: &str = "/api/v1/nodes";
 pub const VOLUMES: &str = "/api/v1/persistentvolumes";
 
 /// An API server that takes requests as the command's user.
+#[derive(Clone)]
 pub struct Author(pub Server);
 
 impl Author {
@@ -58,6 +60,10 @@ pub fn listed(list: Value) -> Vec<Object> {
 pub struct Target {
     /// The cluster's ID.
     pub cluster: String,
+    /// The fingerprint of its signing key.
+    pub signer: Option<String>,
+    /// Whether the command lacks a control plane's credentials, and so cannot transfer data itself.
+    pub is_remote: bool,
     /// When it was read.
     pub time: Timestamp,
     pub namespace: Option<Object>,
@@ -71,31 +77,21 @@ pub struct Target {
 
 impl Target {
     /// What the choice of a backup depends on.
-    pub fn read(admin: &Admin, author: &Author, args: &NamespaceArgs) -> anyhow::Result<Self> {
+    pub fn read(author: &Author, args: &NamespaceArgs) -> anyhow::Result<Self> {
         let name = args.target();
         let namespace = author.at::<Object>(NAMESPACES).get_opt(name)?;
         ensure!(
             !namespace.as_ref().is_some_and(Object::is_terminating),
             "the namespace {name} is being deleted; run this again when it is gone"
         );
-        let mut target = Self {
-            cluster: ClusterSpec::existing(&admin.home)?.id,
-            time: Timestamp::now(),
-            namespace,
-            ..Self::default()
-        };
+        let relay::Identity { cluster, signer } = relay::identity(author)?;
+        let mut target = Self { cluster, signer, time: Timestamp::now(), namespace, ..Self::default() };
         target.read_collection(author, &claims_path(name))?;
         Ok(target)
     }
 
     /// Everything else that `contents` would meet.
-    pub fn read_related(
-        &mut self,
-        admin: &Admin,
-        author: &Author,
-        contents: &Contents,
-        args: &NamespaceArgs,
-    ) -> anyhow::Result<()> {
+    pub fn read_related(&mut self, author: &Author, contents: &Contents, args: &NamespaceArgs) -> anyhow::Result<()> {
         let _progress = step("Comparing the backup with the cluster");
         let mut namespaced = BTreeSet::from([pods_path(args.target())]);
         let mut shared = BTreeSet::from([CLASSES, NODES]);
@@ -109,34 +105,25 @@ impl Target {
             self.read_collection(author, &path)?;
         }
         for path in shared.into_iter().chain([plan::CLUSTER_BINDINGS]) {
-            self.add_if_served(path, &admin.at(path))?;
+            self.read_collection(author, path)?;
         }
-        self.later = Later::read(admin, contents, self, args)?;
-        self.read_allocations(admin)?;
+        self.later = Later::read(author, contents, self, args)?;
+        self.read_allocations(author)?;
         if !contents.claims.is_empty() {
-            self.read_volumes(admin)?;
+            let volumes = kubus_manifest::objects(author.at::<Value>(VOLUMES).document()?);
+            let survey = Survey::new(&author.at::<Node>(NODES).list()?, volumes)?;
+            self.survey = Survey { listings: relay::listings(author)?, ..survey };
         }
         Ok(())
     }
 
-    pub fn read_allocations(&mut self, admin: &Admin) -> anyhow::Result<()> {
-        self.allocated = allocations(&admin.all::<Service>().list()?);
-        Ok(())
-    }
-
-    pub fn read_volumes(&mut self, admin: &Admin) -> anyhow::Result<()> {
-        let survey = Survey { hosts: admin.hosts()?, ..Survey::of_objects(admin)? };
-        let listings = survey.nodes.keys().filter_map(|node| Some((node.clone(), survey.list(admin, node)?))).collect();
-        self.survey = Survey { listings, ..survey };
+    pub fn read_allocations(&mut self, author: &Author) -> anyhow::Result<()> {
+        self.allocated = allocations(&author.at::<Service>("/api/v1/services").list()?);
         Ok(())
     }
 
     pub fn read_collection(&mut self, author: &Author, collection: &str) -> anyhow::Result<()> {
-        self.add_if_served(collection, &author.at(collection))
-    }
-
-    fn add_if_served(&mut self, collection: &str, objects: &Objects<'_, Value>) -> anyhow::Result<()> {
-        if let Some(list) = objects.document().unless(Reason::NotFound)? {
+        if let Some(list) = author.at::<Value>(collection).document().unless(Reason::NotFound)? {
             self.add(collection, list);
         }
         Ok(())

@@ -7,7 +7,8 @@ use super::target::{CLASSES, NODES, claims_path, pods_path};
 use super::*;
 use crate::mapping::Object;
 use crate::mapping::hold::HELD;
-use crate::offsite::catalog::Backup;
+use crate::offsite::catalog::{Backup, State};
+use crate::offsite::manifest::{Manifest, Snapshot, fingerprint};
 use crate::offsite::restore::choice::{Candidate, Proof};
 use crate::offsite::survey::LocalVolume;
 use kubus_proto::storage::{LOCAL_FINALIZER, LOCAL_PROVISIONER};
@@ -29,11 +30,24 @@ fn volume(uid: &str) -> Value {
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"values": ["a"]}]}]}}}})
 }
 
-/// The claim's action, or the refusals, in the situation that the words of `facts` describe.
+/// An incremental backup with the data of the volumes in `directories`.
+fn incremental(second: i64, directories: &[&str]) -> Candidate {
+    let time = Timestamp::constant(second, 0);
+    let mut manifest = Manifest::default();
+    for key in directories.iter().map(fingerprint) {
+        manifest.volumes.insert(key.clone(), "a".to_owned());
+        manifest.snapshots.insert(key, Snapshot { repository: String::new(), id: String::new(), time });
+    }
+    let backup = Backup { state: State::Partial, ..Backup::new(time, "") };
+    Candidate { backup, proof: Proof::Signed { manifest, signer: "own".to_owned() } }
+}
+
+/// The claim's action and plan, or the refusals, in the situation that the words of `facts` describe.
 fn outcome(facts: &str) -> String {
     let has = |fact: &str| facts.split(' ').any(|word| word == fact);
     let nodes = Vec::from_iter((!has("unsaved")).then(|| "a".to_owned()));
     let from = Candidate { backup: Backup { nodes, ..Backup::new(Timestamp::UNIX_EPOCH, "") }, proof: Proof::Unsigned };
+    let from = if has("incremental") { incremental(10, &["old"]) } else { from };
     let origin = format!("{}/shop", from.backup.name());
     let mut namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
     let exported = [namespace.clone(), claim("old"), volume("old")]
@@ -51,14 +65,18 @@ fn outcome(facts: &str) -> String {
         namespace["metadata"]["annotations"] = json!({RESTORED_FROM: origin, RESTORING: DATA_REPLACED});
     }
     let mut target = Target { namespace: Some(namespace.into()), ..Target::default() };
+    target.is_remote = has("remote");
+    target.signer = (!has("foreign")).then(|| "own".to_owned());
+    target.time = Timestamp::constant(40, 0);
     target.add(&claims_path("shop"), list("v1", "PersistentVolumeClaim", json!(has("claim").then_some([existing]))));
     target.add(&pods_path("shop"), list("v1", "Pod", json!(has("pod").then_some([pod]))));
     target.add(CLASSES, list("storage.k8s.io/v1", "StorageClass", json!([class])));
     target.add(NODES, list("v1", "Node", json!([node])));
     target.survey.volumes.extend(LocalVolume::from_object(&volume(uid), &[].into()).filter(|_| has("volume")));
     let kept = has("kept").then_some("old").or(has("successor-kept").then_some("shop_data_new"));
-    let listing =
-        json!({"directory": "/v", "names": has("data").then_some(uid).as_slice(), "deleted": kept.as_slice()});
+    let copy = json!({"path": "", "time_ms": 20_000, "moved_ms": 20_000, "name": "old", "expires": true});
+    let listing = json!({"directory": "/v", "names": has("data").then_some(uid).as_slice(), "deleted": kept.as_slice(),
+        "old_copies": has("old-copy").then_some(copy).as_slice()});
     target.survey.listings.insert("a".to_owned(), serde_json::from_value(listing).expect("a listing"));
 
     let args = NamespaceArgs {
@@ -69,7 +87,10 @@ fn outcome(facts: &str) -> String {
         ..NamespaceArgs::default()
     };
     let plan = Plan::new(&contents, &target, &args);
-    if plan.refusals.is_empty() { format!("{:?}", plan.claims[0].action) } else { plan.refusals.concat() }
+    if !plan.refusals.is_empty() {
+        return plan.refusals.concat();
+    }
+    format!("{:?} {}", plan.claims[0].action, plan.preview.lines.concat())
 }
 
 #[test]
@@ -102,6 +123,46 @@ fn empty_or_older_data_needs_a_flag() {
         ("claim volume data original pod --overwrite", "first stop the pods"),
     ] {
         assert!(outcome(facts).contains(expected), "{facts}: {}", outcome(facts));
+    }
+}
+
+#[test]
+fn only_data_that_the_cluster_cannot_read_needs_a_control_plane() {
+    for (facts, expected) in [
+        ("remote incremental", "Create("),
+        ("remote", "run this on a control plane"),
+        ("remote incremental foreign", "run this on a control plane"),
+        ("incremental foreign", "Create("),
+        ("remote claim volume data original", "Keep"),
+    ] {
+        assert!(outcome(facts).contains(expected), "{facts}: {}", outcome(facts));
+    }
+}
+
+#[test]
+fn plan_takes_the_newest_source_and_lists_the_ages() {
+    for (facts, expected) in [
+        ("incremental", "Its data is from 1970-01-01T00:00:10Z, 30s ago"),
+        ("incremental old-copy", "on a, from the old copy on a"),
+        ("incremental old-copy --at", "Not used: the old copy on a, with data from 1970-01-01T00:00:20Z, 20s ago"),
+        ("incremental claim volume original", "Fill"),
+        ("incremental claim volume original old-copy", "from the old copy on a"),
+        ("incremental claim volume original --at", "has no data on a"),
+    ] {
+        assert!(outcome(facts).contains(expected), "{facts}: {}", outcome(facts));
+    }
+}
+
+#[test]
+fn claim_that_a_backup_lacks_makes_no_other_older() {
+    let all = [incremental(10, &["x", "y", "z"]), incremental(20, &["y", "z"]), incremental(30, &["z"])];
+    for (at, expected) in [(None, [10, 20, 30]), (Some(all[1].backup.time), [10, 20, 20])] {
+        let objects = ["x", "y", "z"].into_iter().flat_map(|uid| [claim(uid), volume(uid)]);
+        let exported = objects.map(|object| Item { plural: String::new(), object: object.into() }).collect();
+        let mut contents = Contents::new(&all[1], exported, None);
+        contents.choose_data(&all, &Target::default(), &NamespaceArgs { at, ..NamespaceArgs::default() });
+        let seconds = contents.volumes.iter().map(|volume| contents.backup_of(volume).backup.time.as_second());
+        assert_eq!(seconds.collect::<Vec<_>>(), expected);
     }
 }
 

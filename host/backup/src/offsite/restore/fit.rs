@@ -1,32 +1,31 @@
 //! Waits until a node has put a sized volume's files into its image. They arrive beside the image, and only the copy
 //! shows whether they fit: a plain claim can hold more than its size, and each file system has its own overhead.
 
-use super::contents::volume_object;
-use super::target::{NODES, VOLUMES};
+use super::namespace::target::{NODES, VOLUMES};
 use crate::mapping::Object;
-use crate::offsite::survey::LocalVolume;
 use anyhow::{bail, ensure};
+use kubus_client::Patch;
 use kubus_host::{Admin, step};
 use kubus_proto::kinds::node::is_ready;
-use kubus_proto::sized_volumes::{SIZED_SUFFIX, UNPACK, UNPACK_PENDING};
-use serde_json::Value;
+use kubus_proto::sized_volumes::{FORMAT, UNPACK, UNPACK_PENDING};
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// It can be repeated, as after the claim was expanded.
-pub fn run(admin: &Admin, controller: &Admin, volume: &LocalVolume) -> anyhow::Result<()> {
-    if !volume.directory().ends_with(SIZED_SUFFIX) || volume_object(volume).is_block() {
+pub fn unpack(admin: &Admin, controller: &Admin, volume: &str, node: &str) -> anyhow::Result<()> {
+    let current = admin.at::<Object>(VOLUMES).get(volume)?;
+    if current.annotation(FORMAT).is_none() || current.is_block() {
         return Ok(());
     }
-    let node = &volume.node;
-    let claim = volume.claim();
-    let progress = step(format!("Putting the files of {claim} into its volume"));
-    volume.annotate(controller, UNPACK, Some(UNPACK_PENDING))?;
+    let progress = step(format!("Putting the files into the volume {volume}"));
+    let patch = json!({"metadata": {"annotations": {UNPACK: UNPACK_PENDING}}});
+    controller.at::<Object>(VOLUMES).patch(volume, Patch::Merge(&patch))?;
     loop {
         std::thread::sleep(POLL_INTERVAL);
         admin.check_stop()?;
-        let current = admin.at::<Object>(VOLUMES).get(volume.name())?;
+        let current = admin.at::<Object>(VOLUMES).get(volume)?;
         match current.annotation(UNPACK).unwrap_or_default() {
             "" => break,
             // The copy takes any time, so only the node's failure ends the wait.
@@ -40,6 +39,6 @@ pub fn run(admin: &Admin, controller: &Admin, volume: &LocalVolume) -> anyhow::R
             ),
         }
     }
-    progress.done(format!("The files of {claim} fit into its volume"));
+    progress.done(format!("The files fit into the volume {volume}"));
     Ok(())
 }
