@@ -19,12 +19,13 @@ const CONTROLLERS: [&str; 8] = [
     "volumesnapshot-source-protection",
 ];
 
-/// The classes `plain`, `btrfs`, `ext4` and `wrong`, and the nodes `n1` and `n2` with 10 GiB for Btrfs and block volumes.
+/// The classes `plain`, `btrfs`, `auto`, `ext4` and `wrong`, and the nodes `n1` and `n2` with 10 GiB for Btrfs and block volumes.
 pub(crate) fn cluster() -> Simulation {
     let cluster = Simulation::new(&CONTROLLERS);
     for (name, parameters) in [
         ("plain", json!({})),
         ("btrfs", json!({"enforceSize": "true"})),
+        ("auto", json!({"enforceSize": "auto"})),
         ("ext4", json!({"enforceSize": "true", "fsType": "ext4"})),
         ("wrong", json!({"enforceSize": "yes"})),
     ] {

@@ -5,7 +5,7 @@ use super::fixture::{GIB, add_claim, annotations, assert_event, claim, cluster, 
 use crate::simulation::Simulation;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::local_data::MOVING_TO;
-use kubus_proto::sized_volumes::{CAPACITY, EXPAND_TO, EXPANSION, FORMAT};
+use kubus_proto::sized_volumes::{CAPACITY, EXPAND_TO, EXPANSION, FORMAT, REPORTS_CAPACITY, THIN};
 use kubus_proto::storage::{CLONE_SOURCE, CREATE_DIRECTORY};
 use serde_json::{Value, json};
 
@@ -15,6 +15,8 @@ fn volume_has_the_format_size_and_path_of_its_class() {
         ("plain", "Filesystem", None, "100M", ""),
         ("btrfs", "Filesystem", Some("btrfs"), "256Mi", ".sized"),
         ("btrfs", "Block", Some("block"), "96Mi", ".sized"),
+        ("auto", "Filesystem", Some("btrfs"), "256Mi", ".sized"),
+        ("auto", "Block", Some("block"), "96Mi", ".sized"),
     ] {
         let mut cluster = cluster();
         add_claim(&mut cluster, "c", class, "100M", Some("n1"), json!({"volumeMode": mode}));
@@ -29,6 +31,23 @@ fn volume_has_the_format_size_and_path_of_its_class() {
         assert_eq!(claim["status"], status);
         assert!(!cluster.take_events().iter().any(|event| event.starts_with("ParametersIgnored")));
     }
+}
+
+#[test]
+fn thin_claim_reserves_nothing_and_is_a_directory_only_on_a_node_that_reports_no_support() {
+    let mut cluster = cluster();
+    add_claim(&mut cluster, "large", "auto", "100Gi", Some("n1"), json!({}));
+    add_claim(&mut cluster, "reserved", "btrfs", "10Gi", Some("n1"), json!({}));
+    assert_eq!(volume(&cluster, "large")["metadata"]["annotations"][THIN], "true");
+    assert_eq!(volume(&cluster, "reserved")["metadata"]["annotations"][THIN], Value::Null);
+
+    cluster.patch(&node::ROW, "", "n2", annotations(json!({CAPACITY: null, REPORTS_CAPACITY: "true"})));
+    add_claim(&mut cluster, "early", "auto", "1Gi", Some("n2"), json!({}));
+    assert_eq!(cluster.list(&persistent_volume::ROW).len(), 2);
+    cluster.patch(&node::ROW, "", "n2", annotations(json!({REPORTS_CAPACITY: "false"})));
+    add_claim(&mut cluster, "plain", "auto", "1Gi", Some("n2"), json!({}));
+    assert_event(&mut cluster, "a directory without a size limit");
+    assert_eq!(volume(&cluster, "plain")["metadata"]["annotations"][FORMAT], Value::Null);
 }
 
 #[test]

@@ -25,8 +25,8 @@ pub fn arrange(data: &Path, wrapper: &Path, volume: &Volume) -> anyhow::Result<P
     Ok(wrapper.to_owned())
 }
 
-/// Makes an old copy the volume's directory. The copy may be of the claim before it was deleted, or before it became a
-/// sized one. It replaces nothing, and may be repeated.
+/// Makes an old copy the volume's directory. The copy may be of the claim before it was deleted, and so of another
+/// format. It replaces nothing, and may be repeated.
 pub fn return_old_copy(volume: &Volume, id: &str) -> anyhow::Result<()> {
     ensure!(!id.contains('/'), "{id:?} is not the ID of an old copy");
     let directory = volume.directory();
@@ -35,8 +35,10 @@ pub fn return_old_copy(volume: &Volume, id: &str) -> anyhow::Result<()> {
     let found = old_copies::list(volume.root()).into_iter().find(|copy| copy.id() == id);
     if let Some(copy) = found.filter(|copy| !directory.ends_with(&copy.name)) {
         ensure!(directory.symlink_metadata().is_err(), "the node has the claim's data again; see: kubus status");
-        let is_plain = !copy.name.ends_with(SIZED_SUFFIX);
-        if is_plain == volume.is_plain() {
+        // A converted copy is an image under any name.
+        let is_plain = copy.is_plain();
+        let is_converted = !is_plain && !copy.name.ends_with(SIZED_SUFFIX);
+        if is_converted || is_plain != volume.has_sized_name() {
             return Ok(rename_durably(&copy.path, directory)?);
         }
         ensure!(is_plain, "the old copy is an image, and the claim is a directory; take a backup with --backup NAME");

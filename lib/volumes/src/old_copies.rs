@@ -3,7 +3,7 @@
 
 use crate::image::Image;
 use crate::staging::rename_durably;
-use kubus_proto::sized_volumes::SIZED_SUFFIX;
+use crate::volume::Volume;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -48,9 +48,14 @@ impl OldCopy {
         format!("copy-{}-{}", self.time_ms, &blake3::hash(self.name.as_bytes()).to_hex()[..8])
     }
 
+    /// Whether it has the files themselves, and no image.
+    pub fn is_plain(&self) -> bool {
+        Volume::within(self.path.ancestors().nth(2).unwrap_or(&self.path), &self.path).is_plain()
+    }
+
     /// The space that it has reserved, if it is of a sized volume.
     pub fn image_bytes(&self) -> Option<u64> {
-        Image::find(&self.path).filter(|_| self.name.ends_with(SIZED_SUFFIX)).map(|image| image.allocated_bytes())
+        Image::find(&self.path).filter(|_| !self.is_plain()).map(|image| image.allocated_bytes())
     }
 }
 

@@ -139,7 +139,7 @@ spec:
                   toNode: {type: string, description: The node that gets the data.}
                   directory: {type: string, description: The name of the data's directory on that node.}
                   hadData: {type: boolean, description: Whether the claim had data when the copy was complete.}
-                  needsUnpacking: {type: boolean, description: "Whether the data is from another volume or format, so that it may not fit."}
+                  needsUnpacking: {type: boolean, description: "Whether the data is from another volume, so that it may not fit."}
                   command:
                     type: object
                     description: The report of the command that has the recovery key.

@@ -33,8 +33,10 @@ items:
               image: nginx:1.14.2
               volumeMounts: [{name: data, mountPath: /data}, {name: log, mountPath: /log}]
       volumeClaimTemplates:
-        - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
-        - {metadata: {name: log}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+        - metadata: {name: data}
+          spec: {storageClassName: directory, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+        - metadata: {name: log}
+          spec: {storageClassName: directory, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
   - apiVersion: v1
     kind: Pod
     metadata: {name: broken, namespace: shop}

@@ -148,7 +148,7 @@ fn troubled_claims_are_reported_and_cost_the_others_nothing() {
     let bucket = Bucket::start([127, 0, 0, 1].into());
     let (cluster, _) = cluster_with_bucket(&bucket);
     for (name, class, script) in
-        [("frozen", "sized", IDLE), ("crashing", "standard", "exit 1"), ("live", "standard", IDLE)]
+        [("frozen", "sized", IDLE), ("crashing", "directory", "exit 1"), ("live", "directory", IDLE)]
     {
         create(&cluster, &sized_claim(name, class, "256Mi", json!({})));
         let mut pod = pod_with_volume(name, script, claimed(name), json!({"restartPolicy": "Always"}));

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod application_backups;
+mod default_claims;
 mod applications;
 mod logs;
 mod plugins;

@@ -4,14 +4,13 @@ use super::*;
 use crate::offsite::bucket::Bucket;
 use kubus_tests::testbed::command::output;
 use kubus_tests::tutorial::{Page, follow};
-use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SECOND: &str = "first-m02";
 
 /// Gives each node a disk of its own for local volumes, so that the machine's free space does not matter.
-struct Disks(Vec<PathBuf>);
+pub(super) struct Disks(pub(super) Vec<PathBuf>);
 
 impl Drop for Disks {
     fn drop(&mut self) {
@@ -20,7 +19,7 @@ impl Drop for Disks {
 }
 
 /// The disks must be dropped first.
-fn cluster_with_disks(nodes: &[&str]) -> (Cluster, Disks) {
+pub(super) fn cluster_with_disks(nodes: &[&str]) -> (Cluster, Disks) {
     images::ensure();
     let mut disks = Vec::new();
     let mount = |home: &Path| {
@@ -45,7 +44,7 @@ pub(super) fn sized_claim(name: &str, class: &str, size: &str, more: Value) -> V
     claim(name, merged(json!({"storageClassName": class, "resources": {"requests": {"storage": size}}}), more))
 }
 
-fn expand(cluster: &Cluster, claim: &str, size: &str) {
+pub(super) fn expand(cluster: &Cluster, claim: &str, size: &str) {
     cluster.run(&format!(
         r#"kubus patch pvc {claim} -p '{{"spec":{{"resources":{{"requests":{{"storage":"{size}"}}}}}}}}'"#
     ));
@@ -57,14 +56,14 @@ fn device_pod(name: &str, script: &str, source: Value) -> Value {
 }
 
 /// Where the host has the claim of the pod with the same name.
-fn mount_point(cluster: &Cluster, name: &str) -> PathBuf {
+pub(super) fn mount_point(cluster: &Cluster, name: &str) -> PathBuf {
     let volume = cluster.run(&format!("kubus get pvc {name} -o jsonpath={{.spec.volumeName}}"));
     let uid = cluster.run(&format!("kubus get pod {name} -o jsonpath={{.metadata.uid}}"));
     let mounted = format!("pods/{}/volumes/kubernetes.io~local-volume/{}", uid.trim(), volume.trim());
     sandbox_path("KUBUS_KUBELET_DIR").join(mounted)
 }
 
-fn has_no_loop_device(cluster: &Cluster) {
+pub(super) fn has_no_loop_device(cluster: &Cluster) {
     let home = cluster.home().to_str().unwrap();
     let is_released = || !output(Command::new("losetup").arg("--list")).unwrap().contains(home);
     cluster.wait("the release of the loop devices", LIMIT, || is_released().then_some(()));
@@ -172,7 +171,7 @@ fn a_block_claim_is_a_device_that_grows_and_is_copied_only_at_rest() {
 fn deleted_snapshot_returns_until_it_is_purged_and_an_ephemeral_image_is_not_kept() {
     let (cluster, disks) = cluster_with_disks(&["first"]);
     install_snapshot_api(&cluster);
-    create(&cluster, &sized_claim("data", "standard", "1Mi", json!({})));
+    create(&cluster, &sized_claim("data", "directory", "1Mi", json!({})));
     output_of(&cluster, &pod_with_volume("writer", "echo orders >/v/file", claimed("data"), json!({})));
     create(&cluster, &snapshot("own", "data"));
     let undo =
@@ -194,7 +193,7 @@ fn deleted_snapshot_returns_until_it_is_purged_and_an_ephemeral_image_is_not_kep
         assert_eq!(undo("own"), "");
         shows(&cluster, "volumesnapshot/own", ".status.readyToUse", "true");
     }
-    create(&cluster, &sized_claim("copy", "standard", "1Mi", json!({"dataSource": snapshot_source("own")})));
+    create(&cluster, &sized_claim("copy", "directory", "1Mi", json!({"dataSource": snapshot_source("own")})));
     assert_eq!(output_of(&cluster, &pod_with_volume("reader", "cat /v/file", claimed("copy"), json!({}))), "orders\n");
     delete();
     cluster.run("kubus volume purge data");
@@ -212,55 +211,14 @@ fn deleted_snapshot_returns_until_it_is_purged_and_an_ephemeral_image_is_not_kep
 }
 
 #[test]
-fn space_of_a_claim_outlasts_updates_between_snapshots_and_a_trim() {
-    const PAGE_BYTES: usize = 8_192;
-    let (cluster, _disks) = cluster_with_disks(&["first"]);
-    create(&cluster, &snapshot_class());
-    create(&cluster, &sized_claim("db", "sized", "1Gi", json!({})));
-    create(&cluster, &pod_with_volume("db", IDLE, claimed("db"), json!({})));
-    reaches(&cluster, "db", "Running");
-    let path = mount_point(&cluster, "db").join("table");
-    let mut expected = vec![0; 820 << 20];
-    let table = std::fs::File::create(&path).unwrap();
-    let update = |expected: &mut [u8], round: u8, stride: usize| {
-        for (number, page) in expected.chunks_mut(PAGE_BYTES).enumerate().skip(round.into()).step_by(stride) {
-            // The other pages are zeros, which keeps the snapshots small.
-            if number < 2_000 {
-                page[0] = round;
-            }
-            table.write_all_at(page, (number * PAGE_BYTES) as u64).unwrap();
-        }
-        nix::unistd::syncfs(&table).unwrap();
-    };
-    update(&mut expected, 0, 1);
-    update(&mut expected, 0, 4);
-    // Together these overwrite more than is free.
-    for round in 1..=4 {
-        create(&cluster, &snapshot(&format!("s{round}"), "db"));
-        shows(&cluster, &format!("volumesnapshot/s{round}"), ".status.readyToUse", "true");
-        update(&mut expected, round, 15);
-        cluster.wait("the compaction", LIMIT, || {
-            let usage = nix::sys::statvfs::fstatvfs(&table).unwrap();
-            (usage.blocks_available() * usage.fragment_size() > 170 << 20).then_some(())
-        });
-    }
-
-    let directory = cluster.run("kubus get pv -o jsonpath={.items[0].spec.local.path}");
-    let image = Path::new(directory.trim()).join("btrfs.img");
-    // This fails if the loop device still refuses discards for an earlier block claim.
-    _ = output(Command::new("fstrim").arg(path.parent().unwrap()));
-    cluster.wait("the reservation", LIMIT, || (image.metadata().unwrap().blocks() * 512 >= 1 << 30).then_some(()));
-    assert!(std::fs::read(path).unwrap() == expected);
-}
-
-#[test]
 fn space_of_the_reserve_is_refused_to_a_clone() {
     let (cluster, disks) = cluster_with_disks(&["first"]);
     output(Command::new("mount").args(["-o", "remount,size=100M"]).arg(&disks.0[0])).unwrap();
-    create(&cluster, &claim("data", json!({})));
+    create(&cluster, &claim("data", json!({"storageClassName": "directory"})));
     let fill = "busybox dd if=/dev/urandom of=/v/file bs=1M count=60";
     output_of(&cluster, &pod_with_volume("data", fill, claimed("data"), json!({})));
-    create(&cluster, &claim("clone", json!({"dataSource": {"kind": "PersistentVolumeClaim", "name": "data"}})));
+    let source = json!({"dataSource": {"kind": "PersistentVolumeClaim", "name": "data"}});
+    create(&cluster, &sized_claim("clone", "directory", "1Gi", source));
     create(&cluster, &pod_with_volume("clone", IDLE, claimed("clone"), json!({})));
     shows(&cluster, "events", ".items[*].message", "since it keeps 3 MiB free");
 }
@@ -322,16 +280,31 @@ pub(super) fn acknowledged(node: &str) -> Vec<u64> {
 }
 
 /// Waits for another commit on a node, and returns its number.
-fn next_commit(cluster: &Cluster, node: &str) -> u64 {
+pub(super) fn next_commit(cluster: &Cluster, node: &str) -> u64 {
     let earlier = acknowledged(node).pop();
     cluster.wait("a commit", LIMIT, || acknowledged(node).pop().filter(|newest| Some(*newest) != earlier))
 }
 
 /// Checks that a claim has an intact database with every transaction up to `committed`.
-fn check_database(cluster: &Cluster, claim: &str, committed: u64) {
+pub(super) fn check_database(cluster: &Cluster, claim: &str, committed: u64) {
     let report = output_of(cluster, &database_pod("check", "check", claim));
     assert!(newest_transaction(&report) >= Some(committed), "{claim} lacks {committed}: {report}");
     cluster.run("kubus delete pod check");
+}
+
+/// Returns the bucket and the path of the recovery key.
+pub(super) fn start_backups(cluster: &Cluster) -> (Bucket, String) {
+    let bucket = Bucket::start([127, 0, 0, 1].into());
+    let key = cluster.home().join("recovery.key").display().to_string();
+    let credentials = cluster.manifest("s3.env", "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n");
+    let recipient = cluster.run(&format!("kubus backup key {key}"));
+    cluster.run(&format!(
+        "kubus up --backup-bucket={} --backup-credentials={credentials} --backup-volumes=true --backup-interval=0 \
+         --backup-recipient={}",
+        bucket.url,
+        recipient.trim()
+    ));
+    (bucket, key)
 }
 
 fn cancelled_backup_unlocks_although_its_controller_dies(cluster: &Cluster) {
@@ -357,13 +330,13 @@ fn cancelled_backup_unlocks_although_its_controller_dies(cluster: &Cluster) {
 }
 
 fn overfull_claim_is_restored_only_after_its_expansion(cluster: &Cluster, key: &str) {
-    create(cluster, &sized_claim("overfull", "standard", "1Mi", json!({})));
+    create(cluster, &sized_claim("overfull", "directory", "1Mi", json!({})));
     let script = "busybox dd if=/dev/urandom of=/v/file bs=1M count=17";
     output_of(cluster, &pod_with_volume("fill", script, claimed("overfull"), json!({})));
     cluster.run("kubus backup upload");
     cluster.run("kubus create namespace other");
     let restore = format!(
-        "kubus backup restore-namespace default --key {key} --claim overfull --into other --storage-class standard=ext4"
+        "kubus backup restore-namespace default --key {key} --claim overfull --into other --storage-class directory=ext4"
     );
     let error = cluster.fails(&restore);
     assert!(error.contains("expand the claim"), "{error}");
@@ -382,7 +355,7 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
 
     let committed = next_commit(&cluster, "first");
     create(&cluster, &snapshot("snapshot", "data"));
-    create(&cluster, &sized_claim("restored", "standard", "256Mi", json!({"dataSource": snapshot_source("snapshot")})));
+    create(&cluster, &sized_claim("restored", "directory", "256Mi", json!({"dataSource": snapshot_source("snapshot")})));
     check_database(&cluster, "restored", committed);
     cluster.run("kubus delete volumesnapshot snapshot");
     let snapshots = cluster.home().join("data/nodeagent-first/local-volumes/.snapshots");
@@ -393,16 +366,7 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
     create(&cluster, &sized_claim("clone", "ext4", "256Mi", source));
     check_database(&cluster, "clone", committed);
 
-    let bucket = Bucket::start([127, 0, 0, 1].into());
-    let key = cluster.home().join("recovery.key").display().to_string();
-    let credentials = cluster.manifest("s3.env", "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n");
-    let recipient = cluster.run(&format!("kubus backup key {key}"));
-    cluster.run(&format!(
-        "kubus up --backup-bucket={} --backup-credentials={credentials} --backup-volumes=true --backup-interval=0 \
-         --backup-recipient={}",
-        bucket.url,
-        recipient.trim()
-    ));
+    let (_bucket, key) = start_backups(&cluster);
     let backed_up = next_commit(&cluster, "first");
     cluster.run("kubus backup upload");
 

@@ -259,7 +259,7 @@ impl Sequence {
             Step::Clone => {
                 let first = self.next_commit()?;
                 let source = json!({"dataSource": {"kind": "PersistentVolumeClaim", "name": "data"}});
-                self.create(sized_claim(name, "standard", &self.size(), source))?;
+                self.create(sized_claim(name, "directory", &self.size(), source))?;
                 within(self.read_copy(name)?, &(first..=self.next_commit()?))?;
             }
             Step::Expand => {

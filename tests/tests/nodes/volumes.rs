@@ -80,7 +80,7 @@ fn nested_mounts_survive_updates_and_volumes_are_at_the_kubelet_paths() {
 #[test]
 fn a_container_does_not_restart_on_a_lost_volume() {
     let cluster = cluster(&[]);
-    create(&cluster, &claim("data", json!({})));
+    create(&cluster, &claim("data", json!({"storageClassName": "directory"})));
     let script = "cat /v/file; until [ -e /v/stop ]; do sleep 1; done";
     let mut pod = pod_with_volume("p", script, claimed("data"), json!({"restartPolicy": "Always"}));
     pod["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = json!("part");

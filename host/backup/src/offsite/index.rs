@@ -1,7 +1,6 @@
 //! Publishes what the bucket has, for users without its credentials: the ledger's listing and each claim's ClaimBackup.
 
 use super::catalog::{self, Backup, State};
-use super::local_volume::converted_name;
 use super::manifest::{Manifest, fingerprint};
 use super::restore::{is_damaged, own_manifest};
 use super::signing;
@@ -55,8 +54,7 @@ impl Index {
         let last =
             last.map(|(name, time)| RestorePoint { backup: name.clone(), time: *time, ..RestorePoint::default() });
         let kept = earlier.iter().filter(|point| self.unread.contains_key(&point.backup));
-        let keys = [fingerprint(directory), fingerprint(converted_name(directory))];
-        let read = keys.iter().filter_map(|key| self.points.get(key)).flatten();
+        let read = self.points.get(&fingerprint(directory)).into_iter().flatten();
         let by_name: BTreeMap<_, _> = last.iter().chain(kept).chain(read).map(|point| (&point.backup, point)).collect();
         let mut points: Vec<RestorePoint> = by_name.into_values().rev().cloned().collect();
         // Several backups share the snapshot of a claim that has a longer interval.

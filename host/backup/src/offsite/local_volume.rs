@@ -12,7 +12,7 @@ use kubus_host::Admin;
 use kubus_proto::Reason;
 use kubus_proto::local_data::annotation;
 use kubus_proto::pod::is_finished;
-use kubus_proto::sized_volumes::{FORMAT, Format, SIZED_SUFFIX};
+use kubus_proto::sized_volumes::{FORMAT, Format};
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
 use kubus_proto::time::timestamp;
 use serde_json::{Value, json};
@@ -231,11 +231,6 @@ pub fn path_of(volume: &PersistentVolume) -> Option<&str> {
 pub fn are_bound(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     volume_name_of(claim) == Some(volume.name())
         && claim_ref(volume).is_some_and(|reference| reference.uid == claim.metadata.uid)
-}
-
-/// The name that a volume's directory had before it was converted to or from a sized one.
-pub fn converted_name(directory: &str) -> String {
-    directory.strip_suffix(SIZED_SUFFIX).map_or_else(|| format!("{directory}{SIZED_SUFFIX}"), str::to_owned)
 }
 
 pub fn volume_name_of(claim: &PersistentVolumeClaim) -> Option<&str> {

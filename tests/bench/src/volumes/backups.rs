@@ -62,7 +62,7 @@ impl Bucket {
 pub fn measure(cluster: &Cluster) -> anyhow::Result<()> {
     let bucket = Bucket::start(cluster)?;
     let objects = bucket.directory.path().join("objects/backups");
-    let files = mount(cluster, "btrfs")?;
+    let files = mount(cluster, "standard")?;
     (0..FILES).try_for_each(|number| write_random(&files.join(number.to_string()), DATA_BYTES / FILES))?;
     for round in 0..=ROUNDS {
         let name = if round == 0 { "first backup" } else { "backup of a 1% change" };

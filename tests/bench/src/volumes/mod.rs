@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const NODES: [&str; 2] = ["first", "first-m02"];
-const CLASSES: [&str; 3] = ["standard", "btrfs", "ext4"];
+const CLASSES: [&str; 3] = ["directory", "standard", "ext4"];
 const ROUNDS: usize = 3;
 const DATA_BYTES: u64 = 2_000 << 20;
 /// Notes the machine's uptime ten times a second, and changes a page of the file `large` once that exists.
@@ -39,7 +39,7 @@ pub fn measure(only: Option<Only>, files: usize) -> anyhow::Result<()> {
         writes::measure(&start(&CLASSES))?;
     }
     if includes(Only::Backups) {
-        backups::measure(&start(&["btrfs"]))?;
+        backups::measure(&start(&["standard"]))?;
     }
     if includes(Only::Moves) {
         CLASSES.into_iter().try_for_each(|class| measure_moves(&start(&[class]), class))?;
@@ -66,7 +66,7 @@ fn start(classes: &[&str]) -> Cluster {
             json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
                 "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}}),
         ];
-        if *name != CLASSES[0] {
+        if *name == "ext4" {
             let mut class = cluster.json("get storageclass standard");
             class["metadata"] = json!({"name": name});
             class["parameters"] = json!({"enforceSize": "true", "fsType": name});

@@ -1,7 +1,6 @@
 //! Chooses the backup to restore, or refuses to guess. Pure.
 
 use crate::offsite::catalog::{Backup, State};
-use crate::offsite::local_volume::converted_name;
 use crate::offsite::manifest::{Manifest, Snapshot, fingerprint};
 use crate::offsite::survey::LocalVolume;
 use anyhow::{Context, bail, ensure};
@@ -64,30 +63,17 @@ impl Candidate {
         is_related && self.signer().is_some() && self.rank() > other.rank()
     }
 
-    /// The name that it has for the volume in `directory`, which may have been converted since.
-    pub fn stored_as(&self, directory: &str) -> String {
-        let has =
-            |name: &str| self.manifest().is_some_and(|manifest| manifest.volumes.contains_key(&fingerprint(name)));
-        let converted = converted_name(directory);
-        if !has(directory) && has(&converted) { converted } else { directory.to_owned() }
-    }
-
-    /// The key of that volume in its manifest.
-    pub fn key_of(&self, directory: &str) -> String {
-        fingerprint(self.stored_as(directory))
-    }
-
     /// The node whose archive has the volume in `directory`. Without a manifest, that can only be its present `node`.
     pub fn holder<'a>(&'a self, directory: &str, node: &str) -> Option<&'a String> {
         match self.manifest() {
-            Some(manifest) => manifest.volumes.get(&self.key_of(directory)),
+            Some(manifest) => manifest.volumes.get(&fingerprint(directory)),
             None => self.backup.nodes.iter().find(|archived| *archived == node),
         }
     }
 
     /// The volume's snapshot, if this is an incremental backup that has one.
     pub fn snapshot_of(&self, volume: &LocalVolume) -> Option<&Snapshot> {
-        self.manifest()?.snapshots.get(&self.key_of(volume.directory()))
+        self.manifest()?.snapshots.get(&fingerprint(volume.directory()))
     }
 
     /// The time that its data of the volume is from.
@@ -97,7 +83,7 @@ impl Candidate {
 
     /// Whether the volume changed while this backup read it.
     pub fn is_inconsistent(&self, volume: &LocalVolume) -> bool {
-        self.manifest().is_some_and(|manifest| manifest.inconsistent.contains(&self.key_of(volume.directory())))
+        self.manifest().is_some_and(|manifest| manifest.inconsistent.contains(&fingerprint(volume.directory())))
     }
 
     /// An [`Inconsistent`] that offers the newest consistent copy among `others`, which all have the volume.
@@ -342,23 +328,6 @@ mod tests {
             let volume = LocalVolume::example(serde_json::json!({}), "node", name);
             let found = as_of(&volume, &all[chosen], &all).ok().map(|(from, _)| from.rank());
             assert_eq!(found, expected.map(|index: usize| all[index].rank()), "{name} as of {chosen}");
-        }
-    }
-
-    #[test]
-    fn converted_claim_finds_the_backups_of_its_other_format() {
-        let mut all: Vec<Candidate> = ["a full k 0 1", "a full k 0 2"].iter().enumerate().map(candidate).collect();
-        let names = ["uid", "uid.sized"];
-        for (candidate, name) in all.iter_mut().zip(names) {
-            let Proof::Signed { manifest, .. } = &mut candidate.proof else { panic!("unsigned") };
-            manifest.volumes.insert(fingerprint(name), "node".to_owned());
-        }
-        for present in names {
-            let volume = LocalVolume::example(serde_json::json!({}), "node", present);
-            for (candidate, name) in all.iter().zip(names) {
-                let (from, _) = for_volume(&volume, None, Some(candidate.backup.time), &all, Some("k")).expect("found");
-                assert_eq!(from.stored_as(present), name);
-            }
         }
     }
 

@@ -5,12 +5,11 @@ use crate::offsite::copies;
 use crate::offsite::survey::{LocalVolume, NodeFacts, Presence, Survey};
 use kubus_client::HasMetadata;
 use kubus_host::{Admin, Request};
-use kubus_proto::sized_volumes::SIZED_SUFFIX;
+use kubus_proto::sized_volumes::is_sized;
 
 pub fn read(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) -> anyhow::Result<Facts> {
     let is_present = survey.presence(volume) == Presence::Present;
     let listing = survey.listings.get(&volume.node);
-    let is_sized = volume.directory().ends_with(SIZED_SUFFIX);
     Ok(Facts {
         claim: volume.claim(),
         node: volume.node.clone(),
@@ -22,7 +21,8 @@ pub fn read(admin: &Admin, survey: &Survey, volume: &LocalVolume, target: &str) 
         pods: volume.pods(admin)?.iter().map(|pod| pod.name().to_owned()).collect(),
         target: target.to_owned(),
         target_responds: survey.host_of(target).is_some(),
-        target_supports_format: !is_sized || survey.nodes.get(target).is_some_and(|node| node.has_sized_volumes),
+        target_supports_format: !is_sized(&volume.decoded)
+            || survey.nodes.get(target).is_some_and(|node| node.has_sized_volumes),
     })
 }
 

@@ -157,7 +157,7 @@ fn choose(
         from_node: volume.node.clone(),
         to_node: target.to_owned(),
         directory: if spec.into.is_some() { beside::directory(run, volume) } else { volume.directory().to_owned() },
-        needs_unpacking: sources.chosen.stored_as(stored) != volume.directory(),
+        needs_unpacking: stored.directory() != volume.directory(),
         ..RestoreStatus::default()
     };
     run.save(|status| status.restore = Some(chosen))

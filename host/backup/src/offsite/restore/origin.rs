@@ -4,13 +4,11 @@
 //! is in no listing, and a purge renames a copy before it removes a file.
 
 use super::choice::{Candidate, Inconsistent};
-use crate::offsite::local_volume::converted_name;
 use crate::offsite::survey::{LocalVolume, Survey};
 use anyhow::{anyhow, bail, ensure};
 use jiff::Timestamp;
 use kubus_api::volume_restore::RestoreSpec;
 use kubus_host::archive::OldCopy;
-use kubus_proto::sized_volumes::SIZED_SUFFIX;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Origin<'a> {
@@ -38,14 +36,6 @@ impl<'a> Origin<'a> {
         match self {
             Self::Backup { from, .. } => Some(from.time_of(volume)),
             Self::OldCopy { copy, .. } => Timestamp::from_millisecond(copy.moved_ms?).ok(),
-        }
-    }
-
-    /// The name that the volume's directory has there.
-    pub fn stored_as(&self, volume: &LocalVolume) -> String {
-        match self {
-            Self::Backup { from, .. } => from.stored_as(volume.directory()),
-            Self::OldCopy { copy, .. } => copy.name.clone(),
         }
     }
 
@@ -96,18 +86,15 @@ pub fn choose<'a>(
     copies: Copies<'_>,
 ) -> anyhow::Result<Sources<'a>> {
     let mut others = Vec::new();
-    let converted = converted_name(volume.directory());
     for (node, listing) in &survey.listings {
         // The directory's name has the claim's UID.
-        let own = listing.old_copies.iter().filter(|copy| copy.name == volume.directory() || copy.name == converted);
+        let own = listing.old_copies.iter().filter(|copy| copy.name == volume.directory());
         others.extend(own.map(|copy| Origin::OldCopy { node, copy }));
     }
     if let Ok((from, holder)) = backup {
         others.push(Origin::Backup { from, holder });
     }
     let is_usable = |origin: &Origin<'_>| match (origin, copies) {
-        // An image cannot become a directory.
-        (Origin::OldCopy { copy, .. }, _) if copy.name == converted && converted.ends_with(SIZED_SUFFIX) => false,
         (Origin::Backup { .. }, _) | (_, Copies::All) => true,
         (Origin::OldCopy { node, .. }, Copies::OnNode(target)) => *node == target,
         (Origin::OldCopy { .. }, Copies::Ignored) => false,
@@ -204,7 +191,7 @@ mod tests {
     /// The source of a claim that goes to `a`. Its backup is from the second 10. A copy is `NODE:DIRECTORY:SECOND`.
     fn outcome(words: &str) -> String {
         let has = |word: &str| words.split(' ').any(|found| found == word);
-        let volume = LocalVolume::example(json!({}), "lost", if has("sized") { "/v/uid.sized" } else { "/v/uid" });
+        let volume = LocalVolume::example(json!({}), "lost", "/v/uid");
         let mut survey = Survey::default();
         for word in words.split(' ') {
             let [node, name, second] = word.split(':').collect::<Vec<_>>()[..] else { continue };
@@ -249,8 +236,6 @@ mod tests {
     fn claim_gets_its_newest_source_of_known_age() {
         for (words, expected) in [
             ("a:uid:11", "copy on a"),
-            ("a:uid:11 sized", "copy on a"),
-            ("a:uid.sized:11", "backup, 1 more"),
             ("a:uid:10", "backup, 1 more"),
             ("a:uid:unknown", "backup, 1 more"),
             ("a:other-uid:11", "backup, 0 more"),

@@ -64,7 +64,7 @@ pub fn run(admin: &Admin, source: &Source, survey: &Survey, transfer: &Transfer<
     let mut written = Written::default();
     let mut fills = Vec::new();
     for volume in volumes {
-        let stored_as = transfer.origin.stored_as(&volume.with_source(transfer.from_volume));
+        let stored_as = transfer.from_volume.unwrap_or(volume.directory()).to_owned();
         let fill = Fill { volume, stored_as, has_data: has_data(survey, volume) };
         fill.check_idle(admin)?;
         fills.push(fill);

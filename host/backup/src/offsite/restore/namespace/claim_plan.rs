@@ -6,7 +6,6 @@ use super::marks::{DATA_REPLACED, Marks, RESTORED_FROM, RESTORING};
 use super::placement::{Place, Placement, class_of};
 use super::target::{Target, claims_path, pods_path};
 use crate::mapping::{Mapping, Object};
-use crate::offsite::local_volume::converted_name;
 use crate::offsite::restore::origin::{self, Copies, Origin, Sources};
 use crate::offsite::survey::{LocalVolume, Presence, uses_claim};
 use crate::volume_move::capacity_bytes;
@@ -47,7 +46,7 @@ pub struct ClaimStep<'a> {
 
 /// The name of a directory has the UID of its first claim, also after an undo.
 fn is_same_volume(live: &LocalVolume, original: &LocalVolume) -> bool {
-    live.directory() == original.directory() || live.directory() == converted_name(original.directory())
+    live.directory() == original.directory()
 }
 
 pub struct ClaimPlanner<'a> {
@@ -256,8 +255,7 @@ impl<'a> ClaimPlanner<'a> {
     }
 
     fn check_replacement(&self, volume: &LocalVolume, original: &LocalVolume) -> anyhow::Result<()> {
-        let is_smaller =
-            volume.directory().ends_with(SIZED_SUFFIX) && capacity_bytes(volume) < capacity_bytes(original);
+        let is_smaller = volume.annotation(FORMAT).is_some() && capacity_bytes(volume) < capacity_bytes(original);
         ensure!(
             !is_smaller && volume_object(volume).is_block() == volume_object(original).is_block(),
             "it is smaller than in the backup, or has another volumeMode; first delete it"

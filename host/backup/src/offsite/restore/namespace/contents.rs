@@ -7,6 +7,7 @@ use super::target::Target;
 use crate::mapping::selection::omission;
 use crate::mapping::{CLAIM, Object, warn_if_damaged};
 use crate::offsite::known_signers;
+use crate::offsite::manifest::fingerprint;
 use crate::offsite::restic::Policy;
 use crate::offsite::restore::choice::{self, Candidate, Proof};
 use crate::offsite::restore::source::Source;
@@ -122,7 +123,7 @@ impl Contents {
     /// Whether the manifest says that pods could write while the volume was backed up.
     pub fn was_read_live(&self, volume: &LocalVolume) -> bool {
         let from = self.backup_of(volume);
-        let key = from.key_of(volume.directory());
+        let key = fingerprint(volume.directory());
         from.manifest().is_some_and(|manifest| manifest.point_in_time.get(&key) == Some(&false))
     }
 

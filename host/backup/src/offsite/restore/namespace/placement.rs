@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_client::HasMetadata;
-use kubus_proto::sized_volumes::{Capacity, Format, SIZED_SUFFIX, format_for};
+use kubus_proto::sized_volumes::{Capacity, Format, format_for, gives_thin, is_reserved};
 use kubus_proto::storage::{LOCAL_PROVISIONER, class_of_claim};
 use std::collections::BTreeMap;
 
@@ -18,6 +18,7 @@ pub struct Place {
     pub node: String,
     pub class: String,
     pub format: Option<Format>,
+    pub is_thin: bool,
     pub bytes: u64,
 }
 
@@ -26,7 +27,7 @@ pub struct Placement<'a> {
     to_node: Option<&'a str>,
     /// The new node for each earlier one. Claims that shared a node may share a pod, so they stay together.
     successors: BTreeMap<String, String>,
-    /// The bytes of the sized volumes that were placed on each node.
+    /// The bytes of the reserved volumes that were placed on each node.
     placed: BTreeMap<String, u64>,
 }
 
@@ -63,9 +64,12 @@ impl<'a> Placement<'a> {
             "the StorageClass {} cannot take its data; choose a suitable one of {LOCAL_PROVISIONER} with --storage-class",
             class.name()
         );
+        // As with the provisioner, a node that cannot have a thin volume gives a directory.
+        let format = format.filter(|format| !gives_thin(class, *format) || self.capacity(node).supports(*format));
+        let is_thin = format.is_some_and(|format| gives_thin(class, format));
         let bytes = format.map_or(bytes, |format| format.image_bytes(bytes));
         ensure!(self.responds(node), "no host with the node {node} responds; choose a node with --to-node NODE");
-        if let Some(format) = format {
+        if let Some(format) = format.filter(|_| !is_thin) {
             ensure!(
                 self.capacity(node).supports(format) && bytes <= self.room(node),
                 "{node} cannot hold a {} volume of {} MiB; see --to-node, --storage-class and `kubus volume purge`",
@@ -74,7 +78,7 @@ impl<'a> Placement<'a> {
             );
             *self.placed.entry(node.to_owned()).or_default() += bytes;
         }
-        Ok(Place { node: node.to_owned(), class: class.name().to_owned(), format, bytes })
+        Ok(Place { node: node.to_owned(), class: class.name().to_owned(), format, is_thin, bytes })
     }
 
     pub fn is_usable(&self, node: &Object, earlier: &str) -> bool {
@@ -106,7 +110,7 @@ impl<'a> Placement<'a> {
     }
 
     fn room(&self, node: &str) -> u64 {
-        let sized = self.target.survey.volumes_of(node).filter(|volume| volume.directory().ends_with(SIZED_SUFFIX));
+        let sized = self.target.survey.volumes_of(node).filter(|volume| is_reserved(&volume.decoded));
         sized
             .map(capacity_bytes)
             .chain(self.placed.get(node).copied())

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Node;
 use kubus_client::HasMetadata;
 use kubus_host::Admin;
 use kubus_proto::quantity::Quantity;
-use kubus_proto::sized_volumes::{FORMAT, Format, SIZED_SUFFIX};
+use kubus_proto::sized_volumes::{FORMAT, Format, SIZED_SUFFIX, THIN};
 use serde_json::{Value, json};
 
 /// With a namespace, a UID and a suffix, this much of a claim's name fits into a directory's name.
@@ -48,6 +48,7 @@ pub fn new_volume(author: &Author, claim: &Object, mut original: Value, place: &
     volume["metadata"]["name"] = json!(claim.volume_name());
     if let Some(format) = place.format {
         volume["metadata"]["annotations"][FORMAT] = json!(format.name());
+        volume["metadata"]["annotations"][THIN] = json!(place.is_thin.to_string());
         volume["spec"]["capacity"]["storage"] = json!(Quantity::from_bytes(place.bytes.try_into()?).to_string());
     }
     volume["spec"]["storageClassName"] = json!(place.class);
