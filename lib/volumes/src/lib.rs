@@ -5,7 +5,7 @@
 //! | `NAME/` | The files of a plain volume |
 //! | `NAME.sized/btrfs.img`, `ext4.img` | A file system whose directory `files` is the volume |
 //! | `NAME.sized/block.img` | A block volume |
-//! | `NAME.sized/files/` | Files that a restore has brought, and that go into an image before their next use |
+//! | `NAME.sized/files/` | Files that a restore or an undo has brought, and that go into an image before their next use |
 //! | `NAME/btrfs.img` | The image of a converted volume, if `.converted/` has the token in its link `.kubus-converted` |
 //! | `.snapshots/ID/` | `files/` or `block.img`, and `snapshot.json` |
 //! | `.moves/NAME/`, `.conversions/NAME/` | The state of a move or a conversion, and on its target the copy |
@@ -24,6 +24,7 @@ mod mounts;
 mod moves;
 pub mod old_copies;
 mod room;
+mod shed;
 mod snapshots;
 mod space;
 mod staging;

@@ -108,6 +108,9 @@ fn rename_aside(directory: &Path, mark: &str) -> io::Result<Option<PathBuf>> {
     if directory.symlink_metadata().is_err() {
         return Ok(None);
     }
+    if let Err(error) = Volume::at(directory).trim() {
+        tracing::debug!(directory = %directory.display(), %error, "an old copy keeps its reserved blocks");
+    }
     let aside = place_aside(directory, mark)?;
     rename_durably(directory, &aside).map(|()| Some(aside))
 }

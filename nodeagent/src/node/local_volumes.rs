@@ -10,7 +10,7 @@ pub(crate) use kubus_proto::local_data::annotation;
 use crate::api::{ApiFailure, Change, NodeApi};
 use crate::eviction::signal::Signal;
 use crate::eviction::threshold::Threshold;
-use crate::pod::volumes::{Cause, helper};
+use crate::pod::volumes::{Cause, blocking, helper};
 use crate::runtime::Runtime;
 use deleted::Deleted;
 use futures::StreamExt;
@@ -20,9 +20,9 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kept::Kept;
 use kubus_api::kept_data::EPHEMERAL;
 use kubus_proto::local_data::{DELETED_VOLUMES, MOVING_TO, PURGE_PREFIX, UNDELETE};
-use kubus_proto::sized_volumes::is_sized;
+use kubus_proto::sized_volumes::{is_sized, is_thin};
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
-use kubus_volumes::{Users, old_copies, refuse_mount_at, refuse_mounts_below};
+use kubus_volumes::{Users, Volume, old_copies, refuse_mount_at, refuse_mounts_below};
 use serde_json::{Map, Value, json};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -221,6 +221,12 @@ impl Reclaimer {
             if annotation(&volume.metadata, EPHEMERAL).is_some() {
                 helper::remove(self.runtime.as_ref(), &path).await?;
             } else {
+                let data = Volume::at(&path);
+                if is_thin(volume)
+                    && let Err(error) = blocking(move || data.shed()).await
+                {
+                    tracing::warn!(path = %path.display(), %error, "a deleted volume keeps its reserved blocks");
+                }
                 self.deleted.keep(self.runtime.as_ref(), volume, &path).await?;
             }
             // First, so that an undo finds either the volume or its entry. A refusal must not keep the volume forever.

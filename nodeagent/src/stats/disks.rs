@@ -234,7 +234,9 @@ fn measure_btrfs(link: &Path, limit_bytes: u64) -> Option<(DiskUsage, u64)> {
     // Files may share blocks.
     let used_bytes = volumes::size(&link.canonicalize().ok()?).min(occupied_bytes);
     let available_bytes = disk.available_bytes.min(limit_bytes.saturating_sub(used_bytes));
-    Some((DiskUsage { capacity_bytes: limit_bytes, available_bytes, ..disk }, used_bytes))
+    // The node's disk may end before the claim's size does.
+    let capacity_bytes = limit_bytes.min(used_bytes + available_bytes);
+    Some((DiskUsage { capacity_bytes, available_bytes, ..disk }, used_bytes))
 }
 
 /// A directory's file system and the bytes that it uses. Only one that shares its file system is walked.

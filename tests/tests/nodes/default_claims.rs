@@ -47,12 +47,34 @@ fn claim_larger_than_the_disk_spares_its_neighbour_and_returns_deleted_space() {
     assert!(write(&cluster, "greedy", "log", 1_800).unwrap_err().contains("No space left"));
     assert!(available_bytes(&disks.0[0]) > 20 << 20);
     write(&cluster, "neighbour", "orders", 150).unwrap();
+    cluster.wait("the diagnosis", LIMIT, || {
+        text(&cluster.kubus(&["why", "pvc/greedy"]).stdout).contains("the disk of first is short").then_some(())
+    });
 
     cluster.run("kubus exec greedy -- busybox rm /v/log");
     cluster.run("kubus exec greedy -- busybox sync");
     let timeout = std::time::Duration::from_secs(120);
     cluster.wait("the deleted file's space", timeout, || (available_bytes(&disks.0[0]) > 700 << 20).then_some(()));
     cluster.wait("room for the neighbour", LIMIT, || write(&cluster, "neighbour", "orders", 600).ok());
+}
+
+#[test]
+fn deleted_claims_reserve_nothing_and_return_with_their_files() {
+    let (cluster, disks) = cluster_with_disks(&["first"]);
+    let empty_disk = available_bytes(&disks.0[0]);
+    let claims = [("small", 1), ("large", 40)];
+    for (name, mebibytes) in claims {
+        start(&cluster, name, "standard", "1Gi");
+        write(&cluster, name, "file", mebibytes).unwrap();
+        cluster.run(&format!("kubus delete pod/{name} pvc/{name}"));
+        cluster.wait_for("kubus volume deleted", LIMIT, |list| list.contains(name));
+    }
+    assert!(empty_disk - available_bytes(&disks.0[0]) < 100 << 20);
+    for (name, mebibytes) in claims {
+        cluster.run(&format!("kubus undo pvc/{name}"));
+        let reader = pod_with_volume(name, "busybox wc -c </v/file", claimed(name), json!({}));
+        assert_eq!(output_of(&cluster, &reader).trim(), (mebibytes << 20).to_string());
+    }
 }
 
 #[test]
@@ -127,7 +149,7 @@ fn converted_database_keeps_its_commits_and_its_backups() {
     cluster.run("kubus cordon first-m02");
     let _bucket = start_backups(&cluster);
     create(&cluster, &sized_claim("data", "directory", "1Mi", json!({})));
-    let fill = "busybox dd if=/dev/zero of=/v/large bs=1M count=300";
+    let fill = "busybox dd if=/dev/urandom of=/v/large bs=1M count=300";
     output_of(&cluster, &pod_with_volume("fill", fill, claimed("data"), json!({})));
     create(&cluster, &bank(database_pod("", "write", "data")));
     let backed_up = next_commit(&cluster, "first");

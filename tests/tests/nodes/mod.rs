@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod application_backups;
-mod default_claims;
 mod applications;
+mod default_claims;
 mod logs;
 mod plugins;
 mod pod_spec;

@@ -355,7 +355,10 @@ fn a_live_database_is_intact_in_its_snapshot_its_clone_its_backup_and_after_a_mo
 
     let committed = next_commit(&cluster, "first");
     create(&cluster, &snapshot("snapshot", "data"));
-    create(&cluster, &sized_claim("restored", "directory", "256Mi", json!({"dataSource": snapshot_source("snapshot")})));
+    create(
+        &cluster,
+        &sized_claim("restored", "directory", "256Mi", json!({"dataSource": snapshot_source("snapshot")})),
+    );
     check_database(&cluster, "restored", committed);
     cluster.run("kubus delete volumesnapshot snapshot");
     let snapshots = cluster.home().join("data/nodeagent-first/local-volumes/.snapshots");

@@ -8,9 +8,11 @@ pub const NOT_ONE_TIME: &str = "BackupNotPointInTime";
 
 /// Why a volume's backup may have a state that it never had, and the remedy.
 pub fn changed_while_read(volume: &LocalVolume) -> String {
-    let remedy = match volume.annotation(FORMAT) == Some(Format::Block.name()) {
-        true => "move it to a node that keeps its local volumes on XFS or Btrfs",
-        false => "clone it into a StorageClass with enforceSize: \"true\" and fsType: btrfs",
+    let (namespace, claim) = volume.claim_key();
+    let remedy = match volume.annotation(FORMAT).and_then(Format::from_name) {
+        None => format!("run `kubus volume convert {claim} -n {namespace}`"),
+        Some(Format::Block) => "move it to a node that keeps its local volumes on XFS or Btrfs".to_owned(),
+        Some(_) => "clone it into a class with Btrfs, such as the default one".to_owned(),
     };
     format!("it changed while it was read; {remedy}, or dump its data with kubus.io/backup-before")
 }

@@ -10,6 +10,7 @@ use crate::text::enumerate;
 use crate::typed::{Claim, OrEmpty, Pod};
 use crate::view::{NODE, View};
 use kubus_proto::duration::human;
+use kubus_proto::quantity::Quantity;
 use kubus_telemetry::{KernelState, Space};
 
 /// The labels of a claim that is meant to be full. kube-prometheus' rules honour them too.
@@ -43,6 +44,12 @@ fn measured(line: Phrase) -> Finding {
     Finding::healthy("").evidence([line])
 }
 
+/// Whether a claim has much less room than its size. No file system takes a fifth for itself.
+fn is_limited_by_disk(claim: &Claim, space: &Space) -> bool {
+    let size = claim.status.capacity.as_ref().and_then(|capacity| Quantity::parse(&capacity.get("storage")?.0).ok());
+    size.is_some_and(|size| space.bytes.total < size.value().unsigned_abs() / 5 * 4)
+}
+
 pub fn of_claim(view: &View, claim: Claim) -> Option<Finding> {
     if claim.status.phase.or_empty() != "Bound" {
         return None;
@@ -65,8 +72,17 @@ pub fn of_claim(view: &View, claim: Claim) -> Option<Finding> {
         let inner = disk_warning(&space)?.about(ObjectRef::new(NODE, "", &space.node));
         return Some(Finding::through(phrase!("is on a disk that {}", predicate), inner).evidence([usage]));
     }
-    let patch = r#"-p '{"spec":{"resources":{"requests":{"storage":"SIZE"}}}}'    # or delete files"#;
     let finding = Finding::unhealthy(if is_full { "VolumeFull" } else { "VolumeFillingUp" }, predicate);
+    if is_limited_by_disk(&claim, &space) {
+        let cause =
+            phrase!("it cannot grow to its size, since the disk of {} is short of space", Name(space.node.clone()));
+        return Some(
+            finding
+                .evidence([cause])
+                .next("kubus volume deleted -A    # purge those, free the disk, or move the claim"),
+        );
+    }
+    let patch = r#"-p '{"spec":{"resources":{"requests":{"storage":"SIZE"}}}}'    # or delete files"#;
     Some(finding.next(format!("{} {patch}", claim.reference().command("patch"))))
 }
 
