@@ -3,14 +3,32 @@
 //! A part exists for readers only while a head counts it. So new parts are written before the atomic batch that has their
 //! head, and old ones are removed after it. A crash in between leaves parts without a head, which the next compaction omits.
 //! Inside the batch, sled would apply them in random order and keep every version of their pages until its end.
+//!
+//! sled appends a change of a row to its log, but writes the whole page again when it splits or merges it, and at every
+//! tenth change. So a large value is spread out with empty parts, until none of that happens to a page with data:
+//!
+//! - A page has nine rows after a split. If every second one has data, its tenth change removes the last of them.
+//! - The pages that the value shares with its neighbours have only its empty parts.
+//!
+//! Readers join parts of any size, so every release reads this layout.
 
 use super::disk::{Batch, DiskError};
 use sled::IVec;
 
-/// Maximum size of a sled value in bytes; larger values are split into parts. sled caches hundreds of pages regardless
-/// of its limit, each with about twenty values, so values must be small. With the 8 bytes that sled adds, a part fills an
-/// allocation of 4 KiB. Readers accept parts of any size.
+/// Values above this many bytes are split into parts. sled caches hundreds of pages regardless of its limit, each with
+/// about twenty values, so values must be small. With the 8 bytes that sled adds, a part fills an allocation of 4 KiB.
 pub(super) const PART_BYTES: usize = (4 << 10) - 8;
+/// Values above this many bytes are spread out. For smaller ones, the empty parts would cost more than they save.
+const SPREAD_BYTES: usize = 16 << 10;
+/// Size of the parts with data in such a value, in bytes. Up to five share a page, and each page costs a few KiB of writes
+/// to sled's index.
+const SPREAD_PART_BYTES: usize = (16 << 10) - 8;
+/// The most rows that sled keeps in one page.
+pub(super) const PAGE_ROWS: usize = 16;
+/// Empty parts before the data. A split leaves up to this many rows of the value in the page before it.
+const LEADING_PARTS: usize = PAGE_ROWS / 2;
+/// Empty parts after the data. The next value is inserted into the last page, which may be full.
+const TRAILING_PARTS: usize = PAGE_ROWS;
 /// Key prefix of parts.
 pub(super) const PREFIX: u8 = b'~';
 /// First byte of a value that is stored whole.
@@ -34,11 +52,11 @@ impl<'a> Head<'a> {
         }
     }
 
-    fn for_value(value: &'a [u8]) -> Result<Self, DiskError> {
-        if value.len() <= PART_BYTES {
+    fn for_value(value: &'a [u8], parts: &[&[u8]]) -> Result<Self, DiskError> {
+        if parts.is_empty() {
             return Ok(Self::Whole(value));
         }
-        let count = u16::try_from(value.len().div_ceil(PART_BYTES));
+        let count = u16::try_from(parts.len());
         count.map(Self::Split).map_err(|_| DiskError::Failed("a value is too large".to_owned()))
     }
 
@@ -61,6 +79,21 @@ pub(super) fn part_key(key: &[u8], part: u16) -> Vec<u8> {
     [&[PREFIX], key, &part.to_be_bytes()].concat()
 }
 
+/// The parts of `value`, or none if it is stored whole. If it is spread out, only parts with even numbers have data.
+fn split(value: &[u8]) -> Vec<&[u8]> {
+    const EMPTY: &[u8] = &[];
+    if value.len() <= PART_BYTES {
+        return Vec::new();
+    }
+    if value.len() <= SPREAD_BYTES {
+        return value.chunks(PART_BYTES).collect();
+    }
+    let mut parts = vec![EMPTY; LEADING_PARTS];
+    parts.extend(value.chunks(SPREAD_PART_BYTES).flat_map(|data| [data, EMPTY]));
+    parts.extend(std::iter::repeat_n(EMPTY, TRAILING_PARTS - 1));
+    parts
+}
+
 /// The sled writes of one batch, in the order of the fields.
 #[derive(Default)]
 pub(super) struct Plan {
@@ -70,28 +103,34 @@ pub(super) struct Plan {
     pub rows: Vec<(Vec<u8>, Option<IVec>)>,
     /// Whether `rows` may be written one by one.
     pub in_order: bool,
-    /// Parts that no head counts any more.
+    /// Parts that no head counts any more. Those with even numbers come first, so that pages have no data when sled merges them.
     pub old_parts: Vec<Vec<u8>>,
 }
 
 /// Plans `batch`. `stored_parts` returns the number of parts that a key has now.
 pub(super) fn plan(batch: Batch, stored_parts: impl Fn(&[u8]) -> Result<u16, DiskError>) -> Result<Plan, DiskError> {
     let mut plan = Plan { in_order: batch.in_order, ..Plan::default() };
+    let mut odd_parts = Vec::new();
     for (key, value) in batch.writes {
-        let head = value.as_deref().map(Head::for_value).transpose()?;
+        let parts = split(value.as_deref().unwrap_or_default());
+        let head = value.as_deref().map(|value| Head::for_value(value, &parts)).transpose()?;
         let new_count = head.as_ref().map_or(0, Head::part_count);
         let old_count = stored_parts(&key)?;
         plan.in_order &= head.is_some() && old_count == 0;
-        for (part, bytes) in (0..new_count).zip(value.as_deref().unwrap_or_default().chunks(PART_BYTES)) {
+        for (part, bytes) in (0..new_count).zip(parts) {
             if part < old_count {
                 plan.rows.push((part_key(&key, part), Some(bytes.into())));
             } else {
                 plan.new_parts.push((part_key(&key, part), bytes.into()));
             }
         }
-        plan.old_parts.extend((new_count..old_count).map(|part| part_key(&key, part)));
+        for part in new_count..old_count {
+            let removed = if part.is_multiple_of(2) { &mut plan.old_parts } else { &mut odd_parts };
+            removed.push(part_key(&key, part));
+        }
         plan.rows.push((key, head.as_ref().map(Head::encode)));
     }
+    plan.old_parts.append(&mut odd_parts);
     Ok(plan)
 }
 
@@ -138,9 +177,23 @@ mod tests {
     }
 
     #[test]
+    fn spread_value_has_data_only_in_even_parts_and_away_from_its_ends() {
+        for size in [SPREAD_BYTES + 1, 2 * SPREAD_PART_BYTES, 500_000] {
+            let value: Vec<u8> = (0..size).map(|i| (i % 251) as u8).collect();
+            let parts = split(&value);
+            assert!(parts.concat() == value, "{size}");
+            let inner = LEADING_PARTS..parts.len() - TRAILING_PARTS;
+            for (number, part) in parts.iter().enumerate() {
+                assert_eq!(!part.is_empty(), number.is_multiple_of(2) && inner.contains(&number), "{number} of {size}");
+            }
+        }
+    }
+
+    #[test]
     fn crash_at_any_step_leaves_the_old_or_the_new_value() {
-        let sizes = [None, Some(0), Some(PART_BYTES), Some(PART_BYTES + 1), Some(4 * PART_BYTES)];
-        for (old_size, new_size) in sizes.into_iter().flat_map(|old| sizes.map(|new| (old, new))) {
+        let sizes = [0, PART_BYTES, PART_BYTES + 1, 4 * PART_BYTES, SPREAD_BYTES + 1, 3 * SPREAD_BYTES];
+        let sizes = || sizes.into_iter().map(Some).chain([None]);
+        for (old_size, new_size) in sizes().flat_map(|old| sizes().map(move |new| (old, new))) {
             for in_order in [false, true] {
                 let old = old_size.map(|size| vec![1; size]);
                 let new = new_size.map(|size| vec![2; size]);

@@ -5,7 +5,7 @@ use super::disk::{Batch, Disk, DiskError, Row, Rows};
 use super::eviction::Eviction;
 use super::headroom::{self, Pressure, Room};
 use super::journal::{self, JOURNAL_FILE};
-use super::parts::{self, Head, PART_BYTES, Plan, part_key};
+use super::parts::{self, Head, PAGE_ROWS, PART_BYTES, Plan, part_key};
 use super::space::Space;
 use std::fs::File;
 use std::io::ErrorKind;
@@ -18,10 +18,8 @@ use std::time::{Duration, Instant};
 /// depends on [`Eviction`] and the page size.
 const CACHE_BYTES: u64 = 8 << 20;
 /// Size of sled's segments and write buffers, in bytes. A page larger than a quarter of this would go to a blob file,
-/// which sled never syncs. With [`PART_BYTES`] and at most twenty values per page, no page is that large.
+/// which sled never syncs. With parts of up to 16 KiB and at most twenty values per page, no page is that large.
 const SEGMENT_BYTES: usize = 2 << 20;
-/// The most rows that sled keeps in one page.
-const PAGE_ROWS: usize = 16;
 /// Rows scanned before [`Eviction`] starts. Most scans are short.
 const SHORT_SCAN_ROWS: usize = 64;
 /// How long to wait for the file lock.
@@ -267,17 +265,29 @@ impl SledDisk {
         Ok(value)
     }
 
-    /// Single writes reach sled's log in order, and a torn log is recovered up to the tear.
-    fn apply(&self, plan: Plan) -> sled::Result<()> {
-        if plan.new_parts.len() > PAGE_ROWS {
-            // sled writes a page again whenever it splits, so the pages are split while their rows are still empty.
-            for (key, _) in &plan.new_parts {
-                self.database.insert(key, sled::IVec::default())?;
+    /// sled writes a page again whenever it splits, so each row is inserted empty and filled once its page has split.
+    ///
+    /// It is filled no later than that. Otherwise the page would begin in a segment with little else alive, and sled would
+    /// move the whole page to free that segment.
+    fn insert_parts(&self, parts: &[(Vec<u8>, sled::IVec)]) -> sled::Result<()> {
+        if parts.len() <= PAGE_ROWS {
+            return parts.iter().try_for_each(|(key, bytes)| self.database.insert(key, bytes).map(drop));
+        }
+        let reserve = |(key, _): &(Vec<u8>, _)| self.database.insert(key, sled::IVec::default()).map(drop);
+        let mut ahead = parts.iter();
+        ahead.by_ref().take(PAGE_ROWS).try_for_each(reserve)?;
+        for (key, bytes) in parts {
+            ahead.next().map_or(Ok(()), reserve)?;
+            if !bytes.is_empty() {
+                self.database.insert(key, bytes)?;
             }
         }
-        for (key, bytes) in plan.new_parts {
-            self.database.insert(key, bytes)?;
-        }
+        Ok(())
+    }
+
+    /// Single writes reach sled's log in order, and a torn log is recovered up to the tear.
+    fn apply(&self, plan: Plan) -> sled::Result<()> {
+        self.insert_parts(&plan.new_parts)?;
         let mut batch = sled::Batch::default();
         for (key, row) in plan.rows {
             match row {
@@ -360,7 +370,7 @@ mod tests {
     #[test]
     fn values_of_any_size_come_back_after_a_reopen_and_leave_no_parts() {
         let directory = tempfile::tempdir().expect("a directory");
-        let sizes = [0, 1, PART_BYTES, PART_BYTES + 1, 3 * PART_BYTES, 1_600_000];
+        let sizes = [0, 1, PART_BYTES, PART_BYTES + 1, 3 * PART_BYTES, 20_000, 1_600_000];
         for round in 0..sizes.len() {
             let disk = SledDisk::open(directory.path()).expect("opens");
             let mut batch = Batch::default();
@@ -378,7 +388,7 @@ mod tests {
                 assert!(bytes == value(sizes[(key + round) % sizes.len()]), "round {round}, key {key}");
             }
             let last = disk.last(b"k", b"l").expect("reads").expect("there");
-            assert_eq!(last.0, b"k5");
+            assert_eq!(last.0, b"k6");
         }
         let disk = SledDisk::open(directory.path()).expect("opens");
         let mut batch = Batch::default();
@@ -389,6 +399,50 @@ mod tests {
         assert_eq!(disk.database.len(), 0);
         let blobs = std::fs::read_dir(directory.path().join("blobs")).map(|files| files.count()).unwrap_or_default();
         assert_eq!(blobs, 0, "sled does not sync the files it puts large pages in");
+    }
+
+    #[test]
+    fn queues_of_large_values_are_written_little_more_than_once() {
+        const VALUE_BYTES: usize = 100_000;
+        const ROUNDS: u8 = 9;
+        let directory = tempfile::tempdir().expect("a directory");
+        let disk = SledDisk::open(directory.path()).expect("opens");
+        for round in 0..ROUNDS {
+            let mut batch = Batch::default();
+            for queue in [b'a', b'b'] {
+                batch.put(vec![queue, round], value(VALUE_BYTES));
+                if let Some(oldest) = round.checked_sub(3) {
+                    batch.remove(vec![queue, oldest]);
+                }
+            }
+            disk.write(batch).and_then(|()| disk.sync()).expect("writes");
+        }
+        // sled reuses no space before its first segment is full, so the file has all that it wrote.
+        let value_bytes = 2 * usize::from(ROUNDS) * VALUE_BYTES;
+        let file_bytes = disk.file_bytes().expect("a size") as usize;
+        assert!(file_bytes < value_bytes + value_bytes / 8, "{file_bytes} for {value_bytes}");
+    }
+
+    #[test]
+    fn large_value_without_empty_parts_is_read_replaced_and_removed() {
+        const PARTS: u16 = 100;
+        let directory = tempfile::tempdir().expect("a directory");
+        let disk = SledDisk::open(directory.path()).expect("opens");
+        let old = value(usize::from(PARTS) * PART_BYTES);
+        for new in [Some(value(20_000)), Some(value(old.len())), None] {
+            // As release 0.5.0 stores it.
+            disk.database.clear().expect("clears");
+            for (part, bytes) in (0..).zip(old.chunks(PART_BYTES)) {
+                disk.database.insert(part_key(b"k", part), bytes).expect("writes");
+            }
+            disk.database.insert(b"k", [&[1], PARTS.to_be_bytes().as_slice()].concat()).expect("writes");
+            assert!(disk.get(b"k").expect("reads").as_ref() == Some(&old));
+
+            let writes = [(b"k".to_vec(), new.clone())].into();
+            disk.write(Batch { writes, ..Batch::default() }).expect("writes");
+            assert!(disk.get(b"k") == Ok(new));
+        }
+        assert_eq!(disk.database.len(), 0);
     }
 
     #[test]
