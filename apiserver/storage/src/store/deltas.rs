@@ -3,6 +3,8 @@
 //! Writing one row costs sled far more than appending the same bytes, and most versions of an object are soon replaced. So
 //! the writer only appends changes. When a segment has left the change log, it is folded: the versions that are still
 //! current become object rows, and the segment is removed. Loading applies the remaining segments to the rows.
+//!
+//! An update omits the version that it replaces if the same segment has it. Every release restores it when it loads.
 
 use super::compression;
 use super::disk::{Batch, Disk, DiskError};
@@ -16,6 +18,9 @@ use std::sync::Arc;
 
 /// Size at which a segment is closed, in bytes before compression.
 const SEGMENT_BYTES: usize = 256 << 10;
+/// Updates from this many bytes stay in the segment of the version that they replace. LZ4 finds repetitions only within
+/// 64 KiB.
+const LARGE_BYTES: usize = 16 << 10;
 /// What a change takes besides its objects, in bytes.
 const CHANGE_BYTES: usize = 512;
 /// Changes that each write may fold, in addition to twice as many as it adds. Folding delays the next log write.
@@ -30,6 +35,14 @@ struct Delta {
 }
 
 impl Delta {
+    /// `entry` as a part of `segment`.
+    fn new(entry: &Entry, segment: &[Arc<Entry>]) -> Self {
+        let mut undo = Undo::from(entry);
+        // A deletion keeps the old version for its scope.
+        undo.before.take_if(|before| entry.after.is_some() && has_version(segment, before));
+        Self { undo, after: entry.after.clone() }
+    }
+
     fn scope(&self) -> &str {
         self.after.as_ref().or(self.undo.before.as_ref()).map_or("", |object| &object.scope)
     }
@@ -59,6 +72,35 @@ fn size(entry: &Entry) -> usize {
     CHANGE_BYTES + entry.before.iter().chain(&entry.after).map(|object| object.bytes.len()).sum::<usize>()
 }
 
+/// Whether one of `entries` wrote `version`.
+fn has_version(entries: &[Arc<Entry>], version: &Arc<Object>) -> bool {
+    let position = entries.binary_search_by_key(&version.revision, |entry| entry.revision);
+    position.is_ok_and(|position| entries[position].after.as_ref() == Some(version))
+}
+
+/// Whether `entry` replaces a large object with a new version.
+pub(super) fn is_large_update(entry: &Entry) -> bool {
+    entry.after.is_some() && entry.before.as_ref().is_some_and(|before| before.bytes.len() >= LARGE_BYTES)
+}
+
+/// Divides the changes of a batch into segments.
+fn divide(entries: &[Arc<Entry>]) -> Vec<&[Arc<Entry>]> {
+    let large_updates = entries.iter().filter(|entry| is_large_update(entry));
+    let replaced_at: BTreeMap<u64, u64> =
+        large_updates.filter_map(|entry| Some((entry.before.as_ref()?.revision, entry.revision))).collect();
+    let mut segments = Vec::new();
+    let (mut start, mut bytes, mut open_until) = (0, 0, 0);
+    for (position, entry) in entries.iter().enumerate() {
+        bytes += size(entry);
+        open_until = open_until.max(replaced_at.get(&entry.revision).copied().unwrap_or_default());
+        if (bytes >= SEGMENT_BYTES && entry.revision >= open_until) || position + 1 == entries.len() {
+            segments.push(&entries[start..=position]);
+            (start, bytes) = (position + 1, 0);
+        }
+    }
+    segments
+}
+
 /// Applies the segments of a generation to the `snapshot` of its other rows.
 pub(super) fn load(
     disk: &dyn Disk,
@@ -74,7 +116,7 @@ pub(super) fn load(
             let scopes = revisions.entry(delta.undo.key.resource.clone()).or_default();
             scopes.insert(delta.scope().to_owned(), delta.undo.revision);
             if let Some(before) = newest.insert(delta.undo.key.clone(), delta.after) {
-                // The same version, so keep one copy.
+                // The same version, which the segment may have omitted.
                 delta.undo.before = before;
             }
             snapshot.undo.push(delta.undo);
@@ -152,13 +194,8 @@ impl Deltas {
             self.fold(disk, batch, (first, last), keyring)?;
             allowance = allowance.saturating_sub(last - first + 1);
         }
-        let (mut start, mut bytes) = (0, 0);
-        for (position, entry) in added.iter().enumerate() {
-            bytes += size(entry);
-            if bytes >= SEGMENT_BYTES || position + 1 == added.len() {
-                self.append(batch, &added[start..=position], keyring);
-                (start, bytes) = (position + 1, 0);
-            }
+        for segment in divide(&added) {
+            self.append(batch, segment, keyring);
         }
         self.replaced = self.replaced.split_off(&self.stored.front().map_or(u64::MAX, |(first, _)| *first));
         Ok(())
@@ -166,7 +203,7 @@ impl Deltas {
 
     fn append(&mut self, batch: &mut Batch, entries: &[Arc<Entry>], keyring: &Keyring) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
-        let delta = |entry: &Arc<Entry>| Delta { undo: Undo::from(&**entry), after: entry.after.clone() };
+        let delta = |entry: &Arc<Entry>| Delta::new(entry, entries);
         let packed = compression::pack(layout::encode(&entries.iter().map(delta).collect::<Vec<_>>()));
         let key = segment_key(self.generation, (first.revision, last.revision));
         let is_covered = entries.iter().any(|entry| keyring.covers(&entry.resource));

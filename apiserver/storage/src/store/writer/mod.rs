@@ -1,12 +1,16 @@
 //! The writer thread. It group-commits all queued log writes with one sync, and writes the state lazily, since the log
 //! is the source of truth.
 
+mod pace;
 #[cfg(test)]
 mod power_loss;
+#[cfg(test)]
+mod rewrite_tests;
 mod task;
 
-use super::deltas::Deltas;
+use super::deltas::{self, Deltas};
 use super::disk::{Batch, Disk, DiskError};
+use super::headroom::Room;
 use super::layout::{self, Applied, LoadError};
 use super::records;
 use super::staging::Staged;
@@ -14,6 +18,7 @@ use crate::encryption::Keyring;
 use crate::history::History;
 use crate::history::rows::Rows;
 use crate::state::{Entry, LEASES, Snapshot};
+use pace::Pace;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,17 +32,10 @@ const QUEUE_COUNT: usize = 4_096;
 const QUEUE_BYTES: usize = 64 << 20;
 /// Maximum size of a batch, in bytes.
 const BATCH_BYTES: usize = 8 << 20;
-/// Maximum bytes of state written before the queue is checked for log writes again.
-const STATE_BYTES: usize = 2 << 20;
 /// Maximum number of pending state changes while log writes keep the thread busy.
 const STATE_BACKLOG: usize = 2_048;
 /// Maximum size of their objects, in bytes.
 const STATE_BACKLOG_BYTES: usize = 8 << 20;
-/// How long applied changes are collected, unless there are [`STATE_BATCH_COUNT`] of them. Each state write slows the
-/// next sync of the log, and after a crash the log has all changes anyway.
-const STATE_DELAY: Duration = Duration::from_millis(500);
-/// Number of pending changes that are written without further delay.
-const STATE_BATCH_COUNT: usize = 512;
 /// Leases are all that an idle cluster writes, and a state write takes several times the disk pages of its log entry. So
 /// this many writes of Leases are collected without a time limit.
 const IDLE_BATCH_COUNT: usize = 64;
@@ -183,6 +181,10 @@ fn object_bytes(entries: &[Arc<Entry>]) -> usize {
     entries.iter().map(|entry| entry.size()).sum()
 }
 
+fn count_large_updates(entries: &[Arc<Entry>]) -> usize {
+    entries.iter().filter(|entry| deltas::is_large_update(entry)).count()
+}
+
 /// Whether there are changes, and all of them update a Lease.
 fn are_lease_updates(entries: &[Arc<Entry>]) -> bool {
     let is_update = |entry: &Arc<Entry>| &*entry.resource == LEASES && entry.before.is_some() && entry.after.is_some();
@@ -212,7 +214,9 @@ struct Thread {
     pending: VecDeque<Queued>,
     pending_count: usize,
     pending_bytes: usize,
-    /// When their [`STATE_DELAY`] began. `None` while they are only a few changes of Leases.
+    /// How many of their changes update a large object.
+    pending_large_updates: usize,
+    /// When their [`Pace::delay`] began. `None` while they are only a few changes of Leases.
     pending_since: Option<Instant>,
     generation: u32,
     /// The revisions of the undo records on disk.
@@ -256,6 +260,7 @@ impl Thread {
             pending: VecDeque::new(),
             pending_count: 0,
             pending_bytes: 0,
+            pending_large_updates: 0,
             pending_since: None,
             generation,
             undo: undo_first..undo_end,
@@ -267,13 +272,13 @@ impl Thread {
         loop {
             match self.next() {
                 Next::Write(write) => self.commit(*write),
-                Next::Due => self.catch_up(STATE_BYTES),
+                Next::Due => self.catch_up(self.pace().batch_bytes),
                 Next::Closed => break,
             }
             // Reduce the backlog in small steps. Writing all of it would stall the log, on all members at the same
             // moment.
             while self.pending_count > STATE_BACKLOG || self.pending_bytes > STATE_BACKLOG_BYTES {
-                self.catch_up(STATE_BYTES);
+                self.catch_up(self.pace().batch_bytes);
             }
         }
         self.catch_up(usize::MAX);
@@ -282,21 +287,28 @@ impl Thread {
         }
     }
 
+    fn pace(&self) -> Pace {
+        // A nearly full disk may never have room for a larger batch.
+        let has_room = || self.disk.room().is_none_or(Room::is_ample);
+        if self.pending_large_updates > 0 && has_room() { Pace::LARGE } else { Pace::ORDINARY }
+    }
+
     /// Waits for the next write, or until the pending state is due. Log writes take priority.
     fn next(&mut self) -> Next {
         let Some(since) = self.pending_since.filter(|_| !self.pending.is_empty()) else {
             return self.queue.blocking_recv().map_or(Next::Closed, |write| Next::Write(Box::new(write)));
         };
         let replaces = self.pending.iter().any(|queued| matches!(queued.write, Write::Replace { .. }));
-        let due = replaces || self.pending_count >= STATE_BATCH_COUNT || since.elapsed() >= STATE_DELAY;
+        let pace = self.pace();
+        let due = replaces || pace.is_batch_full(self.pending_count, self.pending_bytes);
         loop {
             match self.queue.try_recv() {
                 Ok(write) => return Next::Write(Box::new(write)),
                 Err(mpsc::error::TryRecvError::Disconnected) => return Next::Closed,
-                Err(mpsc::error::TryRecvError::Empty) if due || since.elapsed() >= STATE_DELAY => return Next::Due,
+                Err(mpsc::error::TryRecvError::Empty) if due || since.elapsed() >= pace.delay => return Next::Due,
                 // `Writer::send` unparks this thread. A timeout means that the state is due.
                 Err(mpsc::error::TryRecvError::Empty) => {
-                    std::thread::park_timeout(STATE_DELAY.saturating_sub(since.elapsed()));
+                    std::thread::park_timeout(pace.delay.saturating_sub(since.elapsed()));
                 }
             }
         }
@@ -331,6 +343,7 @@ impl Thread {
                     if let Write::Apply { entries, .. } = &write {
                         self.pending_count += entries.len();
                         self.pending_bytes += object_bytes(entries);
+                        self.pending_large_updates += count_large_updates(entries);
                         can_wait = self.pending_count < IDLE_BATCH_COUNT && are_lease_updates(entries);
                     }
                     if !can_wait {
@@ -374,12 +387,14 @@ impl Thread {
 
     /// Writes pending state, up to about `limit_bytes`.
     fn catch_up(&mut self, limit_bytes: usize) {
+        let batch_bytes = self.pace().batch_bytes;
         while self.deltas.added_bytes() < limit_bytes {
             let Some(Queued { write, history, staged, .. }) = self.pending.pop_front() else { break };
             match write {
                 Write::Apply { entries, applied, log_first } => {
                     self.pending_count -= entries.len();
                     self.pending_bytes -= object_bytes(&entries);
+                    self.pending_large_updates -= count_large_updates(&entries);
                     if let Some(digest) = &mut self.digest {
                         *digest = entries.iter().map(|entry| entry.digest_delta()).fold(*digest, u64::wrapping_add);
                     }
@@ -395,7 +410,7 @@ impl Thread {
                 // Only state writes are ever pending.
                 Write::Rows { .. } | Write::Purge { .. } => break,
             }
-            if self.deltas.added_bytes() >= STATE_BYTES {
+            if self.deltas.added_bytes() >= batch_bytes {
                 self.write_state();
             }
         }

@@ -1,6 +1,6 @@
 //! The writer as a tokio task instead of a thread, so that simulations control its timing.
 
-use super::{Disk, Keyring, QUEUE_COUNT, STATE_BYTES, STATE_DELAY, Thread, Writer};
+use super::{Disk, Keyring, QUEUE_COUNT, Thread, Writer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -21,14 +21,14 @@ impl Writer {
         let mut thread = Thread::new(disk, keyring, receiver, generation, undo_first, Arc::default());
         tokio::spawn(async move {
             loop {
-                let idle = if thread.pending_since.is_none() { IDLE } else { STATE_DELAY };
+                let idle = if thread.pending_since.is_none() { IDLE } else { thread.pace().delay };
                 match tokio::time::timeout(idle, thread.queue.recv()).await {
                     Ok(Some(first)) => {
                         tokio::time::sleep(commit_latency()).await;
                         thread.commit(first);
                     }
                     Ok(None) => return,
-                    Err(_) => thread.catch_up(STATE_BYTES),
+                    Err(_) => thread.catch_up(thread.pace().batch_bytes),
                 }
             }
         });
