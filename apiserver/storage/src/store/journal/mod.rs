@@ -30,6 +30,8 @@ pub const JOURNAL_FILE: &str = "store.journal";
 /// The longest round, and the longest time between two syncs of a busy store. A sync of sled also renews the headroom and
 /// starts compactions, so it must not become rare.
 const ROUND_TIME: Duration = Duration::from_secs(1);
+/// Larger entries are synced in sled, in bytes. Only three would fit, so their second copy would save few syncs.
+const ENTRY_BYTES: usize = file::FILE_BYTES / 4;
 
 /// Gives the store in `data_dir` a journal.
 pub(crate) fn enable(data_dir: &Path) -> io::Result<()> {
@@ -78,10 +80,11 @@ struct Round {
 }
 
 impl Round {
-    /// Adds the records of `entries`, if they all fit.
+    /// Adds the records of `entries`, if they all fit and none is large.
     fn try_add(&mut self, entries: &[(u64, &[u8])]) -> bool {
         let added_bytes: usize = entries.iter().map(|(_, row)| file::FRAME_BYTES + row.len()).sum();
-        if self.synced_bytes + self.unsynced.len() + added_bytes > file::FILE_BYTES {
+        let has_large = entries.iter().any(|(_, row)| row.len() > ENTRY_BYTES);
+        if has_large || self.synced_bytes + self.unsynced.len() + added_bytes > file::FILE_BYTES {
             return false;
         }
         for (index, row) in entries {

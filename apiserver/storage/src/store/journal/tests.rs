@@ -88,6 +88,18 @@ fn steady_writes_sync_the_store_once_per_round_time() {
 }
 
 #[test]
+fn entry_that_is_large_or_does_not_fit_is_synced_in_the_store() {
+    let store = Store::busy();
+    let sizes = [ENTRY_BYTES + 1, ENTRY_BYTES, ENTRY_BYTES, ENTRY_BYTES, ENTRY_BYTES];
+    for ((index, size), synced_count) in (5..).zip(sizes).zip([6, 6, 6, 6, 10]) {
+        store.journaled.write(append(index, vec![7; size])).expect("writes");
+        store.journaled.sync_at(store.now).expect("syncs");
+        assert_eq!(log(&store.crash()).len(), synced_count, "entry {index}");
+        assert_recovers(&store, &[log(&store.journaled)], 0);
+    }
+}
+
+#[test]
 fn journal_that_is_put_back_completes_the_store_after_other_attempts() {
     let store = Store::busy();
     let crashed = store.crash();
@@ -139,7 +151,11 @@ fn crash_leaves_a_log_that_existed_since_the_last_sync() {
                 1 => indices.by_ref().rev().take(2).for_each(|index| batch.remove(layout::log_key(index))),
                 kind => {
                     // Most rows have one size, so that the records of earlier rounds line up with the new ones.
-                    let size = if kind == 2 { file::FILE_BYTES / 2 } else { 10 };
+                    let size = match kind {
+                        2 => file::FILE_BYTES / 2,
+                        3 | 4 => ENTRY_BYTES,
+                        _ => 10,
+                    };
                     batch = append(indices.end, vec![step; size]);
                     indices.end += 1;
                 }
