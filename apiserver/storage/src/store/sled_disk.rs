@@ -409,7 +409,7 @@ mod tests {
         let disk = SledDisk::open(directory.path()).expect("opens");
         for round in 0..ROUNDS {
             let mut batch = Batch::default();
-            for queue in [b'a', b'b'] {
+            for queue in *b"ab" {
                 batch.put(vec![queue, round], value(VALUE_BYTES));
                 if let Some(oldest) = round.checked_sub(3) {
                     batch.remove(vec![queue, oldest]);
