@@ -6,6 +6,7 @@ use kubus_os::facts::find_tool;
 use kubus_proto::sized_volumes::Format;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
+use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use nix::unistd::{SysconfVar, sysconf};
 use rustix::fs::{SeekFrom, seek};
 use std::fs::{self, File};
@@ -92,7 +93,7 @@ impl Image {
                 return Err(io::Error::other(format!("cannot reserve {} MiB on the node: {error}", bytes >> 20)));
             }
         }
-        file.sync_all()
+        if bytes > earlier_bytes { file.sync_all() } else { Ok(()) }
     }
 
     /// Makes an image that was just allocated an empty volume.
@@ -130,10 +131,12 @@ impl Image {
         unmount(directory)?;
         let point = directory.join(MOUNT_POINT);
         fs::create_dir_all(&point)?;
-        let mut mount = tool("mount")?;
-        mount.args(["-t", self.format.name(), "-o", "loop,nodiscard", "--"]).arg(&self.path).arg(&point);
         let mounted = Mounted { directory: directory.to_owned() };
-        run(mount)?;
+        with_loop_device(|| {
+            let mut mount = tool("mount")?;
+            mount.args(["-t", self.format.name(), "-o", "loop,nodiscard", "--"]).arg(&self.path).arg(&point);
+            run(mount)
+        })?;
         Ok(mounted)
     }
 
@@ -153,7 +156,7 @@ impl Image {
 
     /// Gives it a loop device that stays until [`Self::detach`], or returns the one that it has.
     pub fn attach(&self) -> io::Result<PathBuf> {
-        let device = PathBuf::from(losetup(&["--find", "--show", "--nooverlap"], &self.path)?);
+        let device = PathBuf::from(with_loop_device(|| losetup(&["--find", "--show", "--nooverlap"], &self.path))?);
         // A discard, as by mkfs, would give the reserved blocks back to the node.
         limit_discards(&device, 0);
         Ok(device)
@@ -234,6 +237,30 @@ impl Image {
         mounted.sync()?;
         check_ext4_size(&device, bytes)
     }
+}
+
+/// Runs a tool that takes a free loop device. The `/dev` of a container lacks those that the kernel has added since it
+/// started, such as the one that the tool has just asked for.
+fn with_loop_device(tool: impl Fn() -> io::Result<String>) -> io::Result<String> {
+    tool().or_else(|error| if add_loop_nodes().unwrap_or(false) { tool() } else { Err(error) })
+}
+
+/// Returns whether any were missing.
+fn add_loop_nodes() -> io::Result<bool> {
+    let mut has_added = false;
+    for entry in fs::read_dir("/sys/block")? {
+        let entry = entry?;
+        let node = Path::new("/dev").join(entry.file_name());
+        if !entry.file_name().as_encoded_bytes().starts_with(b"loop") || node.exists() {
+            continue;
+        }
+        let numbers = fs::read_to_string(entry.path().join("dev"))?;
+        let (major, minor) = numbers.trim().split_once(':').ok_or(io::ErrorKind::InvalidData)?;
+        let device = makedev(major.parse().map_err(io::Error::other)?, minor.parse().map_err(io::Error::other)?);
+        mknod(&node, SFlag::S_IFBLK, Mode::S_IRUSR | Mode::S_IWUSR, device)?;
+        has_added = true;
+    }
+    Ok(has_added)
 }
 
 /// Where `/sys` is read-only, discards make holes until the node refills them.

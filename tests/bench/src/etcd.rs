@@ -1,7 +1,6 @@
 //! The baseline for the API benchmarks: a three-member etcd cluster on loopback, used over gRPC.
 
 use crate::measurement::Measurement;
-use crate::processes::Processes;
 use crate::{load, rewrites};
 use anyhow::Context;
 use std::process::{Child, Command, Stdio};
@@ -117,12 +116,10 @@ pub async fn rewrite_ratio() -> anyhow::Result<f64> {
     let members = start()?;
     let channel = Channel::from_shared(members.endpoints[0].clone())?.connect_lazy();
     wait_for_leader(&channel).await?;
-    let ids = members.children.iter().map(|child| (child.id().to_string(), child.id().cast_signed()));
-    let processes = Processes(ids.collect());
     let write = async |text: String| {
         unary(channel.clone(), PUT, PutRequest { key: b"/bench/large".to_vec(), value: text.into_bytes() }).await
     };
-    rewrites::ratio(&processes, write).await
+    rewrites::ratio(write).await
 }
 
 /// Measures puts and gets of a fresh three-member etcd.

@@ -164,7 +164,7 @@ fn converted_database_keeps_its_commits_and_its_backups() {
     expand(&cluster, "data", "400Mi");
     shows(&cluster, "pvc/data", ".status.capacity.storage", "400Mi");
     cluster.run("kubus volume convert data");
-    assert!(cluster.run("kubus volume convert data").contains("a sized claim already"));
+    assert!(text(&cluster.kubus(&["volume", "convert", "data"]).stderr).contains("a sized claim already"));
     assert!(cluster.run("kubus volume list").contains("btrfs"));
     cluster.wait_for("kubus volume deleted", LIMIT, |list| list.contains("OldCopy"));
     next_commit(&cluster, "first");

@@ -121,8 +121,8 @@ fn claims_are_cloned_expanded_and_mounted_with_their_options() {
     assert_eq!(run("cloned", "echo more >>/v/file; cat /v/file", "clone"), "data\nmore\n");
     assert_eq!(run("reader", "cat /v/file", "source"), "data\n");
 
-    cluster.run(r#"kubus patch pvc source -p '{"spec":{"resources":{"requests":{"storage":"2Mi"}}}}'"#);
-    shows(&cluster, "pvc/source", ".status.capacity.storage", "2Mi");
+    cluster.run(r#"kubus patch pvc source -p '{"spec":{"resources":{"requests":{"storage":"300Mi"}}}}'"#);
+    shows(&cluster, "pvc/source", ".status.capacity.storage", "300Mi");
 
     for (name, option) in [("known", "noexec"), ("unknown", "discard")] {
         let class = merged(

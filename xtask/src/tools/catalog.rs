@@ -167,6 +167,7 @@ const WIREGUARD_GO: Tool = unpacked(
     "encrypts pod traffic without the kernel's module",
 );
 pub const BTRFS: Tool = debian("btrfs-progs", &["mkfs.btrfs"], "gives claims their sizes and snapshots");
+const POSTGRESQL: Tool = conda("postgresql=17", &["pg_amcheck"], "a database whose backups are checked, and a load");
 pub const RESTIC: Tool = debian("restic", &["restic"], "writes and reads the backups of volumes");
 
 /// What only cluster tests outside the short tier need, besides [`FAULTS`].
@@ -230,7 +231,7 @@ pub const LONG_TESTS: &[&Tool] = &[
         ..debian("containernetworking-plugins", &[], "the pod network of that node")
     },
     &conda("coredns", &["coredns"], "the reference that cluster DNS is compared with"),
-    &conda("postgresql=17", &["pg_amcheck"], "a database on two claims, whose backups are checked"),
+    &POSTGRESQL,
     // A version that includes the `mongo` shell.
     &conda("mongodb=4.2", &["mongod", "mongo"], "a replicated database to run as a StatefulSet"),
 ];
@@ -280,7 +281,8 @@ pub const TRAINING: &[&Tool] = &[&NATS_SERVER, &NGINX, &H2LOAD, &IPROUTE, &CURL]
 /// For a toolchain without its own. The version is that of the release toolchain's LLVM.
 pub const LLVM_PROFDATA: Tool = conda("llvm-tools=22", &["llvm-profdata"], "merges the profile of the training");
 /// What the volume benchmark needs beyond the cluster tests.
-pub const VOLUME_BENCHMARK: &[&Tool] = &[&conda("minio-server", &["minio"], "the bucket of the volume benchmark")];
+pub const VOLUME_BENCHMARK: &[&Tool] =
+    &[&conda("minio-server", &["minio"], "the bucket of the volume benchmark"), &POSTGRESQL];
 /// What the comparison with Kubernetes needs beyond the other benchmarks.
 pub const VERSUS_BENCHMARK: &[&Tool] = &[
     &H2LOAD,

@@ -1,6 +1,7 @@
 //! Local claims on two nodes of this machine. It writes to them through their pods' mounts, so it needs the sandbox.
 
 mod backups;
+mod database;
 mod small_files;
 mod writes;
 
@@ -27,6 +28,7 @@ const WRITER: &str = "trap 'exit 0' TERM; while sleep 0.1; do cat /proc/uptime >
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Only {
     Writes,
+    Database,
     Backups,
     Moves,
     SmallFiles,
@@ -37,6 +39,9 @@ pub fn measure(only: Option<Only>, files: usize) -> anyhow::Result<()> {
     let includes = |subset| only.is_none_or(|only| only == subset);
     if includes(Only::Writes) {
         writes::measure(&start(&CLASSES))?;
+    }
+    if includes(Only::Database) {
+        database::measure(&start(&CLASSES))?;
     }
     if includes(Only::Backups) {
         backups::measure(&start(&["standard"]))?;
