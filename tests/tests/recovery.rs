@@ -33,7 +33,7 @@ fn assert_refused(cluster: &Cluster, line: &str, expected: &str) {
 
 #[test]
 fn the_drill_of_the_recovery_page_works() {
-    let page = Page::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/restore.md").as_ref());
+    let page = Page::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/drills.md").as_ref());
     images::ensure();
     follow(&page, &Cluster::up(&[]));
 }
