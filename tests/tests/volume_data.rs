@@ -91,7 +91,7 @@ fn lost_volume_holds_its_pod_until_it_is_back_and_a_deleted_one_expires() {
         "metadata": {"name": "volumes"}, "status": {"volumes": {volume.trim(): {"newestBackup": "20301231T120000Z-abcd"}}}});
     cluster.run(&format!("kubus create -f {}", cluster.manifest("ledger.json", &ledger.to_string())));
     cluster.run("kubus -n shop delete pod db-0");
-    wait_for_diagnosis(&cluster, &directory, "kubus backup restore --key FILE --claim shop/data-db-0");
+    wait_for_diagnosis(&cluster, &directory, "kubus backup restore --claim shop/data-db-0");
     fs::rename(&away, &directory).unwrap();
     wait_until_ready(&cluster);
 

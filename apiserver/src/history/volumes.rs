@@ -339,7 +339,7 @@ fn missing_data(volume: &Value, exists: bool, state: &State) -> Option<String> {
     let newest = newest_backup(&ledger, name_of(volume));
     let restore = |flags: &str| match &newest {
         Some(backup) => format!(
-            "The newest backup with it is {backup}: kubus backup restore --key FILE --claim {namespace}/{claim}{flags}"
+            "The newest backup with it is {backup}: kubus backup restore --claim {namespace}/{claim}{flags}"
         ),
         None => "No backup of it is known".to_owned(),
     };

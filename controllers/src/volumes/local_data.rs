@@ -216,7 +216,7 @@ fn outage(
     let advice = match newest_backup(ledger, object::name(&volume.metadata)) {
         Some(backup) => format!(
             "the newest backup with it is {backup}; bring the host back, or restore it on another\
-             {NEXT_STEP}kubus backup restore --key FILE --claim {claim} --to-node NODE"
+             {NEXT_STEP}kubus backup restore --claim {claim} --to-node NODE"
         ),
         None => "no backup of it is known; bring the host back, or delete the claim to give the data up".to_owned(),
     };

@@ -190,7 +190,7 @@ pub(super) fn damaged_store(home: &Home, id: u64) -> Option<String> {
     }
     if home.has_lost_store(id) {
         return Some(format!(
-            "the store of {name} is damaged or missing; see {}. If the other members have a quorum, run `kubus member repair {id}` on that host",
+            "the store of {name} is damaged or missing; see {}. If the other members have a quorum, run `kubus member repair {id}` on that host. If no other store is intact, run `kubus recover --backup FILE`",
             home.log(&name).display()
         ));
     }

@@ -48,6 +48,8 @@ fn claim_larger_than_the_disk_spares_its_neighbour_and_returns_deleted_space() {
     assert!(available_bytes(&disks.0[0]) > 20 << 20);
     write(&cluster, "neighbour", "orders", 150).unwrap();
     cluster.wait("the diagnosis", LIMIT, || {
+        // This makes the node measure its volumes sooner.
+        cluster.run("kubus volume list");
         text(&cluster.kubus(&["why", "pvc/greedy"]).stdout).contains("the disk of first is short").then_some(())
     });
 

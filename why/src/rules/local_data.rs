@@ -65,7 +65,7 @@ fn outage(view: &View, claim: Claim) -> Option<Finding> {
         Some(backup) => (
             phrase!("the newest backup with it is {}; bring the host back, or restore it on another", Name(&backup)),
             Some(format!(
-                "kubus backup restore --key FILE --claim {}/{} --to-node NODE",
+                "kubus backup restore --claim {}/{} --to-node NODE",
                 claim.namespace(),
                 claim.name()
             )),

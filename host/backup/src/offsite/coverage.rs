@@ -69,8 +69,9 @@ impl Coverage {
     fn advice(self) -> &'static str {
         match self {
             Self::Nothing => {
-                "Their data is lost with its disk. To back it up: kubus up --backup-bucket URL --backup-credentials FILE \
-                 --backup-recipient \"$(kubus backup key recovery.key)\""
+                "Their data is lost with its disk. To back it up, run `kubus backup key recovery.key` on your own \
+                 machine, and pass what it prints to: kubus up --backup-bucket URL --backup-credentials FILE \
+                 --backup-recipient KEY"
             }
             Self::Objects => "To back them up: kubus up --backup-volumes=true",
             Self::Volumes => "To back them up now: kubus backup upload",

@@ -179,7 +179,7 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Vec<String>> {
             summary(&released)
         )
     });
-    let advice = "restore it with `kubus backup restore --key FILE --claim NAMESPACE/NAME`, give it up with \
+    let advice = "restore it with `kubus backup restore --claim NAMESPACE/NAME`, give it up with \
         `kubus volume start-empty`, or delete the claim";
     let lost = (!lost.is_empty()).then(|| format!("the data of these claims is missing: {}; {advice}", summary(&lost)));
     Ok(lost.into_iter().chain(released).chain(unfinished.problems).chain(copies::problem(admin, &survey)?).collect())

@@ -278,7 +278,7 @@ fn check_volume(survey: &Survey, volume: &LocalVolume, target: &Target<'_>) -> a
         }
         Presence::Unreachable => bail!(
             "the host of {source} does not respond; if it is lost, run: \
-             kubus backup restore --key FILE --claim {claim} --to-node {}",
+             kubus backup restore --claim {claim} --to-node {}",
             target.name
         ),
     }

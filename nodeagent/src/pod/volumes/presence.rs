@@ -136,7 +136,7 @@ async fn lost_message(
     let (backups, remedy) = match newest_backup(&ledger, volume_name) {
         Some(backup) => (
             format!("the newest backup with it is {backup}"),
-            format!("kubus backup restore --key FILE --claim {namespace}/{name}"),
+            format!("kubus backup restore --claim {namespace}/{name}"),
         ),
         None if is_unknown => {
             ("its backups cannot be looked up".to_owned(), format!("kubus volume list -n {namespace}"))

@@ -323,7 +323,7 @@ fn finish(admin: &Admin, source: &Source, chosen: &Candidate, progress: &mut Pro
     for volume in lost.iter().filter(|volume| volume.has_claim()) {
         let (namespace, name) = volume.claim_key();
         if source.candidates.iter().any(|other| other.holder(volume.directory(), &volume.node).is_some()) {
-            eprintln!("Next:  kubus backup restore --key FILE --claim {namespace}/{name}");
+            eprintln!("Next:  kubus backup restore --claim {namespace}/{name}");
         } else {
             eprintln!("Next:  kubus volume start-empty {name} -n {namespace}    # no backup has its data");
         }
