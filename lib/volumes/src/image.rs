@@ -1,7 +1,7 @@
 //! The disk image of a sized volume, and its loop device. The caller holds the lock of the image's directory.
 
 use crate::command::{run, tool};
-use crate::room::Layout;
+use crate::room::{Layout, limit_chunks};
 use kubus_os::facts::find_tool;
 use kubus_proto::sized_volumes::Format;
 use nix::errno::Errno;
@@ -137,6 +137,9 @@ impl Image {
             mount.args(["-t", self.format.name(), "-o", "loop,nodiscard", "--"]).arg(&self.path).arg(&point);
             run(mount)
         })?;
+        if self.format == Format::Btrfs {
+            limit_chunks(self);
+        }
         Ok(mounted)
     }
 
@@ -193,6 +196,7 @@ impl Image {
         self.update_device()?;
         // The kernel commits the new length before this returns, so a power cut cannot leave data beyond the image's end.
         btrfs(&["filesystem", "resize", &bytes.to_string()], &[&mounted.top()])?;
+        limit_chunks(self);
         if self.path.metadata()?.len() > bytes {
             mounted.sync()?;
             self.set_length(bytes)?;

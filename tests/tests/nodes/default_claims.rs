@@ -61,6 +61,26 @@ fn claim_larger_than_the_disk_spares_its_neighbour_and_returns_deleted_space() {
 }
 
 #[test]
+fn large_claim_with_little_data_reserves_about_a_gibibyte() {
+    let (cluster, disks) = cluster_with_disks(&["first"]);
+    output(Command::new("mount").args(["-o", "remount,size=30G"]).arg(&disks.0[0])).unwrap();
+    start(&cluster, "data", "standard", "20Gi");
+    let files = mount_point(&cluster, "data");
+    // Btrfs keeps each of these sizes in chunks of its own.
+    for bytes in [20 << 20, 1 << 20, 8 << 10, 20 << 20] {
+        let file = File::create(files.join(bytes.to_string())).unwrap();
+        file.write_all_at(&vec![1; bytes], 0).and_then(|()| file.sync_all()).unwrap();
+    }
+    let usage = output(Command::new("btrfs").args(["filesystem", "usage", "--raw"]).arg(&files)).unwrap();
+    let chunks =
+        usage.lines().find_map(|line| line.trim().strip_prefix("Device allocated:")?.trim().parse::<u64>().ok());
+    assert!(chunks.unwrap() < 1_100 << 20, "{usage}");
+    let image = image_of(&cluster, "data");
+    let reserved = || Some(image.metadata().unwrap().blocks() * 512).filter(|bytes| Some(*bytes) > chunks);
+    assert!(cluster.wait("the reservation", LIMIT, reserved) < 1_200 << 20);
+}
+
+#[test]
 fn deleted_claims_reserve_nothing_and_return_with_their_files() {
     let (cluster, disks) = cluster_with_disks(&["first"]);
     let empty_disk = available_bytes(&disks.0[0]);

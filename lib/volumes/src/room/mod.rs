@@ -14,7 +14,7 @@ mod usage;
 
 pub(crate) use plan::{Layout, initial};
 pub use upkeep::Upkeep;
-pub(crate) use usage::{file_system_bytes, live_bytes};
+pub(crate) use usage::{file_system_bytes, limit_chunks, live_bytes};
 
 use crate::image::Image;
 use crate::space::Space;

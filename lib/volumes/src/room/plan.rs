@@ -11,7 +11,7 @@ const LENGTH_FACTOR: u64 = 4;
 /// The room for overwrites is as large as the data, within these bounds. The upper one outlasts a few checks.
 const LEAST_MARGIN_BYTES: u64 = 64 * MEBIBYTE;
 const MOST_MARGIN_BYTES: u64 = 4_096 * MEBIBYTE;
-/// Reserved beyond the chunks. A volume keeps this when its neighbours have filled the disk.
+/// Reserved beyond what is used. A volume keeps this when its neighbours have filled the disk.
 const HEADROOM_BYTES: u64 = 256 * MEBIBYTE;
 /// An idle volume returns unused blocks to a disk that is not short of space once it has this many.
 const SURPLUS_BYTES: u64 = 1_024 * MEBIBYTE;
@@ -60,7 +60,8 @@ impl Facts {
     }
 
     fn needed_reservation(&self) -> u64 {
-        (self.occupied_bytes() + HEADROOM_BYTES).max(self.shortest_bytes())
+        let with_headroom = (self.usage.used_bytes() + HEADROOM_BYTES).next_multiple_of(STEP_BYTES);
+        with_headroom.max(self.occupied_bytes() + LEAST_MARGIN_BYTES).max(self.shortest_bytes())
     }
 
     /// Keeps a length within the limit of the claim and of the node's disk.
@@ -146,7 +147,7 @@ mod tests {
             data_bytes: data * MEBIBYTE,
             metadata_bytes: 0,
             chunk_bytes: data * MEBIBYTE,
-            allocated_bytes: length.min(data + 272) * MEBIBYTE,
+            allocated_bytes: length.min(data + 256) * MEBIBYTE,
         };
         let size = Size::converted(size * MEBIBYTE);
         Facts { size, usage, live_bytes: live * MEBIBYTE, spare_bytes: 1 << 40, activity }
@@ -179,13 +180,13 @@ mod tests {
     #[test]
     fn thin_volume_reserves_its_chunks_and_never_has_more_than_the_disk_can_give() {
         let on_disk =
-            |spare: u64, length| Facts { spare_bytes: spare * MEBIBYTE, ..facts(8_000, length, 500, 500, Idle) };
-        assert_eq!(planned(on_disk(20_000, 8_000)), [8_000, 772]);
-        assert_eq!(planned(on_disk(2_000, 8_000)), [2_772, 772]);
-        assert_eq!(planned(on_disk(0, 2_772)), [772, 772]);
-        assert_eq!(planned(on_disk(20_000, 772)), [8_000, 772]);
+            |spare: u64, length| Facts { spare_bytes: spare * MEBIBYTE, ..facts(8_000, length, 512, 512, Idle) };
+        assert_eq!(planned(on_disk(20_000, 8_000)), [8_000, 768]);
+        assert_eq!(planned(on_disk(2_000, 8_000)), [2_768, 768]);
+        assert_eq!(planned(on_disk(0, 2_768)), [772, 768]);
+        assert_eq!(planned(on_disk(20_000, 768)), [8_000, 768]);
         let empty = initial(Size::converted(100 << 30), 5 << 30);
-        assert_eq!(empty, Layout { length_bytes: 5 << 30, reserved_bytes: 272 * MEBIBYTE });
+        assert_eq!(empty, Layout { length_bytes: 5 << 30, reserved_bytes: 256 * MEBIBYTE });
     }
 
     #[test]
@@ -197,7 +198,7 @@ mod tests {
 
     #[test]
     fn blocks_of_deleted_data_return_when_the_volume_is_idle_or_the_disk_is_short() {
-        for (activity, spare, expected) in [(Idle, 20_000, 372), (Changing, 20_000, 8_000), (Changing, 100, 372)] {
+        for (activity, spare, expected) in [(Idle, 20_000, 368), (Changing, 20_000, 8_000), (Changing, 100, 368)] {
             let mut emptied = Facts { spare_bytes: spare * MEBIBYTE, ..facts(8_000, 8_000, 100, 100, activity) };
             emptied.usage.allocated_bytes = 6_000 * MEBIBYTE;
             assert_eq!(planned(emptied)[0], expected, "{activity:?} {spare}");

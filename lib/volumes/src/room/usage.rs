@@ -1,15 +1,17 @@
-//! Measures a Btrfs volume.
+//! Measures a Btrfs volume, mostly through the kernel's files for it.
 
 use crate::image::Image;
 use crate::sync::walk;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Where the superblock has the file system's UUID and its length.
 const UUID_OFFSET: u64 = 0x1_0020;
 const LENGTH_OFFSET: u64 = 0x1_0070;
+/// The smallest that the kernel accepts.
+const CHUNK_BYTES: u64 = 256 << 20;
 /// The metadata of an empty file or a directory.
 const ENTRY_BYTES: u64 = 512;
 
@@ -29,11 +31,7 @@ pub struct Usage {
 impl Usage {
     /// `None` unless the image is mounted. This starts no process.
     pub fn read(image: &Image) -> io::Result<Option<Self>> {
-        let mut uuid = format!("{:032x}", u128::from_be_bytes(superblock_field(image, UUID_OFFSET)?));
-        for position in [20, 16, 12, 8] {
-            uuid.insert(position, '-');
-        }
-        let directory = Path::new("/sys/fs/btrfs").join(uuid).join("allocation");
+        let directory = allocation_directory(image)?;
         let read = |name: &&str| fs::read_to_string(directory.join(name)).ok()?.trim().parse::<u64>().ok();
         let sum = |names: &[&str]| names.iter().map(read).sum::<Option<u64>>();
         let (Some(data_bytes), Some(metadata_bytes), Some(chunk_bytes)) = (
@@ -51,6 +49,22 @@ impl Usage {
     pub fn used_bytes(self) -> u64 {
         self.data_bytes + self.metadata_bytes
     }
+}
+
+/// Where the kernel has the counters and settings of a mounted image.
+fn allocation_directory(image: &Image) -> io::Result<PathBuf> {
+    let mut uuid = format!("{:032x}", u128::from_be_bytes(superblock_field(image, UUID_OFFSET)?));
+    for position in [20, 16, 12, 8] {
+        uuid.insert(position, '-');
+    }
+    Ok(Path::new("/sys/fs/btrfs").join(uuid).join("allocation"))
+}
+
+/// Makes a mounted image take small chunks. Btrfs begins one for each of three sizes of extents, and would make each a
+/// gibibyte, all of which the node reserves. It refuses this in a file system whose chunks are smaller anyway.
+pub fn limit_chunks(image: &Image) {
+    let set = |directory: PathBuf| fs::write(directory.join("data/chunk_size"), CHUNK_BYTES.to_string());
+    _ = allocation_directory(image).and_then(set);
 }
 
 /// The length of the file system. After an interrupted resize, its image is longer.
