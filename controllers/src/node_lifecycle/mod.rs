@@ -218,7 +218,10 @@ fn plan(now: Now, node: &Node, observed: &Observed<'_>, is_stalled: Option<bool>
         return plan;
     }
     // An agent that sends heartbeats reports its pods' readiness itself, even without its container runtime.
-    if health.is_gone() {
+    // One that exits without giving a cause leaves its containers running, as for an upgrade.
+    let is_restarting =
+        health == Health::Leaving && observed.sign.last.as_ref().is_some_and(|last| last.message.is_empty());
+    if health.is_gone() && !is_restarting {
         // An agent that announced its exit and has not restarted was stopped on purpose.
         let is_stopped = health == Health::Silent && observed.sign.last.as_ref().is_some_and(|last| last.leaving);
         for pod in &observed.pods {

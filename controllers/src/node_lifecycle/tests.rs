@@ -154,7 +154,10 @@ fn an_eviction_is_cancelled_when_the_node_is_back_in_time() {
 #[test]
 fn a_node_that_leaves_in_order_is_believed_at_once() {
     let mut nodes = Nodes::new(3, 20);
-    nodes.beat(2..3, |h| h.leaving = true);
+    nodes.beat(2..3, |h| {
+        h.leaving = true;
+        h.message = "node is shutting down".to_owned();
+    });
     nodes.cluster.settle();
     assert_eq!(nodes.ready(2), pair("False", "KubeletNotReady"));
     assert!(!nodes.pod_is_ready(2) && nodes.pod_may_run(2));
@@ -170,6 +173,17 @@ fn a_node_that_leaves_in_order_is_believed_at_once() {
     nodes.sequence = 0;
     nodes.pass(1, 0..3);
     assert_eq!(nodes.ready(2), pair("True", "KubeletReady"), "a new start counts from 0");
+}
+
+#[test]
+fn pods_of_a_restarting_agent_stay_ready_for_the_grace_period() {
+    let mut nodes = Nodes::new(3, 20);
+    nodes.beat(2..3, |h| h.leaving = true);
+    nodes.pass(5, 0..2);
+    assert_eq!(nodes.ready(2), pair("False", "KubeletNotReady"));
+    assert!(nodes.pod_is_ready(2));
+    nodes.pass(7, 0..2);
+    assert!(!nodes.pod_is_ready(2) && !nodes.pod_may_run(2));
 }
 
 #[test]
