@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 /// Longer than the Lease, than an election timeout, and than release 0.3.0 kept a route or the address.
 const STALL: Duration = Duration::from_millis(1_800);
+/// Below the ephemeral ports, and so free in the test's own network namespace.
+const WATCH_PORT: &str = "20443";
 
 #[test]
 fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
@@ -69,10 +71,27 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
     let first = holder(&first.name);
     testbed.heal().unwrap();
 
+    // It sends nothing, so only a reset ends it.
+    testbed
+        .kubus(&["create", "clusterrolebinding", "idle", "--clusterrole=view", "--serviceaccount=default:default"])
+        .unwrap();
+    let token = testbed.kubus(&["create", "token", "default"]).unwrap();
+    let mut idle_watch = Command::new("curl")
+        .args(["--silent", "--fail", "--insecure", "--noproxy", "*", "--http1.1", "--no-keepalive", "--no-buffer"])
+        .args(["--oauth2-bearer", token.trim(), "--local-port", WATCH_PORT, "--output", "/dev/null"])
+        .arg(format!("https://{address}:6443/api/v1/namespaces?watch=1"))
+        .spawn()
+        .unwrap();
+    let lease = ["get", "lease", "kubus-api-address", "--namespace=kube-system", "--output=yaml"];
+    testbed.wait("the watch in the Lease", || Ok(testbed.kubus(&lease)?.contains(&format!(":{WATCH_PORT}")))).unwrap();
+    assert!(idle_watch.try_wait().unwrap().is_none());
+
     let began = Instant::now();
     first.set_link(&Link { is_cut: true, ..Link::default() }).unwrap();
     let second = holder(&first.name);
     println!("kubectl worked again after {:.1?}", began.elapsed());
+    testbed.wait("the reset of the watch", || Ok(idle_watch.try_wait()?.is_some())).unwrap();
+    assert!(!idle_watch.wait().unwrap().success());
 
     testbed.heal().unwrap();
     second.freeze(true).unwrap();

@@ -338,9 +338,9 @@ fn missing_data(volume: &Value, exists: bool, state: &State) -> Option<String> {
     let ledger = stored(state, &crate::monitor::ledger_key(VOLUMES_LEDGER)).unwrap_or_default();
     let newest = newest_backup(&ledger, name_of(volume));
     let restore = |flags: &str| match &newest {
-        Some(backup) => format!(
-            "The newest backup with it is {backup}: kubus backup restore --claim {namespace}/{claim}{flags}"
-        ),
+        Some(backup) => {
+            format!("The newest backup with it is {backup}: kubus backup restore --claim {namespace}/{claim}{flags}")
+        }
         None => "No backup of it is known".to_owned(),
     };
     let Some(node) = node else {

@@ -64,11 +64,7 @@ fn outage(view: &View, claim: Claim) -> Option<Finding> {
     let (advice, next) = match newest_backup(ledger, volume.name()) {
         Some(backup) => (
             phrase!("the newest backup with it is {}; bring the host back, or restore it on another", Name(&backup)),
-            Some(format!(
-                "kubus backup restore --claim {}/{} --to-node NODE",
-                claim.namespace(),
-                claim.name()
-            )),
+            Some(format!("kubus backup restore --claim {}/{} --to-node NODE", claim.namespace(), claim.name())),
         ),
         None if is_unknown => (
             phrase!("bring the host back, or restore it on another"),

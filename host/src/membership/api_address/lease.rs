@@ -1,5 +1,6 @@
 //! The Lease of the API's address: reads it, and executes what `decision.rs` decides.
 
+use super::clients::Clients;
 use super::complaints::{self, Verdict};
 use super::decision::{ACCEPT_TIMEOUT, Action, DURATION, HOLD_LIMIT, Observed, QUIET_RENEWAL, decide, is_own};
 use crate::Home;
@@ -41,11 +42,12 @@ pub async fn accepts(address: SocketAddr) -> bool {
     matches!(timeout(stretch(ACCEPT_TIMEOUT), TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
-pub struct Candidate {
+pub struct Candidate<'a> {
     bus: Bus,
     home: Home,
     identity: String,
     api_address: SocketAddr,
+    clients: &'a Clients,
     /// As it was last read or written; null if there is none.
     lease: Value,
     /// When the last renewal in `lease` was first seen.
@@ -59,8 +61,8 @@ pub struct Candidate {
     failed_reads: u32,
 }
 
-impl Candidate {
-    pub fn new(bus: Bus, home: Home, host: IpAddr, api_address: SocketAddr) -> Self {
+impl<'a> Candidate<'a> {
+    pub fn new(bus: Bus, home: Home, host: IpAddr, api_address: SocketAddr, clients: &'a Clients) -> Self {
         let identity = host.to_string();
         let now = Instant::now();
         Self {
@@ -68,6 +70,7 @@ impl Candidate {
             home,
             identity,
             api_address,
+            clients,
             lease: Value::Null,
             changed: now,
             requested: None,
@@ -238,6 +241,9 @@ impl Candidate {
         if is_takeover {
             complaints::clear(&mut metadata);
         }
+        if self.holder() == self.identity {
+            self.clients.record(&mut metadata);
+        }
         let lease =
             json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
         let leases = self.leases(stretch(REQUEST_TIMEOUT).min(HOLD_LIMIT));
@@ -250,6 +256,9 @@ impl Candidate {
     fn remember(&mut self, lease: Value) {
         if text(&lease["spec"]["holderIdentity"]) != self.holder() {
             self.acquired = Instant::now();
+            if text(&lease["spec"]["holderIdentity"]) == self.identity {
+                self.clients.inherit(&lease);
+            }
         }
         // A complaint changes only the metadata.
         if lease["spec"] != self.lease["spec"] {

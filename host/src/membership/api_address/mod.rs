@@ -1,5 +1,6 @@
 //! The API's virtual IP. The control planes whose gateways serve compete for a Lease, and its holder has the address.
 
+mod clients;
 mod complaints;
 mod decision;
 mod interface;
@@ -14,6 +15,7 @@ use crate::config::spec::{ClusterSpec, ControlPlane};
 use crate::membership::link;
 use crate::progress::step;
 use anyhow::{Context, ensure};
+use clients::Clients;
 use decision::{ACCEPT_TIMEOUT, HOLD_LIMIT};
 use futures::future::join_all;
 use kubus_client::{Bus, Credentials};
@@ -21,7 +23,7 @@ use kubus_os::arp::Interface;
 use kubus_os::starvation::stretch;
 use lease::{Candidate, RETRY_INTERVAL};
 use load::Load;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -116,9 +118,18 @@ async fn compete(spec: &ClusterSpec, home: &Home, load: &Load) -> anyhow::Result
     while !responds(gateway).await {
         sleep(RETRY_INTERVAL).await;
     }
-    let mut candidate = Candidate::new(bus, home.clone(), spec.address, address.into());
+    let clients = Clients::default();
+    let mut candidate = Candidate::new(bus, home.clone(), spec.address, address.into(), &clients);
     let (sender, renewed) = watch::channel(None);
-    let holder = Holder { home, interface: &interface, ip: *address.ip(), load, renewed };
+    let holder = Holder {
+        home,
+        interface: &interface,
+        ip: *address.ip(),
+        port: address.port(),
+        load,
+        clients: &clients,
+        renewed,
+    };
     let error = tokio::select! {
         () = gateway_failure(gateway, load) => anyhow::anyhow!("this host's gateway does not respond"),
         error = holder.run() => error,
@@ -152,12 +163,18 @@ struct Holder<'a> {
     home: &'a Home,
     interface: &'a Interface,
     ip: Ipv4Addr,
+    port: u16,
     load: &'a Load,
+    clients: &'a Clients,
     /// See [`Candidate::compete`].
     renewed: watch::Receiver<Option<Instant>>,
 }
 
 impl Holder<'_> {
+    fn address(&self) -> SocketAddrV4 {
+        SocketAddrV4::new(self.ip, self.port)
+    }
+
     async fn run(&self) -> anyhow::Error {
         let mut renewed = self.renewed.clone();
         while renewed.changed().await.is_ok() {
@@ -169,6 +186,7 @@ impl Holder<'_> {
             let reason = tokio::select! {
                 biased;
                 reason = self.loss() => reason,
+                never = self.clients.follow(self.address(), INTERVAL) => never,
                 lapse = self.extend() => match lapse {
                     Ok(()) => "this host stalled for longer than its lifetime",
                     Err(error) => return error.context(format!("cannot use {}", self.interface.name)),
@@ -238,6 +256,10 @@ impl Holder<'_> {
                 }
                 Err(error) if failures == FAILURES_LIMIT => return Err(error),
                 Err(_) => failures += 1,
+            }
+            if is_due && round < FIRST_ANNOUNCEMENTS {
+                // Without this, the clients only notice later.
+                _ = self.clients.reset_inherited(self.address());
             }
             round += 1;
             tokio::time::sleep_until(began + INTERVAL).await;

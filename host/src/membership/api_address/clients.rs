@@ -1,0 +1,130 @@
+//! Resets the connections of the address's former holder. A client that only listens, such as a watch, would not notice
+//! that they are gone.
+//!
+//! The holder lists its clients in the Lease. Its successor sends each a TCP acknowledgement with wrong numbers. The client
+//! responds with the right ones, and the successor's kernel, which does not know the connection, resets it. CTDB does the same.
+
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, bind, sendto, socket};
+use serde_json::Value;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::AsRawFd;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The Lease's annotation with the addresses and ports, separated by spaces.
+const ANNOTATION: &str = "kubus.io/clients";
+/// The most clients in the Lease, which is written every few seconds. Others wait for their own keepalive.
+const CLIENT_LIMIT: usize = 512;
+/// A state in `/proc/net/tcp`.
+const ESTABLISHED: &str = "01";
+const TCP_PROTOCOL: u16 = 6;
+
+/// What the Lease's owner and the address's holder on one host tell each other.
+#[derive(Default)]
+pub struct Clients {
+    own: watch::Sender<Vec<SocketAddrV4>>,
+    inherited: watch::Sender<Vec<SocketAddrV4>>,
+}
+
+impl Clients {
+    /// Keeps the list of this host's clients current. It never returns.
+    pub async fn follow(&self, address: SocketAddrV4, interval: Duration) -> ! {
+        loop {
+            // A gateway may listen on IPv6 for both families.
+            let read =
+                || ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string).into_iter().flatten().collect();
+            let table: String = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+            self.own.send_replace(connected_to(&table, address));
+            tokio::time::sleep(interval).await;
+        }
+    }
+
+    /// Lists this host's clients in the metadata of the Lease.
+    pub fn record(&self, metadata: &mut Value) {
+        let clients: Vec<String> = self.own.borrow().iter().map(ToString::to_string).collect();
+        metadata["annotations"][ANNOTATION] = clients.join(" ").into();
+    }
+
+    /// Takes over the clients in a Lease that this host has just acquired.
+    pub fn inherit(&self, lease: &Value) {
+        let listed = lease["metadata"]["annotations"][ANNOTATION].as_str().unwrap_or_default();
+        let clients = listed.split(' ').filter_map(|client| client.parse().ok()).take(CLIENT_LIMIT);
+        self.inherited.send_replace(clients.collect());
+    }
+
+    /// The host must have `address`, and have announced it. A connection that it does know is not harmed.
+    pub fn reset_inherited(&self, address: SocketAddrV4) -> io::Result<()> {
+        let clients = self.inherited.borrow();
+        if clients.is_empty() {
+            return Ok(());
+        }
+        let raw = socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Tcp)?;
+        let without_port = |ip: &Ipv4Addr| SockaddrIn::from(SocketAddrV4::new(*ip, 0));
+        bind(raw.as_raw_fd(), &without_port(address.ip()))?;
+        for client in clients.iter() {
+            let segment = acknowledgement(address, *client);
+            // One client without a route must not keep the others waiting.
+            _ = sendto(raw.as_raw_fd(), &segment, &without_port(client.ip()), MsgFlags::MSG_DONTWAIT);
+        }
+        Ok(())
+    }
+}
+
+/// The peers of the connections at `address` in the kernel's table.
+fn connected_to(table: &str, address: SocketAddrV4) -> Vec<SocketAddrV4> {
+    let peer = |line: &str| {
+        let mut fields = line.split_whitespace().skip(1);
+        let (local, remote, state) = (fields.next()?, fields.next()?, fields.next()?);
+        (state == ESTABLISHED && parse_endpoint(local)? == address).then(|| parse_endpoint(remote))?
+    };
+    table.lines().filter_map(peer).take(CLIENT_LIMIT).collect()
+}
+
+/// The table prints each four bytes of an address as a number of the host. A mapped IPv4 address is in the last four.
+fn parse_endpoint(field: &str) -> Option<SocketAddrV4> {
+    let (ip, port) = field.split_once(':')?;
+    let last_word = u32::from_str_radix(ip.get(ip.len().checked_sub(8)?..)?, 16).ok()?;
+    Some(SocketAddrV4::new(last_word.to_ne_bytes().into(), u16::from_str_radix(port, 16).ok()?))
+}
+
+/// A TCP header with only the flag ACK, and zero for both sequence numbers.
+fn acknowledgement(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
+    const FIVE_WORDS_AND_ACK: u16 = 0x5010;
+    const WINDOW: u16 = 1_024;
+    const CHECKSUM_INDEX: usize = 8;
+    let mut header = [from.port(), to.port(), 0, 0, 0, 0, FIVE_WORDS_AND_ACK, WINDOW, 0, 0];
+    let addresses = [from.ip(), to.ip()].map(|ip| (ip.to_bits() >> 16) + (ip.to_bits() & 0xffff));
+    let words = header.into_iter().chain([TCP_PROTOCOL, 2 * header.len() as u16]).map(u32::from);
+    let sum: u32 = words.chain(addresses).sum();
+    let folded = (sum & 0xffff) + (sum >> 16);
+    header[CHECKSUM_INDEX] = !((folded + (folded >> 16)) as u16);
+    header.into_iter().flat_map(u16::to_be_bytes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use std::net::{SocketAddr, TcpListener, TcpStream};
+
+    #[tokio::test]
+    async fn successor_inherits_the_clients_that_the_kernel_lists() -> io::Result<()> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let client = TcpStream::connect(listener.local_addr()?)?;
+        let _accepted = listener.accept()?;
+        let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, listener.local_addr()?.port());
+        let (holder, successor) = (Clients::default(), Clients::default());
+        let mut listed = holder.own.subscribe();
+        tokio::select! {
+            _ = holder.follow(address, Duration::from_secs(1)) => {}
+            _ = listed.changed() => {}
+        }
+        let mut lease = json!({"metadata": {}});
+        holder.record(&mut lease["metadata"]);
+        successor.inherit(&lease);
+        let inherited: Vec<SocketAddr> = successor.inherited.borrow().iter().map(|client| (*client).into()).collect();
+        assert_eq!(inherited, [client.local_addr()?]);
+        Ok(())
+    }
+}
