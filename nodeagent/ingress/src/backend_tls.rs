@@ -1,8 +1,9 @@
 //! Clients for backends and authentication servers that may use TLS. Connections are pooled per address and per
 //! setting, so that a route never reuses one that was made with another's certificate or without verification.
 
-use crate::http2::{IDLE_TIMEOUT, PodConnector};
-use crate::proxy::{KEEPALIVE_INTERVAL, client_builder};
+use crate::backend_stream::PodConnector;
+use crate::http2::IDLE_TIMEOUT;
+use crate::proxy::{PING_INTERVAL, client_builder};
 use crate::secrets::Contents;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
 use hyper_util::client::legacy::Client;
@@ -92,8 +93,7 @@ impl<B: http_body::Body<Data: Send> + Send> TlsClients<B> {
         }
         clients.retain(|_, (_, used)| now.duration_since(*used) < IDLE_TIMEOUT);
         let connector = tls.connector(address, is_http2)?;
-        let client =
-            client_builder().http2_only(is_http2).http2_keep_alive_interval(KEEPALIVE_INTERVAL).build(connector);
+        let client = client_builder().http2_only(is_http2).http2_keep_alive_interval(PING_INTERVAL).build(connector);
         clients.insert(key, (client.clone(), now));
         Ok(client)
     }

@@ -10,6 +10,7 @@
 
 mod access_log;
 mod authority;
+mod backend_stream;
 mod backend_tls;
 mod backends;
 mod balancer;

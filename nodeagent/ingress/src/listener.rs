@@ -177,15 +177,14 @@ impl Listener {
             };
             if let Some((attachment, rule)) = found {
                 let Some(pods) = Pods::of(&rule) else { return };
-                let stop = self.proxy.stopping();
                 let Some(termination) = &attachment.termination else {
-                    return Box::pin(pods.forward(stream, stop)).await;
+                    return Box::pin(pods.forward(stream, &self.proxy)).await;
                 };
                 let Some(tls) = certificates::for_stream(base, termination, &name) else { return };
                 if let Ok(stream) =
                     Box::pin(tls_handshake_with(stream, address, |_| tls, &activity, &self.places)).await
                 {
-                    Box::pin(pods.forward(stream, stop)).await;
+                    Box::pin(pods.forward(stream, &self.proxy)).await;
                 }
                 return;
             } else if !has_https {

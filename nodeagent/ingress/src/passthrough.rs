@@ -1,18 +1,17 @@
 //! Forwards the connections of TLSRoutes to pods, by the server name in their handshakes.
 
+use crate::backend_stream::PodConnector;
 use crate::backend_tls::BackendTls;
-use crate::proxy::CONNECT_TIMEOUT;
+use crate::proxy::{CONNECT_TIMEOUT, Proxy};
 use crate::table::Rule;
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use rand::seq::IndexedRandom;
 use rustls::server::Acceptor;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::TcpStream;
-use tokio_util::sync::CancellationToken;
 use tower::Service;
 
 /// The largest ClientHello, and how long it may take to arrive.
@@ -53,7 +52,7 @@ pub async fn server_name(stream: &TcpStream) -> io::Result<String> {
 
 /// The pods that one connection tries.
 pub struct Pods<'a> {
-    addresses: Vec<SocketAddr>,
+    addresses: &'a [SocketAddr],
     tls: Option<&'a BackendTls>,
 }
 
@@ -62,18 +61,24 @@ impl<'a> Pods<'a> {
     pub fn of(rule: &'a Rule) -> Option<Self> {
         let split = rule.filters.as_ref().and_then(|filters| filters.split.as_ref());
         let chosen = split.and_then(|split| split.by_weight(rand::random())).map_or(rule, |chosen| chosen);
-        let addresses: Vec<_> = chosen.route.backends.sample(&mut rand::rng(), ATTEMPTS).copied().collect();
+        let addresses = &chosen.route.backends[..];
         let tls = chosen.filters.as_ref().and_then(|filters| filters.backend_tls.as_deref());
         (!addresses.is_empty()).then_some(Self { addresses, tls })
     }
 
     /// Copies in both directions until both sides close. Without a reachable pod, it closes the connection.
-    pub async fn forward(self, mut client: impl AsyncRead + AsyncWrite + Unpin, stop: &CancellationToken) {
-        for address in self.addresses {
+    pub async fn forward(self, mut client: impl AsyncRead + AsyncWrite + Unpin, proxy: &Proxy) {
+        let seed = rand::random::<u32>() as usize;
+        let mut tried = Vec::new();
+        while tried.len() < ATTEMPTS
+            && let Some(address) = proxy.choose_backend(self.addresses, &tried, seed)
+        {
             if let Ok(Some(mut pod)) = tokio::time::timeout(CONNECT_TIMEOUT, connect(address, self.tls)).await {
-                stop.run_until_cancelled(copy_bidirectional(&mut client, &mut pod)).await;
+                proxy.stopping().run_until_cancelled(copy_bidirectional(&mut client, &mut pod)).await;
                 return;
             }
+            proxy.avoid_backend(address);
+            tried.push(address);
         }
     }
 }
@@ -83,9 +88,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Duplex for S {}
 
 async fn connect(address: SocketAddr, tls: Option<&BackendTls>) -> Option<Box<dyn Duplex>> {
     let Some(tls) = tls else {
-        let pod = TcpStream::connect(address).await.ok()?;
-        _ = pod.set_nodelay(true);
-        return Some(Box::new(pod));
+        let pod = PodConnector::new(address).call(Uri::default()).await.ok()?;
+        return Some(Box::new(pod.into_inner()));
     };
     // The connector has its address and name, and reads only the scheme.
     let mut connector = tls.connector(address, false).ok()?;

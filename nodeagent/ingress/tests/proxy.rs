@@ -1,6 +1,8 @@
 //! Sends requests through the proxy to test backends, and checks routing, retries and forwarded headers.
 #![allow(clippy::unwrap_used)]
 
+mod dead_host;
+
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Method, Request, Response, Version};

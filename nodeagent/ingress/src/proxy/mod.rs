@@ -1,6 +1,7 @@
 //! Handles a request: finds its rule, runs the rule's filters if it has any, and returns the pod's response.
 
 mod authenticate;
+mod choice;
 mod deadline;
 mod external;
 mod filtered;
@@ -34,7 +35,6 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::client::legacy::Builder;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use kubus_http::client::{ClientBuilder, Idle};
 use kubus_http::{Body, full};
@@ -48,6 +48,7 @@ use upstream::Upstream;
 
 pub(crate) use front::{Front, Visitor};
 pub(crate) use pool::Pool;
+pub(crate) use upstream::RETRY_DELAY;
 pub(crate) use workers::Workers;
 
 /// Timeout for connecting to a backend.
@@ -65,8 +66,8 @@ const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 const BUFFERED_LIMIT_BYTES: usize = 64 << 20;
 /// The default `Strict-Transport-Security` of ingress-nginx: one year.
 const HSTS: &str = "max-age=31536000; includeSubDomains";
-/// Interval of HTTP/2 pings and TCP keepalive on backend connections.
-pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval of HTTP/2 pings on backend connections.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The client side of a connection.
 pub struct Peer {
@@ -357,11 +358,6 @@ impl Proxy {
             &(origin("https", exchange.host, port) + exchange.request_uri()),
         )
     }
-}
-
-/// Creates the TCP connector for backends.
-pub fn connector() -> HttpConnector {
-    ClientBuilder::direct_connector(CONNECT_TIMEOUT, KEEPALIVE_INTERVAL)
 }
 
 /// The settings shared by the HTTP/1.1 and HTTP/2 backend clients.

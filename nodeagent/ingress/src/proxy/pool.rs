@@ -3,7 +3,7 @@
 
 use super::upstream::Failure;
 use super::{HEADERS_LIMIT, POOL_IDLE_LIMIT, POOL_IDLE_TIMEOUT};
-use crate::http2::PodConnector;
+use crate::backend_stream::{PodConnector, is_unreachable};
 use crate::retryable_body::RetryableBody;
 use bytes::Bytes;
 use http::{Request, Response, Uri};
@@ -56,7 +56,7 @@ impl Pool {
                 continue;
             }
             let error = failure.into_error();
-            if !can_repeat || error.is_parse() {
+            if !can_repeat || error.is_parse() || is_unreachable(&error) {
                 return Err(Failure::other(error));
             }
             break;

@@ -1,8 +1,8 @@
 //! Sends a request to a pod. If the pod is unreachable, the request is retried on another.
 
-use super::{Pool, Proxy};
+use super::{CONNECT_TIMEOUT, Pool, Proxy};
+use crate::backend_stream::is_unreachable;
 use crate::backend_tls::BackendTls;
-use crate::balancer::Balancer;
 use crate::filters::{Exchange, Reply, Retry};
 use crate::record::Record;
 use crate::retryable_body::RetryableBody;
@@ -14,13 +14,15 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy;
 use kubus_http::{Body, BoxError};
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Maximum attempts per request.
 const ATTEMPTS: usize = 5;
 /// Delay after all known backends have failed, to give new endpoints time to appear.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A request does not return to unreachable backends if it could then wait longer than this in total.
+const UNREACHABLE_WAIT_LIMIT: Duration = Duration::from_secs(5);
 /// The largest body that is kept for another attempt if it arrives with the request's head.
 const ARRIVED_BODY_LIMIT_BYTES: usize = 12 << 10;
 
@@ -92,14 +94,21 @@ impl Proxy {
         }
         let (mut tried, seed) = (Vec::new(), rand::random::<u32>() as usize);
         let mut failure = Reply::new(StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n");
+        let started = Instant::now();
+        let mut was_unreachable = false;
         for attempt in 0..attempts {
             if attempt > 0 && !is_external {
                 route = self.refreshed(exchange, &route).unwrap_or(route);
             }
-            let choose = || self.balancer(|balancer| balancer.choose(&route.backends, &tried, seed, Instant::now()));
+            let choose = || self.choose_backend(&route.backends, &tried, seed);
             let backend = match pinned.take().or_else(choose) {
                 Some(backend) => backend,
                 None if tried.is_empty() => break,
+                None if was_unreachable
+                    && started.elapsed() + RETRY_DELAY + CONNECT_TIMEOUT > UNREACHABLE_WAIT_LIMIT =>
+                {
+                    break;
+                }
                 None => {
                     tokio::time::sleep(RETRY_DELAY).await;
                     tried.clear();
@@ -126,8 +135,9 @@ impl Proxy {
                 Err(error) => error,
             };
             failure = broken(&*error);
-            if is_connect {
-                self.balancer(|balancer| balancer.mark_failed(backend, Instant::now()));
+            was_unreachable = is_unreachable(&*error);
+            if is_connect || was_unreachable {
+                self.avoid_backend(backend);
             }
             if !body.can_retry() || !(is_connect || is_repeatable(&exchange.head.method)) {
                 break;
@@ -201,10 +211,6 @@ impl Proxy {
     fn refreshed(&self, exchange: &Exchange<'_>, route: &Route) -> Option<Arc<Route>> {
         let table = self.table();
         table.find(&exchange.query(), exchange.uri.path(), exchange.path).ok()?.rule.destination(route).cloned()
-    }
-
-    fn balancer<T>(&self, action: impl FnOnce(&mut Balancer) -> T) -> T {
-        action(&mut self.inner.balancer.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
