@@ -292,7 +292,8 @@ impl Subvolume {
 /// The bytes of a file system.
 pub(crate) fn used_and_available(file: &File) -> io::Result<(u64, u64)> {
     let disk = nix::sys::statvfs::fstatvfs(file)?;
-    let available_bytes = disk.blocks_available() * disk.fragment_size();
+    // During a resize, the kernel's figure can wrap around.
+    let available_bytes = disk.blocks_available().min(disk.blocks()) * disk.fragment_size();
     Ok((disk.blocks().saturating_sub(disk.blocks_free()) * disk.fragment_size(), available_bytes))
 }
 

@@ -55,6 +55,12 @@ impl Facts {
         (self.usage.chunk_bytes + STEP_BYTES).next_multiple_of(MEBIBYTE)
     }
 
+    /// Whether metadata will soon need another chunk.
+    fn lacks_metadata(&self) -> bool {
+        let Usage { metadata_bytes, metadata_chunk_bytes, .. } = self.usage;
+        metadata_chunk_bytes.saturating_sub(metadata_bytes) < (metadata_bytes / 4).max(2 * STEP_BYTES)
+    }
+
     fn shortest_bytes(&self) -> u64 {
         if self.size.is_thin { SHORTEST_BYTES } else { self.size.bytes }
     }
@@ -76,13 +82,15 @@ impl Facts {
         if self.is_full() {
             return self.bounded(0);
         }
-        let for_files = size.bytes.saturating_add(usage.data_bytes.saturating_sub(self.live_bytes));
+        // Deleted small files leave chunks that only metadata can use.
+        let unused_metadata = usage.metadata_chunk_bytes.saturating_sub(usage.metadata_bytes + 2 * STEP_BYTES);
+        let for_files = size.bytes.saturating_add(usage.data_bytes.saturating_sub(self.live_bytes) + unused_metadata);
         if self.activity == Activity::Appending {
             return self.bounded(for_files);
         }
         let margin = usage.data_bytes.min(size.bytes).clamp(LEAST_MARGIN_BYTES, MOST_MARGIN_BYTES);
-        // Free space in chunks of data is of no use to metadata.
-        let for_metadata = self.occupied_bytes() + LEAST_MARGIN_BYTES;
+        // Free space in chunks of data is of no use to metadata. Fragmented data would take any other room that it gets.
+        let for_metadata = if self.lacks_metadata() { self.occupied_bytes() + LEAST_MARGIN_BYTES } else { 0 };
         self.bounded(for_files.max(usage.used_bytes() + margin).max(for_metadata))
     }
 
@@ -90,7 +98,7 @@ impl Facts {
     fn has_surplus(&self) -> bool {
         let needed = self.needed_reservation();
         let surplus = self.usage.allocated_bytes.saturating_sub(needed);
-        surplus > self.spare_bytes.max(HEADROOM_BYTES)
+        surplus > self.spare_bytes.max(2 * STEP_BYTES)
             || (self.activity == Activity::Idle && surplus > needed.max(SURPLUS_BYTES))
     }
 
@@ -125,7 +133,8 @@ fn next_length(facts: &Facts) -> u64 {
     if wanted > length {
         let step = (length.saturating_sub(usage.used_bytes()) / 4).max(STEP_BYTES);
         let reaches_size = length < size.bytes && wanted >= size.bytes;
-        return if wanted - length >= step || reaches_size { wanted } else { length };
+        let is_urgent = facts.lacks_metadata() && length < facts.occupied_bytes() && wanted - length >= STEP_BYTES;
+        return if wanted - length >= step || reaches_size || is_urgent { wanted } else { length };
     }
     let is_unaffordable = length > usage.allocated_bytes + spare_bytes + spare_bytes / 4;
     let is_oversized = facts.activity == Activity::Idle && length > wanted + wanted / 4;
@@ -146,6 +155,7 @@ mod tests {
             length_bytes: length * MEBIBYTE,
             data_bytes: data * MEBIBYTE,
             metadata_bytes: 0,
+            metadata_chunk_bytes: 0,
             chunk_bytes: data * MEBIBYTE,
             allocated_bytes: length.min(data + 256) * MEBIBYTE,
         };
@@ -183,10 +193,35 @@ mod tests {
             |spare: u64, length| Facts { spare_bytes: spare * MEBIBYTE, ..facts(8_000, length, 512, 512, Idle) };
         assert_eq!(planned(on_disk(20_000, 8_000)), [8_000, 768]);
         assert_eq!(planned(on_disk(2_000, 8_000)), [2_768, 768]);
-        assert_eq!(planned(on_disk(0, 2_768)), [772, 768]);
+        assert_eq!(planned(on_disk(0, 2_768)), [768, 768]);
         assert_eq!(planned(on_disk(20_000, 768)), [8_000, 768]);
         let empty = initial(Size::converted(100 << 30), 5 << 30);
         assert_eq!(empty, Layout { length_bytes: 5 << 30, reserved_bytes: 256 * MEBIBYTE });
+    }
+
+    #[test]
+    fn chunks_that_deleted_small_files_have_left_do_not_count_against_the_size() {
+        let mut emptied = facts(256, 256, 0, 0, Appending);
+        emptied.usage.metadata_chunk_bytes = 164 * MEBIBYTE;
+        assert_eq!(planned(emptied)[0], 388);
+    }
+
+    #[test]
+    fn file_system_without_room_for_a_chunk_grows_only_if_metadata_needs_one() {
+        for (metadata, expected) in [(10, 1_500), (60, 1_580)] {
+            let mut fragmented = facts(1_000, 1_500, 600, 500, Changing);
+            fragmented.usage.chunk_bytes = 1_500 * MEBIBYTE;
+            fragmented.usage.metadata_chunk_bytes = 64 * MEBIBYTE;
+            fragmented.usage.metadata_bytes = metadata * MEBIBYTE;
+            assert_eq!(planned(fragmented)[0], expected, "{metadata}");
+        }
+    }
+
+    #[test]
+    fn small_surplus_returns_to_a_full_disk() {
+        let mut emptied = Facts { spare_bytes: 0, ..facts(1_000, 493, 0, 0, Changing) };
+        emptied.usage.allocated_bytes = 493 * MEBIBYTE;
+        assert_eq!(planned(emptied), [256, 256]);
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl Tracker {
             self.count.map_or((0, 0), |count| (count.live_bytes, count.overhead_bytes));
         let appended_bytes = live_bytes.saturating_sub(earlier_live);
         // The files grow while they are counted, which looks like a little overhead.
-        if overhead_bytes >= earlier_overhead + OVERWRITTEN_BYTES.max(appended_bytes / 2) {
+        if overhead_bytes >= earlier_overhead + OVERWRITTEN_BYTES.max(appended_bytes / 2) || live_bytes < earlier_live {
             self.appended_at = None;
         } else if appended_bytes >= APPENDED_BYTES {
             self.appended_at = Some(now);

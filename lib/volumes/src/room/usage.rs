@@ -24,6 +24,8 @@ pub struct Usage {
     pub metadata_bytes: u64,
     /// What Btrfs has divided into chunks. It writes nowhere else, and takes new chunks from the lowest addresses.
     pub chunk_bytes: u64,
+    /// The part of that for metadata.
+    pub metadata_chunk_bytes: u64,
     /// What the image occupies on the node's disk.
     pub allocated_bytes: u64,
 }
@@ -34,16 +36,17 @@ impl Usage {
         let directory = allocation_directory(image)?;
         let read = |name: &&str| fs::read_to_string(directory.join(name)).ok()?.trim().parse::<u64>().ok();
         let sum = |names: &[&str]| names.iter().map(read).sum::<Option<u64>>();
-        let (Some(data_bytes), Some(metadata_bytes), Some(chunk_bytes)) = (
+        let (Some(data_bytes), Some(metadata_bytes), Some(chunk_bytes), Some(metadata_chunk_bytes)) = (
             sum(&["data/bytes_may_use", "data/bytes_reserved", "data/bytes_used"]),
             sum(&["metadata/bytes_used"]),
             sum(&["data/disk_total", "metadata/disk_total", "system/disk_total"]),
+            sum(&["metadata/disk_total"]),
         ) else {
             return Ok(None);
         };
         let length_bytes = file_system_bytes(image)?;
         let allocated_bytes = image.allocated_bytes();
-        Ok(Some(Self { length_bytes, data_bytes, metadata_bytes, chunk_bytes, allocated_bytes }))
+        Ok(Some(Self { length_bytes, data_bytes, metadata_bytes, chunk_bytes, metadata_chunk_bytes, allocated_bytes }))
     }
 
     pub fn used_bytes(self) -> u64 {

@@ -77,9 +77,9 @@ pub fn of_claim(view: &View, claim: Claim) -> Option<Finding> {
         let cause =
             phrase!("it cannot grow to its size, since the disk of {} is short of space", Name(space.node.clone()));
         return Some(
-            finding
-                .evidence([cause])
-                .next("kubus volume deleted -A    # purge those, free the disk, or move the claim"),
+            finding.evidence([cause]).next(
+                "kubus volume list -A    # free space on that node, as with kubus volume purge, or move the claim",
+            ),
         );
     }
     let patch = r#"-p '{"spec":{"resources":{"requests":{"storage":"SIZE"}}}}'    # or delete files"#;
