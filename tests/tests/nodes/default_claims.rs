@@ -169,7 +169,7 @@ fn nearly_full_claim_is_overwritten_beside_a_snapshot_and_compacted_afterwards()
 fn converted_database_keeps_its_commits_and_its_backups() {
     let (cluster, _disks) = cluster_with_disks(&["first", "first-m02"]);
     cluster.run("kubus cordon first-m02");
-    let _bucket = start_backups(&cluster);
+    let (_bucket, key) = start_backups(&cluster);
     create(&cluster, &sized_claim("data", "directory", "1Mi", json!({})));
     let fill = "busybox dd if=/dev/urandom of=/v/large bs=1M count=300";
     output_of(&cluster, &pod_with_volume("fill", fill, claimed("data"), json!({})));
@@ -204,5 +204,8 @@ fn converted_database_keeps_its_commits_and_its_backups() {
         check_database(&cluster, "data", backed_up);
         assert!(image_of(&cluster, "data").is_file());
     }
+    cluster.run("kubus create namespace other");
+    cluster.run(&format!("kubus backup restore-namespace default --key {key} --claim data --into other"));
+    assert!(cluster.run("kubus volume list -n other").contains("btrfs"));
     has_no_loop_device(&cluster);
 }

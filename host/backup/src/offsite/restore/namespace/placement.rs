@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_client::HasMetadata;
-use kubus_proto::sized_volumes::{Capacity, Format, format_for, gives_thin, is_reserved};
+use kubus_proto::sized_volumes::{Capacity, Format, Size, format_for, gives_thin, is_reserved, is_thin};
 use kubus_proto::storage::{LOCAL_PROVISIONER, class_of_claim};
 use std::collections::BTreeMap;
 
@@ -53,7 +53,15 @@ impl<'a> Placement<'a> {
         let node =
             self.node_for(earlier).context("no node is ready for it; choose one with --to-node NODE")?.to_owned();
         self.follow(earlier, &node);
-        self.place_on(&node, claim, class, capacity_bytes(original))
+        let place = self.place_on(&node, claim, class, capacity_bytes(original))?;
+        // A converted claim has kept a class that gives directories.
+        let has_own_class = original.spec().and_then(|spec| spec.storage_class_name.as_ref()) == Some(&place.class);
+        let was_converted = place.format.is_none() && has_own_class && is_thin(&original.decoded);
+        let size = Size::converted(place.bytes);
+        if was_converted && self.capacity(&node).supports(size.format) {
+            return Ok(Place { format: Some(size.format), is_thin: true, bytes: size.bytes, ..place });
+        }
+        Ok(place)
     }
 
     pub fn place_on(&mut self, node: &str, claim: &Object, class: &Object, bytes: u64) -> anyhow::Result<Place> {
