@@ -67,7 +67,7 @@ fn generated_trees_survive_every_kind_of_copy() -> anyhow::Result<()> {
         writer.wait()?;
 
         let report = host.back_up(name)?;
-        assert_equal(source, &host.restore(&format!("incremental-{name}"))?.0, "Ad", &report);
+        assert_equal(source, &host.restore(&format!("incremental-{name}"))?.0, "AdC", &report);
         host.pass(name, 2, true, || {})?;
         let moved = host.mount(TARGET, name)?;
         assert_equal(source, &moved, "AdC", "");
@@ -75,7 +75,8 @@ fn generated_trees_survive_every_kind_of_copy() -> anyhow::Result<()> {
         assert_equal(source, &cloned, "AdC", "");
         let restored = host.snapshot_and_restore(name)?;
         assert_equal(source, &restored, "Ad", "");
-        assert!(flagged(&restored, 'C').is_superset(&flagged(source, 'C')));
+        // The snapshot is on ext4, so its files get the image's default, which has checksums.
+        assert!(flagged(&restored, 'C').is_empty());
         for copy in [moved, cloned, restored] {
             assert!(copy.join("sparse").metadata()?.blocks() <= 16, "{copy:?} has filled a hole");
         }

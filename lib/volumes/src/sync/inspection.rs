@@ -29,7 +29,8 @@ pub struct Inspection {
 
 #[derive(Default)]
 struct Inspector {
-    is_sized: bool,
+    /// Whether it is an image of release 0.5.0, in which every file inherits the flag `C`.
+    inherits_no_copy: bool,
     outline: Outline,
     file_count: u64,
     /// By what is lacking: the number of paths, and the first.
@@ -61,7 +62,7 @@ impl Inspector {
 
     fn volume(&mut self, volume: &Volume, view: &View) -> io::Result<()> {
         let top = File::open(view.path())?;
-        self.is_sized = !volume.is_plain();
+        self.inherits_no_copy = !volume.is_plain() && flags::read(&top)?.contains(IFlags::NOCOW);
         self.file(&top, Path::new("."))?;
         walk::descend(&top, Path::new(""), &mut |parent, path, entry, kind| {
             walk::unless_gone(self.outline.add(path, entry, kind))?;
@@ -76,8 +77,8 @@ impl Inspector {
     fn file(&mut self, file: &File, path: &Path) -> io::Result<()> {
         self.file_count += 1;
         let mut lost = flags::read(file)?;
-        if self.is_sized {
-            // Every file in an image of release 0.5.0 has it, and a restored one should get checksums.
+        if self.inherits_no_copy {
+            // Restored files should get checksums.
             lost.remove(IFlags::NOCOW);
         }
         for letter in flags::letters(lost).chars() {
