@@ -21,7 +21,7 @@ fn disabled_built_ins_remove_their_addresses_and_classes() {
     assert!(kubus_tests::cluster::text(&metrics.stderr).contains("NotFound"), "{metrics:?}");
     cluster.run("kubus up --disable=none");
     cluster.wait_for(ADDRESSES, TIMEOUT, |addresses| addresses.contains("ip"));
-    cluster.wait_for(CLASSES, TIMEOUT, |classes| classes.lines().count() == 2);
+    cluster.wait_for(CLASSES, TIMEOUT, |classes| classes.lines().count() == 3);
     assert!(cluster.run(&format!("kubus get --raw {METRICS}")).contains("NodeMetricsList"));
 }
 
