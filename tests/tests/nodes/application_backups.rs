@@ -89,7 +89,7 @@ fn postgresql_on_two_claims_starts_from_every_backup_in_a_new_cluster() {
 fn directory_that_changes_is_backed_up_at_one_moment_or_makes_the_backup_partial() {
     let bucket = Bucket::start([127, 0, 0, 1].into());
     let (cluster, _) = cluster_with_bucket(&bucket);
-    CLAIMS.iter().for_each(|name| _ = create(&cluster, &claim(name, json!({}))));
+    CLAIMS.iter().for_each(|name| _ = create(&cluster, &sized_claim(name, "directory", "1Mi", json!({}))));
     let script = "trap exit TERM; while sleep 0.01; do for n in a z; do echo row >>/v/$n; done; done";
     create(&cluster, &pod_with_volume("alone", script, claimed("data"), json!({})));
     reaches(&cluster, "alone", "Running");
@@ -108,7 +108,8 @@ fn directory_that_changes_is_backed_up_at_one_moment_or_makes_the_backup_partial
     create(&cluster, &pod("both", &[idle], json!({"volumes": volumes})));
     reaches(&cluster, "both", "Running");
     let error = cluster.fails("kubus backup upload");
-    assert!(error.contains("a consistent copy of the claim default/data") && error.contains("btrfs"), "{error}");
+    assert!(error.contains("a consistent copy of the claim default/data"), "{error}");
+    assert!(error.contains("kubus volume convert data -n default"), "{error}");
     let events = cluster.run("kubus get events --field-selector=involvedObject.name=data");
     assert!(events.contains("BackupNotPointInTime"), "{events}");
     shows(&cluster, "claimbackup/data", ".status.restorePoints[0].pointInTime", "false");

@@ -144,8 +144,9 @@ impl Host {
 
     /// Returns the files of the last incremental backup, and the restore's warnings.
     pub fn restore(&mut self, into: &str) -> anyhow::Result<(PathBuf, String)> {
+        let btrfs_bytes = self.volume(TARGET, into)?.has_sized_name().then_some(SIZE.bytes);
         let request = from_value(json!({"node": TARGET, "directory": into, "password": PASSWORD,
-            "snapshot": self.repository.last_snapshot, "btrfs_bytes": SIZE.bytes}))?;
+            "snapshot": self.repository.last_snapshot, "btrfs_bytes": btrfs_bytes}))?;
         let result =
             self.repository.serve(|input, output| restic::restore(&self.spec, &self.home, &request, input, output))?;
         Ok((self.mount(TARGET, into)?, result["warnings"].to_string()))
