@@ -58,7 +58,8 @@ impl Drop for Members {
 }
 
 fn start() -> anyhow::Result<Members> {
-    let data = tempfile::tempdir_in(".")?;
+    // On the disk that the cluster has.
+    let data = tempfile::tempdir()?;
     let free = || Ok::<_, std::io::Error>(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
     let ports: Vec<(u16, u16)> = (0..3).map(|_| Ok((free()?, free()?))).collect::<Result<_, std::io::Error>>()?;
     let cluster: Vec<String> =
