@@ -2,7 +2,8 @@
 //! The layouts are those of sock_diag(7) and `linux/tcp.h`.
 
 use super::liveness::TcpState;
-use nix::libc::{AF_INET, AF_INET6, AF_NETLINK, IPPROTO_TCP, NETLINK_SOCK_DIAG, NLM_F_REQUEST};
+use kubus_os::netlink;
+use nix::libc::{AF_INET, AF_INET6, AF_NETLINK, IPPROTO_TCP, NETLINK_SOCK_DIAG};
 use socket2::{Socket, Type};
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
@@ -10,8 +11,6 @@ use std::time::Duration;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const INET_DIAG_INFO: u16 = 2;
-/// `nlmsghdr` and `inet_diag_req_v2`.
-const REQUEST_BYTES: u32 = 72;
 /// `nlmsghdr` and `inet_diag_msg`, which the attributes follow.
 const RESPONSE_HEAD_BYTES: usize = 88;
 const RESPONSE_LIMIT_BYTES: usize = 2_048;
@@ -27,11 +26,8 @@ pub fn query(local: SocketAddr, peer: SocketAddr) -> io::Result<TcpState> {
 
 fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     let family = if peer.is_ipv4() { AF_INET } else { AF_INET6 };
-    let mut request = Vec::with_capacity(REQUEST_BYTES as usize);
-    request.extend(REQUEST_BYTES.to_ne_bytes());
-    request.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-    request.extend((NLM_F_REQUEST as u16).to_ne_bytes());
-    request.extend([0; 8]); // Sequence number and sender.
+    // An `inet_diag_req_v2`.
+    let mut request = Vec::new();
     request.extend([family as u8, IPPROTO_TCP as u8, 1 << (INET_DIAG_INFO - 1), 0]);
     request.extend([0xff; 4]); // Any state.
     request.extend(local.port().to_be_bytes());
@@ -44,7 +40,7 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     }
     request.extend([0; 4]); // Any interface.
     request.extend([0xff; 8]); // No cookie.
-    request
+    netlink::request(SOCK_DIAG_BY_FAMILY, 0, &request)
 }
 
 /// Returns `None` for an error message.
@@ -52,7 +48,7 @@ fn parse(response: &[u8]) -> Option<TcpState> {
     if u16_at(response, 4)? != SOCK_DIAG_BY_FAMILY {
         return None;
     }
-    let info = attribute(response.get(RESPONSE_HEAD_BYTES..)?, INET_DIAG_INFO)?;
+    let info = *netlink::attributes(response.get(RESPONSE_HEAD_BYTES..)?).get(&INET_DIAG_INFO)?;
     let time_at = |offset| u32_at(info, offset).map(|milliseconds| Duration::from_millis(milliseconds.into()));
     Some(TcpState {
         queued_bytes: u32_at(response, 76)?,            // idiag_wqueue
@@ -61,17 +57,6 @@ fn parse(response: &[u8]) -> Option<TcpState> {
         since_sent: time_at(44)?,                       // tcpi_last_data_sent
         since_received: time_at(52)?.min(time_at(56)?), // tcpi_last_data_recv, tcpi_last_ack_recv
     })
-}
-
-fn attribute(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    loop {
-        let length = usize::from(u16_at(attributes, 0)?);
-        let value = attributes.get(4..length)?;
-        if u16_at(attributes, 2)? == kind {
-            return Some(value);
-        }
-        attributes = attributes.get(length.next_multiple_of(4)..)?;
-    }
 }
 
 fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
