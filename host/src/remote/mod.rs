@@ -147,7 +147,7 @@ fn execute(home: &Home, request: Request, input: &mut dyn Read, output: &mut dyn
             kubus_volumes::deleted::purge(&archive::directory(&spec, home, &node)?, &uid)?.into()
         }
         Request::EndConversion { node, directory, is_switched } => {
-            serde_json::json!(moves::end_conversion(&spec, home, &node, &directory, is_switched)?)
+            moves::end_conversion(&spec, home, &node, &directory, is_switched)?.into()
         }
         Request::EndMove { node, directory, sets_aside, keeps_until_purged } => {
             serde_json::json!(moves::end(

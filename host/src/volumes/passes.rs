@@ -104,21 +104,21 @@ pub fn receive(spec: &ClusterSpec, home: &Home, request: &PassRequest, input: &m
     Ok(Move::new(place.volume.clone()).receive(request.pass(), size, input, commit)?)
 }
 
-/// Puts the copy of a volume that `is_switched` in its place, and removes what else its conversion has left. Returns
-/// where the directory is now.
+/// Puts the copy of a volume that `is_switched` in its place, and removes what else its conversion has left.
 pub fn end_conversion(
     spec: &ClusterSpec,
     home: &Home,
     node: &str,
     name: &str,
     is_switched: bool,
-) -> anyhow::Result<Option<PathBuf>> {
+) -> anyhow::Result<()> {
     let place = Place::find(spec, home, node, name)?;
     let conversion = Conversion::new(place.volume.clone());
-    let aside = if is_switched { conversion.finish()? } else { None };
+    if is_switched {
+        conversion.finish()?;
+    }
     conversion.discard()?;
-    Move::new(place.volume).discard()?;
-    Ok(aside)
+    Ok(Move::new(place.volume).discard()?)
 }
 
 /// Returns where the node's copy is now, if it `sets_aside` one.

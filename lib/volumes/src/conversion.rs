@@ -79,16 +79,16 @@ impl Conversion {
         self.passes.receive_checked(pass, Some(size), input, check, is_last.then_some(commit))
     }
 
-    /// Puts the complete copy in place, if there is one. Returns where the directory is now.
-    pub fn finish(&self) -> io::Result<Option<PathBuf>> {
+    /// Puts the complete copy in place, if there is one, and sets the directory aside.
+    pub fn finish(&self) -> io::Result<()> {
         let _lock = lock(self.volume.directory())?;
         let ready = self.ready_copy()?;
         if !is_marked(self.volume.root(), &ready) {
-            return Ok(None);
+            return Ok(());
         }
         let copied_at = ready.metadata()?.modified()?;
         exchange(&ready, self.volume.directory())?;
-        set_aside_converted(&ready, self.volume.directory(), copied_at).map(Some)
+        set_aside_converted(&ready, self.volume.directory(), copied_at)
     }
 
     /// Removes the copies.

@@ -82,9 +82,8 @@ pub fn set_aside_moved(directory: &Path, sent: SystemTime) -> io::Result<Option<
 }
 
 /// The same for what was the volume's `directory` until its conversion, and is now at `path`.
-pub(crate) fn set_aside_converted(path: &Path, directory: &Path, sent: SystemTime) -> io::Result<PathBuf> {
-    let aside = place_aside(directory, &moved_mark(sent))?;
-    rename_durably(path, &aside).map(|()| aside)
+pub(crate) fn set_aside_converted(path: &Path, directory: &Path, sent: SystemTime) -> io::Result<()> {
+    rename_durably(path, &place_aside(directory, &moved_mark(sent))?)
 }
 
 fn moved_mark(sent: SystemTime) -> String {

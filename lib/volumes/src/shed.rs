@@ -6,7 +6,6 @@ use crate::image::{FILES, Image};
 use crate::staging::{Staging, lock, rename_durably};
 use crate::view::used_and_available;
 use crate::volume::Volume;
-use kubus_proto::sized_volumes::Format;
 use std::fs::{self, File};
 use std::io;
 
@@ -14,10 +13,6 @@ use std::io;
 const UNPACK_LIMIT_BYTES: u64 = 16 << 20;
 
 impl Volume {
-    fn btrfs_image(&self) -> Option<Image> {
-        self.image().filter(|image| image.format == Format::Btrfs)
-    }
-
     /// Makes a deleted volume take little more than its files. Its next pod gets the reservation back.
     pub fn shed(&self) -> io::Result<()> {
         let Some(image) = self.btrfs_image() else { return Ok(()) };

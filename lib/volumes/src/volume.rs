@@ -86,6 +86,10 @@ impl Volume {
         Image::find(&self.directory).filter(|_| !self.is_plain())
     }
 
+    pub(crate) fn btrfs_image(&self) -> Option<Image> {
+        self.image().filter(|image| image.format == Format::Btrfs)
+    }
+
     /// The bytes that its image occupies on the node's disk.
     pub fn allocated_bytes(&self) -> u64 {
         self.image().map_or(0, |image| image.allocated_bytes())

@@ -57,7 +57,7 @@ pub fn end_conversions(run: &Run<'_>, volumes: &[&LocalVolume], unconverted: &[&
         let is_switched = unconverted.iter().all(|other| other.name() != volume.name());
         let request =
             Request::EndConversion { node: node.clone(), directory: volume.directory().to_owned(), is_switched };
-        let ended: anyhow::Result<Option<PathBuf>> = run.job.releaser.call(host, request, &mut std::io::empty());
+        let ended: anyhow::Result<()> = run.job.releaser.call(host, request, &mut std::io::empty());
         if is_switched {
             ended.with_context(|| format!("{} is a sized claim now, but {node} has not cleaned up", volume.claim()))?;
         }

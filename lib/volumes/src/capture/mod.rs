@@ -11,7 +11,6 @@ use crate::staging::lock;
 use crate::users::Users;
 use crate::view::{Subvolume, View};
 use crate::volume::Volume;
-use kubus_proto::sized_volumes::Format;
 use pause::{Freezer, PAUSE_TIMEOUT, Pause};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -46,7 +45,7 @@ enum Prepared<'a> {
 
 impl<'a> Prepared<'a> {
     fn new(volume: &'a Volume, has_thawed: &mut bool) -> io::Result<Self> {
-        if let Some(image) = volume.image().filter(|image| image.format == Format::Btrfs) {
+        if let Some(image) = volume.btrfs_image() {
             let subvolume = Subvolume::mount(volume, &image, lock(volume.directory())?)?;
             *has_thawed |= subvolume.thaw();
             subvolume.prepare()?;

@@ -64,7 +64,7 @@ pub fn run(admin: &Admin, source: &Source, survey: &Survey, transfer: &Transfer<
     let mut written = Written::default();
     let mut fills = Vec::new();
     for volume in volumes {
-        let stored_as = transfer.from_volume.unwrap_or(volume.directory()).to_owned();
+        let stored_as = transfer.from_volume.unwrap_or(volume.directory());
         let fill = Fill { volume, stored_as, has_data: has_data(survey, volume) };
         fill.check_idle(admin)?;
         fills.push(fill);
@@ -105,7 +105,7 @@ pub fn return_old_copy(admin: &Admin, host: &Host, node: &str, directory: &str, 
 struct Fill<'a> {
     volume: &'a LocalVolume,
     /// The name of its directory in the backup.
-    stored_as: String,
+    stored_as: &'a str,
     has_data: bool,
 }
 
@@ -144,7 +144,7 @@ impl Download<'_> {
         let name = |fill: &Fill<'_>| fill.volume.directory().to_owned();
         let selection = Selection {
             names: fills.iter().map(name).collect(),
-            sources: fills.iter().map(|fill| (name(fill), fill.stored_as.clone())).collect(),
+            sources: fills.iter().map(|fill| (name(fill), fill.stored_as.to_owned())).collect(),
             is_listed: self.from.manifest().is_some(),
         };
         let line = format!("{}\n", json!(selection));
@@ -167,7 +167,7 @@ impl Download<'_> {
         let mut failures = Vec::new();
         let mut kind = io::ErrorKind::Other;
         for fill in fills {
-            let Some(stored) = contents.get(&fill.stored_as) else { continue };
+            let Some(stored) = contents.get(fill.stored_as) else { continue };
             let claim = fill.volume.claim();
             let directory = fill.volume.directory();
             let restore = Restore { stored, host, node, directory, btrfs_bytes: restic::btrfs_bytes(fill.volume) };
